@@ -14,7 +14,8 @@ from click.testing import Result
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assets import asset
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import ModuleDraft, draft
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
 from tests.cli.begun import gitmesh

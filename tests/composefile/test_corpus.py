@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.analyse.analysis import container_names
 from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.common.services import container_names
 from gitmesh.composefile.common.value import UNSET
 from gitmesh.composefile.common.words import to_module_name
-from gitmesh.composefile.draft import ModuleDraft, draft
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.load import Project, load
 from gitmesh.composefile.read.mount_kinds import CLOCK

@@ -31,12 +31,13 @@ from gitmesh.cli.commands.import_output import (
 )
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.composefile.analyse.analysis import container_names, image_of
 from gitmesh.composefile.common.ledger import Disposition, ImportAnswer, Ledger, Topic
 from gitmesh.composefile.common.previous_import import section
+from gitmesh.composefile.common.services import container_names, image_of
 from gitmesh.composefile.common.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.common.words import to_module_name
-from gitmesh.composefile.draft import ModuleDraft, draft
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
 from gitmesh.composefile.read.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
 from gitmesh.composefile.reconcile.carry_over import (

@@ -9,10 +9,12 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from functools import cache
+from typing import Final
 
 from msgspec import Struct
 
 from gitmesh.composefile.analyse import proxy
+from gitmesh.composefile.common.grouping import grouped
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import END, UNSET, ComposeValue
 from gitmesh.composefile.common.words import (
@@ -67,25 +69,21 @@ class Ingress:
     def __init__(
         self, parts: Mapping[str, ComposeValue], doors: Collection[str], inside: Collection[str]
     ) -> None:
-        self.parts = parts
-        self.published = {
+        self.parts: Final = parts
+        self.published: Final[Mapping[str, tuple[str, str]]] = {
             port.map["published"].text: (name, port.map["target"].text)
             for name, part in parts.items()
             for port in part.under("ports").values()
             if "published" in port.map and port.text_at("protocol", default="tcp") == "tcp"
         }
         internal = {*inside, *_OF_DOCKER}
-        self.spoken = [each for each in _spoken(parts) if each[0].host not in internal]
-        self.proxied: dict[str, set[str]] = {}
-        for name, part in parts.items():
-            for _, host, _ in proxy.names(part):
-                self.proxied.setdefault(host, set()).add(name)
-        self.plainly = set(_spoken(parts, plainly=True))
-        self.own: dict[Address, set[str]] = {}
-        for address, whose in self.spoken:
-            # What publishes no port was reached through another service.
-            if whose in doors:
-                self.own.setdefault(address, set()).add(whose)
+        self.spoken: Final = tuple(each for each in _spoken(parts) if each[0].host not in internal)
+        self.proxied: Final = grouped(
+            (host, name) for name, part in parts.items() for _, host, _ in proxy.names(part)
+        )
+        self.plainly: Final = frozenset(_spoken(parts, plainly=True))
+        # A service that publishes no port was reached through another service.
+        self.own: Final = grouped((address, whose) for address, whose in self.spoken if whose in doors)
 
     def by_port(self) -> set[str]:
         """The services whose published port an address of the application has."""

@@ -4,22 +4,28 @@ service that can't work."""
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Iterable, Iterator
+from types import MappingProxyType
 
-from gitmesh.composefile.analyse.analysis import ImportContext, image_of, short_image
+from msgspec.structs import replace
+
+from gitmesh.composefile.analyse.analysis import Analysis
+from gitmesh.composefile.analyse.public_services import port_numbers
 from gitmesh.composefile.analyse.redis import CONTRACT, RedisServer, redis_logins
 from gitmesh.composefile.analyse.servers import MYSQL, Server, logins_of
-from gitmesh.composefile.analyse.variable_readers import contents
-from gitmesh.composefile.common.ledger import DraftedAs
+from gitmesh.composefile.common.ledger import DraftedAs, Ledger
 from gitmesh.composefile.common.previous_import import OWN_KEY, host_variables, repository_of, section
+from gitmesh.composefile.common.requirement_names import NameAllocator
+from gitmesh.composefile.common.services import image_of, short_image
 from gitmesh.composefile.common.value import ComposeValue, scalars, unset_mark
 from gitmesh.composefile.common.variable_stems import Stems
 from gitmesh.composefile.common.words import any_of, holds_host, is_secret
-from gitmesh.composefile.emit.ports import port_numbers
-from gitmesh.composefile.emit.variables import FILED
+from gitmesh.composefile.secrets.collect import Secrets
+from gitmesh.composefile.secrets.file_variables import FILED
 from gitmesh.core.model.image_versions import repository
-from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.mesh import Contract, Mesh
 from gitmesh.core.model.reference import Text
 from gitmesh.images import ImageFacts, facts_of
 
@@ -35,68 +41,78 @@ _SUBCOMMAND = r":[A-Za-z]| (?:upgrade|migrate|push|seed|init)\b"
 """What follows a word that is a program's: `rails db:migrate`, `flask db upgrade`, `postgres://`."""
 
 
-def find_servers(context: ImportContext, mesh: Mesh) -> None:
+def find_servers(analysis: Analysis, mesh: Mesh, secrets: Secrets, ledger: Ledger) -> Analysis:
     """Make requirements of the servers that the mesh provides and whose users can be told where theirs is.
     One that the last import knew stays what it became then."""
-    parts, required = context.project.parts, _required_before(context)
+    parts, required = analysis.project.parts, _required_before(analysis)
     for part in sorted(parts, key=lambda each: each not in required):
-        value = parts[part]
-        if OWN_KEY in value.map:
-            _keep(context, part, was_required=part in required)
+        if OWN_KEY in parts[part].map:
+            _keep(analysis, part, ledger, was_required=part in required)
         elif part in required and required[part] in mesh.contracts:
-            _require_again(context, mesh, part, required[part])
-        elif why := _choose(context, mesh, part):
-            context.account.take(value.at, part, f"stays a container: {why}")
+            analysis = _require_again(analysis, part, mesh.contracts[required[part]], secrets, ledger)
+        else:
+            analysis, why = _choose(analysis, mesh, part, secrets, ledger)
+            if why:
+                ledger.take(parts[part].at, part, f"stays a container: {why}")
+    return analysis
 
 
-def _choose(context: ImportContext, mesh: Mesh, part: str) -> str:
+def _choose(
+    analysis: Analysis, mesh: Mesh, part: str, secrets: Secrets, ledger: Ledger
+) -> tuple[Analysis, str]:
     """Let the mesh provide a server; returns why not, and nothing of a service that is none."""
-    value = context.project.parts[part]
-    facts = context.facts(value)
+    value = analysis.project.parts[part]
+    facts = analysis.facts(value)
     if facts is None:
         official = _official(value)
-        return official and f"only the image {official} is known to be replaceable by a mesh provider"
+        return (
+            analysis,
+            official and f"only the image {official} is known to be replaceable by a mesh provider",
+        )
     if facts.contract is None or facts.contract not in mesh.contracts:
-        return facts.stays or ""
+        return analysis, facts.stays or ""
     able = sorted(name for name, module in mesh.modules.items() if facts.contract in module.provides)
     if not able:
-        return f"no module provides `{facts.contract}`"
-    if _was_container(context, part):
-        return "the last import kept this container, and it holds the data"
-    found = _server(context, mesh, part, facts)
-    if any(type(each) is type(found) for each in context.servers.values()):
-        return "the mesh already replaces another server of this kind"
-    wired, why = _wired(context, found)
+        return analysis, f"no module provides `{facts.contract}`"
+    if _was_container(analysis, part):
+        return analysis, "the last import kept this container, and it holds the data"
+    found = _server(analysis, part, facts, mesh.contracts[facts.contract], secrets.naming)
+    if any(type(each) is type(found) for each in analysis.servers.values()):
+        return analysis, "the mesh already replaces another server of this kind"
+    wired, why = _wired(analysis, found, secrets)
     why = found.unfit(value) or why
     if not why:
-        _require(context, found, facts.contract, wired)
+        analysis = _require(analysis, found, wired, secrets, ledger)
         if not any(each.module in able for each in mesh.assignments.values()):
             question = f"the provider `{able[0]}` is not assigned to any node yet"
-            context.account.ask(value.at, part, question, f"gitmesh assign {able[0]} NODE")
-    return why
+            ledger.ask(value.at, part, question, f"gitmesh assign {able[0]} NODE")
+    return analysis, why
 
 
-def _server(context: ImportContext, mesh: Mesh, part: str, facts: ImageFacts) -> Server:
-    value, fields = context.project.parts[part], mesh.contracts[facts.contract or ""].fields
+def _server(
+    analysis: Analysis, part: str, facts: ImageFacts, contract: Contract, naming: NameAllocator
+) -> Server:
+    value = analysis.project.parts[part]
     is_redis = facts.contract == CONTRACT
     kind = RedisServer if is_redis else Server
     return kind(
         part=part,
         facts=facts,
-        requirement=context.secrets.naming.next(CONTRACT) if is_redis else "database",
-        names=frozenset(context.hosts_of(part)),
-        fields=frozenset(fields),
+        contract=contract.name,
+        requirement=naming.next(CONTRACT) if is_redis else "database",
+        names=frozenset(analysis.hosts_of(part)),
+        fields=frozenset(contract.fields),
         logins=redis_logins(value) if is_redis else logins_of(value.under("environment"), facts),
     )
 
 
-def _keep(context: ImportContext, part: str, *, was_required: bool) -> None:
+def _keep(analysis: Analysis, part: str, ledger: Ledger, *, was_required: bool) -> None:
     """A person says that it stays a container. A word that is misspelt means no other."""
-    setting = context.project.parts[part].map[OWN_KEY]
+    setting = analysis.project.parts[part].map[OWN_KEY]
     if setting.text == "container":
-        context.account.take(setting.at, f"{part}.{OWN_KEY}", "the service stays a container")
+        ledger.take(setting.at, f"{part}.{OWN_KEY}", "the service stays a container")
     else:
-        context.account.leave(
+        ledger.leave(
             setting.at,
             f"{part}.{OWN_KEY}",
             "the only valid value is `container`; the service stays a container",
@@ -106,85 +122,93 @@ def _keep(context: ImportContext, part: str, *, was_required: bool) -> None:
             "the mesh provided this server until now, and the new container starts empty; copy any data "
             "that you need first"
         )
-        context.account.ask(setting.at, part, why)
+        ledger.ask(setting.at, part, why)
 
 
-def _was_container(context: ImportContext, part: str) -> bool:
+def _was_container(analysis: Analysis, part: str) -> bool:
     """Also under another name: a container of its image is no service's any more."""
-    image = repository(image_of(context.project.parts[part]))
+    image = repository(image_of(analysis.project.parts[part]))
     return any(
-        name == context.names[part] or (name not in context.names.values() and repository_of(each) == image)
-        for name, each in section(context.before, "containers").items()
+        name == analysis.names[part] or (name not in analysis.names.values() and repository_of(each) == image)
+        for name, each in section(analysis.before, "containers").items()
     )
 
 
-def _required_before(context: ImportContext) -> dict[str, str]:
+def _required_before(analysis: Analysis) -> dict[str, str]:
     """The services that the last import made requirements, with their contracts. Each is known by the
     variables that had its host; where those are gone, by its image."""
-    parts, found = context.project.parts, {}
-    had = {*section(context.before, "containers"), *section(context.before, "jobs")}
-    new = [part for part in parts if context.names[part] not in had]
-    for requirement, entry in section(context.before, "requires").items():
+    parts, found = analysis.project.parts, {}
+    had = {*section(analysis.before, "containers"), *section(analysis.before, "jobs")}
+    new = [part for part in parts if analysis.names[part] not in had]
+    for requirement, entry in section(analysis.before, "requires").items():
         if (contract := entry.get("module")) not in _SCHEMES:
             continue
-        variables = set(host_variables(context.before, requirement))
+        variables = set(host_variables(analysis.before, requirement))
         text = " ".join(
             each.text
             for part, value in parts.items()
             for name, each in value.under("environment").items()
-            if name in variables and (context.names[part] in had or not had & {*context.names.values()})
+            if name in variables and (analysis.names[part] in had or not had & {*analysis.names.values()})
         )
-        same = [part for part in new if context.contract(parts[part]) == contract]
-        unknown = [part for part in new if context.contract(parts[part]) is None]
-        named = [part for part in (*same, *unknown) if re.search(_as_host(context.hosts_of(part)), text)]
-        for part in (named or [each for each in same if not _was_container(context, each)])[:1]:
+        same = [part for part in new if analysis.contract(parts[part]) == contract]
+        unknown = [part for part in new if analysis.contract(parts[part]) is None]
+        named = [part for part in (*same, *unknown) if re.search(_as_host(analysis.hosts_of(part)), text)]
+        for part in (named or [each for each in same if not _was_container(analysis, each)])[:1]:
             found[part] = contract
     return found
 
 
-def _require_again(context: ImportContext, mesh: Mesh, part: str, contract: str) -> None:
+def _require_again(
+    analysis: Analysis, part: str, contract: Contract, secrets: Secrets, ledger: Ledger
+) -> Analysis:
     """Its data is at the mesh's server, whatever the file says now."""
-    value = context.project.parts[part]
-    is_known = context.contract(value) == contract
-    facts = context.facts(value) if is_known else facts_of(f"docker.io/library/{contract.partition('-')[0]}")
+    value = analysis.project.parts[part]
+    is_known = analysis.contract(value) == contract.name
+    facts = (
+        analysis.facts(value)
+        if is_known
+        else facts_of(f"docker.io/library/{contract.name.partition('-')[0]}")
+    )
     if facts is None:
-        return
-    found = _server(context, mesh, part, facts)
-    wired, why = _wired(context, found)
+        return analysis
+    found = _server(analysis, part, facts, contract, secrets.naming)
+    wired, why = _wired(analysis, found, secrets)
     why = (
         (found.unfit(value) or why)
         if is_known
         else "its image may have features that the mesh's server lacks"
     )
-    _require(context, found, contract, wired)
+    analysis = _require(analysis, found, wired, secrets, ledger)
     if why:
         how = f"fix that in the module, or set `{OWN_KEY}: container` to start an empty server"
         message = (
             "the mesh's server stays in use because it has held the data since the last import, although "
             f"{why}; {how}"
         )
-        context.account.leave(value.at, part, message)
+        ledger.leave(value.at, part, message)
+    return analysis
 
 
-def _require(context: ImportContext, found: Server, contract: str, wired: dict[str, dict[str, Text]]) -> None:
+def _require(
+    analysis: Analysis, found: Server, wired: dict[str, dict[str, Text]], secrets: Secrets, ledger: Ledger
+) -> Analysis:
     """Let the mesh provide the server, and ask about what differs then."""
-    part, value = found.part, context.project.parts[found.part]
-    found.users |= set(wired)
-    for user, texts in wired.items():
-        context.wired.setdefault(user, {}).update(texts)
-    context.servers[part] = found
+    part, value = found.part, analysis.project.parts[found.part]
     if isinstance(found, RedisServer):
-        context.require(CONTRACT, {"module": contract})
-    else:
-        context.requires[found.requirement] = {"module": contract, **_extensions(context, found)}
+        secrets.naming.new(CONTRACT)
     if value.under("ports"):
         why = (
             "the mesh's server has a different port and different logins; check whether external clients "
             "use this port"
         )
-        context.account.ask(value.map["ports"].at, f"{part}.ports", f"{port_numbers(value)}: {why}")
-    message = f"`{found.requirement}`: the mesh provides {_SCHEMES.get(contract, contract)}"
-    context.account.take(value.at, part, message, DraftedAs(reads=(found.requirement,)))
+        ledger.ask(value.map["ports"].at, f"{part}.ports", f"{port_numbers(value)}: {why}")
+    message = f"`{found.requirement}`: the mesh provides {_SCHEMES.get(found.contract, found.contract)}"
+    ledger.take(value.at, part, message, DraftedAs(reads=(found.requirement,)))
+    servers = {**analysis.servers, part: dataclasses.replace(found, users=frozenset(wired))}
+    merged = {user: MappingProxyType({**analysis.wired.get(user, {}), **wired[user]}) for user in wired}
+    return replace(
+        analysis, servers=MappingProxyType(servers), wired=MappingProxyType({**analysis.wired, **merged})
+    )
 
 
 def _official(part: ComposeValue) -> str:
@@ -194,18 +218,19 @@ def _official(part: ComposeValue) -> str:
     return name if facts is not None and facts.contract in _SCHEMES else ""
 
 
-def _wired(context: ImportContext, found: Server) -> tuple[dict[str, dict[str, Text]], str]:
+def _wired(analysis: Analysis, found: Server, secrets: Secrets) -> tuple[dict[str, dict[str, Text]], str]:
     """By service, the variables of all who use the server, rewritten; and why that is not enough."""
     wired, whys = {}, []
-    others = [part for part in context.project.parts if part != found.part]
+    numbers: set[str] = set()
+    others = [part for part in analysis.project.parts if part != found.part]
     for part in others:
-        value = context.project.parts[part]
-        texts, why = found.wired(value, context.facts(value))
-        if texts and not isinstance(found, RedisServer) and (folder := _installation(context, part)):
+        value = analysis.project.parts[part]
+        texts, why = found.wired(value, analysis.facts(value), numbers)
+        if texts and not isinstance(found, RedisServer) and (folder := _installation(analysis, part)):
             why = f"is installed into {folder} and may store its login there, where gitmesh cannot update it"
         if why:
             whys.append(f"`{part}` {why}")
-        if both := sorted(texts.keys() & context.wired.get(part, {}).keys()):
+        if both := sorted(texts.keys() & analysis.wired.get(part, {}).keys()):
             whys.append(f"`{both[0]}` of `{part}` also refers to another server")
         if texts:
             wired[part] = texts
@@ -213,21 +238,21 @@ def _wired(context: ImportContext, found: Server) -> tuple[dict[str, dict[str, T
     if whys or not wired:
         return wired, whys[0] if whys else "no other service names this server in an environment variable"
     for part in others:
-        if where := next(_missing(context, found, part, wired.get(part, {})), ""):
+        if where := next(_missing(analysis, found, part, wired.get(part, {}), secrets), ""):
             return wired, f"{where} of `{part}` refers to this server and would not reach the mesh's server"
     return wired, ""
 
 
-def _installation(context: ImportContext, part: str) -> str:
+def _installation(analysis: Analysis, part: str) -> str:
     """The folder that keeps a service's own program or settings, or empty. An installer writes the login
     there at the first start, and the variables count for nothing afterwards."""
-    value = context.project.parts[part]
-    facts = context.facts(value)
+    value = analysis.project.parts[part]
+    facts = analysis.facts(value)
     if facts is not None and facts.rereads_login:
         return ""
-    folders = [each.target for each in context.mounted(part) if each.is_written]
+    folders = [each.target for each in analysis.mounted(part) if each.is_written]
     folders += () if facts is None else facts.content
-    folders += context.config(value).get("Volumes") or ()
+    folders += analysis.config(value).get("Volumes") or ()
     own = rf"(?:/var/www(?:/html)?|/var/www/(?:.+/)?conf(?:ig)?|/bitnami/{re.escape(short_image(value))})/?"
     return next((each for each in folders if re.fullmatch(own, each)), "")
 
@@ -239,20 +264,16 @@ def _needs_mysql(found: Server, user: ComposeValue) -> Iterator[str]:
             yield f"`{name}` specifies a MySQL version, but the mesh's server is MariaDB"
 
 
-def _extensions(context: ImportContext, found: Server) -> dict[str, Json]:
-    known = [context.facts(context.project.parts[each]) for each in found.users]
-    wanted = sorted({name for each in known if each is not None for name in each.extensions})
-    return {"extensions": list(wanted)} if wanted else {}
-
-
-def _missing(context: ImportContext, found: Server, part: str, wired: dict[str, Text]) -> Iterator[str]:
+def _missing(
+    analysis: Analysis, found: Server, part: str, wired: dict[str, Text], secrets: Secrets
+) -> Iterator[str]:
     """The places of a service that still have the server, once the variables are `wired`."""
-    value = context.project.parts[part]
+    value = analysis.project.parts[part]
     host, password, login = _as_host(found.names), _password(found), _login(found)
     port = rf"(?<![\w.]){found.facts.port}(?!\w)"
     stems = Stems(value.under("environment"), wired)
     for name, setting in value.under("environment").items():
-        if name not in wired and context.secrets.apart(name, setting.text):
+        if name not in wired and secrets.apart(name, setting.text):
             continue
         rest = _literal(wired.get(name, (setting.text,)))
         is_password = rest in found.logins["password"] and is_secret(name, rest)
@@ -273,11 +294,11 @@ def _missing(context: ImportContext, found: Server, part: str, wired: dict[str, 
         mark = unset_mark(grant.text_at("source", default=target))
         if mark in found.logins["password"] - filed:
             yield "`secrets`"
-    own = [each for each in context.mounted(found.part) if each.is_written]
-    for mount in context.mounted(part):
+    own = [each for each in analysis.mounted(found.part) if each.is_written]
+    for mount in analysis.mounted(part):
         if any(mount.same == each.same or mount.holds(each) or each.holds(mount) for each in own):
             yield f"the mount {mount.target}"
-    for target, text in contents(context, part):
+    for target, text in analysis.mounted_texts(part):
         # In a file the name is as often a section's or a key's, or stands in a comment.
         lines = re.sub(r"(?m)^\s*(?:#.*|\[.*\]\s*$|[\"']?[\w.-]+[\"']?\s*(?::(?![0-9])|=))", " ", text)
         if re.search(host, lines) or re.search(password, text) or (wired and re.search(port, lines)):

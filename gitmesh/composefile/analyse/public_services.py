@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.composefile.analyse import proxy
 from gitmesh.composefile.analyse.addresses import Ingress, own_words
+from gitmesh.composefile.common.quoting import quotable
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.common.words import PORTS, holds_public_name, is_port, is_worker, words
 
@@ -277,3 +278,17 @@ def _fetched_port(part: ComposeValue) -> int | None:
         if found := re.search(r"https?://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)", each.text):
             return int(found[1])
     return None
+
+
+def port_numbers(value: ComposeValue, only: Container[int] | None = None) -> str:
+    """The ports that a service listens at, or `only` these, for a list: `80/tcp, 5000-5010/udp`."""
+    found = {
+        (quotable(each.text_at("protocol", default="tcp")), int(target))
+        for each in value.under("ports").values()
+        if (target := each.map["target"].text).isdecimal() and (only is None or int(target) in only)
+    }
+    return ", ".join(
+        f"{each[0]}/{protocol}" if len(each) == 1 else f"{each[0]}-{each[-1]}/{protocol}"
+        for protocol in sorted({protocol for protocol, _ in found})
+        for each in port_ranges({number for kind, number in found if kind == protocol})
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from gitmesh.composefile.analyse.servers import Server
 from gitmesh.composefile.common.texts import fields_read, join_literals, replace_matches
@@ -37,11 +37,9 @@ _PINNED = re.compile(r"@|:v?[0-9]+\.[0-9][^/]*$")
 _CELERY = "Celery subscribes to channels by pattern, which the mesh's Redis does not allow"
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True)
 class RedisServer(Server):
     """`numbers` are the databases that its users have named so far."""
-
-    numbers: set[str] = field(default_factory=set)
 
     def rewritten(self, text: Text) -> Text:
         """As `Server.rewritten`. An address gets the login and the number that it may not have had."""
@@ -61,7 +59,9 @@ class RedisServer(Server):
         """Not in an address that was left as it is."""
         return None if found.string.endswith(("/", "@"), 0, found.start()) else self._wanted("{host}:{port}")
 
-    def wired(self, part: ComposeValue, user: ImageFacts | None) -> tuple[dict[str, Text], str]:
+    def wired(
+        self, part: ComposeValue, user: ImageFacts | None, numbers: set[str]
+    ) -> tuple[dict[str, Text], str]:
         """As `Server.wired`."""
         variables = part.under("environment")
         found: dict[str, Text] = {}
@@ -71,12 +71,12 @@ class RedisServer(Server):
                 found[name] = (self.ref("host"),)
             elif value.text and (new := self.rewritten((value.text,))) != (value.text,):
                 found[name] = new
-                self.numbers |= {each["database"] or "0" for each in self.address.finditer(value.text)}
+                numbers |= {each["database"] or "0" for each in self.address.finditer(value.text)}
         if not found:
             is_unseen = self.part in part.under("depends_on")
             return {}, "depends on this server but names it in no environment variable" if is_unseen else ""
         stems = Stems(variables, found)
-        beside = self._beside(stems)
+        beside = self._beside(stems, numbers)
         is_told_prefix = "prefix" not in self._unread(beside)
         wants = {} if user is None else user.wants.get(CONTRACT, {})
         free = [name for name in wants if name not in variables or not stems.is_others(name)]
@@ -96,7 +96,7 @@ class RedisServer(Server):
             )
         if shared := self._shared(stems, {name: found[name] for name in (*beside, *free)}):
             return found, f"also uses another Redis: {shared}"
-        if len(self.numbers) > 1:
+        if len(numbers) > 1:
             return found, "uses several Redis databases, but the mesh provides only one"
         return found, self._lacking(found)
 
@@ -114,7 +114,7 @@ class RedisServer(Server):
         )
         return next(filter(None, whys), "")
 
-    def _beside(self, stems: Stems) -> dict[str, Text]:
+    def _beside(self, stems: Stems, numbers: set[str]) -> dict[str, Text]:
         """The fields in variables that are called after Redis, or as one that has its host: `KV_PORT`."""
         ours = set(map(stem, stems.ours)) - {frozenset()}
         known = {"port": {str(self.facts.port)}, "user": {"default"}, "password": self.logins["password"]}
@@ -130,7 +130,7 @@ class RedisServer(Server):
             kept = blank_unset(value.text).strip("\"'") if _FIELDS[last] == "prefix" else ""
             beside[name] = join_literals([self.ref(_FIELDS[last]), kept])
             if _FIELDS[last] == "db" and value.text:
-                self.numbers.add(value.text)
+                numbers.add(value.text)
         return beside
 
     def _unread(self, found: Mapping[str, Text]) -> list[str]:

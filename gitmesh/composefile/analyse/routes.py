@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from types import MappingProxyType
 
 from msgspec.structs import replace
 
 from gitmesh.composefile.analyse.addresses import Ingress, RouteTarget
-from gitmesh.composefile.analyse.analysis import (
-    IMAGE_NAME,
-    ImportContext,
-    image_of,
-    is_store,
-)
+from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.jobs import is_passing
 from gitmesh.composefile.analyse.public_services import (
     PublicService,
@@ -21,44 +17,46 @@ from gitmesh.composefile.analyse.public_services import (
     public_parts,
     why_private,
 )
+from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import entry_of, section
+from gitmesh.composefile.common.services import IMAGE_NAME, image_of, is_store
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
 from gitmesh.composefile.common.words import (
     is_worker,
 )
-from gitmesh.composefile.emit.variables import (
-    FILED,
-)
 from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.secrets.file_variables import FILED
 
 _OFF = ("", "false", "no", "off", "0")
 
 
-def find_routes(context: ImportContext) -> dict[str, PublicService]:
+def find_routes(analysis: Analysis, ledger: Ledger) -> Analysis:
     """Return the services that get a route, and record the main route in `context`."""
-    parts = context.project.parts
-    known = {name: port for name, value in parts.items() if (port := _known_port(context, value)) is not None}
-    stores = {name for name, value in parts.items() if is_store(value) or name in context.servers}
-    passing = {name for name in parts if is_passing(context, name)}
+    parts = analysis.project.parts
+    known = {
+        name: port for name, value in parts.items() if (port := _known_port(analysis, value)) is not None
+    }
+    stores = {name for name, value in parts.items() if is_store(value) or name in analysis.servers}
+    passing = {name for name in parts if is_passing(analysis, name)}
     # Where nothing else runs on, a store is what the project is there for.
-    stores = passing | (set(context.servers) if stores | passing >= set(parts) else stores)
+    stores = passing | (set(analysis.servers) if stores | passing >= set(parts) else stores)
     working = stores | {name for name in parts if is_worker(name)}
     used = {
-        each for name, value in parts.items() if name not in working for each in _used(context, name, value)
+        each for name, value in parts.items() if name not in working for each in _used(analysis, name, value)
     }
-    ways = context.ways = Ingress(parts, http_entry_points(parts, stores), context.hosts)
-    found = public_parts(parts, stores, used, known, context.project.name, ways)
+    ways = Ingress(parts, http_entry_points(parts, stores), analysis.hosts)
+    found = public_parts(parts, stores, used, known, analysis.project.name, ways)
     if not found:
-        return {}
+        return replace(analysis, ingress=ways)
     first = found[0]
     name = first.name or ways.name_of(first.part, first.port)
-    is_whole = not any(each.is_syntax for each in context.project.problems)
-    public, enabled = {}, _routed_before(context)
+    is_whole = not any(each.is_syntax for each in analysis.project.problems)
+    public, enabled = {}, _routed_before(analysis)
     for each in found:
         own = each.name or (name if each is first else None)
         why = why_private(parts[each.part], each.port, own)
         if not why and (
-            not is_whole or (each.part not in enabled and _may_be_guarded(context.project, each.part))
+            not is_whole or (each.part not in enabled and _may_be_guarded(analysis.project, each.part))
         ):
             why = "settings that could not be read may have restricted access"
         if not (why or own) and is_store(parts[each.part]):
@@ -66,12 +64,13 @@ def find_routes(context: ImportContext) -> dict[str, PublicService]:
         public[each.part] = replace(each, name=own, private=why)
     _resolve_shared_names(public, enabled)
     for part, each in public.items():
-        if part not in enabled and _has_open_setup(context, parts[part]):
+        if part not in enabled and _has_open_setup(analysis, parts[part]):
             why = "the first visitor becomes the administrator until you complete the application's setup"
             public[part] = replace(each, private=", and ".join(filter(None, (each.private, why))))
+    main_route = None
     # Nothing may read the name of a route that is off or left out, so variables keep the one that they have.
     if not public[first.part].private and IMAGE_NAME.fullmatch(image_of(parts[first.part])):
-        context.routed = RouteTarget(ways, first.part, first.port, name or "")
+        main_route = RouteTarget(ways, first.part, first.port, name or "")
         if name and "." in name and not first.name and all(each.host != name for each, _ in ways.plainly):
             how = (
                 "if the name is wrong, add the label `caddy: NAME` with the correct name and import again "
@@ -81,8 +80,8 @@ def find_routes(context: ImportContext) -> dict[str, PublicService]:
                 "the route's host name comes from an environment variable that may refer to another "
                 f"server; {how}"
             )
-            context.account.ask(parts[first.part].at, first.part, why)
-    return public
+            ledger.ask(parts[first.part].at, first.part, why)
+    return replace(analysis, ingress=ways, public=MappingProxyType(public), main_route=main_route)
 
 
 def _resolve_shared_names(public: dict[str, PublicService], enabled: Collection[str]) -> None:
@@ -94,10 +93,10 @@ def _resolve_shared_names(public: dict[str, PublicService], enabled: Collection[
             public[each.part] = replace(each, name_owner=owner, private=why)
 
 
-def _has_open_setup(context: ImportContext, service: ComposeValue) -> bool:
+def _has_open_setup(analysis: Analysis, service: ComposeValue) -> bool:
     """Return whether any visitor could claim a new installation. An imported module starts without data,
     so this also applies to a service that is public today."""
-    facts = context.facts(service)
+    facts = analysis.facts(service)
     if facts is None or not facts.open_setup:
         return False
 
@@ -112,14 +111,14 @@ def _has_open_setup(context: ImportContext, service: ComposeValue) -> bool:
     return not facts.setup_variables or not all(map(is_set, facts.setup_variables))
 
 
-def _routed_before(context: ImportContext) -> set[str]:
+def _routed_before(analysis: Analysis) -> set[str]:
     """Return the services whose route the last import enabled."""
-    required = section(context.before, "requires").values()
+    required = section(analysis.before, "requires").values()
     upstreams = {each.get("upstream") for each in required if not each.get("optional")}
     return {
         part
-        for part, name in context.names.items()
-        for port in entry_of(context.before, "containers", name).get("publish", ())
+        for part, name in analysis.names.items()
+        for port in entry_of(analysis.before, "containers", name).get("publish", ())
         if f"${{{port}:address}}" in upstreams
     }
 
@@ -129,19 +128,19 @@ def _may_be_guarded(project: Project, part: str) -> bool:
     return "label_file" in project.parts[part].map or any(each.hides_settings for each in project.problems)
 
 
-def _known_port(context: ImportContext, value: ComposeValue) -> int | None:
+def _known_port(analysis: Analysis, value: ComposeValue) -> int | None:
     """The port that its image is known, or says, to answer at."""
-    facts, seen = context.facts(value), context.seen(value)
+    facts, seen = analysis.facts(value), analysis.seen(value)
     if facts is not None and facts.port is not None:
         return facts.port
     ports = [] if seen is None else sorted(seen.ports, key=lambda port: (not is_web(port), port))
     return ports[0] if ports else None
 
 
-def _used(context: ImportContext, part: str, value: ComposeValue) -> Iterable[str]:
+def _used(analysis: Analysis, part: str, value: ComposeValue) -> Iterable[str]:
     """The services that this one waits for or names."""
     yield from value.under("depends_on")
     for setting in value.under("environment").values():
-        for host in context.hosts.keys_in(setting.text):
-            if context.service_at[host] != part and f"//{host}:" in setting.text:
-                yield context.service_at[host]
+        for host in analysis.hosts_in(setting.text):
+            if analysis.service_by_host[host] != part and f"//{host}:" in setting.text:
+                yield analysis.service_by_host[host]

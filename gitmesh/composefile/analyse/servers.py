@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import cached_property
 
 from gitmesh.composefile.common.texts import fields_read, join_literals, replace_matches
 from gitmesh.composefile.common.value import ComposeValue
@@ -46,7 +47,7 @@ _FIELD = re.compile(r"\{([a-z]+)\}")
 _OWN_DATA = "/docker-entrypoint-initdb.d"
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True)
 class Server:
     """A service that may become a requirement. `names` are those it answers to, `user`, `password` and
     `database` what it was told, each in every form in which another one may have it; `users` are the services
@@ -54,30 +55,38 @@ class Server:
 
     part: str
     facts: ImageFacts
+    contract: str
     requirement: str
     names: frozenset[str]
     fields: frozenset[str]
     logins: Mapping[str, frozenset[str]]
-    users: set[str] = field(default_factory=set)
-    host: re.Pattern[str] = field(init=False)
-    address: re.Pattern[str] = field(init=False)
-    dsn: re.Pattern[str] = field(init=False)
-    pair: re.Pattern[str] = field(init=False)
-    option: re.Pattern[str] = field(init=False)
+    users: frozenset[str] = frozenset()
 
-    def __post_init__(self) -> None:
-        names = "|".join(map(re.escape, sorted(self.names, key=len, reverse=True)))
-        self.host = re.compile(names)
-        self.address = re.compile(
+    @cached_property
+    def host(self) -> str:
+        return f"(?:{'|'.join(map(re.escape, sorted(self.names, key=len, reverse=True)))})"
+
+    @cached_property
+    def address(self) -> re.Pattern[str]:
+        return re.compile(
             rf"(?P<scheme>[A-Za-z][A-Za-z0-9+.:-]*://)(?:(?P<user>[^:/@\s]*)(?::(?P<password>{IN_ADDRESS}|))?@)?"
-            rf"(?:{names})(?::(?P<port>[0-9]+))?(?:/(?P<database>[^?\s/\"';,]*))?(?=$|[?\s\"',;])"
+            rf"{self.host}(?::(?P<port>[0-9]+))?(?:/(?P<database>[^?\s/\"';,]*))?(?=$|[?\s\"',;])"
         )
-        self.dsn = re.compile(
+
+    @cached_property
+    def dsn(self) -> re.Pattern[str]:
+        return re.compile(
             rf"(?P<user>[^:/@\s\"'=]*):(?P<password>{IN_ADDRESS}|)@"
-            rf"(?:tcp\((?:{names}):[0-9]+\)|(?:{names}):[0-9]+)/(?P<database>[^?\s\"';,]*)"
+            rf"(?:tcp\({self.host}:[0-9]+\)|{self.host}:[0-9]+)/(?P<database>[^?\s\"';,]*)"
         )
-        self.pair = re.compile(rf"(?<![\w.-])(?:{names}):{self.facts.port}(?![0-9])")
-        self.option = re.compile(rf"(?<=-h )(?:{names})(?![\w.-])|(?<=--host[= ])(?:{names})(?![\w.-])")
+
+    @cached_property
+    def pair(self) -> re.Pattern[str]:
+        return re.compile(rf"(?<![\w.-]){self.host}:{self.facts.port}(?![0-9])")
+
+    @cached_property
+    def option(self) -> re.Pattern[str]:
+        return re.compile(rf"(?<=-h ){self.host}(?![\w.-])|(?<=--host[= ]){self.host}(?![\w.-])")
 
     def ref(self, name: str) -> Ref:
         """The answer's field."""
@@ -114,7 +123,7 @@ class Server:
         """`host=db;user=x;password=y`, and what follows an address: `?user=x&sslmode=disable`."""
         plain = "".join(each for each in text if isinstance(each, str))
         is_ours = fields_read(text, self.requirement) or re.search(
-            rf"(?i)(?<![^\s;?&\"'])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?(?:{self.host.pattern})(?![\w.-])",
+            rf"(?i)(?<![^\s;?&\"'])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?{self.host}(?![\w.-])",
             plain,
         )
         if not is_ours:
@@ -130,7 +139,9 @@ class Server:
 
     # --- one service's variables ---------------------------------------------------------------------------
 
-    def wired(self, part: ComposeValue, user: ImageFacts | None) -> tuple[dict[str, Text], str]:
+    def wired(
+        self, part: ComposeValue, user: ImageFacts | None, numbers: set[str]
+    ) -> tuple[dict[str, Text], str]:
         """The variables that speak of the server, rewritten, and why that is not enough; empty where it is.
 
         `user` are the facts of the image of the service `part`.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 
 from msgspec import Struct
@@ -63,12 +63,12 @@ class ComposeValue(Struct, frozen=True):
     insists: bool = False
 
     @property
-    def map(self) -> dict[str, ComposeValue]:
+    def map(self) -> Mapping[str, ComposeValue]:
         """Its entries; none where it is no map."""
         return self.content if isinstance(self.content, dict) else {}
 
     @property
-    def items(self) -> list[ComposeValue]:
+    def items(self) -> Sequence[ComposeValue]:
         """Its items; none where it is no list."""
         return self.content if isinstance(self.content, list) else []
 
@@ -77,7 +77,7 @@ class ComposeValue(Struct, frozen=True):
         """A scalar as compose writes it; empty for anything else."""
         return scalar_text(self.content)
 
-    def under(self, key: str) -> dict[str, ComposeValue]:
+    def under(self, key: str) -> Mapping[str, ComposeValue]:
         """The entries of the map at `key`; none where there is none."""
         return self.map[key].map if key in self.map else {}
 
@@ -93,7 +93,7 @@ class ComposeValue(Struct, frozen=True):
         found = self.get(*keys)
         return default if found is None else found.text
 
-    def items_at(self, *keys: str) -> list[ComposeValue]:
+    def items_at(self, *keys: str) -> Sequence[ComposeValue]:
         """The items of the list below these keys; none where there is none."""
         found = self.get(*keys)
         return [] if found is None else found.items

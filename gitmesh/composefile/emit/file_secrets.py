@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from copy import deepcopy
 from dataclasses import fields
 
-from gitmesh.composefile.analyse.analysis import ImportContext
 from gitmesh.composefile.common.texts import format_text, join_literals, replace_matches
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.common.words import drawn_words, ends_as_secret, is_reference, is_secret
+from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.secrets.collect import Secrets
 from gitmesh.composefile.secrets.literals import (
     Syntax,
@@ -52,15 +52,15 @@ class _SearchCopy(Secrets):
 
 
 def without_secrets(
-    context: ImportContext, whole: ComposeValue, about: str, target: str, source: str = ""
+    builder: ModuleBuilder, whole: ComposeValue, about: str, target: str, source: str = ""
 ) -> Text:
     """The text of the file at `target`, which was called `source`, with an answer for each secret."""
-    text, secrets = whole.text, context.secrets
+    text, secrets = whole.text, builder.secrets
     syntax = syntax_of(text, target, source)
     pieces: list[str | Ref] = []
     doubted: set[int] = set()
     position = 0
-    for start, found, secret, view in _finds_in_views(context, whole, syntax):
+    for start, found, secret, view in _finds_in_views(builder, whole, syntax):
         if start < position:
             continue
         if is_comment(text, start, syntax):  # it goes on in no other line
@@ -70,7 +70,7 @@ def without_secrets(
             if not only_refers(view, start, syntax):
                 doubted.add(text.count("\n", 0, start) + 1)
             continue
-        pieces += [text[position:start], *_answer(context, whole, start, end, secret, syntax)]
+        pieces += [text[position:start], *_answer(builder, whole, start, end, secret, syntax)]
         position = end
         if _EARLIER.match(text, end):
             doubted.add(text.count("\n", 0, end) + 1)
@@ -84,7 +84,7 @@ def without_secrets(
             f"line {lines} of {target} may contain a secret and is written in plain text; if it is a "
             "secret, make the file read it from an environment variable and import again"
         )
-        context.account.ask(whole.at, about, why)
+        builder.ledger.ask(whole.at, about, why)
     return hidden
 
 
@@ -106,9 +106,9 @@ def _passwords_of_sql(text: str, hidden: Text, syntax: Syntax) -> set[int]:
 
 
 def _answer(
-    context: ImportContext, whole: ComposeValue, start: int, end: int, found: ComposeSecret, syntax: Syntax
+    builder: ModuleBuilder, whole: ComposeValue, start: int, end: int, found: ComposeSecret, syntax: Syntax
 ) -> Text:
-    value, secrets = whole.text[start:end], context.secrets
+    value, secrets = whole.text[start:end], builder.secrets
     if value not in secrets.by_value and is_comment(whole.text, start, syntax):
         # Nothing reads it, so nobody should have to make or hand it over.
         return ("...",)
@@ -126,21 +126,21 @@ def _answer(
 
 
 def _finds_in_views(
-    context: ImportContext, whole: ComposeValue, syntax: Syntax
+    builder: ModuleBuilder, whole: ComposeValue, syntax: Syntax
 ) -> list[tuple[int, int, ComposeSecret, str]]:
     """The finds in the text, and those on one line that only its plain view shows, each with its view."""
     view = plain_view(whole.text, syntax)
-    finds = {start: (start, end, secret, whole.text) for start, end, secret in _finds(context, whole)}
-    for start, end, secret in _finds(context, whole.of(view)) if view != whole.text else ():
+    finds = {start: (start, end, secret, whole.text) for start, end, secret in _finds(builder, whole)}
+    for start, end, secret in _finds(builder, whole.of(view)) if view != whole.text else ():
         if "\n" not in view[start:end]:
             finds.setdefault(start, (start, end, secret, view))
     return [finds[start] for start in sorted(finds)]
 
 
-def _finds(context: ImportContext, whole: ComposeValue) -> Iterator[tuple[int, int, ComposeSecret]]:
+def _finds(builder: ModuleBuilder, whole: ComposeValue) -> Iterator[tuple[int, int, ComposeSecret]]:
     """From where to where the patterns see a secret, in the order of the text."""
     copy = _SearchCopy(
-        **deepcopy({each.name: getattr(context.secrets, each.name) for each in fields(Secrets)})
+        **deepcopy({each.name: getattr(builder.secrets, each.name) for each in fields(Secrets)})
     )
 
     def keyed(found: re.Match[str]) -> Text | None:
@@ -152,7 +152,7 @@ def _finds(context: ImportContext, whole: ComposeValue) -> Iterator[tuple[int, i
         return (found["head"], *copy.read(copy.add(found["name"], value, whole.at)))
 
     position = 0
-    for piece in replace_matches(copy.hidden(whole, context.project.variables), _KEY, keyed):
+    for piece in replace_matches(copy.hidden(whole, builder.analysis.project.variables), _KEY, keyed):
         if isinstance(piece, str):
             position += len(piece)
             continue

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 
-from gitmesh.composefile.analyse.analysis import ImportContext
+from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import UnsupportedValueError
 from gitmesh.composefile.common.value import ComposeValue
+from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.service_keys import seconds
 from gitmesh.composefile.emit.variables import command_becomes, command_without_secrets
 from gitmesh.core.model.mesh import Json
@@ -21,7 +22,7 @@ _PLAIN = re.compile(
 """A check that fails just where a page does not come. Without `-f`, curl takes an error page too."""
 
 
-def put_health(context: ImportContext, part: str, value: ComposeValue, into: dict[str, Json]) -> str:
+def put_health(builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]) -> str:
     """The check of a service; one that asks for a page over HTTP is asked by the node. Raises
     UnsupportedValueError."""
     test = value.get("test")
@@ -34,9 +35,7 @@ def put_health(context: ImportContext, part: str, value: ComposeValue, into: dic
     }
     retries = value.text_at("retries")
     if retries and not retries.isdecimal():
-        context.account.leave(
-            value.at, f"{part}.healthcheck", "`retries` is not a whole number, so 3 is used"
-        )
+        builder.ledger.leave(value.at, f"{part}.healthcheck", "`retries` is not a whole number, so 3 is used")
     tries = int(retries) if retries.isdecimal() else 3
     patience = max(
         60, times.get("start_period", 0) + tries * (times.get("interval", 30) + times.get("timeout", 0))
@@ -45,36 +44,36 @@ def put_health(context: ImportContext, part: str, value: ComposeValue, into: dic
         into["health"] = "image"
         if times or retries:
             why = "the image's health check is used without these timings; add `test` to import them"
-            context.account.leave(value.at, f"{part}.healthcheck", why)
+            builder.ledger.leave(value.at, f"{part}.healthcheck", why)
         return "`health`, using the image's health check"
     within = f"{min(patience, 3600)}s"
     timing = f"; its timings only set the startup deadline, {within}" if times or retries else ""
-    if asked := _asked(context, into, test):
+    if asked := _asked(builder, into, test):
         into["health"] = {"http": asked, "within": within}
         return f"`health`; the node requests {asked['path']} from outside the container{timing}"
     command = _command(test)
-    written = command_without_secrets(context, part, command, into, literal=True)
+    written = command_without_secrets(builder, part, command, into, literal=True)
     into["health"] = {"command": written, "within": within}
     return "`health`" + command_becomes(command, written) + timing
 
 
-def known_page(context: ImportContext, part: ComposeValue, port: int) -> str | None:
+def known_page(analysis: Analysis, part: ComposeValue, port: int) -> str | None:
     """The page at `port` that its image is known to answer once it works. An option or an entrypoint may
     move that, or put it behind a login, and a check that fails takes a deploy back."""
-    facts = context.facts(part)
+    facts = analysis.facts(part)
     if facts is None or facts.port != port or "entrypoint" in part.map:
         return None
     has_options = any(each.text.startswith("-") for each in part.items_at("command"))
     return None if has_options else facts.health
 
 
-def _asked(context: ImportContext, into: dict[str, Json], test: ComposeValue) -> dict[str, Json] | None:
+def _asked(builder: ModuleBuilder, into: dict[str, Json], test: ComposeValue) -> dict[str, Json] | None:
     command = " ".join(each.text for each in test.items[1:])
     found = _URL.search(command)
     if found is None or not _PLAIN.match(command):
         return None
     number = int(found["port"] or (443 if found["scheme"] == "https" else 80))
-    listens = {context.requires[name].get("listens"): name for name in into.get("publish", ())}
+    listens = {builder.requires[name].get("listens"): name for name in into.get("publish", ())}
     if number not in listens:  # the node asks from outside
         return None
     asked: dict[str, Json] = {"port": listens[number], "path": found["path"] or "/"}

@@ -12,21 +12,25 @@ from pathlib import Path, PurePosixPath
 from cryptography import x509
 from msgspec.structs import replace
 
-from gitmesh.composefile.analyse.analysis import ImportContext, image_of, is_store
+from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.common.previous_import import was_directory
 from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.services import image_of, is_store
 from gitmesh.composefile.common.texts import answers_in, format_text, requirements_read
 from gitmesh.composefile.common.value import UNSET, ComposeLine, ComposeValue, blank_unset, unset_mark
 from gitmesh.composefile.common.words import LISTS, is_cache, is_secret, to_module_name
+from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.file_secrets import without_secrets
+from gitmesh.composefile.emit.rewrite import rename_hosts, rewrite_text
 from gitmesh.composefile.emit.service_keys import size, user_in
-from gitmesh.composefile.emit.variables import FILED, USER_IDS, own_paths, user_id
+from gitmesh.composefile.emit.variables import USER_IDS, own_paths, user_id
 from gitmesh.composefile.read.load import given_value
 from gitmesh.composefile.read.long_forms import is_near
 from gitmesh.composefile.read.mount_index import ServiceMount, is_project_folder
 from gitmesh.composefile.read.mount_kinds import LARGEST, MountSource, text_of
 from gitmesh.composefile.read.yaml import OPEN_MERGE
+from gitmesh.composefile.secrets.file_variables import FILED
 from gitmesh.core.model.database_images import server_in
 from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.image_versions import tag_of
@@ -43,48 +47,49 @@ _OF_SETTINGS = ("", ".txt", ".yaml", ".yml", ".json", ".toml", ".ini", ".env")
 
 
 def put_mounts(
-    context: ImportContext, part: str, value: ComposeValue, into: dict[str, Json], *, of_image: bool
+    builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json], *, of_image: bool
 ) -> None:
     """Everything that a service has mounted; with `of_image` also its image's folders with data."""
-    for mount in context.mounted(part):
-        _put(context, part, mount, into)
-        _ask_of_nested(context, mount)
+    for mount in builder.analysis.mounted(part):
+        _put(builder, part, mount, into)
+        _ask_of_nested(builder, mount)
     for section in ("configs", "secrets"):
         for target, grant in value.under(section).items():
-            _put_granted(context, part, section, target, grant, into)
+            _put_granted(builder, part, section, target, grant, into)
     if of_image:
-        for mount in _of_image(context, part, value, into):
-            _put(context, part, mount, into)
+        for mount in _of_image(builder, part, value, into):
+            _put(builder, part, mount, into)
     files, mounts = into.get("files", {}), into.get("mounts", {})
     for target in [each for each in files if any(is_at_or_below(each, side) for side in mounts)]:
         del files[target]
         message = f"{target} is inside a persistent directory; copy the file into that directory"
-        context.account.leave(value.at, f"{part}.volumes", message)
+        builder.ledger.leave(value.at, f"{part}.volumes", message)
     if not into.get("files", True):
         del into["files"]
 
 
-def _ask_of_nested(context: ImportContext, mount: ServiceMount) -> None:
+def _ask_of_nested(builder: ModuleBuilder, mount: ServiceMount) -> None:
     """Two requirements share no files, as a folder and one inside it did."""
-    if context.project.runs or mount.source.kind not in ("directory", "access"):
+    analysis = builder.analysis
+    if analysis.project.runs or mount.source.kind not in ("directory", "access"):
         return
     for outer in (
-        each for each in context.mounts.around(mount) if not is_project_folder(context.project, each)
+        each for each in analysis.mounts.around(mount) if not is_project_folder(analysis.project, each)
     ):
         is_apart = "directory" in (outer.source.kind, mount.source.kind) and not outer.shows(mount)
         if is_apart and (outer.is_written or mount.is_written):
             message = f"{mount.target} is inside the directory that `{outer.part}` mounts at {outer.target}"
             why = "the two mounts only share files if both keep their current host paths"
-            context.account.ask(mount.value.at, mount.about, f"{message}: {why}")
+            builder.ledger.ask(mount.value.at, mount.about, f"{message}: {why}")
 
 
 def _of_image(
-    context: ImportContext, part: str, value: ComposeValue, into: dict[str, Json]
+    builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]
 ) -> Iterator[ServiceMount]:
     """The folders with content that the file does not name. compose keeps those in the container or in
     anonymous volumes; a node makes a container anew at each start."""
-    content = () if "entrypoint" in value.map and not is_store(value) else _content(context, value)
-    volumes = _image_volumes(context, value)
+    content = () if "entrypoint" in value.map and not is_store(value) else _content(builder.analysis, value)
+    volumes = _image_volumes(builder.analysis, value)
     for target in dict.fromkeys((*content, *volumes)):
         mounted = own_paths(into)
         if target in volumes:
@@ -105,38 +110,39 @@ def _of_image(
             # Whoever mounts a part may have chosen what to keep, or may not know that compose kept the rest.
             kept = f"Compose kept all of {target}, but a node keeps only {', '.join(sorted(mounted))}"
             how = f"if the rest has data that you need, mount a named volume at {target} and import again"
-            context.account.ask(value.map["image"].at, f"{part}.image", f"{kept}: {how}")
+            builder.ledger.ask(value.map["image"].at, f"{part}.image", f"{kept}: {how}")
 
 
-def _image_volumes(context: ImportContext, value: ComposeValue) -> list[str]:
+def _image_volumes(analysis: Analysis, value: ComposeValue) -> list[str]:
     """The folders that a service's image declares as volumes. A database's are known without its registry."""
-    facts, image = context.facts(value), image_of(value)
+    facts, image = analysis.facts(value), image_of(value)
     known = facts.content_of(image) if facts is not None and server_in(image) else ()
-    declared = context.config(value).get("Volumes") or ()
+    declared = analysis.config(value).get("Volumes") or ()
     return sorted({*known, *(each.rstrip("/") for each in declared)})
 
 
-def _content(context: ImportContext, value: ComposeValue) -> tuple[str, ...]:
+def _content(analysis: Analysis, value: ComposeValue) -> tuple[str, ...]:
     """The folders with what a service must not lose. PostgreSQL's is where `PGDATA` says, in any image."""
-    facts, brought = context.facts(value), context.image_env(value)
+    facts, brought = analysis.facts(value), analysis.image_env(value)
     known = () if facts is None else facts.content_of(image_of(value))
     pgdata = value.get("environment", "PGDATA") if "PGDATA" in brought or is_store(value) else None
     folder = (brought.get("PGDATA", "") if pgdata is None else pgdata.text).rstrip("/")
     if not folder or UNSET in folder:
         return known
-    return (innermost(folder, (*known, *_image_volumes(context, value))) or folder,)
+    return (innermost(folder, (*known, *_image_volumes(analysis, value))) or folder,)
 
 
-def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str, Json]) -> None:
-    content = _content(context, context.project.parts[part]) if mount.key != "image" else ()
+def _put(builder: ModuleBuilder, part: str, mount: ServiceMount, into: dict[str, Json]) -> None:
+    analysis = builder.analysis
+    content = _content(analysis, analysis.project.parts[part]) if mount.key != "image" else ()
     is_written = mount.source.kind == "volume" or (mount.source.kind == "folder" and not mount.read_only)
     is_content = is_written and mount.target in content
-    was_kept = was_directory(context.before, context.names[part], mount.target)
+    was_kept = was_directory(analysis.before, analysis.names[part], mount.target)
     if is_content or (was_kept and mount.source.kind in ("folder", "volume", "access")):
         # It looks like settings, a cache or a person's folder, and has what the application wrote.
         mount = replace(mount, source=MountSource("directory", mount.source.path))
-    account, at, path = context.account, mount.value.at, Path(mount.source.path)
-    if mount.source.kind in ("file", "folder") and _is_inside_mount(context, part, mount.target):
+    account, at, path = builder.ledger, mount.value.at, Path(mount.source.path)
+    if mount.source.kind in ("file", "folder") and _is_inside_mount(analysis, part, mount.target):
         message = f"{mount.target} is inside another mount, so it is not copied or rewritten"
         account.ask(at, mount.about, f"{message}; check that {path.resolve()} exists on the node")
         mount = replace(mount, source=MountSource("access", str(path.resolve())))
@@ -150,13 +156,13 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
         case "clock":
             account.take(at, mount.about, "`TZ` is set to the mesh's time zone")
             into.setdefault("env", {}).setdefault("TZ", "${mesh:timezone}")
-            context.requires.setdefault("mesh", {"mesh": "facts"})
+            builder.requires.setdefault("mesh", {"mesh": "facts"})
         case "file":
-            put_file(context, part, mount.target, path, at, into)
+            put_file(builder, part, mount.target, path, at, into)
         case "folder":
             for each in sorted(each for each in path.rglob("*") if each.is_file()):
                 inside = PurePosixPath(mount.target) / each.relative_to(path).as_posix()
-                put_file(context, part, str(inside), each, at, into)
+                put_file(builder, part, str(inside), each, at, into)
         case "missing":
             account.leave(
                 at, mount.about, f"{path} does not exist; create the file or directory and import again"
@@ -164,9 +170,9 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
         case "log":
             account.leave(at, mount.about, f"{path.name} is a log file; to keep it, mount a directory for it")
         case "tmpfs":
-            _put_tmpfs(context, mount, into)
+            _put_tmpfs(builder, mount, into)
         case "directory" | "volume" | "access" | "device":
-            name = _requirement(context, part, mount)
+            name = _requirement(builder, part, mount)
             into.setdefault("mounts", {})[mount.target] = (
                 {"from": name, "read-only": True} if mount.read_only else name
             )
@@ -185,20 +191,20 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
             account.leave(at, mount.about, f"modules do not support mounts of type {mount.source.kind}")
 
 
-def _is_inside_mount(context: ImportContext, part: str, target: str) -> bool:
+def _is_inside_mount(analysis: Analysis, part: str, target: str) -> bool:
     """Whether the service has a mount around `target`, where a module can put no file of its own."""
-    mounts = (each for each in context.mounted(part) if each.source.kind in _KINDS)
+    mounts = (each for each in analysis.mounted(part) if each.source.kind in _KINDS)
     return any(each.target != target and is_at_or_below(target, each.target) for each in mounts)
 
 
-def _put_tmpfs(context: ImportContext, mount: ServiceMount, into: dict[str, Json]) -> None:
+def _put_tmpfs(builder: ModuleBuilder, mount: ServiceMount, into: dict[str, Json]) -> None:
     sizes = into.setdefault("tmpfs", {})
     sizes[mount.target] = "256m"
     try:
         sizes[mount.target] = size(mount.value.text_at("tmpfs", "size", default=sizes[mount.target]))
     except UnsupportedValueError as why:
-        context.account.leave(mount.value.at, mount.about, f"`tmpfs.size`: {why}")
-    context.account.take(mount.value.at, mount.about, f"`tmpfs` of size {sizes[mount.target]}")
+        builder.ledger.leave(mount.value.at, mount.about, f"`tmpfs.size`: {why}")
+    builder.ledger.take(mount.value.at, mount.about, f"`tmpfs` of size {sizes[mount.target]}")
 
 
 _NUMBERS = {"node": "1000", "nobody": "65534", "nonroot": "65532"}
@@ -211,90 +217,91 @@ _KINDS = {
 }
 
 
-def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
+def _requirement(builder: ModuleBuilder, part: str, mount: ServiceMount) -> str:
     """The name of what is mounted; two services that mount the same have one requirement."""
+    analysis = builder.analysis
     key = mount.same
-    if key in context.sources:
-        if "allow" in context.requires[context.sources[key]] and not mount.read_only:
-            context.requires[context.sources[key]]["allow"] = "write"
-        return context.sources[key]
+    if key in builder.sources:
+        if "allow" in builder.requires[builder.sources[key]] and not mount.read_only:
+            builder.requires[builder.sources[key]]["allow"] = "write"
+        return builder.sources[key]
     source, at, inside = mount.source, mount.value.at, PurePosixPath(mount.target).name
     asks: dict[str, Json] = {"host": source.kind}
     if source.kind == "directory":
-        writers = (each.part for each in context.mounts.by_source[key] if each.is_written)
-        asks |= _ownership(context, next(writers, part))
+        writers = (each.part for each in analysis.mounts.by_source.get(key, ()) if each.is_written)
+        asks |= _ownership(builder, next(writers, part))
     elif source.kind == "access":
         asks["allow"] = "read" if mount.read_only else "write"
     # The folder of every volume that an engine has made is called `_data`.
-    outside = "" if context.project.runs else PurePosixPath(blank_unset(mount.spelling)).name
+    outside = "" if analysis.project.runs else PurePosixPath(blank_unset(mount.spelling)).name
     fuller = f"{part}-{'data' if inside in ('', part) else inside}" if source.kind == "directory" else ""
-    name = context.sources[key] = context.require(outside or inside, asks, fuller)
+    name = builder.sources[key] = builder.require(outside or inside, asks, fuller)
     if source.kind == "directory" and mount.spelling:
         # The project's folder may lie elsewhere at the next import.
-        beside = context.project.folder.resolve()
+        beside = analysis.project.folder.resolve()
         text = os.path.relpath(key, beside) if key.startswith("/") else f"volume {key}"
-        context.folders[name] = sha256(text.encode(errors="replace")).hexdigest()[:16]
+        builder.folders[name] = sha256(text.encode(errors="replace")).hexdigest()[:16]
     becomes = ", with owner {owner} and mode {mode}".format_map(asks) if "mode" in asks else ""
     if source.kind in ("access", "device"):
         if source.path:
-            context.place[name] = source.path
+            builder.place[name] = source.path
         else:
-            context.account.ask_for(
+            builder.ledger.ask_for(
                 at, mount.about, f"the host path of `{name}` is unknown", ImportAnswer("place", name)
             )
         if source.kind == "device" or _reaches_beyond(source.path):
             text = "this mount gives access beyond the container, so it needs an explicit grant"
-            context.account.ask_for(at, mount.about, text, ImportAnswer("grant", f"{source.kind}:{name}"))
+            builder.ledger.ask_for(at, mount.about, text, ImportAnswer("grant", f"{source.kind}:{name}"))
     elif source.path:
         where = Path(source.path).resolve()
         text = f"the data in {where} is not moved automatically; copy it to the new directory"
-        if other := _overlapping(context, mount):
+        if other := _overlapping(analysis, mount):
             how = f"change `{name}` to `{{host: access, allow: write}}` and place it at the old path"
-            context.account.ask(
+            builder.ledger.ask(
                 at, mount.about, f"{text}, or {how}, because a managed directory cannot overlap {other}"
             )
         else:
             text += f", or place `{name}` at the old path{becomes}"
-            context.account.ask_for(at, mount.about, text, ImportAnswer("place", name, str(where)))
+            builder.ledger.ask_for(at, mount.about, text, ImportAnswer("place", name, str(where)))
     elif source.kind == "directory" and (mount.spelling.startswith("~") or UNSET in mount.spelling):
         # Only the shell that ran compose knew where that is.
         text = (
             "the data in this directory is not moved automatically; copy it to the new directory, or place "
             f"`{name}` at the old path{becomes}"
         )
-        context.account.ask_for(at, mount.about, text, ImportAnswer("place", name))
-    if source.kind in ("directory", "volume") and _is_outside(context, mount):
+        builder.ledger.ask_for(at, mount.about, text, ImportAnswer("place", name))
+    if source.kind in ("directory", "volume") and _is_outside(analysis, mount):
         access = f"`{{host: access, allow: {'read' if mount.read_only else 'write'}}}`"
         how = (
             f"keep the directory in one module, change `{name}` to {access} in the others, and place them "
             "at that directory's path"
         )
         why = f"{mount.target} now belongs to this module only; if other projects share it, {how}"
-        context.account.ask(at, f"{mount.about}.{name}", why)
+        builder.ledger.ask(at, f"{mount.about}.{name}", why)
     return name
 
 
-def _is_outside(context: ImportContext, mount: ServiceMount) -> bool:
+def _is_outside(analysis: Analysis, mount: ServiceMount) -> bool:
     """Whether other projects can name what is mounted: a volume with a name of its own, a folder beside the
     project's."""
-    if context.project.runs:
+    if analysis.project.runs:
         return False
-    if volume := context.project.sections.get("volumes", {}).get(mount.spelling):
+    if volume := analysis.project.sections.get("volumes", {}).get(mount.spelling):
         return "name" in volume.map or volume.text_at("external", default="false") != "false"
-    folder = context.project.folder.resolve()
+    folder = analysis.project.folder.resolve()
     return (
         is_near(mount.value)
-        and not is_project_folder(context.project, mount)
+        and not is_project_folder(analysis.project, mount)
         and not Path(mount.same).is_relative_to(folder)
     )
 
 
-def _overlapping(context: ImportContext, mount: ServiceMount) -> str:
+def _overlapping(analysis: Analysis, mount: ServiceMount) -> str:
     """The folder of another directory that stays in place rather than this one, or empty. Of two nested ones
     that is the outer, which has the other's files too, unless it is the project's own."""
-    others = [each for each in context.mounts.around(mount) if not is_project_folder(context.project, each)]
-    if is_project_folder(context.project, mount):
-        others += context.mounts.inside(mount)
+    others = [each for each in analysis.mounts.around(mount) if not is_project_folder(analysis.project, each)]
+    if is_project_folder(analysis.project, mount):
+        others += analysis.mounts.inside(mount)
     return next((each.same for each in others if each.source.kind == "directory" and each.source.path), "")
 
 
@@ -303,22 +310,23 @@ def _reaches_beyond(path: str) -> bool:
     return path in ("", "/run", "/var/run") or path.endswith((".sock", ".socket"))
 
 
-def _ownership(context: ImportContext, part: str) -> dict[str, Json]:
+def _ownership(builder: ModuleBuilder, part: str) -> dict[str, Json]:
     """What a directory says of its owner: nothing where the image tells, or where it is there already."""
-    if context.project.runs or not (
-        context.says_owners or _owner_in_env(context, context.project.parts[part])
+    analysis = builder.analysis
+    if analysis.project.runs or not (
+        analysis.needs_owners or _owner_in_env(analysis, analysis.project.parts[part])
     ):
         return {}
-    if _is_unnumbered(context, part):
-        _ask_for_release(context, part)
+    if _is_unnumbered(analysis, part):
+        _ask_for_release(builder, part)
         return {}
-    owner = _owner_of(context, part)
+    owner = _owner_of(analysis, part)
     return {"owner": owner or "0:0", "mode": "0750" if owner else "0755"}
 
 
-def _owner_in_env(context: ImportContext, value: ComposeValue) -> str | None:
+def _owner_in_env(analysis: Analysis, value: ComposeValue) -> str | None:
     """Whom a service's variables tell it to become, as `uid:gid`."""
-    variables = {name: user_id(context, name, each) for name, each in value.under("environment").items()}
+    variables = {name: user_id(analysis, name, each) for name, each in value.under("environment").items()}
     for uid, gid in USER_IDS:
         if variables.get(uid, "").isdecimal():
             group = variables.get(gid, "")
@@ -326,12 +334,12 @@ def _owner_in_env(context: ImportContext, value: ComposeValue) -> str | None:
     return None
 
 
-def _user_of(context: ImportContext, part: str) -> str:
+def _user_of(analysis: Analysis, part: str) -> str:
     """Who writes a service's data: a name or a number, perhaps with a group."""
-    value = context.project.parts[part]
-    facts, seen = context.facts(value), context.seen(value)
+    value = analysis.project.parts[part]
+    facts, seen = analysis.facts(value), analysis.seen(value)
     known = [
-        _owner_in_env(context, value),
+        _owner_in_env(analysis, value),
         user_in(value.text_at("user")),
         "" if facts is None else facts.owner or facts.user or "",
         "" if seen is None else seen.user,
@@ -340,56 +348,59 @@ def _user_of(context: ImportContext, part: str) -> str:
     return f"{_NUMBERS.get(uid, uid)}{colon}{gid}"
 
 
-def _owner_of(context: ImportContext, part: str) -> str | None:
+def _owner_of(analysis: Analysis, part: str) -> str | None:
     """The same as `uid:gid`; None where it begins as root and sees to that itself."""
-    uid, _, gid = _user_of(context, part).partition(":")
+    uid, _, gid = _user_of(analysis, part).partition(":")
     return None if uid in ("root", "0") else f"{uid}:{gid if gid.isdecimal() else uid}"
 
 
-def _is_unnumbered(context: ImportContext, part: str) -> bool:
+def _is_unnumbered(analysis: Analysis, part: str) -> bool:
     """Whether only its image has the number of a service's user."""
-    uid = _user_of(context, part).partition(":")[0]
+    uid = _user_of(analysis, part).partition(":")[0]
     return uid != "root" and not uid.isdecimal()
 
 
-def _ask_for_release(context: ImportContext, part: str) -> None:
+def _ask_for_release(builder: ModuleBuilder, part: str) -> None:
     why = (
         f"nodes need gitmesh {V0_2} or later to look up this user's ID in the image; upgrade the nodes and "
         "set that release in mesh.yaml"
     )
-    context.account.ask(context.project.parts[part].at, f"{part}.user", why, "gitmesh check")
+    builder.ledger.ask(builder.analysis.project.parts[part].at, f"{part}.user", why, "gitmesh check")
 
 
-def reader_of(context: ImportContext, part: str) -> str | None:
+def reader_of(builder: ModuleBuilder, part: str) -> str | None:
     """What `reads-as` says of a service; None where root reads its secret files, or its `user` does."""
-    value = context.project.parts[part]
-    if not _is_unnumbered(context, part) and (context.says_owners or not _is_of_other_build(context, part)):
-        owner = _owner_of(context, part)
+    analysis = builder.analysis
+    value = analysis.project.parts[part]
+    if not _is_unnumbered(analysis, part) and (
+        analysis.needs_owners or not _is_of_other_build(analysis, part)
+    ):
+        owner = _owner_of(analysis, part)
         # An image of which nothing is known may begin as root, and become another before it reads them.
-        was_open = bool(value.under("secrets")) and not _had_closed(context, part)
-        if owner or not was_open or context.facts(value) is not None or context.says_owners:
+        was_open = bool(value.under("secrets")) and not _had_closed(analysis, part)
+        if owner or not was_open or analysis.facts(value) is not None or analysis.needs_owners:
             return owner
-    elif context.says_owners:
-        _ask_for_release(context, part)
-    context.account.take(value.at, f"{part}.user", "every user in the container can read its secret files")
+    elif analysis.needs_owners:
+        _ask_for_release(builder, part)
+    builder.ledger.take(value.at, f"{part}.user", "every user in the container can read its secret files")
     return ANYBODY
 
 
-def _is_of_other_build(context: ImportContext, part: str) -> bool:
+def _is_of_other_build(analysis: Analysis, part: str) -> bool:
     """Whether its user's number is known of another build of its image: Alpine's `www-data` is not 33."""
-    value = context.project.parts[part]
-    facts = context.facts(value)
-    if _owner_in_env(context, value) or value.get("user") or facts is None or facts.owner is None:
+    value = analysis.project.parts[part]
+    facts = analysis.facts(value)
+    if _owner_in_env(analysis, value) or value.get("user") or facts is None or facts.owner is None:
         return False
     return re.search("alpine|cli", tag_of(image_of(value))) is not None
 
 
-def _had_closed(context: ImportContext, part: str) -> bool:
+def _had_closed(analysis: Analysis, part: str) -> bool:
     """Whether one of its files was not for everybody: ssh and others refuse a key that is."""
-    secrets = context.project.sections.get("secrets", {})
-    granted = (each.map["source"].text for each in context.project.parts[part].under("secrets").values())
+    secrets = analysis.project.sections.get("secrets", {})
+    granted = (each.map["source"].text for each in analysis.project.parts[part].under("secrets").values())
     paths = [file.text for each in granted if each in secrets and (file := secrets[each].get("file"))]
-    paths += [each.source.path for each in context.mounted(part)]
+    paths += [each.source.path for each in analysis.mounted(part)]
     return any(each.is_file() and not each.stat().st_mode & stat.S_IROTH for each in map(Path, paths))
 
 
@@ -397,7 +408,7 @@ def _had_closed(context: ImportContext, part: str) -> bool:
 
 
 def put_file(
-    context: ImportContext, part: str, target: str, path: Path, at: ComposeLine, into: dict[str, Json]
+    builder: ModuleBuilder, part: str, target: str, path: Path, at: ComposeLine, into: dict[str, Json]
 ) -> None:
     """A file that lies beside the module from now on. One with secrets in it is written by the node, and one
     that is a private key is handed over."""
@@ -407,34 +418,34 @@ def put_file(
             "is too large;" if path.stat().st_size > LARGEST else "is not UTF-8 text; convert it to UTF-8, or"
         )
         how = "move it into a folder, mount that folder instead, and import again"
-        context.account.leave(at, about, f"{path} {why} {how}")
+        builder.ledger.leave(at, about, f"{path} {why} {how}")
         return
     if line := conflict_line(path.name, text.encode()):
-        context.account.leave(ComposeLine(str(path), line), about, OPEN_MERGE)
+        builder.ledger.leave(ComposeLine(str(path), line), about, OPEN_MERGE)
         return
-    _ask_of_certificate(context, at, about, target, text)
-    if _PRIVATE.search(text) or _is_secret_file(context.project.parts[part], target, text):
+    _ask_of_certificate(builder, at, about, target, text)
+    if _PRIVATE.search(text) or _is_secret_file(builder.analysis.project.parts[part], target, text):
         key = f"secret file {path.resolve()}"
-        if (name := context.sources.get(key)) is not None:
-            context.account.take(
+        if (name := builder.sources.get(key)) is not None:
+            builder.ledger.take(
                 at, about, f"{target} also uses the secret `{name}`", DraftedAs(reads=(name,), target=target)
             )
         else:
             asks = {"module": "secret", "source": "operator", "lines": "many"}
-            name = context.sources[key] = context.require(path.name, asks)
-            context.secrets.names.add(name)
-            context.handed.append(text)
+            name = builder.sources[key] = builder.require(path.name, asks)
+            builder.secrets.names.add(name)
+            builder.verbatim_texts.append(text)
             answer = ImportAnswer("hand", name)
-            context.account.ask_for(
+            builder.ledger.ask_for(
                 at, about, f"{path} contains a key or credentials; supply it as a secret", answer
             )
         files[target] = _as_readable(f"${{{name}:value}}", path)
         return
     whole = ComposeValue(text, at)
-    hidden = context.secrets.without_doubts(without_secrets(context, whole, about, target, path.name), whole)
-    hidden, original = context.reached(hidden), hidden
+    hidden = builder.secrets.without_doubts(without_secrets(builder, whole, about, target, path.name), whole)
+    hidden, original = rename_hosts(builder.analysis, hidden), hidden
     if hidden != original:
-        context.account.take(
+        builder.ledger.take(
             at,
             about,
             f"container aliases in {target} are replaced with the new container names",
@@ -442,21 +453,21 @@ def put_file(
         )
     if references(hidden):
         files[target] = _as_readable(format_text(hidden), path)
-        context.account.take(
+        builder.ledger.take(
             at,
             about,
             f"{target}, a file whose secrets the node fills in{answers_in(format_text(hidden))}",
             DraftedAs(reads=requirements_read(format_text(hidden)), target=target),
         )
         return
-    name = _file_name(context, path, "".join(map(str, hidden)).encode())
+    name = _file_name(builder, path, "".join(map(str, hidden)).encode())
     files[target] = {"from": name, **({"mode": "0555"} if path.stat().st_mode & 0o111 else {})}
-    context.account.take(
+    builder.ledger.take(
         at, about, f"copied into the module's directory as {name}", DraftedAs(target=target, copy=name)
     )
 
 
-def _ask_of_certificate(context: ImportContext, at: ComposeLine, about: str, target: str, text: str) -> None:
+def _ask_of_certificate(builder: ModuleBuilder, at: ComposeLine, about: str, target: str, text: str) -> None:
     """certbot goes on renewing the old file, and the service fails on the day that the copy ends."""
     try:
         first = x509.load_pem_x509_certificate(text.encode())
@@ -466,11 +477,11 @@ def _ask_of_certificate(context: ImportContext, at: ComposeLine, about: str, tar
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return
     # `openssl req -x509` calls a server's own an authority too; no other's key is mounted.
-    keys = (each for each in context.mounts if re.search(r"(?:\.key|key\.pem)$", each.target))
+    keys = (each for each in builder.analysis.mounts if re.search(r"(?:\.key|key\.pem)$", each.target))
     if not is_authority or any(keys):
         why = f"{target} is a certificate copy that is never renewed and expires on"
         how = "require `{host: access, allow: read}` for the certificate and its key, and mount those instead"
-        context.account.ask(
+        builder.ledger.ask(
             at, about, f"{why} {first.not_valid_after_utc:%Y-%m-%d}; to pick up renewals, {how}"
         )
 
@@ -496,47 +507,48 @@ def _is_secret_file(part: ComposeValue, target: str, text: str) -> bool:
     return target.startswith(_ROOT) or (len(text.split()) == 1 and any(is_secret(each, "x") for each in bare))
 
 
-def _file_name(context: ImportContext, path: Path, blob: bytes) -> str:
+def _file_name(builder: ModuleBuilder, path: Path, blob: bytes) -> str:
     """Where the file lies beside the module; one that is there already is not written twice."""
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", path.name).lstrip(".") or "file"
     name, number = stem, 2
-    while context.files.get(name, blob) != blob or name == "module.yaml":
+    while builder.files.get(name, blob) != blob or name == "module.yaml":
         name, number = f"{number}-{stem}", number + 1
-    context.files[name] = blob
+    builder.files[name] = blob
     return name
 
 
 def _put_granted(
-    context: ImportContext, part: str, section: str, target: str, grant: ComposeValue, into: dict[str, Json]
+    builder: ModuleBuilder, part: str, section: str, target: str, grant: ComposeValue, into: dict[str, Json]
 ) -> None:
     """A config or a secret of the file's own sections."""
+    analysis = builder.analysis
     source = grant.text_at("source", default=target)
-    entry = context.project.sections.get(section, {}).get(source)
+    entry = analysis.project.sections.get(section, {}).get(source)
     about = f"{part}.{section}"
     where = target if target.startswith("/") else f"{_ROOT if section == 'secrets' else '/'}{target}"
     if entry is None:
-        context.account.leave(grant.at, about, f"`{section}` does not define `{quotable(source)}`")
+        builder.ledger.leave(grant.at, about, f"`{section}` does not define `{quotable(source)}`")
         return
     content, file = entry.get("content"), entry.get("file")
     if section == "secrets":
         mark = unset_mark(source)
-        known = context.secrets.by_value.get(mark)
-        value = context.project.parts[part]
+        known = builder.secrets.by_value.get(mark)
+        value = analysis.project.parts[part]
         named = (value.under("environment")[each].text for each in value.under(FILED))
         if known is None or mark not in named:
-            secret = known or context.secrets.add(source, mark, entry.at)
-            into.setdefault("files", {})[where] = format_text(context.secrets.read(secret))
-        is_given = Path(file.text).exists() if file is not None else given_value(context.project, entry)
-        context.secrets.by_value[mark].in_file = bool(is_given)
+            secret = known or builder.secrets.add(source, mark, entry.at)
+            into.setdefault("files", {})[where] = format_text(builder.secrets.read(secret))
+        is_given = Path(file.text).exists() if file is not None else given_value(analysis.project, entry)
+        builder.secrets.by_value[mark].in_file = bool(is_given)
         if file is not None and Path(file.text).is_file():
-            _ask_of_certificate(context, grant.at, about, where, text_of(Path(file.text)) or "")
-        name = context.secrets.by_value[mark].name
-        context.account.take(grant.at, about, f"the secret `{name}`", DraftedAs(reads=(name,), target=where))
+            _ask_of_certificate(builder, grant.at, about, where, text_of(Path(file.text)) or "")
+        name = builder.secrets.by_value[mark].name
+        builder.ledger.take(grant.at, about, f"the secret `{name}`", DraftedAs(reads=(name,), target=where))
         return
     if content is not None:
-        hidden = without_secrets(context, content, about, where, source)
-        into.setdefault("files", {})[where] = format_text(context.answered(hidden, content))
-        context.account.take(
+        hidden = without_secrets(builder, content, about, where, source)
+        into.setdefault("files", {})[where] = format_text(rewrite_text(builder, hidden, content))
+        builder.ledger.take(
             grant.at,
             about,
             f"a file defined in the module{answers_in(into['files'][where])}",
@@ -553,14 +565,14 @@ def _put_granted(
             read_only=True,
             same=os.path.realpath(file.text),
         )
-        _put(context, part, config, into)
-        for each in context.mounts:
+        _put(builder, part, config, into)
+        for each in analysis.mounts:
             is_inside = Path(file.text).resolve().is_relative_to(each.same)
-            if is_inside and each.is_written and not is_project_folder(context.project, each):
+            if is_inside and each.is_written and not is_project_folder(analysis.project, each):
                 why = (
                     f"the module uses a copy of {where}; check whether `{each.part}` changes the original "
                     f"in {each.target}"
                 )
-                context.account.ask(grant.at, about, why)
+                builder.ledger.ask(grant.at, about, why)
     else:
-        context.account.leave(grant.at, about, f"the content of `{to_module_name(source)}` is not available")
+        builder.ledger.leave(grant.at, about, f"the content of `{to_module_name(source)}` is not available")

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
 from itertools import islice
 
 from gitmesh.composefile.analyse import proxy
-from gitmesh.composefile.analyse.analysis import ImportContext, is_store
 from gitmesh.composefile.analyse.public_services import (
     PublicService,
     bound_to,
@@ -14,14 +12,16 @@ from gitmesh.composefile.analyse.public_services import (
     is_guess,
     is_local_name,
     is_web,
-    port_ranges,
+    port_numbers,
     scheme_of,
     was_public,
 )
 from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer, Topic
 from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.value import UNSET, ComposeValue
 from gitmesh.composefile.common.words import PORTS
+from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.core.model.mesh import Json
 
 _MOST = 20
@@ -30,7 +30,7 @@ _NO_ROUTE = ("traefik.enable", "traefik.docker.")
 
 
 def put_ports(
-    context: ImportContext,
+    builder: ModuleBuilder,
     part: str,
     value: ComposeValue,
     into: dict[str, Json],
@@ -39,28 +39,28 @@ def put_ports(
     """Require the ports of a service, and publish them. The public one is reached by its route."""
     ports: list[str] = into.setdefault("publish", [])
     if public is not None:
-        ports.append(_put_route(context, part, public, into))
+        ports.append(_put_route(builder, part, public, into))
     found: dict[tuple[int, str], tuple[ComposeValue, set[str]]] = {}
     for port in value.under("ports").values():
         listens, protocol = port.map["target"].text, port.text_at("protocol", default="tcp")
         if not listens.isdecimal():
             if listens.replace("-", "", 1).isdecimal():
-                context.account.leave(
+                builder.ledger.leave(
                     port.at, f"{part}.ports", f"{listens}: modules do not support this port range"
                 )
             else:
                 why = "the port number is unset or invalid"
-                context.account.leave(port.at, f"{part}.ports", why, topic=Topic.INVALID_PORT)
+                builder.ledger.leave(port.at, f"{part}.ports", why, topic=Topic.INVALID_PORT)
             continue
         if protocol not in ("tcp", "udp"):
             why = f"{listens}/{quotable(protocol)}: modules only support TCP and UDP ports"
-            context.account.leave(port.at, f"{part}.ports", why)
+            builder.ledger.leave(port.at, f"{part}.ports", why)
             continue
         key = (int(listens), port.text_at("published"))
         found.setdefault(key, (port, set()))[1].add(protocol)
     if excess := excess_ports(value):
         at = next((port.at for (target, _), (port, _) in found.items() if target in excess), value.at)
-        context.account.leave(
+        builder.ledger.leave(
             at,
             f"{part}.ports",
             f"{len(excess)} ports are too many to publish ({port_numbers(value, excess)}); use fewer ports, "
@@ -69,9 +69,9 @@ def put_ports(
         found = {key: each for key, each in found.items() if key[0] not in excess}
     for (target, number), (port, protocols) in found.items():
         if public is not None and target == public.port and "tcp" in protocols:
-            context.account.take(port.at, f"{part}.ports", "reachable through the route")
+            builder.ledger.take(port.at, f"{part}.ports", "reachable through the route")
             if "udp" in protocols:
-                ports.append(_put_port(context, part, port, target, number, {"udp"}))
+                ports.append(_put_port(builder, part, port, target, number, {"udp"}))
         elif public is not None and target in (443, 8443) and "tcp" in protocols:
             why = (
                 f"the route terminates TLS and forwards to port {public.port}, which must respond without a "
@@ -81,35 +81,21 @@ def put_ports(
             if number in ("443", ""):
                 why = f"{port_numbers(value, {target})} is not published: {why}"
             else:
-                ports.append(_put_port(context, part, port, target, number, protocols))
-            context.account.ask(port.at, f"{part}.ports", why)
+                ports.append(_put_port(builder, part, port, target, number, protocols))
+            builder.ledger.ask(port.at, f"{part}.ports", why)
         else:
-            ports.append(_put_port(context, part, port, target, number, protocols))
+            ports.append(_put_port(builder, part, port, target, number, protocols))
     if not ports:
         del into["publish"]
 
 
-def port_numbers(value: ComposeValue, only: Container[int] | None = None) -> str:
-    """The ports that a service listens at, or `only` these, for a list: `80/tcp, 5000-5010/udp`."""
-    found = {
-        (quotable(each.text_at("protocol", default="tcp")), int(target))
-        for each in value.under("ports").values()
-        if (target := each.map["target"].text).isdecimal() and (only is None or int(target) in only)
-    }
-    return ", ".join(
-        f"{each[0]}/{protocol}" if len(each) == 1 else f"{each[0]}-{each[-1]}/{protocol}"
-        for protocol in sorted({protocol for protocol, _ in found})
-        for each in port_ranges({number for kind, number in found if kind == protocol})
-    )
-
-
-def note_dropped_names(context: ImportContext, part: str, public: PublicService | None) -> None:
+def note_dropped_names(builder: ModuleBuilder, part: str, public: PublicService | None) -> None:
     """Leave out the names that a proxy had for a service and its route has not; without one, all of it."""
-    value = context.project.parts[part]
+    value = builder.analysis.project.parts[part]
     if public is None:
         settings = (each for each in proxy.proxy_settings(value) if not each[1].startswith(_NO_ROUTE))
         for key, _, setting in islice(settings, 1):
-            context.account.leave(
+            builder.ledger.leave(
                 setting.at, f"{part}.{key}", "this setting is for a proxy, but the service has no route"
             )
         return
@@ -118,29 +104,30 @@ def note_dropped_names(context: ImportContext, part: str, public: PublicService 
         if name != public.name or not (_is_name(name) or UNSET in name or name.isalnum()):
             shown = name if UNSET not in name else "an additional host name"
             why = "a route has exactly one full host name; require another route for this name"
-            context.account.leave(setting.at, f"{part}.{key}", f"{shown}: {why}")
+            builder.ledger.leave(setting.at, f"{part}.{key}", f"{shown}: {why}")
 
 
-def _put_route(context: ImportContext, part: str, public: PublicService, into: dict[str, Json]) -> str:
+def _put_route(builder: ModuleBuilder, part: str, public: PublicService, into: dict[str, Json]) -> str:
     """Require the port and the way to it; returns the port's name."""
-    port = context.require("http", {"host": "port", "listens": public.port})
+    analysis = builder.analysis
+    port = builder.require("http", {"host": "port", "listens": public.port})
     asks: dict[str, Json] = {"module": "route", "upstream": f"${{{port}:address}}"}
-    value = context.project.parts[part]
+    value = analysis.project.parts[part]
     if (scheme := scheme_of(value, public.port)) != "http":
         asks["scheme"] = scheme
-    if "web" in context.requires:
-        name = context.require(f"web-{part}", asks)
-        context.requires[name]["as"] = "".join(filter(str.isalnum, name))[:18]
+    if "web" in builder.requires:
+        name = builder.require(f"web-{part}", asks)
+        builder.requires[name]["as"] = "".join(filter(str.isalnum, name))[:18]
     else:
         name = "web"
-        context.requires[name] = asks
+        builder.requires[name] = asks
     for each in proxy.unsupported_settings(value):
         gate = f"routes do not restrict access; use `{name}` only if the application has its own login"
         why = gate if each.is_gate else "routes do not support this setting"
-        context.account.leave(each.value.at, f"{part}.{each.key}", f"{each.what}: {why}")
-    facts = context.facts(value)
+        builder.ledger.leave(each.value.at, f"{part}.{each.key}", f"{each.what}: {why}")
+    facts = analysis.facts(value)
     if not public.sure:
-        context.account.ask(
+        builder.ledger.ask(
             value.at,
             f"{part}.ports",
             f"the service's port is unknown, so `{port}` uses port 80; change `listens` if that is wrong",
@@ -150,13 +137,13 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
             f"the import assumes that port {public.port} serves HTTP; if it does not, change `{port}` or "
             f"remove the route `{name}`"
         )
-        context.account.ask(value.at, f"{part}.ports", why)
+        builder.ledger.ask(value.at, f"{part}.ports", why)
     if public.rivals:
         others = " or ".join(f"`{each}`" for each in public.rivals[:_MOST])
         how = (
             "add the label `caddy: NAME` with a host name to each public service, and import again with --yes"
         )
-        context.account.ask(
+        builder.ledger.ask(
             value.at,
             part,
             f"this service gets the route, but {others} could be the intended target; if so, {how}",
@@ -166,9 +153,9 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
         why = (
             f"{public.name} is routed to `{public.name_owner}` only, because routes cannot share a host name"
         )
-        context.account.leave(value.at, f"{part}.labels", f"{why}; `{name}` needs another name")
+        builder.ledger.leave(value.at, f"{part}.labels", f"{why}; `{name}` needs another name")
     if public.private:
-        context.requires[name]["optional"] = True
+        builder.requires[name]["optional"] = True
         why = (
             f"{public.private}, so the route is disabled and only the mesh's nodes can reach the service; "
             "enable the route if the service should be public"
@@ -176,27 +163,27 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
         answers = [ImportAnswer("use", name)]
         if host and _is_name(host) and not is_local_name(host):
             answers.append(ImportAnswer("set", f"{name}.name", host))
-        elif context.domain is None:
+        elif analysis.domain is None:
             answers.append(ImportAnswer("set", f"{name}.name"))
-        context.account.ask_for(value.at, part, why, *answers)
+        builder.ledger.ask_for(value.at, part, why, *answers)
         return port
     if not was_public(value):
         why = f"the route makes this service public; to keep it private, remove `{name}` from the module"
         if f"${{{name}:" in str(into):
             why += " and put the service's address in the environment variables that refer to the route"
-        context.account.ask(value.at, part, why)
+        builder.ledger.ask(value.at, part, why)
     if host is not None and _is_name(host):
-        context.values[f"{name}.name"] = host
-        context.account.take(value.at, part, f"publicly reachable at {host}", topic=Topic.ROUTE)
-    elif context.domain is not None:
-        context.account.take(
+        builder.values[f"{name}.name"] = host
+        builder.ledger.take(value.at, part, f"publicly reachable at {host}", topic=Topic.ROUTE)
+    elif analysis.domain is not None:
+        builder.ledger.take(
             value.at,
             part,
-            f"publicly reachable; the assignment gets a host name under {context.domain}",
+            f"publicly reachable; the assignment gets a host name under {analysis.domain}",
             topic=Topic.ROUTE,
         )
     else:
-        context.account.ask_for(
+        builder.ledger.ask_for(
             value.at, part, "this public service needs a host name", ImportAnswer("set", f"{name}.name")
         )
     return port
@@ -212,18 +199,19 @@ def _is_name(text: str) -> bool:
 
 
 def _put_port(
-    context: ImportContext, part: str, port: ComposeValue, target: int, number: str, protocols: set[str]
+    builder: ModuleBuilder, part: str, port: ComposeValue, target: int, number: str, protocols: set[str]
 ) -> str:
+    analysis = builder.analysis
     entry: dict[str, Json] = {"host": "port", "listens": target}
     if protocols != {"tcp"}:
         entry["protocol"] = "tcp+udp" if len(protocols) > 1 else "udp"
     if "-" in number:
         why = "a module cannot choose a host port from a range; set `number` to one port"
-        context.account.leave(port.at, f"{part}.ports", why)
+        builder.ledger.leave(port.at, f"{part}.ports", why)
     address = bound_to(port)
-    value = context.project.parts[part]
-    seems_private = is_web(target) or is_store(value) or context.contract(value) is not None
-    is_private = bool(address) or (seems_private and not context.project.runs)
+    value = analysis.project.parts[part]
+    seems_private = is_web(target) or is_store(value) or analysis.contract(value) is not None
+    is_private = bool(address) or (seems_private and not analysis.project.runs)
     if address.startswith("127.") or address in ("::1", "localhost"):
         entry["reach"] = "local"
         message = "only the node itself can reach this port, at an allocated port number"
@@ -246,11 +234,11 @@ def _put_port(
         message += "; to restrict it to the mesh, set `reach: mesh`"
     if number.isdecimal() and entry.get("reach") == "public":
         entry["number"] = int(number)
-    name = context.require(PORTS.get(target, f"port-{target}"), entry)
+    name = builder.require(PORTS.get(target, f"port-{target}"), entry)
     # The machine that the file ran on may have stood behind a router, and the node may not.
-    is_as_before = entry.get("reach") == "local" or (context.project.runs and "reach" in entry)
+    is_as_before = entry.get("reach") == "local" or (analysis.project.runs and "reach" in entry)
     if is_as_before:
-        context.account.take(port.at, f"{part}.ports", f"`{name}`: {message}", DraftedAs(reads=(name,)))
+        builder.ledger.take(port.at, f"{part}.ports", f"`{name}`: {message}", DraftedAs(reads=(name,)))
     else:
-        context.account.ask(port.at, f"{part}.ports", f"`{name}`: {message}")
+        builder.ledger.ask(port.at, f"{part}.ports", f"`{name}`: {message}")
     return name

@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from msgspec import Struct
 
 from gitmesh.composefile.analyse.addresses import own_words
-from gitmesh.composefile.analyse.analysis import ImportContext, is_store
+from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.redis import RedisServer
 from gitmesh.composefile.analyse.servers import MYSQL, Server
-from gitmesh.composefile.analyse.variable_readers import contents
 from gitmesh.composefile.common.ledger import Topic
 from gitmesh.composefile.common.previous_import import OWN_KEY
+from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.texts import requirements_read
 from gitmesh.composefile.common.words import (
     LISTS,
@@ -29,6 +29,8 @@ from gitmesh.composefile.common.words import (
     names_server,
     words,
 )
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.composefile.emit.rewrite import rename_hosts
 from gitmesh.composefile.emit.variables import image_variables
 from gitmesh.core.model.paths import is_at_or_below
 
@@ -83,48 +85,50 @@ class _Setting(Struct, frozen=True):
         return [(self.variable, self.text), *inner] if self.variable else inner
 
 
-def ask_of_leftovers(context: ImportContext) -> None:
+def ask_of_leftovers(builder: ModuleBuilder) -> None:
     """Ask about each change, with what stays and may concern it."""
-    parts = context.project.parts
-    settings = [each for part in filter(context.service, parts) for each in _settings(context, part)]
+    analysis = builder.analysis
+    parts = analysis.project.parts
+    settings = [each for part in filter(builder.container_of, parts) for each in _settings(builder, part)]
     mounts = [
         _Setting(each.part, f"the mount {each.target} of `{each.part}`", each.spelling)
-        for each in context.mounts
-        if context.service(each.part)
+        for each in analysis.mounts
+        if builder.container_of(each.part)
     ]
     built_in = [
         _Setting(part, f"`{name}` in the image of `{part}`", text, name)
-        for part in filter(context.service, parts)
-        for name, text in image_variables(context, part).items()
+        for part in filter(builder.container_of, parts)
+        for name, text in image_variables(analysis, part).items()
     ]
 
     for pattern, change in _OF_DOCKER.items():
         named = re.compile(rf"(?i)(?<![0-9.])(?:{pattern})(?!\w)")
         found = [each for each in (*settings, *mounts, *built_in) if named.search(each.text)]
-        if found := [each for each in found if not _is_set_at_start(context, each)]:
-            context.account.ask(
+        if found := [each for each in found if not _is_set_at_start(builder, each)]:
+            builder.ledger.ask(
                 parts[found[0].part].at, "Docker", change + _staying(found), topic=Topic.DOCKER_ONLY
             )
-    _ask_of_lost_names(context, [*settings, *built_in])
-    _ask_of_raw_sockets(context)
-    if context.project.runs:
+    _ask_of_lost_names(builder, [*settings, *built_in])
+    _ask_of_raw_sockets(builder)
+    if analysis.project.runs:
         return
-    _ask_of_open_stores(context)
-    for part in [*context.public, *(each for each in parts if parts[each].under("ports"))][:1]:
+    _ask_of_open_stores(builder)
+    for part in [*analysis.public, *(each for each in parts if parts[each].under("ports"))][:1]:
         change = "the service's port numbers change"
-        if context.public:
+        if analysis.public:
             change += ", and its route uses HTTPS on port 443 behind a proxy"
-            change += " (`${web:url}`, `${web:name}`)" if context.routed else " once enabled"
-        if staying := _staying(filter(_of_address(context), settings)):
-            context.account.ask(parts[part].at, f"{part}'s address", change + staying)
-    for server in context.servers.values():
-        _ask_of_server(context, server, _staying(filter(_of_server(server), settings)))
+            change += " (`${web:url}`, `${web:name}`)" if analysis.main_route else " once enabled"
+        if staying := _staying(filter(_of_address(analysis), settings)):
+            builder.ledger.ask(parts[part].at, f"{part}'s address", change + staying)
+    for server in analysis.servers.values():
+        _ask_of_server(builder, server, _staying(filter(_of_server(server), settings)))
 
 
-def _ask_of_raw_sockets(context: ImportContext) -> None:
+def _ask_of_raw_sockets(builder: ModuleBuilder) -> None:
     """Docker gives NET_RAW to every container. It lets one forge packets, so here it takes a grant."""
-    for part, value in context.project.parts.items():
-        service, facts = context.containers.get(context.names[part], {}), context.facts(value)
+    analysis = builder.analysis
+    for part, value in analysis.project.parts.items():
+        service, facts = builder.containers.get(analysis.names[part], {}), analysis.facts(value)
         has = service.get("capabilities", ())
         pings = _PINGS.search(str([service.get(key) for key in ("entrypoint", "command", "health")]))
         may_need = pings or "NET_ADMIN" in has or "network" in service or (facts and facts.raw_sockets)
@@ -134,22 +138,23 @@ def _ask_of_raw_sockets(context: ImportContext) -> None:
                 "to allow them, add NET_RAW to the container's `capabilities` in the module and grant "
                 "`cap:NET_RAW`"
             )
-            context.account.ask(value.at, "Docker", f"{why}: {how}", topic=Topic.DOCKER_ONLY)
+            builder.ledger.ask(value.at, "Docker", f"{why}: {how}", topic=Topic.DOCKER_ONLY)
 
 
-def _is_set_at_start(context: ImportContext, setting: _Setting) -> bool:
-    return f"export {setting.variable};" in str(context.service(setting.part).get("entrypoint"))
+def _is_set_at_start(builder: ModuleBuilder, setting: _Setting) -> bool:
+    return f"export {setting.variable};" in str(builder.container_of(setting.part).get("entrypoint"))
 
 
-def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> None:
+def _ask_of_lost_names(builder: ModuleBuilder, settings: Sequence[_Setting]) -> None:
+    analysis = builder.analysis
     mentions: dict[str, list[_Setting]] = {}
     for setting in settings:
-        for part in {context.service_at[host] for host in context.hosts.keys_in(setting.text)}:
+        for part in {analysis.service_by_host[host] for host in analysis.hosts_in(setting.text)}:
             mentions.setdefault(part, []).append(setting)
-    for part, name in context.names.items():
-        kept = dict.fromkeys((name, context.service(part).get("hostname", name)))
-        lost = [each for each in context.other_names(part) if each not in kept]
-        if lost and name in context.containers and len(context.containers) > 1:
+    for part, name in analysis.names.items():
+        kept = dict.fromkeys((name, builder.container_of(part).get("hostname", name)))
+        lost = [each for each in analysis.other_names(part) if each not in kept]
+        if lost and name in builder.containers and len(builder.containers) > 1:
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
             why = (
                 f"other containers reach this service only as {now}, but an image or a stored setting may "
@@ -164,13 +169,14 @@ def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> 
                 and re.search(named, each.text)
                 and holds_host(each.variable)
             ]
-            context.account.ask(
-                context.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME
+            builder.ledger.ask(
+                analysis.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME
             )
 
 
-def _settings(context: ImportContext, part: str) -> Iterator[_Setting]:
-    service = context.service(part)
+def _settings(builder: ModuleBuilder, part: str) -> Iterator[_Setting]:
+    analysis = builder.analysis
+    service = builder.container_of(part)
     for name, text in {**service.get("env", {}), **service.get("env-file", {}).get("env", {})}.items():
         yield _Setting(part, f"`{name}`", text["file"] if isinstance(text, dict) else text, name)
     check = service["health"].get("command", ()) if isinstance(service.get("health"), dict) else ()
@@ -179,12 +185,14 @@ def _settings(context: ImportContext, part: str) -> Iterator[_Setting]:
     yield _Setting(part, f"the health check of `{part}`", check)
     command = (*service.get("entrypoint", ()), *service.get("command", ()))
     yield _Setting(part, f"the command of `{part}`", "\n".join(command))
-    facts = context.facts(context.project.parts[part])
+    facts = analysis.facts(analysis.project.parts[part])
     data = facts.content if facts is not None and facts.contract else ()
-    for path, text in contents(context, part):
+    for path, text in analysis.mounted_texts(part):
         if any(is_at_or_below(path, each) for each in data):
             continue  # a database's own files are no settings
-        written = text if context.is_mounted(part, path) else "".join(map(str, context.reached((text,))))
+        written = (
+            text if builder.is_mounted(part, path) else "".join(map(str, rename_hosts(analysis, (text,))))
+        )
         lines = enumerate(written.split("\n"), 1)
         yield from (_Setting(part, path, line, line=at) for at, line in lines if not _COMMENT.match(line))
 
@@ -203,20 +211,20 @@ def _few(items: list[str], between: str) -> str:
     return between.join(items[:_MOST] + ["…"] * (len(items) > _MOST))
 
 
-def _of_address(context: ImportContext) -> Callable[[_Setting], bool]:
+def _of_address(analysis: Analysis) -> Callable[[_Setting], bool]:
     """Whether a setting has an old address, any that is no container's, or a name that speaks of the way."""
-    ports = any_of(context.ways.published)
-    hosts = {each.host for each, _ in context.ways.spoken} | context.ways.proxied.keys()
+    ports = any_of(analysis.ingress.published)
+    hosts = {each.host for each, _ in analysis.ingress.spoken} | analysis.ingress.proxied.keys()
     names = any_of(hosts - {"localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104 - nothing is bound
     old = re.compile(rf"(?:localhost|127\.0\.0\.1):{ports}(?![0-9])|(?<![\w@.-]){names}(?![\w@-]|\.\w)")
     inside = re.compile(
-        rf"(?:\w+://)?(?:\S*@)?(?:{any_of(context.hosts.values())}|\$\{{\S+:host\}})(?:[:/]\S*)?"
+        rf"(?:\w+://)?(?:\S*@)?(?:{any_of(analysis.hosts.values())}|\$\{{\S+:host\}})(?:[:/]\S*)?"
     )
-    own = {part: own_words(part, value) for part, value in context.project.parts.items()}
+    own = {part: own_words(part, value) for part, value in analysis.project.parts.items()}
 
     def may_concern(setting: _Setting, name: str, text: str) -> bool:
         is_settled = text in ("", "*", "https") or "${web:" in text or re.fullmatch(r"\$\{[^}]*\}=*", text)
-        if not context.public or is_settled or inside.fullmatch(text):
+        if not analysis.public or is_settled or inside.fullmatch(text):
             return False
         terms, host = words(name) - own[setting.part], _HOST.search(text)
         if names_server(name, own[setting.part]) and not terms & {"REDIRECT", "CALLBACK", "PUBLIC"}:
@@ -245,17 +253,18 @@ def _of_server(server: Server) -> Callable[[_Setting], bool]:
     )
 
 
-def _ask_of_server(context: ImportContext, server: Server, staying: str) -> None:
+def _ask_of_server(builder: ModuleBuilder, server: Server, staying: str) -> None:
     """The mesh's server has its own version and settings; `staying` is what its users still say of it."""
-    value = context.project.parts[server.part]
+    analysis = builder.analysis
+    value = analysis.project.parts[server.part]
     login = {name for names in server.facts.login.values() for name in names}
     # An `env_file` that it shares has the application's variables too.
     variables = value.under("environment")
     own = (name for name, each in variables.items() if server.is_called(name) or not each.apart)
     settings = [name for name in own if name not in login and not last_word(name).endswith(_USUAL)]
-    mounted = [each.target for each in context.mounted(server.part) if not each.is_written]
+    mounted = [each.target for each in analysis.mounted(server.part) if not each.is_written]
     lost = [*settings, *mounted, *value.under("configs"), *value.map.keys() & {"command"}]
-    rights = _lost_rights(context, server)
+    rights = _lost_rights(analysis, server)
     again = "then remove the module and import again before it has data"
     if isinstance(server, RedisServer):
         lost, again = [], "then import again with --yes"
@@ -273,10 +282,10 @@ def _ask_of_server(context: ImportContext, server: Server, staying: str) -> None
     change += rights
     change += f"; the server runs without {', '.join(f'`{each}`' for each in lost)}" if lost else ""
     how = f"To keep your own server, set `{OWN_KEY}: container` in this service, {again}"
-    context.account.ask(value.at, server.part, f"{change}{staying}. {how}")
+    builder.ledger.ask(value.at, server.part, f"{change}{staying}. {how}")
 
 
-def _lost_rights(context: ImportContext, server: Server) -> str:
+def _lost_rights(analysis: Analysis, server: Server) -> str:
     """A clause where its users were administrators, as the one user of PostgreSQL's image is."""
     if server.facts.contract == "postgres-database":
         return (
@@ -284,21 +293,22 @@ def _lost_rights(context: ImportContext, server: Server) -> str:
             f"`extensions` of `{server.requirement}`)"
         )
     variables = (
-        each for user in server.users for each in context.project.parts[user].under("environment").values()
+        each for user in server.users for each in analysis.project.parts[user].under("environment").values()
     )
     is_root = any(re.search(r"(?:^|//|=)root(?:$|[:@;&])", each.text) for each in variables)
     return ", which is not the root user" if is_root and not isinstance(server, RedisServer) else ""
 
 
-def _ask_of_open_stores(context: ImportContext) -> None:
+def _ask_of_open_stores(builder: ModuleBuilder) -> None:
     """Docker kept other projects from a store that asks for no login."""
-    for part, value in context.project.parts.items():
-        service = context.containers.get(context.names[part])
-        if service is None or not is_store(value) or "files" in service or part in context.public:
+    analysis = builder.analysis
+    for part, value in analysis.project.parts.items():
+        service = builder.containers.get(analysis.names[part])
+        if service is None or not is_store(value) or "files" in service or part in analysis.public:
             continue
-        if context.secrets.used.isdisjoint(requirements_read(str(service))):
+        if builder.secrets.used.isdisjoint(requirements_read(str(service))):
             why = (
                 "this service has no password, and the node's other containers can reach it; check that "
                 "you trust them"
             )
-            context.account.ask(value.at, f"{part}'s network", why)
+            builder.ledger.ask(value.at, f"{part}'s network", why)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from gitmesh.composefile.analyse.analysis import ImportContext
-from gitmesh.composefile.analyse.variable_readers import contents
 from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer
 from gitmesh.composefile.common.previous_import import entry_of
 from gitmesh.composefile.common.value import scalars
@@ -11,6 +9,7 @@ from gitmesh.composefile.common.words import (
     SecretOrigin,
     secret_origin,
 )
+from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unshared_logins import untold_logins
 from gitmesh.composefile.secrets.reused_values import admin_and_server, mail_settings
 from gitmesh.composefile.secrets.secret import ComposeSecret
@@ -22,29 +21,30 @@ _SHARED = (
 _UNTOLD = "`{}` does not receive this secret and may expect the old value"
 
 
-def put_secrets(context: ImportContext) -> None:
+def put_secrets(builder: ModuleBuilder) -> None:
     """Require the secrets that are used. It comes last: any text may show that one has to keep its value."""
-    for part, value in context.project.parts.items():
-        files = list(contents(context, part))
+    analysis = builder.analysis
+    for part, value in analysis.project.parts.items():
+        files = list(analysis.mounted_texts(part))
         texts = (" ".join(each.text for each in scalars(value)), *(text for _, text in files))
-        context.secrets.keep(mail_settings("\n".join(texts)))
+        builder.secrets.keep(mail_settings("\n".join(texts)))
         # Nothing rewrites a file that is not copied, so its passwords have to stay.
-        context.handed += [text for path, text in files if context.is_mounted(part, path)]
-    context.secrets.keep("\n".join(context.handed))
-    untold = untold_logins(context)
-    for secret in context.secrets.by_value.values():
-        if secret.name not in context.secrets.used or secret.name in context.requires:
+        builder.verbatim_texts += [text for path, text in files if builder.is_mounted(part, path)]
+    builder.secrets.keep("\n".join(builder.verbatim_texts))
+    untold = untold_logins(builder)
+    for secret in builder.secrets.by_value.values():
+        if secret.name not in builder.secrets.used or secret.name in builder.requires:
             continue
-        was = entry_of(context.before, "requires", secret.name)
+        was = entry_of(analysis.before, "requires", secret.name)
         if secret.kind is secret_origin(secret.variable) is SecretOrigin.HANDED:
             untold.pop(secret.name, None)  # its name says better whose it is
         if secret.name in untold:
-            context.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
-        context.requires[secret.name] = secret.requirement
+            builder.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
+        builder.requires[secret.name] = secret.requirement
         if both := admin_and_server(secret.aliases):
-            context.account.ask(secret.at, " and ".join(both), _SHARED.format(secret.name, both[0]))
+            builder.ledger.ask(secret.at, " and ".join(both), _SHARED.format(secret.name, both[0]))
         if secret.is_unset and was.get("module") == "secret" and not was.get("optional"):
-            context.account.take(
+            builder.ledger.take(
                 secret.at,
                 secret.variable,
                 f"no file sets this variable; the secret `{secret.name}` is kept",
@@ -52,20 +52,20 @@ def put_secrets(context: ImportContext) -> None:
             )
         elif secret.kind is SecretOrigin.HANDED:
             how = ImportAnswer("use" if secret.optional else "hand", secret.name)
-            context.account.ask_for(
+            builder.ledger.ask_for(
                 secret.at, secret.variable, _why_handed(secret, untold.get(secret.name)), how
             )
         elif secret.is_unset:
             answers = [ImportAnswer("use", secret.name)] if secret.optional else []
-            context.account.ask_for(secret.at, secret.variable, _why_unset(secret), *answers)
+            builder.ledger.ask_for(secret.at, secret.variable, _why_unset(secret), *answers)
         else:
-            is_handed = secret.name in context.secrets.handed_since
+            is_handed = secret.name in builder.secrets.handed_since
             why = (
                 "the module expects you to supply this secret"
                 if is_handed
                 else _why_made(secret, untold.get(secret.name))
             )
-            context.account.ask_for(secret.at, secret.variable, why, ImportAnswer("hand", secret.name))
+            builder.ledger.ask_for(secret.at, secret.variable, why, ImportAnswer("hand", secret.name))
 
 
 def _why_handed(secret: ComposeSecret, server: str | None) -> str:

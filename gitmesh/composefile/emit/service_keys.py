@@ -7,18 +7,20 @@ from collections.abc import Callable, Mapping
 from fractions import Fraction
 from math import ceil
 
-from gitmesh.composefile.analyse.analysis import ImportContext, is_store
+from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.common.module_schema import schema_problem
 from gitmesh.composefile.common.previous_import import entry_of
 from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.value import MARKED, ComposeValue
+from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unknown_options import is_off
 from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
 from gitmesh.core.model.mesh import Json
 
 Container = dict[str, Json]
-KeyHandler = Callable[[ImportContext, str, ComposeValue, Container], str]
+KeyHandler = Callable[[ModuleBuilder, str, ComposeValue, Container], str]
 """Puts a value into the container, and says what became of it. Raises UnsupportedValueError."""
 
 
@@ -54,34 +56,34 @@ def size(text: str) -> Json:
     return f"{ceil(amount)}{unit}" if unit else ceil(amount)
 
 
-def _command(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+def _command(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
     if not value.items:
-        if "entrypoint" not in into and not context.project.runs:
+        if "entrypoint" not in into and not builder.analysis.project.runs:
             raise UnsupportedValueError(
                 "the image's default command still runs; set `entrypoint` to replace it"
             )
         return "`command`"
-    entrypoint = _entrypoint_of(context, part)
-    if not needs_shell(context, part, value) or "-c" in entrypoint:
-        into["command"] = command_without_secrets(context, part, value, into)
+    entrypoint = _entrypoint_of(builder.analysis, part)
+    if not needs_shell(builder, part, value) or "-c" in entrypoint:
+        into["command"] = command_without_secrets(builder, part, value, into)
         return "`command`"
     # The shell has to come first: an entrypoint would take `sh -c …` for its own arguments.
     whole = value.of([*map(value.of, entrypoint), *value.items])
-    into["command"] = command_without_secrets(context, part, whole, into)
+    into["command"] = command_without_secrets(builder, part, whole, into)
     if entrypoint:
         into["entrypoint"] = [into["command"].pop(0)]
     return "`command`"
 
 
-def _entrypoint_of(context: ImportContext, part: str) -> list[str]:
-    value = context.project.parts[part]
+def _entrypoint_of(analysis: Analysis, part: str) -> list[str]:
+    value = analysis.project.parts[part]
     if "entrypoint" in value.map:
         return [each.text for each in value.map["entrypoint"].items]
-    return context.config(value).get("Entrypoint") or []
+    return analysis.config(value).get("Entrypoint") or []
 
 
-def _entrypoint(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
-    into["entrypoint"] = command_without_secrets(context, part, value, into)
+def _entrypoint(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+    into["entrypoint"] = command_without_secrets(builder, part, value, into)
     return "`entrypoint`"
 
 
@@ -90,7 +92,7 @@ def user_in(text: str) -> str:
     return "1000:1000" if MARKED.fullmatch(text) else MARKED.sub("1000", text)
 
 
-def _user(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _user(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     user = user_in(value.text)
     if not re.fullmatch(r"[A-Za-z0-9_][\w.-]*(:[A-Za-z0-9_][\w.-]*)?", user):
         raise UnsupportedValueError("invalid user or group")
@@ -98,26 +100,26 @@ def _user(_scene: ImportContext, _part: str, value: ComposeValue, into: Containe
     return "`user`" if user == value.text else f"`user`; it uses an unset variable, so it becomes {user}"
 
 
-def put_known_name(context: ImportContext, part: str, into: Container) -> None:
+def put_known_name(analysis: Analysis, part: str, into: Container) -> None:
     """Let a container answer to the name that others knew it by, since they may have stored it. One that an
     earlier import made keeps its host name: some software finds its data by that."""
     if "hostname" in into or "network" in into:
         return
-    parts = context.project.parts
-    others = [parts[each] for each in context.possible_clients[part]]
+    parts = analysis.project.parts
+    others = [parts[each] for each in analysis.possible_clients[part]]
     told = " ".join(each.text for value in others for each in value.under("environment").values())
     # A name with dots is a public one too, and would lead past the route.
-    names = [each for each in context.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
+    names = [each for each in analysis.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
     known = [each for each in names if each in re.findall(r"[\w.-]+", told)]
     known += names if len(parts) > 1 and is_store(parts[part]) else ()
-    if was := entry_of(context.before, "containers", context.names[part]):
-        name, old = context.names[part], was.get("hostname")
-        known = [old] if old and context.hosts.get(old, name) == name else []
+    if was := entry_of(analysis.before, "containers", analysis.names[part]):
+        name, old = analysis.names[part], was.get("hostname")
+        known = [old] if old and analysis.hosts.get(old, name) == name else []
     if known:
         into["hostname"] = known[0]
 
 
-def _hostname(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _hostname(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     if not _HOSTNAME.fullmatch(value.text):
         raise UnsupportedValueError(
             "not a valid lower-case host name, so the container's name is used instead"
@@ -127,7 +129,7 @@ def _hostname(_scene: ImportContext, _part: str, value: ComposeValue, into: Cont
 
 
 def _limit(key: str) -> KeyHandler:
-    def take(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    def take(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
         into.setdefault("limits", {})[key] = size(value.text) if key == "memory" else _number(value)
         return f"`limits: {{{key}}}`"
 
@@ -141,33 +143,33 @@ def _number(value: ComposeValue) -> Json:
     return int(text) if text.isdecimal() else text
 
 
-def _shm(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _shm(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     into["shm"] = size(value.text)
     return "`shm`"
 
 
-def _stop_within(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _stop_within(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     into.setdefault("stop", {})["within"] = f"{seconds(value.text)}s"
     return "`stop: {within}`"
 
 
-def _stop_signal(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _stop_signal(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     if not re.fullmatch(r"[\w+-]+", value.text):
         raise UnsupportedValueError("invalid signal")
     into.setdefault("stop", {})["signal"] = value.text.upper()
     return "`stop: {signal}`"
 
 
-def _deploy(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+def _deploy(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
     """Of what is for a swarm the limits count on one machine too."""
     for key in ("memory", "cpus"):
         limit = value.get("resources", "limits", key)
         if limit is not None:
-            _limit(key)(context, part, limit, into)
+            _limit(key)(builder, part, limit, into)
     return "`limits`"
 
 
-def _ulimits(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _ulimits(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     nofile = value.get("nofile")
     rest = sorted(set(value.map) - {"nofile"})
     if nofile is not None:
@@ -184,8 +186,8 @@ def _ulimits(_scene: ImportContext, _part: str, value: ComposeValue, into: Conta
     return "`limits: {nofile}`"
 
 
-def _grant(context: ImportContext, part: str, value: ComposeValue, what: str, *grants: str) -> str:
-    context.account.ask_for(
+def _grant(builder: ModuleBuilder, part: str, value: ComposeValue, what: str, *grants: str) -> str:
+    builder.ledger.ask_for(
         value.at,
         f"{part}.{what}",
         "this setting gives access beyond the container, so it needs an explicit grant",
@@ -194,39 +196,39 @@ def _grant(context: ImportContext, part: str, value: ComposeValue, what: str, *g
     return "; ".join(f"needs the grant `{each}`" for each in grants)
 
 
-def _privileged(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+def _privileged(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
     if value.text != "true":
         raise UnsupportedValueError("the value must be true or false")
     into["privileged"] = True
-    return _grant(context, part, value, "privileged", "privileged")
+    return _grant(builder, part, value, "privileged", "privileged")
 
 
-def _capabilities(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+def _capabilities(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
     names = list(dict.fromkeys(each.upper().removeprefix("CAP_") for each in value.map))
     if schema_problem({"capabilities": names}):
         raise UnsupportedValueError("the list contains an invalid capability")
     into["capabilities"] = names
-    return _grant(context, part, value, "cap_add", *(f"cap:{each}" for each in names))
+    return _grant(builder, part, value, "cap_add", *(f"cap:{each}" for each in names))
 
 
-def _network_mode(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+def _network_mode(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
     if value.text == "host":
         into["network"] = "host"
-        return _grant(context, part, value, "network_mode", "host-network")
+        return _grant(builder, part, value, "network_mode", "host-network")
     raise UnsupportedValueError(
         "this network mode is not supported, so the container joins the module's network and reaches the "
         "internet directly, without a VPN"
     )
 
 
-def _pid(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+def _pid(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
     if value.text != "host":
         raise UnsupportedValueError("only `pid: host` is supported")
     into["pid"] = "host"
-    return _grant(context, part, value, "pid", "host-pid")
+    return _grant(builder, part, value, "pid", "host-pid")
 
 
-def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+def _tmpfs(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
     dropped: set[str] = set()
     for each in value.map:
         path, _, options = each.partition(":")
@@ -253,7 +255,7 @@ def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Contain
     return f"`tmpfs` of size {', '.join(map(str, into['tmpfs'].values()))}"
 
 
-def _tty(_context: ImportContext, _part: str, _value: ComposeValue, into: Container) -> str:
+def _tty(_builder: ModuleBuilder, _part: str, _value: ComposeValue, into: Container) -> str:
     into["tty"] = True
     return "`tty`"
 

@@ -7,11 +7,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from gitmesh.composefile.analyse.analysis import ImportContext, short_image
+from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.variable_readers import other_reader
 from gitmesh.composefile.common.ledger import DraftedAs, Topic, UnsupportedValueError
 from gitmesh.composefile.common.previous_import import section
 from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.services import short_image
 from gitmesh.composefile.common.texts import (
     answers_in,
     fields_read,
@@ -29,6 +30,9 @@ from gitmesh.composefile.common.words import (
     needs_value,
     to_module_name,
 )
+from gitmesh.composefile.emit.builder import ModuleBuilder
+from gitmesh.composefile.emit.rewrite import rewrite_value
+from gitmesh.composefile.secrets.file_variables import FILE_AFFIX, FILED
 from gitmesh.composefile.secrets.patterns import ARGUMENTS, PASSWORD_OPTIONS
 from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.model.file_formats import UnwritableError, write_env, write_environment
@@ -37,8 +41,6 @@ from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Ref, Text, references, with_placeholders
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
-_OF_FILE = re.compile(r"(?i)_+FILE$|^FILE_+")
-_SECRETS = "/run/secrets/"
 _SHELL_QUESTION = "does the image include `sh`?"
 """Asked wherever a module starts a shell that the service did without."""
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
@@ -53,70 +55,72 @@ USER_IDS = (("PUID", "PGID"), ("USER_UID", "USER_GID"), ("USERMAP_UID", "USERMAP
 _THERE = ("/run/secrets", "/dev")
 
 
-def holds_secret(context: ImportContext, text: Text) -> bool:
+def holds_secret(builder: ModuleBuilder, text: Text) -> bool:
     """Whether the text reads a secret answer."""
-    return any(_is_secret(context, each) for each in references(text))
+    return any(_is_secret(builder, each) for each in references(text))
 
 
-def _is_secret(context: ImportContext, ref: Ref) -> bool:
-    return ref.requirement in context.secrets.names or ref.field == "password"
+def _is_secret(builder: ModuleBuilder, ref: Ref) -> bool:
+    return ref.requirement in builder.secrets.names or ref.field == "password"
 
 
-def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> None:
+def put_variables(builder: ModuleBuilder, part: str, into: dict[str, Json]) -> None:
     """The variables of a service: plain ones as they are, secret ones as a file where the image is known to
     take one, else by its environment with the reason."""
-    value = context.project.parts[part]
+    analysis = builder.analysis
+    value = analysis.project.parts[part]
     environment = value.under("environment")
-    more = {name: value.of("") for name in context.wired.get(part, {}) if name not in environment}
+    more = {name: value.of("") for name in analysis.wired.get(part, {}) if name not in environment}
     for name, setting in {**environment, **more}.items():
         about = f"{part}.environment.{quotable(value.text_at(FILED, name, default=name))}"
         if not _NAME.fullmatch(name):
-            context.account.leave(
+            builder.ledger.leave(
                 setting.at, about, "the environment variable name is invalid; write `NAME=value`"
             )
             continue
-        if _stays_unset(context, part, name, setting):
+        if _stays_unset(builder, part, name, setting):
             how = "if your shell set it, add it to `.env` and import again with --yes"
-            context.account.take(setting.at, about, "unset, as in Compose")
-            context.account.ask(setting.at, name, f"no file sets this variable, so it stays unset; {how}")
+            builder.ledger.take(setting.at, about, "unset, as in Compose")
+            builder.ledger.ask(setting.at, name, f"no file sets this variable, so it stays unset; {how}")
             continue
-        text = _text(context, part, name, setting)
+        text = _text(builder, part, name, setting)
         try:
-            taken = _put(context, part, name, text, into)
+            taken = _put(builder, part, name, text, into)
         except UnwritableError as wrong:
-            context.account.leave(setting.at, about, f"{wrong} (use `files` in the module)")
+            builder.ledger.leave(setting.at, about, f"{wrong} (use `files` in the module)")
             continue
         if text != join_literals([setting.text]):
             taken += f"; it {'is new:' if name in more else 'becomes'} {_abridged(format_text(text))}"
-        context.account.take(setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text))))
+        builder.ledger.take(setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text))))
         zone = setting.text.removeprefix("Etc/") if name == "TZ" and UNSET not in setting.text else ""
-        if zone not in ("", context.timezone):
+        if zone not in ("", analysis.timezone):
             why = (
-                f"the service now uses the mesh's time zone, {context.timezone}; to change it, set "
+                f"the service now uses the mesh's time zone, {analysis.timezone}; to change it, set "
                 "`timezone` in mesh.yaml"
             )
-            context.account.ask(setting.at, "TZ", why)
+            builder.ledger.ask(setting.at, "TZ", why)
         if UNSET in setting.text and fields_read(text, "web"):
             why = (
                 "this value uses an unset variable, so the route's address is filled in; check that this "
                 "is the intended address"
             )
-            context.account.ask(setting.at, about, why)
+            builder.ledger.ask(setting.at, about, why)
         # Of `TZ` the module has the mesh's, and nothing of what went on behind it.
-        if not context.project.runs and (doubt := _doubt(name, (zone,) if zone else text)):
-            context.account.ask(setting.at, about, doubt)
+        if not analysis.project.runs and (doubt := _doubt(name, (zone,) if zone else text)):
+            builder.ledger.ask(setting.at, about, doubt)
 
 
-def _stays_unset(context: ImportContext, part: str, name: str, value: ComposeValue) -> bool:
+def _stays_unset(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> bool:
     """Whether it is a plain setting that is only passed on, for which compose sets none. An empty one
     would override the image's default. What the last import asked an assignment for stays."""
+    analysis = builder.analysis
     mark = unset_mark(name)
-    if value.text != mark or value.variables or name in ("TZ", *context.wired.get(part, ())):
+    if value.text != mark or value.variables or name in ("TZ", *analysis.wired.get(part, ())):
         return False
-    if mark in context.secrets.by_value or may_hold_login(name) or is_secret(name, "x"):
+    if mark in builder.secrets.by_value or may_hold_login(name) or is_secret(name, "x"):
         return False
-    is_address = context.routed is not None and context.routed.renamed(name, (mark,)) != (mark,)
-    return not is_address and to_module_name(name) not in section(context.before, "requires")
+    is_address = analysis.main_route is not None and analysis.main_route.renamed(name, (mark,)) != (mark,)
+    return not is_address and to_module_name(name) not in section(analysis.before, "requires")
 
 
 def _abridged(written: str) -> str:
@@ -151,49 +155,50 @@ def _doubt(name: str, value: Text) -> str:
     return ""
 
 
-def _text(context: ImportContext, part: str, name: str, value: ComposeValue) -> Text:
-    wired = context.wired.get(part, {}).get(name)
+def _text(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> Text:
+    wired = builder.analysis.wired.get(part, {}).get(name)
     if wired is not None:
         return wired
-    if (number := user_id(context, name, value)) != value.text:
+    if (number := user_id(builder.analysis, name, value)) != value.text:
         return (number,)
     if name == "TZ":
-        context.requires.setdefault("mesh", {"mesh": "facts"})
+        builder.requires.setdefault("mesh", {"mesh": "facts"})
         return (Ref("mesh", "timezone"),)
-    secret = context.secrets.apart(name, value.text) or context.secrets.by_value.get(value.text)
+    secret = builder.secrets.apart(name, value.text) or builder.secrets.by_value.get(value.text)
     if secret is not None and (is_secret(name, value.text) or looks_generated(value.text)):
-        return context.secrets.read(secret)
-    return context.text(value, name)
+        return builder.secrets.read(secret)
+    return rewrite_value(builder, value, name)
 
 
-def user_id(context: ImportContext, name: str, value: ComposeValue) -> str:
+def user_id(analysis: Analysis, name: str, value: ComposeValue) -> str:
     """A variable's text; 1000 for a user's or group's number that only the shell knew, as for `user`. What
     the last import asked an assignment for stays."""
     if not any(name in pair for pair in USER_IDS) or not value.variables or not MARKED.fullmatch(value.text):
         return value.text
-    was_asked = to_module_name(value.variables[-1]) in section(context.before, "requires")
+    was_asked = to_module_name(value.variables[-1]) in section(analysis.before, "requires")
     return value.text if was_asked else "1000"
 
 
-def _put(context: ImportContext, part: str, name: str, text: Text, into: dict[str, Json]) -> str:
+def _put(builder: ModuleBuilder, part: str, name: str, text: Text, into: dict[str, Json]) -> str:
     """Write the variable, and say how."""
-    if not holds_secret(context, text):
+    analysis = builder.analysis
+    if not holds_secret(builder, text):
         write_environment({name: with_placeholders(text)})
         into.setdefault("env", {})[name] = format_text(text)
         return "`env`"
-    value = context.project.parts[part]
-    facts = context.facts(value)
+    value = analysis.project.parts[part]
+    facts = analysis.facts(value)
     filed = value.get(FILED, name)
     file = filed.text if filed is not None else None if facts is None else facts.file_for(name)
-    reader = other_reader(context, part, name) if file is not None and filed is None else ""
+    reader = other_reader(analysis, part, name) if file is not None and filed is None else ""
     if reader:
         file = None
-    if file is None and name.isidentifier() and not _fits_env_file(context, name, text):
+    if file is None and name.isidentifier() and not _fits_env_file(builder, name, text):
         file = f"{name}_FILE"
         if file in value.under("environment"):
             raise UnwritableError(f"an `env-file` cannot hold this value, and `{file}` is already in use")
-        context.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
-    optional = _optional(context, text)
+        builder.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
+    optional = _optional(builder, text)
     there = into if optional is None else into.setdefault("when", {}).setdefault(optional, {})
     if file is not None:
         there.setdefault("env", {})[file] = {"file": format_text(text)}
@@ -220,13 +225,13 @@ def _put_in_environment(into: dict[str, Json], name: str, text: str, reason: str
         env_file["reason"] += f" {reason}"
 
 
-def _fits_env_file(context: ImportContext, name: str, text: Text) -> bool:
+def _fits_env_file(builder: ModuleBuilder, name: str, text: Text) -> bool:
     """Whether a node can write the text there, with the values that will be handed over."""
-    secrets = filter(None, (context.secrets.by_name.get(each.requirement) for each in references(text)))
+    secrets = filter(None, (builder.secrets.by_name.get(each.requirement) for each in references(text)))
     handed = {
         each.name: each.value
         for each in secrets
-        if each.kind is SecretOrigin.HANDED or each.name in context.secrets.handed_since
+        if each.kind is SecretOrigin.HANDED or each.name in builder.secrets.handed_since
         if UNSET not in each.value
     }
     pieces = (each if isinstance(each, str) else handed.get(each.requirement, "x") for each in text)
@@ -237,9 +242,13 @@ def _fits_env_file(context: ImportContext, name: str, text: Text) -> bool:
     return True
 
 
-def _started_by(context: ImportContext, part: str) -> tuple[list[str], list[str]] | None:
+def _started_by(builder: ModuleBuilder, part: str) -> tuple[list[str], list[str]] | None:
     """The entrypoint and the command of a drafted container, be they its image's; None where not known."""
-    container, config = context.containers[context.names[part]], context.config(context.project.parts[part])
+    analysis = builder.analysis
+    container, config = (
+        builder.containers[analysis.names[part]],
+        analysis.config(analysis.project.parts[part]),
+    )
     if "entrypoint" in container:
         return container["entrypoint"], container.get("command", [])
     if not config:
@@ -250,27 +259,28 @@ def _started_by(context: ImportContext, part: str) -> tuple[list[str], list[str]
     return entrypoint, container.get("command", command)
 
 
-def image_variables(context: ImportContext, part: str) -> dict[str, str]:
+def image_variables(analysis: Analysis, part: str) -> dict[str, str]:
     """Those that a service has from its image alone."""
-    value = context.project.parts[part]
+    value = analysis.project.parts[part]
     own = value.under("environment")
-    return {name: text for name, text in context.image_env(value).items() if name not in own}
+    return {name: text for name, text in analysis.image_env(value).items() if name not in own}
 
 
-def put_exports(context: ImportContext, part: str) -> None:
+def put_exports(builder: ModuleBuilder, part: str) -> None:
     """Let a shell set variables before the entrypoint: those that no `env-file` can hold, and those with
     Docker's name server, since podman's has another address in each network."""
-    names, start = context.exported.get(part, {}), _started_by(context, part)
-    into, line = context.containers[context.names[part]], context.project.parts[part].at
+    analysis = builder.analysis
+    names, start = builder.exported.get(part, {}), _started_by(builder, part)
+    into, line = builder.containers[analysis.names[part]], analysis.project.parts[part].at
     script = "".join(f'{each}=$(cat "${each}_FILE"); export {each}; unset {each}_FILE; ' for each in names)
-    for name, text in {**image_variables(context, part), **into.get("env", {})}.items():
+    for name, text in {**image_variables(analysis, part), **into.get("env", {})}.items():
         if text == _DOCKERS_DNS and name.isidentifier() and start is not None:
             script += f"{name}=$({_NAME_SERVER}); export {name}; "
             why = (
                 "this variable names Docker's DNS server, so `sh` sets it to the node's DNS server before "
                 "the entrypoint"
             )
-            context.account.ask(
+            builder.ledger.ask(
                 line, f"{part}.environment.{name}", f"{why}: {_SHELL_QUESTION}", topic=Topic.NEEDS_SHELL
             )
     for name, at in names.items():
@@ -280,9 +290,9 @@ def put_exports(context: ImportContext, part: str) -> None:
         )
         if start is None:
             how = "set the image's `entrypoint` and `command` in the Compose file and import again"
-            context.account.leave(at, about, f"{why}; if the image does not read that variable, {how}")
+            builder.ledger.leave(at, about, f"{why}; if the image does not read that variable, {how}")
         else:
-            context.account.ask(
+            builder.ledger.ask(
                 at,
                 about,
                 f"{why}, which `sh` reads before the entrypoint: {_SHELL_QUESTION}",
@@ -290,7 +300,7 @@ def put_exports(context: ImportContext, part: str) -> None:
             )
     if script and start is not None:
         if "entrypoint" not in into:
-            context.account.take(line, f"{part}.entrypoint", COPIED)
+            builder.ledger.take(line, f"{part}.entrypoint", COPIED)
         into["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
         if start[1]:
             into["command"] = start[1]
@@ -300,38 +310,12 @@ def put_exports(context: ImportContext, part: str) -> None:
             health["command"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *health["command"]]
 
 
-def _optional(context: ImportContext, text: Text) -> str | None:
+def _optional(builder: ModuleBuilder, text: Text) -> str | None:
     """The requirement that the text reads alone, where it is optional."""
     if len(text) != 1 or not isinstance(text[0], Ref):
         return None
-    secret = context.secrets.by_name.get(text[0].requirement)
+    secret = builder.secrets.by_name.get(text[0].requirement)
     return secret.name if secret is not None and secret.optional else None
-
-
-FILED = "x-filed"
-"""Of a service: the variables that name a file, by those that would hold its content."""
-
-
-def with_secrets_named(part: ComposeValue) -> ComposeValue:
-    """The service with `X` where it says `X_FILE: /run/secrets/y`, so that who shares `y` is seen. In the
-    end it is a file again."""
-    granted = {
-        f"{_SECRETS}{target.removeprefix(_SECRETS)}": each for target, each in part.under("secrets").items()
-    }
-    variables: dict[str, ComposeValue] = {}
-    filed: dict[str, ComposeValue] = {}
-    for name, value in part.under("environment").items():
-        plain = _OF_FILE.sub("", name)
-        if value.text in granted and plain != name:
-            source = granted[value.text].map["source"].text
-            variables[plain] = value.of(unset_mark(source))
-            filed[plain] = value.of(name)
-        else:
-            variables[name] = value
-    if not filed:
-        return part
-    environment = part.map["environment"]
-    return part.of({**part.map, "environment": environment.of(variables), FILED: environment.of(filed)})
 
 
 def own_paths(container: dict[str, Json]) -> list[str]:
@@ -355,13 +339,13 @@ def put_image_paths(into: dict[str, Json]) -> None:
 
 
 def command_without_secrets(
-    context: ImportContext, part: str, value: ComposeValue, into: dict[str, Json], *, literal: bool = False
+    builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json], *, literal: bool = False
 ) -> list[str]:
     """The words of a command, as a module's file has them. A secret among them is read from the environment
     by a shell, since whoever looks at a container sees its command. Where only a `literal` command may stand,
     every answer is read so. Raises UnsupportedValueError."""
-    texts = _words(context, part, value)
-    read = {each for text in texts for each in references(text) if literal or _is_secret(context, each)}
+    texts = _words(builder, part, value)
+    read = {each for text in texts for each in references(text) if literal or _is_secret(builder, each)}
     if not read:
         return [format_text(each) for each in texts]
     first = texts[0][0] if texts and texts[0] and isinstance(texts[0][0], str) else ""
@@ -369,14 +353,14 @@ def command_without_secrets(
         raise UnsupportedValueError(
             "the entrypoint's arguments contain a secret; pass it as an environment variable or a file"
         )
-    known = {each: _variable(context, part, each, into) for each in sorted(read, key=str)}
+    known = {each: _variable(builder, part, each, into) for each in sorted(read, key=str)}
     is_script = not literal and into.get("entrypoint", [])[-1:] == ["-c"]
     if _is_script(value) or is_script:
         return [format_text(_by_variables(text, known, quoted=False)) for text in texts]
     if first not in _SHELLS and not first.endswith(".sh"):
         how = "If not, pass the value as an environment variable or a file"
         about = f"{part}.{'healthcheck' if literal else 'command'}"
-        context.account.ask(
+        builder.ledger.ask(
             value.at,
             about,
             f"`sh` expands the variables in this command: {_SHELL_QUESTION} {how}",
@@ -388,9 +372,9 @@ def command_without_secrets(
     return ["sh", "-c", format_text(join_literals(line))]
 
 
-def needs_shell(context: ImportContext, part: str, value: ComposeValue) -> bool:
+def needs_shell(builder: ModuleBuilder, part: str, value: ComposeValue) -> bool:
     """Whether a command has a secret in it, and no shell of its own that could read that."""
-    return not _is_script(value) and any(holds_secret(context, each) for each in _words(context, part, value))
+    return not _is_script(value) and any(holds_secret(builder, each) for each in _words(builder, part, value))
 
 
 def _is_script(command: ComposeValue) -> bool:
@@ -398,51 +382,51 @@ def _is_script(command: ComposeValue) -> bool:
     return first in _SHELLS and any(re.fullmatch("-[a-z]*c[a-z]*", each) for each in rest)
 
 
-def _words(context: ImportContext, part: str, command: ComposeValue) -> list[Text]:
+def _words(builder: ModuleBuilder, part: str, command: ComposeValue) -> list[Text]:
     short = {PASSWORD_OPTIONS.get(each.text.rpartition("/")[2]) for each in command.items[:1]}
     for before, each in pairwise(command.items):
         if before.text in short and not is_reference(each.text):
-            context.secrets.add("password", each.text, each.at, SecretOrigin.HANDED)
+            builder.secrets.add("password", each.text, each.at, SecretOrigin.HANDED)
             break
     return [
-        _of_place(context, command.items[: index + 1])
-        or _of_option(context, before, each)
-        or _reached(context, part, each)
+        _of_place(builder, command.items[: index + 1])
+        or _of_option(builder, before, each)
+        or _reached(builder, part, each)
         for index, (before, each) in enumerate(pairwise((*command.items[:1], *command.items)))
     ]
 
 
-def _of_place(context: ImportContext, words: Sequence[ComposeValue]) -> Text | None:
+def _of_place(builder: ModuleBuilder, words: Sequence[ComposeValue]) -> Text | None:
     """The last of a command's first `words` where the program takes a password at that place."""
     line, last = " ".join(each.text for each in words), words[-1]
     for found in (found for pattern in ARGUMENTS for found in pattern.finditer(line)):
         if line[found.start("value") :] == last.text and not is_reference(last.text):
-            return context.secrets.read(context.secrets.known_or_added("password", last.text, last.at))
+            return builder.secrets.read(builder.secrets.known_or_added("password", last.text, last.at))
     return None
 
 
-def _of_option(context: ImportContext, before: ComposeValue, value: ComposeValue) -> Text | None:
+def _of_option(builder: ModuleBuilder, before: ComposeValue, value: ComposeValue) -> Text | None:
     """The word where it is the secret of the option before it: `--requirepass x`, `-a x`."""
     option, text = before.text, value.text
     is_value = not text.startswith("-") and not is_reference(text)
     named = option.startswith("--") and "=" not in option and is_secret(option, text) and is_value
     if before is value or not (
-        named or (option in ("-a", "-p", "-P", "-pw") and text in context.secrets.by_value)
+        named or (option in ("-a", "-p", "-P", "-pw") and text in builder.secrets.by_value)
     ):
         return None
-    return context.secrets.read(
-        context.secrets.add(option, text, value.at) if named else context.secrets.by_value[text]
+    return builder.secrets.read(
+        builder.secrets.add(option, text, value.at) if named else builder.secrets.by_value[text]
     )
 
 
-def _reached(context: ImportContext, part: str, value: ComposeValue) -> Text:
+def _reached(builder: ModuleBuilder, part: str, value: ComposeValue) -> Text:
     """Servers come first: once its password is an answer, a login is no longer known as theirs."""
     text: Text = (value.text,)
-    for server in context.servers.values():
+    for server in builder.analysis.servers.values():
         if part in server.users:
             text = server.rewritten(text)
-    rest = ((each,) if isinstance(each, Ref) else context.text(value.of(each)) for each in text)
-    return context.secrets.without_words(join_literals([piece for each in rest for piece in each]), 6)
+    rest = ((each,) if isinstance(each, Ref) else rewrite_value(builder, value.of(each)) for each in text)
+    return builder.secrets.without_words(join_literals([piece for each in rest for piece in each]), 6)
 
 
 def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text:
@@ -459,29 +443,30 @@ def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text
     return join_literals(pieces)
 
 
-def _variable(context: ImportContext, part: str, ref: Ref, into: dict[str, Json]) -> str:
+def _variable(builder: ModuleBuilder, part: str, ref: Ref, into: dict[str, Json]) -> str:
     """The variable that has the answer in this container; a new one where none has."""
+    analysis = builder.analysis
     secret, plain = into.get("env-file", {}).get("env", {}), into.get("env", {})
-    exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in context.exported.get(part, ())}
-    value = context.project.parts[part]
+    exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in builder.exported.get(part, ())}
+    value = analysis.project.parts[part]
     # Without a known entrypoint no shell can come before it, and the command would read an empty password.
-    can_export = "entrypoint" in value.map or bool(context.config(value))
+    can_export = "entrypoint" in value.map or bool(analysis.config(value))
     for name, text in {**secret, **plain, **(exported if can_export else {})}.items():
         if text == str(ref):
             return str(name)
     name = re.sub(r"[^A-Z0-9]+", "_", f"{ref.requirement}_{ref.field}".upper()).removesuffix("_VALUE")
     # An entrypoint ends where it finds both a variable and the one that names its file.
-    filed = {_OF_FILE.sub("", each) for each in (*plain, *secret)}
+    filed = {FILE_AFFIX.sub("", each) for each in (*plain, *secret)}
     while name in {*plain, *secret, *filed}:
         name += "_"
-    if not _is_secret(context, ref):
+    if not _is_secret(builder, ref):
         into.setdefault("env", {})[name] = str(ref)
         return name
     # The vault may have such a value from the last import, whatever the files say now.
-    was_exported = f"export {name};" in str(section(context.before, "containers").get(context.names[part]))
-    if can_export and (was_exported or not _fits_env_file(context, name, (ref,))):
+    was_exported = f"export {name};" in str(section(analysis.before, "containers").get(analysis.names[part]))
+    if can_export and (was_exported or not _fits_env_file(builder, name, (ref,))):
         into.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}
-        context.exported.setdefault(part, {})[name] = value.at
+        builder.exported.setdefault(part, {})[name] = value.at
         return name
     reason = f"A command reads `{name}` from the environment, because its arguments are not private."
     _put_in_environment(into, name, str(ref), reason)

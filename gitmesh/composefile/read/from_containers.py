@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from gitmesh.composefile.common.value import ComposeLine, ComposeValue
+from gitmesh.composefile.common.value import ComposeLine, ComposeProblem, ComposeValue
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.long_forms import long_form
 from gitmesh.core.adopt.inspect_output import RunningContainer
@@ -40,16 +40,15 @@ _TIMES = {"Interval": "interval", "Timeout": "timeout", "StartPeriod": "start_pe
 
 def project_of(name: str, running: Sequence[tuple[RunningContainer, Mapping[str, Json]]]) -> Project:
     """The project of containers, each beside the configuration of its image."""
-    project = Project(name, Path(), runs=True)
+    parts = {}
+    problems: list[ComposeProblem] = []
     for container, image in running:
         settings = {key: each for key, each in _keys(container, image).items() if each}
         # Of replicas the first by name is the service, as it is when they are held against the module.
         first = min(each.name for each, _ in running if each.part == container.part)
         part = container.part if container.name == first else container.name
-        project.parts[part] = long_form(
-            _value(settings, ComposeLine(container.name, 1)), Path(), project.problems
-        )
-    return project
+        parts[part] = long_form(_value(settings, ComposeLine(container.name, 1)), Path(), problems)
+    return Project(name, Path(), parts, problems=tuple(problems), runs=True)
 
 
 def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, Json]:

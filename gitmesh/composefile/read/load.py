@@ -6,11 +6,12 @@ from __future__ import annotations
 import os
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import reduce
 from pathlib import Path
+from types import MappingProxyType
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.composefile.common.value import (
@@ -40,7 +41,7 @@ _SECTIONS = ("services", "volumes", "networks", "configs", "secrets")
 _REMOTE = re.compile(r"(?:[a-z][a-z0-9+.-]*://|git@|oci:)")
 
 
-class Project(Struct):
+class Project(Struct, frozen=True):
     """What the files say together, each service in its long form.
 
     `asleep` are the services that wait for a profile which is not on, `variables` what `.env` says, and
@@ -49,14 +50,14 @@ class Project(Struct):
 
     name: str
     folder: Path
-    parts: dict[str, ComposeValue] = field(default_factory=dict)
-    asleep: dict[str, ComposeValue] = field(default_factory=dict)
-    sections: dict[str, dict[str, ComposeValue]] = field(default_factory=dict)
-    rest: dict[str, ComposeValue] = field(default_factory=dict)
-    variables: Variables = field(default_factory=dict)
-    problems: list[ComposeProblem] = field(default_factory=list)
+    parts: Mapping[str, ComposeValue] = MappingProxyType({})
+    asleep: Mapping[str, ComposeValue] = MappingProxyType({})
+    sections: Mapping[str, Mapping[str, ComposeValue]] = MappingProxyType({})
+    rest: Mapping[str, ComposeValue] = MappingProxyType({})
+    variables: Variables = MappingProxyType({})
+    problems: tuple[ComposeProblem, ...] = ()
     runs: bool = False
-    env_files: dict[str, bool] = field(default_factory=dict)
+    env_files: Mapping[str, bool] = MappingProxyType({})
     """Whether each file of variables that was looked for is there, by its path from `folder`."""
     stand_in: Path | None = None
     """The `env_file` that was read as `--env-file` would have it read."""
@@ -122,13 +123,13 @@ def lacking_variables(project: Project) -> set[str]:
 def _stand_in(project: Project) -> Path | None:
     """The `env_file` that has most of the variables which the compose files lack. Such a project is run with
     `--env-file`; read without, its services would get different secrets for one password."""
-    paths, lacking = _env_files(project), lacking_variables(project)
+    paths, lacking = _env_files(project.parts), lacking_variables(project)
     has = {path: len(lacking & _variables(path, {}, []).keys()) for path in paths} if lacking else {}
     return max(has, key=has.__getitem__) if any(has.values()) else None
 
 
-def _env_files(project: Project) -> list[Path]:
-    entries = (each for part in project.parts.values() for each in part.under("env_file").values())
+def _env_files(parts: Mapping[str, ComposeValue]) -> list[Path]:
+    entries = (each for part in parts.values() for each in part.under("env_file").values())
     return [Path(each.map["path"].text) for each in entries]
 
 
@@ -145,23 +146,32 @@ def _load(files: Sequence[Path], profiles: Iterable[str], within: Path | None, m
     document = without_resets(reduce(merge_values, layers))
     name = document.get("name")
     project_name = _name(name.text) if name else variables["COMPOSE_PROJECT_NAME"]
-    project = Project(project_name, folder, variables=variables, problems=problems, stand_in=more)
-    project.sections = {each: document.map[each].map for each in _SECTIONS if each in document.map}
-    project.rest = {key: value for key, value in document.map.items() if key not in _SECTIONS}
-    named, services = set(profiles), project.sections.get("services", {}).values()
+    named, services = set(profiles), document.under("services").values()
     unknown = sorted(named - {"*"} - {name for part in services for name in part.under("profiles")})
     problems += [
         ComposeProblem(ComposeLine(str(files[0]), 1), f"no service has the profile `{odd}`")
         for odd in unknown
     ]
     on = {*named, *variables.get("COMPOSE_PROFILES", "").split(",")}
-    for called, part in project.sections.pop("services", {}).items():
+    active: dict[str, ComposeValue] = {}
+    inactive: dict[str, ComposeValue] = {}
+    for called, part in document.under("services").items():
         wanted = part.under("profiles")
-        awake = not wanted or on & {*wanted, "*"}
-        (project.parts if awake else project.asleep)[called] = _with_environment(part, variables, problems)
-    sought = [(within or folder) / ".env", folder / ".env", *_env_files(project)]
-    project.env_files = {os.path.relpath(each, folder): each.is_file() for each in sought}
-    return project
+        is_active = not wanted or on & {*wanted, "*"}
+        (active if is_active else inactive)[called] = _with_environment(part, variables, problems)
+    sought = [(within or folder) / ".env", folder / ".env", *_env_files(active)]
+    return Project(
+        name=project_name,
+        folder=folder,
+        parts=active,
+        asleep=inactive,
+        sections={key: document.under(key) for key in _SECTIONS if key in document.map and key != "services"},
+        rest={key: value for key, value in document.map.items() if key not in _SECTIONS},
+        variables=variables,
+        problems=tuple(problems),
+        env_files={os.path.relpath(each, folder): each.is_file() for each in sought},
+        stand_in=more,
+    )
 
 
 def _name(text: str) -> str:
@@ -207,7 +217,9 @@ def _file(
     for raw in documents(_text(path), str(path), problems):
         document = validate_document(interpolate(raw, variables, problems), problems)
         document = _long(document, base, problems)
-        for each in _included(document, base, variables, problems, opened):
+        includes = document.items_at("include")
+        document = document.of({key: each for key, each in document.map.items() if key != "include"})
+        for each in _included(includes, base, variables, problems, opened):
             document = merge_values(each, document)
         parts = document.get("services")
         if parts is not None:
@@ -242,14 +254,13 @@ def _located(value: ComposeValue, base: Path) -> ComposeValue:
 
 
 def _included(
-    document: ComposeValue,
+    includes: Iterable[ComposeValue],
     base: Path,
     variables: Variables,
     problems: list[ComposeProblem],
     opened: tuple[Path, ...],
 ) -> Iterable[ComposeValue]:
-    included = document.map.pop("include", None)
-    for each in included.items if included is not None else ():
+    for each in includes:
         entry = each if each.map else each.of({"path": each})
         if "path" not in entry.map:
             problems.append(ComposeProblem(each.at, "`include`: the entry names no file", "set `path: FILE`"))
@@ -295,7 +306,7 @@ def _unopened(source: str, path: Path, opened: tuple[Path, ...]) -> str:
 
 def _extended(
     name: str,
-    parts: dict[str, ComposeValue],
+    parts: Mapping[str, ComposeValue],
     base: Path,
     variables: Variables,
     problems: list[ComposeProblem],

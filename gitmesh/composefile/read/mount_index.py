@@ -4,13 +4,14 @@ folder that one service writes is no configuration for another."""
 from __future__ import annotations
 
 import os
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.composefile.common.grouping import grouped
 from gitmesh.composefile.common.value import UNSET, ComposeValue
 from gitmesh.composefile.common.words import LISTS, words
 from gitmesh.composefile.read.load import Project
@@ -59,28 +60,26 @@ class MountIndex:
     """A project's mounts, indexed by service, by source and by the folders above each source."""
 
     def __init__(self, mounts: Iterable[ServiceMount]) -> None:
-        self._mounts = list(mounts)
-        self.by_service: dict[str, list[ServiceMount]] = defaultdict(list)
-        self.by_source: dict[str, list[ServiceMount]] = defaultdict(list)
-        self._at: dict[PurePosixPath, list[int]] = defaultdict(list)
-        self._below: dict[PurePosixPath, list[ServiceMount]] = defaultdict(list)
-        for position, each in enumerate(self._mounts):
-            self.by_service[each.part].append(each)
-            self.by_source[each.same].append(each)
-            self._at[PurePosixPath(each.same)].append(position)
-            for parent in PurePosixPath(each.same).parents[:-1]:
-                self._below[parent].append(each)
+        self._mounts = mounts = tuple(mounts)
+        self.by_service: Final = grouped((each.part, each) for each in mounts)
+        self.by_source: Final = grouped((each.same, each) for each in mounts)
+        self._at = grouped((PurePosixPath(each.same), position) for position, each in enumerate(mounts))
+        self._below = grouped(
+            (parent, each) for each in mounts for parent in PurePosixPath(each.same).parents[:-1]
+        )
 
     def __iter__(self) -> Iterator[ServiceMount]:
         return iter(self._mounts)
 
-    def inside(self, mount: ServiceMount) -> list[ServiceMount]:
+    def inside(self, mount: ServiceMount) -> Sequence[ServiceMount]:
         """Return the mounts whose source is inside the source of `mount`."""
-        return self._below[PurePosixPath(mount.same)]
+        return self._below.get(PurePosixPath(mount.same), ())
 
     def around(self, mount: ServiceMount) -> list[ServiceMount]:
         """Return the mounts whose source contains the source of `mount`, in file order."""
-        positions = (each for parent in PurePosixPath(mount.same).parents[:-1] for each in self._at[parent])
+        positions = (
+            each for parent in PurePosixPath(mount.same).parents[:-1] for each in self._at.get(parent, ())
+        )
         return [self._mounts[each] for each in sorted(positions)]
 
 

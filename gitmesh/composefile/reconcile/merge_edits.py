@@ -14,7 +14,7 @@ from itertools import product
 from msgspec import Struct
 
 from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, FOLDERS, section
-from gitmesh.composefile.draft import ModuleDraft
+from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.emit.module_yaml import BLOCKS, format_document, put_laid_out
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.reconcile.carry_over import likeness, mounts_file

@@ -121,6 +121,8 @@ class Secrets:
     """The requirements that the last import left to the vault."""
     handed_since: Collection[str] = ()
     """Those of which the module says by now that they are handed over, as after adopting."""
+    empty_passwords: tuple[str, ...] = ()
+    """The variables whose empty password is replaced by a generated one."""
 
     def hand_over(self, secret: ComposeSecret, why: str, *, in_doubt: bool = False) -> None:
         """Let a secret keep its value, since a new one may not do. What the vault has made since the last

@@ -7,11 +7,10 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.composefile.analyse.analysis import container_names, host_names, is_store
-from gitmesh.composefile.analyse.variable_readers import mounted_texts
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, entry_of
 from gitmesh.composefile.common.requirement_names import requirement_uses
+from gitmesh.composefile.common.services import container_names, host_names, is_store
 from gitmesh.composefile.common.value import UNSET, ComposeValue, scalars, unset_mark
 from gitmesh.composefile.common.variable_stems import Stems, stem
 from gitmesh.composefile.common.words import (
@@ -25,6 +24,7 @@ from gitmesh.composefile.common.words import (
 )
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.mount_index import mounts_of
+from gitmesh.composefile.read.mounted_texts import mounted_texts
 from gitmesh.composefile.secrets.reused_values import OF_SERVER
 from gitmesh.core.model.mesh import Json
 
@@ -134,7 +134,7 @@ def _with_variables(service: ComposeValue, texts: Mapping[str, str]) -> ComposeV
         return service
     environment = service.map["environment"]
     changed = {name: environment.map[name].of(text) for name, text in texts.items()}
-    return service.of({**service.map, "environment": environment.of(environment.map | changed)})
+    return service.of({**service.map, "environment": environment.of({**environment.map, **changed})})
 
 
 def separate_superuser_passwords(project: Project, before: Json, ledger: Ledger) -> set[tuple[str, str]]:
@@ -210,7 +210,7 @@ def _may_need_superuser(project: Project, server: str, variable: str) -> bool:
             for each in scalars(setting)
         ]
         texts += (each.text for name, each in variables.items() if name not in whole)
-        texts += (text for _, text in mounted_texts(project, part, mounts.by_service[part]))
+        texts += (text for _, text in mounted_texts(project, part, mounts.by_service.get(part, ())))
         if any(password.text in other_login.sub("", each) for each in texts):
             return True
         logins = {each.text for name, each in variables.items() if holds_user(name)}

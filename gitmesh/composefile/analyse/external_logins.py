@@ -1,0 +1,82 @@
+"""Find secrets that a server outside the project expects. The vault must not replace their values."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from gitmesh.composefile.analyse.analysis import Analysis
+from gitmesh.composefile.common.services import is_store, short_image
+from gitmesh.composefile.common.value import ComposeValue, scalars
+from gitmesh.composefile.common.words import (
+    any_of,
+    ends_as_secret,
+    is_first_users,
+    is_foreign,
+    is_password,
+    is_worker,
+    looks_generated,
+    may_hold_login,
+    names_server,
+)
+from gitmesh.composefile.secrets.collect import Secrets
+
+_HOST = re.compile(r"(?i)(.+?)_*(?:HOST|HOSTNAME|SERVER|ADDR|ADDRESS|URL|URI|ENDPOINT)S?")
+"""A variable with a host, after what it is called."""
+
+
+def keep_external_values(analysis: Analysis, secrets: Secrets) -> None:
+    """Let the vault replace no variable that a host outside asks for, or that may be a setting."""
+    outside = _external_logins(analysis, secrets)
+    for value, secret in secrets.by_value.items():
+        is_sure = secret.is_unset or secret.content or len(secret.images) > 1 or looks_generated(value)
+        if value in outside:
+            secret.is_own = False
+            secrets.hand_over(secret, outside[value])
+        elif not is_sure and not any(ends_as_secret(each) or may_hold_login(each) for each in secret.aliases):
+            secret.is_own = False
+            secrets.hand_over(secret, "", in_doubt=True)
+
+
+def _external_logins(analysis: Analysis, secrets: Secrets) -> dict[str, str]:
+    """The secrets that each service which has them says to somebody outside the project, and what tells."""
+    found: dict[str, list[str]] = {}
+    own_names = analysis.project.own_names
+    for service, part in analysis.project.parts.items():
+        variables = part.under("environment")
+        for secret in secrets.by_value.keys_in("\0".join(each.text for each in scalars(part))):
+            names = [name for name, each in variables.items() if each.text == secret]
+            found.setdefault(secret, []).append(_why_outside(analysis, service, names, own_names))
+    return {secret: reasons[0] for secret, reasons in found.items() if all(reasons)}
+
+
+def _why_outside(analysis: Analysis, service: str, names: list[str], own_names: str) -> str:
+    """What tells that a service says the secret in these variables to somebody outside; else empty."""
+    part = analysis.project.parts[service]
+    variables = part.under("environment")
+    if is_store(part) or any(is_first_users(each) and not names_server(each) for each in names):
+        return ""
+    hosts = [host for name in names for host in _hosts_of(name, variables, own_names)]
+    named = analysis.hosts_in("\0".join(variables[each].text for each in hosts))
+    ours = re.compile(rf"(?:^|//|[@,(]){any_of(named)}(?![\w.-]|://)")
+    if any(ours.search(variables[each].text) for each in hosts):
+        return ""
+    if hosts:
+        return f"the host in `{hosts[0]}` is outside this project"
+    works = is_worker(service) or is_worker(short_image(part))
+    return f"`{service}` is a worker, and no server in this project receives this secret" if works else ""
+
+
+def _hosts_of(secret: str, variables: Mapping[str, ComposeValue], ours: str) -> list[str]:
+    """The variables with the host that a secret may be for: those that begin as it does, else, if it is a
+    password called after a kind of server, all that are too."""
+    called = {
+        name: found[1] for name, each in variables.items() if each.text and (found := _HOST.fullmatch(name))
+    }
+    alike = [name for name, start in called.items() if secret.startswith(start)]
+    longest = max((len(called[each]) for each in alike), default=0)
+    nearest = [each for each in alike if len(called[each]) == longest]
+    if not is_password(secret):
+        # An application's own key stands beside its own address, as `APP_KEY` does beside `APP_URL`.
+        return [each for each in nearest if is_foreign(called[each], ours)]
+    return nearest or [each for each in called if names_server(each) and names_server(secret)]

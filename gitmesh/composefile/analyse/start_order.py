@@ -1,0 +1,49 @@
+"""Determine which services start before which.
+
+A job can only declare the containers that start before it. A node first runs the jobs that need no container
+and then the others, each group in name order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+
+from gitmesh.composefile.analyse.analysis import Analysis
+from gitmesh.composefile.analyse.jobs import is_awaited, named_by, stores_beside
+from gitmesh.composefile.common.requirement_names import first_free_name
+
+
+def name_jobs(analysis: Analysis) -> Mapping[str, str]:
+    """Number the jobs that wait for each other, where their own names would put them in another order."""
+    names, before = dict(analysis.names), {part: jobs_before(analysis, part) for part in analysis.run_once}
+    pairs = [(first, then) for then in analysis.run_once for first in before[then]]
+    if any(names[first] > names[then] for first, then in pairs):
+        chain = [part for part in analysis.run_once if any(part in each for each in pairs)]
+        digits = len(str(len(chain)))
+        for step, part in enumerate(sorted(chain, key=lambda each: len(before[each])), 1):
+            names[part] = first_free_name(f"step-{step:0{digits}}-{names[part]}", names.values())
+    return MappingProxyType(names)
+
+
+def dependencies_of(analysis: Analysis, part: str) -> list[str]:
+    """The services that it waits for. compose started an errand beside those that it speaks to."""
+    value = analysis.project.parts[part]
+    linked = (each.partition(":")[0] for each in value.under("links"))
+    needed = [each for each in (*value.under("depends_on"), *linked) if each in analysis.names]
+    if part in analysis.run_once and not is_awaited(analysis, part):
+        used = (*named_by(analysis, part), *stores_beside(analysis, part))
+        needed += [each for each in used if each not in analysis.run_once]
+    return needed
+
+
+def all_dependencies_of(analysis: Analysis, part: str) -> list[str]:
+    """The services that it waits for, and those that they do; itself too where that is a circle."""
+    found = list(dict.fromkeys(dependencies_of(analysis, part)))
+    for each in found:
+        found += [one for one in dict.fromkeys(dependencies_of(analysis, each)) if one not in found]
+    return found
+
+
+def jobs_before(analysis: Analysis, part: str) -> list[str]:
+    return [each for each in all_dependencies_of(analysis, part) if each in analysis.run_once]

@@ -1,0 +1,57 @@
+"""The image, container name and host names of a Compose service."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+from gitmesh.composefile.common.requirement_names import first_free_name
+from gitmesh.composefile.common.substrings import SubstringDict
+from gitmesh.composefile.common.value import ComposeValue, blank_unset
+from gitmesh.composefile.common.words import LISTS, to_module_name
+from gitmesh.images.registry import full_image_name
+
+IMAGE_NAME = re.compile(r"[][A-Za-z0-9_./:@-]+")
+
+
+def image_of(part: ComposeValue) -> str:
+    """The whole name of a service's image; empty where it has none. A tag that nobody gave is `latest`."""
+    name = blank_unset(part.text_at("image")).rstrip(":")
+    return full_image_name(name) if name else ""
+
+
+def short_image(part: ComposeValue) -> str:
+    """The last part of that name, without its tag."""
+    return image_of(part).partition("@")[0].rpartition("/")[2].partition(":")[0]
+
+
+def is_store(part: ComposeValue) -> bool:
+    """Whether a service's image is one that only other services use."""
+    return short_image(part) in LISTS["stores"]
+
+
+def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> SubstringDict[str]:
+    """Every name by which one container reaches another, and what the other is called now."""
+    found: SubstringDict[str] = SubstringDict()
+    for part, value in parts.items():
+        more = [value.text_at("container_name"), value.text_at("hostname")]
+        for network in value.under("networks").values():
+            more += [each.text for each in network.items_at("aliases")]
+        for host in filter(None, (part, *more)):
+            found.setdefault(host, names[part])
+    for value in parts.values():
+        for link in value.under("links"):
+            other, _, alias = link.partition(":")
+            if alias and other in names:
+                found.setdefault(alias, names[other])
+    return found
+
+
+def container_names(parts: Iterable[str]) -> dict[str, str]:
+    """What the container of each service is called: as the service, where a module can say that."""
+    found: dict[str, str] = {}
+    taken: set[str] = set()
+    for part in parts:
+        found[part] = first_free_name(to_module_name(part), taken)
+        taken.add(found[part])
+    return found

@@ -1,0 +1,53 @@
+"""The mutable state of the emit stage."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from gitmesh.composefile.analyse.analysis import Analysis
+from gitmesh.composefile.common.ledger import Ledger
+from gitmesh.composefile.common.value import ComposeLine
+from gitmesh.composefile.secrets.collect import Secrets
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.paths import is_at_or_below
+
+
+@dataclass(slots=True)
+class ModuleBuilder:
+    """The parts of a module and of its assignment, collected while they are emitted from `analysis`."""
+
+    analysis: Analysis
+    ledger: Ledger
+    secrets: Secrets
+    """Not part of the analysis, because rewriting a command or a file can reveal more secrets."""
+    requires: dict[str, dict[str, Json]] = field(default_factory=dict)
+    containers: dict[str, dict[str, Json]] = field(default_factory=dict)
+    jobs: dict[str, dict[str, Json]] = field(default_factory=dict)
+    files: dict[str, bytes] = field(default_factory=dict)
+    """The files to copy into the module's directory."""
+    values: dict[str, Json] = field(default_factory=dict)
+    place: dict[str, Json] = field(default_factory=dict)
+    sources: dict[str, str] = field(default_factory=dict)
+    """The requirement for each volume, folder and secret file, so that services share it."""
+    folders: dict[str, str] = field(default_factory=dict)
+    """A digest of each directory requirement's volume or folder, which identifies it at the next import."""
+    exported: dict[str, dict[str, ComposeLine]] = field(default_factory=dict)
+    """Each service's secret variables that an `env-file` cannot hold, so a shell reads them from files."""
+    verbatim_texts: list[str] = field(default_factory=list)
+    """The contents of files that are not rewritten. Secrets in them must keep their values."""
+
+    def container_of(self, part: str) -> dict[str, Json]:
+        """The container or job of a service; empty where it has none."""
+        return (
+            self.containers.get(self.analysis.names[part]) or self.jobs.get(self.analysis.names[part]) or {}
+        )
+
+    def is_mounted(self, part: str, path: str) -> bool:
+        """Whether a service has the file at `path` where it lies, and no copy of it."""
+        return any(is_at_or_below(path, each) for each in self.container_of(part).get("mounts", ()))
+
+    def require(self, wish: str, requirement: dict[str, Json], fuller: str = "") -> str:
+        """The name of a new requirement: `wish`, else the `fuller` one, or near it."""
+        name = self.secrets.naming.new(wish, fuller)
+        self.requires[name] = requirement
+        return name

@@ -1,0 +1,60 @@
+"""Run the steps that find and classify secrets in order."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from msgspec.structs import replace
+
+from gitmesh.composefile.common.ledger import Ledger
+from gitmesh.composefile.common.previous_import import section
+from gitmesh.composefile.common.requirement_names import NameAllocator
+from gitmesh.composefile.common.services import container_names, host_names
+from gitmesh.composefile.common.words import looks_generated
+from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.secrets.collect import Secrets, collect_secrets, find_suspected_secrets
+from gitmesh.composefile.secrets.database_passwords import (
+    separate_superuser_passwords,
+    with_required_passwords,
+)
+from gitmesh.composefile.secrets.file_variables import with_secrets_named
+from gitmesh.core.model.mesh import Json
+
+
+def classify_secrets(
+    project: Project, naming: NameAllocator, before: Json, handed: Collection[str], ledger: Ledger
+) -> tuple[Project, Secrets]:
+    """Return the project with file variables and empty database passwords normalised, and its secrets.
+
+    `before` is the previous import's module, and `handed` names the secrets that an operator now supplies.
+    """
+    project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
+    superusers: set[tuple[str, str]] = set()
+    empty_passwords: tuple[str, ...] = ()
+    if not project.runs:
+        project, empty_passwords = with_required_passwords(project, before)
+        superusers = separate_superuser_passwords(project, before, ledger)
+    names = container_names(project.parts)
+    hosts = host_names(project.parts, names)
+    plain = {*hosts, *names.values(), *_plain(project)}
+    secrets = collect_secrets(project, plain, naming, superusers)
+    for secret in secrets.by_value.values():
+        # What runs with a key must not lose it because its value has left the files.
+        was = ((before or {}).get("requires") or {}).get(secret.name) or {}
+        secret.optional &= was.get("module") != "secret" or bool(was.get("optional"))
+    secrets.made_before = {
+        name
+        for name, was in section(before, "requires").items()
+        if was.get("module") == "secret" and "source" not in was
+    }
+    secrets.handed_since = handed
+    secrets.doubts = find_suspected_secrets(project, plain)
+    secrets.empty_passwords = empty_passwords
+    return project, secrets
+
+
+def _plain(project: Project) -> Iterable[str]:
+    """Words that stand where no secret does: what is told to be a user's or a database's name."""
+    for variable, setting in project.settings:
+        if variable.upper().endswith(("USER", "USERNAME", "DB", "DATABASE", "_NAME", "TYPE", "HOST")):
+            yield from () if looks_generated(setting.text) else (setting.text,)

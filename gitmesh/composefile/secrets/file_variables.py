@@ -1,0 +1,34 @@
+"""Environment variables that name the file of a Compose secret, such as `DB_PASSWORD_FILE`."""
+
+from __future__ import annotations
+
+import re
+
+from gitmesh.composefile.common.value import ComposeValue, unset_mark
+
+FILE_AFFIX = re.compile(r"(?i)_+FILE$|^FILE_+")
+_SECRETS = "/run/secrets/"
+FILED = "x-filed"
+"""Of a service: the variables that name a file, by those that would hold its content."""
+
+
+def with_secrets_named(part: ComposeValue) -> ComposeValue:
+    """The service with `X` where it says `X_FILE: /run/secrets/y`, so that who shares `y` is seen. In the
+    end it is a file again."""
+    granted = {
+        f"{_SECRETS}{target.removeprefix(_SECRETS)}": each for target, each in part.under("secrets").items()
+    }
+    variables: dict[str, ComposeValue] = {}
+    filed: dict[str, ComposeValue] = {}
+    for name, value in part.under("environment").items():
+        plain = FILE_AFFIX.sub("", name)
+        if value.text in granted and plain != name:
+            source = granted[value.text].map["source"].text
+            variables[plain] = value.of(unset_mark(source))
+            filed[plain] = value.of(name)
+        else:
+            variables[name] = value
+    if not filed:
+        return part
+    environment = part.map["environment"]
+    return part.of({**part.map, "environment": environment.of(variables), FILED: environment.of(filed)})
