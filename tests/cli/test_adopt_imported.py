@@ -30,7 +30,7 @@ def mesh(tmp_path_factory, monkeypatch):
     def ask(names, _mirrors):
         return dict.fromkeys(names, RemoteImage(f"sha256:{'0' * 64}", "")), {}
 
-    monkeypatch.setattr("gitmesh.cli.commands.import_.inspect_images", ask)
+    monkeypatch.setattr("gitmesh.app.compose_import.drafting.inspect_images", ask)
     folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
     shutil.rmtree(folder / "assignments/athens")
     (tmp_path / "wiki").mkdir()

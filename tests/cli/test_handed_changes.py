@@ -90,7 +90,7 @@ def test_the_next_step_stages_nothing_that_only_lies_there(world):
 
 
 def test_the_next_step_stages_all_that_an_import_wrote_of_a_module_without_digests(world, monkeypatch):
-    monkeypatch.setattr("gitmesh.cli.commands.import_.inspect_images", lambda *_: ({}, {}))
+    monkeypatch.setattr("gitmesh.app.compose_import.drafting.inspect_images", lambda *_: ({}, {}))
     (world.mesh / "key.txt").write_text("tulip4242")
     (world.folder / "wiki/a.conf").write_text("a = 1\n")
     (world.folder / "wiki/compose.yaml").write_text(

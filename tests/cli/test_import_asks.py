@@ -233,7 +233,8 @@ def test_such_a_password_leaves_the_env_file_of_a_server_that_takes_a_file_too(m
     assert "env-file" in file.read_text(), "nothing could set the variable while its entrypoint is unknown"
     image = RemoteImage(f"sha256:{'0' * 64}", config={"Entrypoint": ["start"]})
     monkeypatch.setattr(
-        "gitmesh.cli.commands.import_.inspect_images", lambda names, _: (dict.fromkeys(names, image), {})
+        "gitmesh.app.compose_import.drafting.inspect_images",
+        lambda names, _: (dict.fromkeys(names, image), {}),
     )
     said = gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh).output
     assert "env-file" not in file.read_text() and "keeps the old definition" not in said
@@ -293,7 +294,8 @@ def test_two_modules_on_one_folder_are_told_how_to_share_it(mesh):
 def test_an_image_that_its_node_cannot_run_is_left_out(mesh, monkeypatch, arch, status):
     seen = RemoteImage(f"sha256:{'0' * 64}", architectures=("amd64",))
     monkeypatch.setattr(
-        "gitmesh.cli.commands.import_.inspect_images", lambda names, _: (dict.fromkeys(names, seen), {})
+        "gitmesh.app.compose_import.drafting.inspect_images",
+        lambda names, _: (dict.fromkeys(names, seen), {}),
     )
     node = mesh / "nodes/athens.yaml"
     node.write_bytes(put(node.read_bytes(), ["machine", "arch"], arch))

@@ -283,7 +283,7 @@ def test_an_env_file_does_not_replace_a_default_where_nothing_lacks_a_value(mesh
 
 @pytest.mark.parametrize("image", ["a/b:1", f"a/b:1@sha256:{'0' * 64}"])
 def test_what_came_from_an_image_stays_while_its_registry_does_not_answer(mesh, monkeypatch, image):
-    web, asking = f"web: {{image: '{image}'}}", "gitmesh.cli.commands.import_.inspect_images"
+    web, asking = f"web: {{image: '{image}'}}", "gitmesh.app.compose_import.drafting.inspect_images"
     seen = RemoteImage(f"sha256:{'0' * 64}", "ann")
     monkeypatch.setattr(asking, lambda names, _: (dict.fromkeys(names, seen), {}))
     anew(mesh, web)
@@ -294,7 +294,7 @@ def test_what_came_from_an_image_stays_while_its_registry_does_not_answer(mesh, 
 
 
 def test_an_image_that_was_never_looked_up_does_not_hold_up_an_import(mesh, monkeypatch):
-    asking = "gitmesh.cli.commands.import_.inspect_images"
+    asking = "gitmesh.app.compose_import.drafting.inspect_images"
     monkeypatch.setattr(asking, lambda names, _: ({}, dict.fromkeys(names, "no network")))
     anew(mesh, "web: {image: a/b:1, user: ann}")
     anew(mesh, "web: {image: a/b:1}")

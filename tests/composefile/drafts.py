@@ -85,7 +85,7 @@ def run_import(folder: Path, *options: str) -> Result:
     mesh = folder / "mesh"
     if not mesh.exists():
         shutil.copytree(asset("mesh-repo-template"), mesh)
-    with patch("gitmesh.cli.commands.import_.inspect_images", inspect):
+    with patch("gitmesh.app.compose_import.drafting.inspect_images", inspect):
         return gitmesh(
             "import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens", *options
         )

@@ -1,0 +1,1 @@
+"""Import a Compose project into a mesh. The entry point is `run.import_compose`."""

@@ -1,0 +1,165 @@
+"""Create or update an imported module's assignments, and compare them with the Compose files."""
+
+from __future__ import annotations
+
+import re
+
+from gitmesh.app.compose_import.drafting import supplied_secrets
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, name_routes, pin_all
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.file_headings import add_assignment_headings
+from gitmesh.app.workspace.git_hints import with_history
+from gitmesh.composefile.common.ledger import Disposition, ImportAnswer, Ledger
+from gitmesh.composefile.common.value import ComposeLine
+from gitmesh.composefile.emit.module import ModuleDraft
+from gitmesh.composefile.reconcile.carry_over import note_names
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.refusal import Code
+from gitmesh.repo.yaml.document import read
+
+_CONFLICT_CODES = (Code.AMBIGUOUS_PROVIDER, Code.NO_PROVIDER, Code.NAME_HELD, Code.PORT_HELD, Code.PLACE_HELD)
+
+
+def assign_to_node(
+    checkout: Checkout, module: str, node: str, drafted: ModuleDraft, changes: dict[str, bytes | None]
+) -> dict[str, bytes | None]:
+    """The assignment's file. What it says already stays. Raises UsageError."""
+    draft = AssignmentDraft.of(checkout.with_files(_with_placeholder_digests(changes, module)), module, node)
+    standing = checkout.mesh.assignments.get(f"{module}@{node}")
+    others = [each.id for each in checkout.assignments_of(module)]
+    if standing is None and others:
+        # Most often it was moved, and the command comes from the shell's history.
+        message = (
+            f"the module is already assigned as {others[0]}\n"
+            "to update it, import without --node\n"
+            "to correct its node, use `gitmesh move` or `gitmesh unassign`\n"
+            f"to add a second instance, run `gitmesh assign {module} {node}`\n"
+            "to import a different project, pass --name"
+        )
+        raise UsageError(message)
+    if standing is None and module in draft.checkout.mesh.modules:
+        add_assignment_headings(draft, draft.checkout.mesh.modules[module])
+    for key, values in drafted.assignment.items():
+        present = () if standing is None else getattr(standing, key)
+        draft.put_each(key, {name: value for name, value in values.items() if name not in present})
+    name_routes(draft, f"{module}@{node}")
+    if standing is None:
+        pin_all(draft, f"{module}@{node}")
+    elif new := _new_requirements(checkout, draft.checkout, module):
+        # A pin that a person took out stays out.
+        pinned = AssignmentDraft(draft.checkout, draft.path, draft.blob)
+        pin_all(pinned, standing.id)
+        current = pinned.after().mesh.assignments.get(standing.id, standing)
+        for name in sorted(new & current.pins.keys()):
+            draft.put(["pins", name], current.pins[name])
+    return {draft.path: draft.blob}
+
+
+def _with_placeholder_digests(changes: dict[str, bytes | None], module: str) -> dict[str, bytes | None]:
+    """A module without its digests is refused, and its assignment would get no name and no pin."""
+    path = f"modules/{module}/module.yaml"
+    unpinned = re.compile(rb"(?m)^( +image: '?[\w./:-]+)('?)$")
+    return changes | {path: unpinned.sub(rb"\1@sha256:" + b"0" * 64 + rb"\2", changes[path] or b"")}
+
+
+def update_assignments(
+    checkout: Checkout, module: str, changes: dict[str, bytes | None]
+) -> dict[str, bytes | None]:
+    """The files of the module's assignments, with headings for what it requires anew, and without the pins of
+    what turns optional: a pin counts as a use, and would keep a route on that is said to be off."""
+    after = checkout.with_files(changes)
+    found: dict[str, bytes | None] = {}
+    off = _optional_requirements(after, module) - _optional_requirements(checkout, module)
+    for each in checkout.assignments_of(module):
+        draft = AssignmentDraft.of(after, module, each.node)
+        before = draft.blob
+        for name in sorted(off & each.pins.keys() - {*each.uses}):
+            draft.drop(["pins", name])
+        if each.spread is None and _new_requirements(checkout, after, module):
+            add_assignment_headings(draft, after.mesh.modules[module])
+        if draft.blob != before:
+            found[draft.path] = draft.blob
+    return found
+
+
+def _optional_requirements(checkout: Checkout, module: str) -> set[str]:
+    found = checkout.mesh.modules.get(module)
+    return {name for name, each in found.requires.items() if each.optional} if found else set()
+
+
+def _new_requirements(checkout: Checkout, after: Checkout, module: str) -> set[str]:
+    old, new = (each.mesh.modules.get(module) for each in (checkout, after))
+    return set(new.requires if new else ()) - set(old.requires if old else ())
+
+
+def drop_answered_questions(checkout: Checkout, module: str, node: str | None, ledger: Ledger) -> None:
+    """What the module's assignments say already is asked no more."""
+    standing = [each for each in checkout.assignments_of(module) if node in (None, each.node)]
+    path = f"modules/{module}/module.yaml"
+    handed = supplied_secrets(
+        checkout, module, read(path, checkout.files[path])[0] if path in checkout.files else None
+    )
+    for entry in ledger.of(Disposition.ASKS) if standing else ():
+        secret = next((each.name for each in entry.answers if each.action == "hand"), "")
+        # A route that is in use has a name, even if it is not the suggested one.
+        needed = [each for each in entry.answers if each.action == entry.answers[0].action]
+        if needed and all(_has_answer(each, answer) for each in standing for answer in needed):
+            del ledger.entries[entry]
+            ledger.take(entry.at, entry.about, f"the assignment already covers `{entry.command}`")
+        elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
+            del ledger.entries[entry]
+            why = "this secret was already supplied; supply it again if its value has changed"
+            if secret not in handed:
+                why = f"the supplied secret is not used; set `source: operator` for `{secret}` in the module"
+            ledger.ask_for(entry.at, entry.about, why, *(entry.answers if secret in handed else ()))
+
+
+def _has_answer(assignment: Assignment, answer: ImportAnswer) -> bool:
+    match answer.action:
+        case "place":
+            return answer.name in assignment.place and answer.value in (None, assignment.place[answer.name])
+        case "grant":
+            return answer.name in assignment.grants
+        case "use":
+            return answer.name in assignment.uses or answer.name in assignment.pins
+        case "set":
+            return answer.name in assignment.values
+        case "hand":
+            return False
+
+
+def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -> None:
+    """Ask about each name and place of the files that an assignment won't have, or that none is there for."""
+    standing = after.assignments_of(module)
+    for each in standing[:1]:
+        note_names(draft, each.values)
+    for key in ("values", "place"):
+        for name, value in draft.assignment.get(key, {}).items():
+            answer = ImportAnswer("place" if key == "place" else "set", name, value)
+            if not standing:
+                at = ComposeLine(f"modules/{module}/module.yaml", 1)
+                draft.account.ask_for(at, name, "this setting belongs in an assignment", answer)
+            for each in (each for each in standing if getattr(each, key).get(name) != value):
+                at = ComposeLine(f"assignments/{each.node}/{module}.yaml", 1)
+                why = (
+                    f"{each.id} keeps {getattr(each, key).get(name, 'no value')}, but the Compose files "
+                    f"specify {value}"
+                )
+                how = (
+                    f"assign {module} {each.node} {answer}"
+                    if key == "place"
+                    else f"set {each.id} {name} {value}"
+                )
+                draft.account.ask(at, name, f"{why}; which is correct?", f"gitmesh {how}")
+
+
+def note_conflicts(after: Checkout, module: str, ledger: Ledger) -> None:
+    """What the rest of the mesh leaves open: which provider, and a name, port or place that another has."""
+    for refusal in with_history(after, after.resolve()[1]):
+        if refusal.code in _CONFLICT_CODES and module_of(refusal.subject) == module:
+            first = next((each for each in refusal.answers if each.command), None)
+            how = "`gitmesh check` lists all fixes" + (f"; one is to {first.text}" if first else "")
+            at = ComposeLine(refusal.at.file, 1)
+            ledger.ask(at, refusal.subject, f"{refusal.message}; {how}", first.command if first else None)

@@ -1,0 +1,203 @@
+"""Draft the module for a mesh, and compute the changes to the module's files."""
+
+from __future__ import annotations
+
+import fnmatch
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from gitmesh.app.compose_import.result import NothingImportedError
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.composefile.common.ledger import Disposition, Topic
+from gitmesh.composefile.common.previous_import import section
+from gitmesh.composefile.common.services import container_names, image_of
+from gitmesh.composefile.common.value import ComposeLine
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.emit.module import ModuleDraft
+from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.reconcile.carry_over import (
+    RenamedServiceError,
+    carry_over,
+    lost_route_port,
+    note_edits,
+    requirements_in_use,
+    service_images,
+    unpublished_ports,
+    why_unseen,
+)
+from gitmesh.composefile.reconcile.merge_edits import (
+    KEPT,
+    ComposeChange,
+    initial_files,
+    previous_draft,
+    reimport_files,
+    standing_edits,
+    with_renames,
+)
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Json, Node
+from gitmesh.images.registry import Images, inspect_images
+from gitmesh.images.update import why_unfit
+from gitmesh.repo.git.history import files_at
+from gitmesh.repo.git.run import RepoError
+from gitmesh.repo.load.override import OVERRIDE
+from gitmesh.repo.yaml.document import read
+
+
+def existing_module_files(checkout: Checkout, module: str, project: Project) -> dict[str, bytes]:
+    """By name in its folder, with the last import's services called as they are today."""
+    folder = f"modules/{module}/"
+    existing = {
+        path.removeprefix(folder): blob for path, blob in checkout.files.items() if path.startswith(folder)
+    }
+    current = read("module.yaml", existing.get("module.yaml", b""))[0]
+    if KEPT in existing and isinstance(current, dict):
+        existing[KEPT] = with_renames(existing[KEPT], current, container_names(project.parts).values())
+    return existing
+
+
+def draft_for_mesh(
+    project: Project, module: str, node: str | None, checkout: Checkout, existing: Mapping[str, bytes]
+) -> ModuleDraft:
+    """The module. Ends the command where a secret would be written. Raises CommandError where two services
+    would run on the data of one, or it would lose what a registry said."""
+    names = [name for part in project.parts.values() if (name := image_of(part))]
+    images, why = inspect_images(names, with_logins(checkout).registries)
+    before = previous_draft(existing.get(KEPT, b""))
+    current = read("module.yaml", existing.get("module.yaml", b""))[0]
+    current = current if isinstance(current, dict) else None
+    in_use = requirements_in_use(current) - unpublished_ports(current)
+    handed = supplied_secrets(checkout, module, current)
+    drafted = draft(project, module, checkout.mesh, images, why, before, in_use, handed)
+    if drafted.tells_secret:
+        note = (
+            f"nothing was written because the secret at {drafted.tells_secret} would appear in the module. "
+            "Its value also occurs elsewhere in the files, such as in a name or path. Remove that "
+            "occurrence, or give the secret another value during the import"
+        )
+        raise NothingImportedError(note, drafted.account, module)
+    if lacking := why_unseen(drafted.module, before, why):
+        raise CommandError(f"{lacking}; modules/{module} was not changed")
+    numberless = [each for each in drafted.account.of(Disposition.LEFT) if each.topic is Topic.INVALID_PORT]
+    unread = [f"{each.at}: {each.message}" for each in numberless]
+    unread += [f"{each.at}: {each.message}" for each in project.problems]
+    if unread and (port := lost_route_port(drafted.module, before)):
+        raise CommandError(
+            f"{unread[0]}\n"
+            f"modules/{module} was not changed, because importing partly readable files would move its "
+            f"route away from port {port}"
+        )
+    nodes = {node, *(each.node for each in checkout.assignments_of(module))}
+    _note_incompatible_images(
+        project, drafted, images, [each for each in checkout.mesh.nodes.values() if each.name in nodes]
+    )
+    if before is None:
+        for name, each in drafted.module["requires"].items():
+            if name in handed and each.get("module") == "secret":
+                each["source"] = "operator"
+        _ask_if_renamed(checkout, module, drafted)
+        return drafted
+    try:
+        drafted = carry_over(drafted, before, current, is_whole=not project.problems)
+    except RenamedServiceError as twin:
+        raise CommandError(f"{twin}; modules/{module} was not changed") from None
+    if not project.problems and not _may_have_run(checkout, module):
+        _suggest_fresh_import(checkout, drafted, draft(project, module, checkout.mesh, images, why))
+    return drafted
+
+
+def _note_incompatible_images(
+    project: Project, drafted: ModuleDraft, images: Images, nodes: Sequence[Node]
+) -> None:
+    """A server that became a requirement runs in the mesh's image, and not in its own."""
+    runs = {
+        str(each.get("image")).partition("@")[0]
+        for key in ("containers", "jobs")
+        for each in section(drafted.module, key).values()
+    }
+    for part, value in project.parts.items():
+        image = image_of(value)
+        for node in nodes if image in images and image.partition("@")[0] in runs else ():
+            if why := why_unfit(image, images[image], node):
+                how = "use another image, or run the service on another node"
+                drafted.account.leave(value.map["image"].at, f"{part}.image", f"{why}; {how}")
+
+
+def supplied_secrets(checkout: Checkout, module: str, current: Json) -> list[str]:
+    """The secrets that the `current` module takes from an operator. One that is begun anew goes on with
+    those that were handed over for it."""
+    if current is None:
+        return [each.rpartition(".")[2] for each in checkout.mesh.handed if each.startswith(f"{module}@")]
+    return [name for name, each in section(current, "requires").items() if each.get("source") == "operator"]
+
+
+def _may_have_run(checkout: Checkout, module: str) -> bool:
+    """Whether it may have: a clone does not hear of the deploy that follows its push."""
+    with suppress(RepoError):
+        if any(files_at(checkout.folder, [f"refs/remotes/origin/main:modules/{module}/{KEPT}"])):
+            return True
+    record = checkout.record
+    return module in map(
+        module_of, (*record.assignments, *(each.assignment for each in record.orphans.values()))
+    )
+
+
+def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, anew: ModuleDraft) -> None:
+    """What an import keeps for the sake of data may be no more than a slip in the first one's files."""
+
+    def kinds(of: ModuleDraft) -> list[str]:
+        return sorted(str(each.get("module", each.get("host"))) for each in of.module["requires"].values())
+
+    if kinds(drafted) != kinds(anew):
+        module = drafted.module["module"]
+        own = [f"modules/{module}", *fnmatch.filter(checkout.files, f"assignments/*/{module}.yaml")]
+        why = (
+            "the previous import's choices were kept; if the module has never run, you can remove it "
+            "(including your edits) and import again"
+        )
+        remove = shlex.join(("rm", "-r", *(str(checkout.folder / each) for each in own)))
+        drafted.account.ask(ComposeLine(f"modules/{module}/module.yaml", 1), "", f"{why}: {remove}")
+
+
+def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> None:
+    """A project is known by its name alone, which changes with its folder."""
+    for other in sorted(checkout.mesh.modules):
+        blob = checkout.files.get(f"modules/{other}/{KEPT}")
+        if blob and service_images(previous_draft(blob)) == service_images(drafted.module):
+            how = f"if it is the same project, remove `{module}` and import with --name {other}"
+            at = ComposeLine(f"modules/{other}/module.yaml", 1)
+            drafted.account.ask(at, "", f"this module has the same services but keeps separate data; {how}")
+
+
+def module_changes(
+    existing: Mapping[str, bytes], module: str, draft: ModuleDraft
+) -> tuple[dict[str, bytes | None], list[ComposeChange], list[str]]:
+    """The module's files as they will be; of one that was imported before, what that changes, and where
+    else it differs from the compose files."""
+    folder = f"modules/{module}/"
+    if not existing:
+        return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, [], []
+    if existing.keys().isdisjoint((KEPT, "module.yaml", OVERRIDE)):
+        raise UsageError(
+            f"modules/{module} contains files but no module.yaml\nmove the files out of the mesh repository"
+        )
+    if KEPT not in existing:
+        raise UsageError(
+            f"module `{module}` already exists and has no record of an import (it may be a bundled module)\n"
+            f"if its {KEPT} was deleted, restore the file from git\n"
+            "if it is an undeployed draft of this project from `gitmesh node adopt`, remove it and its "
+            "assignment first\n"
+            "if this is a different project, choose another name",
+            "gitmesh import compose … --name NAME",
+        )
+    with edit_errors(f"{folder}module.yaml"):
+        files, differences = reimport_files(draft, existing)
+    edits, told = standing_edits(draft, {**existing, **files}), {each.where for each in differences}
+    current, written = (read("module.yaml", each["module.yaml"] or b"")[0] for each in (existing, files))
+    note_edits(draft, current, written, edits)
+    untold = [f"{where}: {outcome}" for where, outcome in edits.items() if where not in told]
+    return {f"{folder}{path}": blob for path, blob in files.items()}, differences, untold

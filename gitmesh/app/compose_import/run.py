@@ -1,0 +1,102 @@
+"""The operation behind `gitmesh import compose`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from gitmesh.app.compose_import.assignments import (
+    assign_to_node,
+    compare_with_assignments,
+    drop_answered_questions,
+    note_conflicts,
+    update_assignments,
+)
+from gitmesh.app.compose_import.drafting import draft_for_mesh, existing_module_files, module_changes
+from gitmesh.app.compose_import.inputs import input_files, load_project, note_unread_files
+from gitmesh.app.compose_import.result import ImportResult, no_services_error
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.git_hints import ignored_by_git
+from gitmesh.app.workspace.save_edits import exposed_inputs, write
+from gitmesh.composefile.common.value import ComposeLine
+from gitmesh.composefile.common.words import to_module_name
+from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
+from gitmesh.composefile.reconcile.merge_edits import KEPT, why_damaged, why_unread
+
+
+@contextmanager
+def _report_unwritable_module() -> Iterator[None]:
+    try:
+        yield
+    except UnwritableModuleError as error:
+        raise CommandError(str(error)) from None
+
+
+@_report_unwritable_module()
+def import_compose(
+    checkout: Checkout,
+    files: Sequence[Path],
+    *,
+    name: str | None = None,
+    node: str | None = None,
+    profiles: Iterable[str] = (),
+    dry_run: bool = False,
+    confirmed: bool = False,
+) -> ImportResult:
+    """Convert Compose `files` into the module `name`, optionally assign it to `node`, and write the files.
+
+    Changes to an existing module are written only if `confirmed`. Raises CommandError.
+    """
+    checkout = checkout.with_settings()
+    if node is not None:
+        known_node(checkout.mesh, node)
+    project = load_project(files, profiles)
+    module = to_module_name(name or project.name)
+    if name is not None and name != module:
+        raise UsageError(f"`{name}` is not a valid module name", f"gitmesh import compose … --name {module}")
+    broken = next((each for each in project.problems if each.is_syntax or each.hides_value), None)
+    if broken is not None and f"modules/{module}/module.yaml" in checkout.files:
+        # A broken file turns its routes off, or its settings into their defaults.
+        raise CommandError(f"{broken.at}: {broken.message}; modules/{module} was not changed")
+    existing = existing_module_files(checkout, module, project)
+    if why := why_damaged(existing):
+        raise CommandError(f"modules/{module}/{why}")
+    if why := why_unread(project, existing.get(KEPT, b"")):
+        raise CommandError(f"{why}; modules/{module} was not changed")
+    draft = draft_for_mesh(project, module, node, checkout, existing)
+    note_unread_files(files, project, draft.account)
+    if not draft.module["containers"] and "jobs" not in draft.module:
+        raise no_services_error(draft.account)
+    changes, differences, edits = module_changes(existing, module, draft)
+    if differences:
+        changes |= update_assignments(checkout, module, changes)
+    drop_answered_questions(
+        checkout.with_files(changes) if differences else checkout, module, node, draft.account
+    )
+    if node is not None:
+        changes |= assign_to_node(checkout, module, node, draft, changes)
+    after = checkout.with_files(changes)
+    compare_with_assignments(after, module, draft)
+    note_conflicts(after, module, draft.account)
+    needs_confirmation = bool(differences) and not confirmed
+    if not dry_run and not needs_confirmation:
+        write(checkout, checkout.differing(changes))
+    for ignored in ignored_by_git(after):
+        draft.account.ask(ComposeLine(ignored.subject, 1), "", ignored.message, ignored.answers[0].command)
+    nodes = [each.node for each in checkout.assignments_of(module)]
+    return ImportResult(
+        checkout=checkout,
+        changes=changes,
+        module=module,
+        project=project.name,
+        node=node or (nodes[0] if len(nodes) == 1 else None),
+        ledger=draft.account,
+        differences=differences,
+        edits=edits,
+        warnings=exposed_inputs(checkout, input_files(project)),
+        dry_run=dry_run,
+        needs_confirmation=needs_confirmation,
+    )

@@ -1,0 +1,148 @@
+"""What `gitmesh import` tells a person or a program."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import click
+
+from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
+from gitmesh.app.nodes.ssh_forward import with_route
+from gitmesh.app.workspace.save_edits import file_actions, next_step
+from gitmesh.composefile.common.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
+from gitmesh.core.model.mesh import Json
+from gitmesh.report import json as as_json
+from gitmesh.report.edit_result import edit_result_json
+from gitmesh.report.safe import safe
+
+
+def print_text(result: ImportResult) -> None:
+    """The three lists, what differs, what was written, and what comes next."""
+    checkout, changes = result.checkout, result.changes
+    if result.dry_run:
+        module = changes[f"modules/{result.module}/module.yaml"]
+        click.echo((module or b"").decode())
+    _print_ledger(result.ledger, result.module, result.node)
+    for line in (*result.edits, *(f"{each.where}: {each.outcome}" for each in result.differences)):
+        click.echo(safe(line))
+    did = (
+        ("would write", "would remove")
+        if result.dry_run or result.needs_confirmation
+        else ("wrote", "removed")
+    )
+    actions = file_actions(checkout, checkout.differing(changes))
+    for path, action in actions:
+        click.echo(safe(f"{did[action == 'removed']} {path}"))
+    if result.needs_confirmation and not result.dry_run:
+        click.echo(
+            f"if modules/{result.module} belongs to another project, choose a different name with --name"
+        )
+        click.echo("nothing was written; pass --yes to apply these changes")
+    elif not actions and result.edits:
+        click.echo(
+            f"no changes to import; modules/{result.module} differs only by the edits above; nothing was "
+            "written"
+        )
+    elif not actions:
+        click.echo(f"modules/{result.module} is up to date; nothing was written")
+    elif not result.dry_run:
+        for note in _plaintext_warnings(result, actions):
+            click.echo(safe(note))
+        click.echo(next_step(checkout.with_files(changes), actions))
+        if result.is_new:
+            click.echo(_adopt_hint(result))
+
+
+def print_json(result: ImportResult) -> None:
+    """As every editing command, with the three lists."""
+    checkout, changes = result.checkout, result.changes
+    after = checkout.with_files(changes)
+    id_ = f"{result.module}@{result.node}"
+    refusals = [
+        each
+        for each in after.resolve()[1]
+        if each.at.file in changes or each.subject == id_ or each.subject.startswith(f"{id_}.")
+    ]
+    unwritten = result.dry_run or result.needs_confirmation
+    actions = [(path, "unchanged") for path in changes] if unwritten else file_actions(checkout, changes)
+    lists = _ledger_json(result.ledger, result.module, result.node)
+    differs = [{"where": each.where, "by_hand": each.by_hand} for each in result.differences]
+    notes = [*result.edits, *_plaintext_warnings(result, actions)]
+    notes += [_adopt_hint(result)] if result.is_new and not unwritten else []
+    click.echo(
+        as_json.dump(
+            {**edit_result_json(actions, refusals, after.files, notes), "lists": lists, "differs": differs}
+        )
+    )
+
+
+def print_failure(error: NothingImportedError, form: str) -> None:
+    """Print the ledger and the reason why nothing was written."""
+    if form == "json":
+        lists = _ledger_json(error.ledger, error.module, None)
+        click.echo(as_json.dump({**as_json.failed(error.message), "lists": lists}))
+    else:
+        _print_ledger(error.ledger, error.module, None)
+        click.echo(safe(error.message))
+
+
+def _adopt_hint(result: ImportResult) -> str:
+    """The next step for a project that has data."""
+    node = result.node or "NODE"
+    # A node waits for a running project only where it has the module's name.
+    is_known = result.project.lower().replace("_", "-") == result.module
+    unknown = (
+        ""
+        if is_known
+        else f", and a node would start the service without data alongside `{safe(result.project)}`"
+    )
+    adopt = f"ssh {node} 'docker inspect $(docker ps -q)' | gitmesh node adopt {node} --from -"
+    return (
+        f"directories without a `place` start empty{unknown}\n"
+        "to keep the data of the running containers, run this before you commit: "
+        f"{with_route(adopt, node, result.checkout.folder)}"
+    )
+
+
+def _plaintext_warnings(result: ImportResult, actions: Iterable[tuple[str, str]]) -> list[str]:
+    """The warnings for those of the module's files that were written, if any were."""
+    folder = f"modules/{result.module}/"
+    written = (path for path, action in actions if action in ("added", "changed"))
+    names = [path.removeprefix(folder) for path in written if path.startswith(folder)]
+    return [plaintext_warning(result.module, names), *result.warnings] if names else []
+
+
+def _print_ledger(ledger: Ledger, module: str, node: str | None) -> None:
+    for outcome in Disposition:
+        entries = ledger.of(outcome)
+        click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
+        for each in entries:
+            about = f"{each.about}: " if each.about else ""
+            click.echo(safe(f"  {each.at}  {about}{each.message}"))
+            if (command := _full_command(each, module, node)) is not None:
+                click.echo(safe(f"      {command}"))
+
+
+def _ledger_json(ledger: Ledger, module: str, node: str | None) -> dict[str, Json]:
+    return {
+        outcome.name.lower(): [
+            {
+                "file": entry.at.file,
+                "line": entry.at.line,
+                "about": entry.about,
+                "said": entry.message,
+                "command": _full_command(entry, module, node),
+            }
+            for entry in ledger.of(outcome)
+        ]
+        for outcome in Disposition
+    }
+
+
+def _full_command(entry: LedgerEntry, module: str, node: str | None) -> str | None:
+    """Return the command that answers `entry`, completed with the module and the node."""
+    if entry.command is None or not entry.answers:
+        return entry.command
+    if entry.answers[0].action == "hand":
+        return entry.command.replace("MODULE@NODE", f"{module}@{node or 'NODE'}")
+    return f"gitmesh assign {module} {node or 'NODE'} {entry.command}"
