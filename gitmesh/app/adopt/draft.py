@@ -1,4 +1,4 @@
-"""The module that `gitmesh node adopt` drafts of containers that none covers."""
+"""Draft a module for running containers that match no existing module."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from gitmesh.images.registry import (
 )
 
 OWN = "our-"
-"""Before the name that is proposed for a draft, where a module has that of its project."""
+"""The prefix of a suggested draft name if a module already has the project's name."""
 
 
 def draft_module_file(
     mesh: Mesh, node: str, name: str, running: Sequence[RunningContainer]
 ) -> tuple[bytes, Json]:
-    """The file of the module `name`, and what there is to say of it. Raises CommandError."""
+    """Return the drafted module.yaml and its entry for the adoption report. Raises `CommandError`."""
     if to_module_name(name) != name:
         raise UsageError(
             f"`{name}` is not a valid module name\n  use a name such as `{to_module_name(name)}`"
@@ -54,7 +54,7 @@ def draft_module_file(
             "each image is pinned to its tag's current digest, which may be newer than the running image",
             plaintext_warning(name, ["module.yaml"]),
         ],
-        # A take-over removes the old container before the new one shows that it can't start.
+        # A takeover removes the old container before the new one can fail to start.
         "first": [
             f"{each.about}: {each.message}"
             for each in done.account.of(Disposition.ASKS)
@@ -73,6 +73,7 @@ def draft_module_file(
 
 
 def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:
+    """Fetch the containers' image metadata from their registries, by full image name."""
     if why := why_unavailable():
         raise CommandError(f"cannot read the images' default settings: {why}", "sudo apt-get install skopeo")
     try:
@@ -84,8 +85,8 @@ def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, Rem
 
 
 def draft_options(mesh: Mesh, container: RunningContainer, running: Sequence[RunningContainer]) -> str:
-    """The options that draft a module of a container, with all others of its compose project, or the
-    databases on its network."""
+    """Return the --match options that draft a module from a container and the rest of its Compose project, or
+    the databases on its network."""
     together = [
         each
         for each in running

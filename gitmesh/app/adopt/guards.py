@@ -1,4 +1,4 @@
-"""What `node adopt` must not do to a service that runs: in the mesh, or beside what it takes up."""
+"""Checks that keep `node adopt` from breaking running services, inside or outside the mesh."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from gitmesh.core.model.mesh import Json, Mesh, Module
 
 
 def imported_projects(checkout: Checkout) -> dict[str, str]:
-    """By imported module, the compose project that it was made of; empty where that is not remembered."""
+    """Map each imported module to its Compose project, or to an empty string if that was not recorded."""
     kept = {name: checkout.files.get(f"modules/{name}/{KEPT}") for name in checkout.mesh.modules}
     return {name: previous_project(blob) for name, blob in kept.items() if blob is not None}
 
 
 def require_readable_imports(checkout: Checkout, running: Iterable[RunningContainer]) -> None:
-    """Raise CommandError where the module of a project that runs is refused: it would count as not there."""
+    """Raise `CommandError` if a running project's module is invalid, because it would count as missing."""
     projects = {each.project for each in running} - {""}
     for folder in sorted(each for each in checkout.mesh.broken if each.startswith("modules/")):
         name = folder.removeprefix("modules/")
@@ -41,8 +41,10 @@ def require_readable_imports(checkout: Checkout, running: Iterable[RunningContai
 def strangers(
     checkout: Checkout, node: str, adoption: Adoption, project: str | None, matched: Collection[str]
 ) -> list[UnrecognizedContainer]:
-    """Its containers, where they have no more than the image in common with a deployed assignment, or
-    with the import of a `project`."""
+    """Return the adoption's containers if only their image matches the deployed or imported service.
+
+    `project` is the Compose project of the import. `matched` holds the containers named by --match.
+    """
     own = checkout.mesh.modules[adoption.module].containers
     projects = {each.project for each in adoption.there.values() if each.project}
     is_known = project in projects or any(
@@ -59,8 +61,11 @@ def strangers(
 
 
 def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:
-    """A deployed assignment may have directories of its own, and another place asks to move them over what is
-    adopted. git does not know whether it has run, or has waited for these containers."""
+    """Yield a warning if the assignment is already deployed with different data directories.
+
+    Changing their place would request a move over the adopted data. The repository does not record whether
+    the service has run or has been waiting for these containers.
+    """
     own = checkout.record.of(f"{adoption.module}@{node}").places
     if other := [name for name in _other_places(checkout, node, adoption) if name in own]:
         moved = "".join(f" --moved {name}" for name in other)
@@ -72,7 +77,7 @@ def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[s
 
 
 def _other_places(checkout: Checkout, node: str, adoption: Adoption) -> list[str]:
-    """The directories and ports of what runs that are not the deployed ones."""
+    """Return the requirements whose adopted directory or port differs from the deployed one."""
     record = checkout.record.of(f"{adoption.module}@{node}")
     deployed: dict[str, Json] = {**record.places, **record.ports}
     return [name for name, place in adoption.place.items() if deployed.get(name, place) != place]
@@ -81,8 +86,11 @@ def _other_places(checkout: Checkout, node: str, adoption: Adoption) -> list[str
 def mind_clients(
     adoptions: Sequence[Adoption], rest: Iterable[UnrecognizedContainer], matched: Collection[str]
 ) -> None:
-    """A container that is taken over leaves its network, and those who stay there lose its name. A server is
-    not taken from under its application unless a person has `matched` it."""
+    """Add warnings or objections to adoptions whose containers have clients that are not adopted.
+
+    An adopted container leaves its network, so those clients can no longer resolve its name. A server is
+    adopted without its application only if the operator `matched` it explicitly.
+    """
     alone = [each.container for each in rest]
     staying = [*alone, *(one for each in adoptions if each.against for one in each.there.values())]
     unnamed = unnamed_servers([*alone, *(one for each in adoptions for one in each.there.values())])
@@ -107,12 +115,12 @@ def require_whole_draft(
     inspected: Sequence[RunningContainer],
     matched: Collection[str],
 ) -> None:
-    """Raise UsageError where a draft would lack what it uses of its project, unless that is `matched`."""
+    """Raise `UsageError` if a draft omits a container that it uses in its project and is not `matched`."""
     unnamed, parts = unnamed_servers(inspected), {each.part for each in drafted}
     lacking = [
         peer
         for peer in inspected
-        # Of what has ended, a job and what `compose run` has left are not missed.
+        # Stopped jobs and containers left by `compose run` are not needed.
         if peer.name not in matched and peer.part not in parts and (peer.runs or contract_of(peer))
         if any(each.belongs_with(peer) and may_use(each, peer, unnamed) for each in drafted)
     ]
@@ -129,11 +137,11 @@ def require_whole_draft(
 def lost_peers(
     module: Module, adoption: Adoption, running: Sequence[RunningContainer], unnamed: Collection[str]
 ) -> Iterator[str]:
-    """What its containers use beside them, where the module requires nothing in its place."""
+    """Yield a warning for each container that the service would lose, unless a requirement replaces it."""
     there, required = adoption.there.values(), {each.contract for each in module.requires.values()}
     for peer in running:
         is_apart = peer not in there and not peer.is_of_gitmesh and contract_of(peer) not in required
-        # In another project the same word may be the name of one of its own.
+        # The name may refer to a container in the service's own project instead.
         is_shadowed = any(peer.name in (each.part, *each.aliases) for each in there)
         if is_apart and not is_shadowed and any(may_use(each, peer, unnamed) for each in there):
             yield (
@@ -145,8 +153,11 @@ def lost_peers(
 def missing_servers(
     mesh: Mesh, node: str, adoption: Adoption, running: Sequence[RunningContainer], matched: Collection[str]
 ) -> Iterator[str]:
-    """An imported database had a container. While that is stopped, nothing would wait for its copy. And
-    the copy stops only the users that are seen here: one that comes back later would write on meanwhile."""
+    """Yield objections if the server or a client of an imported database is not running.
+
+    With the server stopped, the service would not wait for the database copy. The copy stops only the clients
+    seen here, so a client that starts later would keep writing during the copy.
+    """
     module, there = mesh.modules[adoption.module], list(adoption.there.values())
     said = mesh.assignments.get(f"{module.name}@{node}")
     found = dict(database_containers(mesh, module, there, running))
@@ -177,7 +188,7 @@ def missing_servers(
 def idle_servers(
     stopped: Iterable[tuple[Module, str]], unnamed: Sequence[RunningContainer], matched: Collection[str]
 ) -> Iterator[UnrecognizedContainer]:
-    """The old servers of imported modules whose users of them are `stopped`, each beside its project."""
+    """Yield the old servers of imported modules whose clients are `stopped`, given as (module, project)."""
     for (module, project), server in product(stopped, unnamed):
         required = {each.contract for each in module.requires.values()}
         is_its = server.project == (project or module.name) and contract_of(server) in required

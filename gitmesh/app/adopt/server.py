@@ -1,4 +1,4 @@
-"""The database server that an adopted application has used so far, and how its data is copied from there."""
+"""Find an adopted application's existing database server and the settings for copying its data."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from gitmesh.images import facts_of
 _ROOT = ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
 _PASSWORD = ("MARIADB_PASSWORD", "MYSQL_PASSWORD")
 _ADDRESS = re.compile(r"://(?:[^/\s]*@)?([^/?\s]*)[^?;,\s]*")
-"""An address from its login to its path; the group is the host."""
+"""A URL from `://` to the end of its path. The group captures the host."""
 _PATH = re.compile(r"(?<![^\s=])/(?!/|dev/tcp/)\S+")
 
 
 def database_containers(
     mesh: Mesh, module: Module, there: Collection[RunningContainer], running: Iterable[RunningContainer]
 ) -> Iterator[tuple[str, RunningContainer]]:
-    """By requirement, the container that has the database of those `there`, where they name just one."""
+    """Yield each database requirement and its server, if the `adopted` containers refer to exactly one."""
     others = (each for each in running if each not in there and not each.is_of_gitmesh)
     named = [each for each in others if any(is_client(one, each) for one in there)]
     for name in databases(mesh, module):
@@ -36,7 +36,7 @@ def database_containers(
 def replaced_redis(
     module: Module, there: Collection[RunningContainer], running: Collection[RunningContainer]
 ) -> Iterator[RunningContainer]:
-    """The Redis of their project that those `there` alone name, where the module has the mesh's instead."""
+    """Yield the project's Redis servers that only `adopted` containers use, if the module requires Redis."""
     if not any(each.contract == CONTRACT for each in module.requires.values()):
         return
     projects = {each.project for each in there} - {""}
@@ -48,19 +48,19 @@ def replaced_redis(
 
 
 def contract_of(server: RunningContainer) -> str | None:
-    """What others use it by, where its image is a known server's."""
+    """Return the contract that a container provides, or None if its image is not a known server."""
     facts = facts_of(repository(server.image))
     return None if facts is None else facts.contract
 
 
 def is_client(client: RunningContainer, server: RunningContainer) -> bool:
-    """Whether a variable or the command names the server. Its short names hold in its own project alone."""
+    """Return whether the client's environment or command names the server. Aliases are per project."""
     names = {server.name}
     texts = [*client.env.values(), *client.command[1:]]
     if client.project == server.project:
         names |= {server.part, *server.aliases}
     elif server.name in LISTS["stores"]:
-        # Many a project calls its user, its database and that one's kind `postgres`, as others a container.
+        # `postgres` is a common container name, but also a common user, database and database type.
         values = (value for key, value in client.env.items() if value != server.name or _may_be_host(key))
         texts = [_ADDRESS.sub(r"://\1", each) for each in (*values, *client.command[1:])]
         texts = [_PATH.sub("", each) for each in texts]
@@ -69,7 +69,7 @@ def is_client(client: RunningContainer, server: RunningContainer) -> bool:
 
 
 def may_use(client: RunningContainer, server: RunningContainer, unnamed: Collection[str]) -> bool:
-    """As `is_client`, or by what their project tells: many an application has its server's name in a file."""
+    """Return whether `is_client` holds or the project implies a dependency, which a file may configure."""
     if is_client(client, server):
         return True
     if not client.belongs_with(server):
@@ -78,7 +78,7 @@ def may_use(client: RunningContainer, server: RunningContainer, unnamed: Collect
 
 
 def unnamed_servers(containers: Collection[RunningContainer]) -> set[str]:
-    """The databases that nothing names. They serve somebody all the same."""
+    """Return the names of servers that no other container mentions. They probably still have clients."""
     return {
         server.name
         for server in filter(contract_of, containers)
@@ -87,6 +87,7 @@ def unnamed_servers(containers: Collection[RunningContainer]) -> set[str]:
 
 
 def _may_be_host(variable: str) -> bool:
+    """Return whether an environment variable's name suggests that it holds a host name."""
     return says_host(variable) or (
         holds_host(variable) and not holds_user(variable) and not variable.endswith("_DB")
     )
@@ -95,7 +96,7 @@ def _may_be_host(variable: str) -> bool:
 def source_of(
     mesh: Mesh, module: Module, there: Mapping[str, RunningContainer], name: str, server: RunningContainer
 ) -> dict[str, Json]:
-    """What an assignment's `from` says of the server that has the database of the requirement `name`."""
+    """Return the assignment's `from` entries for copying the database requirement `name` from `server`."""
     if module.requires[name].contract == "postgres-database":
         login = {"user": _value(server, "POSTGRES_USER") or "postgres"}
         default = _value(server, "POSTGRES_DB") or login["user"]
@@ -107,7 +108,7 @@ def source_of(
 
 
 def _mariadb_login(server: RunningContainer) -> dict[str, str]:
-    """Root, unless its password was drawn at the first start and is in no variable."""
+    """Return the user and password variable for a dump. Prefer root, unless its password was randomised."""
     for user, variables in (("root", _ROOT), (_value(server, "MARIADB_USER", "MYSQL_USER"), _PASSWORD)):
         for each in (*variables, *(f"{each}_FILE" for each in variables)):
             if user and server.env.get(each):
@@ -116,13 +117,14 @@ def _mariadb_login(server: RunningContainer) -> dict[str, str]:
 
 
 def _value(server: RunningContainer, *variables: str) -> str:
+    """Return the first non-empty value among the server's environment `variables`, or an empty string."""
     return next(filter(None, map(server.env.get, variables)), "")
 
 
 def containers_to_stop(
     there: Collection[RunningContainer], server: RunningContainer, running: Iterable[RunningContainer]
 ) -> list[str]:
-    """What is stopped for the copy: those `there`, and their server unless anybody else may use it."""
+    """Return the containers to stop for a copy: those `adopted`, and the server unless it may be shared."""
     is_theirs = server.project and all(each.project == server.project for each in there)
     shared = any(is_client(each, server) for each in running if each not in (*there, server))
     return [each.name for each in there] + ([server.name] if is_theirs and not shared else [])

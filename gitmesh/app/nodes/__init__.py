@@ -1,1 +1,1 @@
-"""Nodes as commands reach them: by their reports, over ssh, or on the machine itself."""
+"""Set up, reach and inspect nodes: through their reports, over SSH, or on the machine itself."""

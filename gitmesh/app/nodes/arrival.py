@@ -1,4 +1,4 @@
-"""Waits until an assignment that was pushed runs, by what status says and what its address answers."""
+"""Wait until a pushed assignment is running, by polling the mesh status and the assignment's site."""
 
 from __future__ import annotations
 
@@ -19,14 +19,16 @@ from gitmesh.report.overview import Overview, render, sentence
 from gitmesh.report.status import APPLIED, MeshStatus
 
 _PAUSE = 3
-"""Seconds between two looks."""
 
 
 def await_arrival(
     folder: Path, id_: str, site: Site | None, minutes: int, say: Callable[[str], None]
 ) -> Visit | None:
-    """What a visitor finds once it runs; None where operators have to approve first. `say` is told each new
-    thing that is waited for. Raises CommandError where something failed, and after `minutes`."""
+    """Wait until the assignment runs and return its site probe, or None if it needs operator approval.
+
+    `on_waiting` receives each new reason for waiting. Raises `CommandError` if the deployment fails or takes
+    longer than `minutes`.
+    """
     until, printed = monotonic() + 60 * minutes, set[str]()
     while True:
         try:
@@ -51,13 +53,13 @@ def await_arrival(
 
 
 def _is_taken(status: MeshStatus, id_: str) -> bool:
-    """Whether main is deployed, and the assignment's node reports of that deploy."""
+    """Return whether main is deployed and the assignment's node has reported that deployment."""
     deployed = not any(each.subject == MAIN for each in status.conditions)
     return deployed and any(each.node == node_of(id_) and each.has(status.seq) for each in status.nodes)
 
 
 def _visit(status: MeshStatus, id_: str, site: Site | None) -> Visit | None:
-    """None while it does not run: whatever answers at its address until then is something else."""
+    """Probe the assignment's site. Return None until it runs, because another service may respond."""
     applied = any(each.assignments.get(id_) == APPLIED for each in status.nodes)
     if not (applied and _is_taken(status, id_)):
         return None
@@ -67,10 +69,10 @@ def _visit(status: MeshStatus, id_: str, site: Site | None) -> Visit | None:
 
 
 def _waits(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> list[str]:
-    """What status says that it waits for. Raises CommandError where waiting will not help."""
+    """Return the reasons why the assignment is waiting. Raise `CommandError` if waiting cannot help."""
     causes = _causes(status, id_, site)
     if not _is_taken(status, id_):
-        # What is said of an assignment until then may be what this commit mends.
+        # The node's report predates this commit, which may fix the reported problems.
         causes = [each for each in causes if not each.condition.subject.endswith(f"@{node_of(id_)}")]
     if any(each.condition.severity in (Severity.FAILED, Severity.PAUSED) for each in causes):
         overview = render(Overview(status, causes), printed_ssh(folder))
@@ -79,7 +81,7 @@ def _waits(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> lis
 
 
 def _causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
-    """What concerns main, the assignment, its node or its edge; other sites' certificates do not."""
+    """Return the problems of main, the assignment, its node and edge, except other sites' certificates."""
     names = {MAIN, id_, node_of(id_), *([site.edge] if site else [])}
     return [
         each
@@ -91,6 +93,7 @@ def _causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
 
 
 def _ended(id_: str, why: str) -> CommandError:
+    """Return an error with the commands that undo the assignment or continue waiting."""
     module, _, node = id_.partition("@")
     back = f"gitmesh unassign {module} {node}, then commit and push (the data is kept)"
     return CommandError(

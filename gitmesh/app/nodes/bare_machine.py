@@ -1,4 +1,4 @@
-"""A Debian with nothing on it: what it is like, what is in the way, and what brings gitmesh there."""
+"""Inspect a Debian machine, check that it can be a node, and install gitmesh on it."""
 
 from __future__ import annotations
 
@@ -23,22 +23,21 @@ from gitmesh.host.node.installation import NODE_FILE
 
 PROGRAM = "/usr/local/bin/gitmesh"
 VENV = "/usr/local/lib/gitmesh"
-"""Not in /opt/gitmesh, where a node clears away the releases that it runs no more."""
+"""The virtual environment. It is outside /opt/gitmesh, where nodes delete unused releases."""
 _INSTALLED = f"{VENV}/installed.sha256"
-"""Of the wheel, once all of it is installed: two commits of gitmesh may have one version."""
+"""The wheel's digest, written after a complete install. Two builds can share a version number."""
 PACKAGES = (
     *("ca-certificates", "git", "openssh-client", "openssh-server", "python3-venv", "dbus", "iproute2"),
     *("podman", "netavark", "aardvark-dns", "catatonit", "iptables", "wireguard-tools", "rsync"),
-    "nftables",  # netavark of Debian 13 starts no container without it, and only recommends it
+    "nftables",  # netavark on Debian 13 needs this to start containers, but only recommends it
 )
 USERSPACE_WIREGUARD = "wireguard-go"
 _SYSTEMS = ("debian 12", "debian 13")
 _ROOM = 2 << 20
-"""KiB that have to be free in /var/lib: packages, and the first images."""
+"""The space needed in /var/lib for packages and the first images."""
 _CLOCKS = 120
-"""So many seconds two clocks may differ."""
 
-# It changes nothing, and needs nothing but a shell, so that any machine can say what it is.
+# This script changes nothing and needs only a shell, so it also runs on unsupported machines.
 _SURVEY = rf"""set +e
 echo "user $(id -u)"
 (. /etc/os-release && echo "system $ID $VERSION_ID")
@@ -64,15 +63,17 @@ fi
 
 
 class Obstacle(Struct, frozen=True):
-    """What is in the way, and what to do about it."""
+    """A failed preflight check and its fix."""
 
     what: str
     way_out: str
 
 
 class Survey(Struct, frozen=True):
-    """What the machine `host` says of itself: by their first word, the rest of its lines. `ahead` is by how
-    many seconds its clock is."""
+    """The output lines of the survey script on `host`, grouped by their first word.
+
+    `clock_skew` is the number of seconds by which the machine's clock is ahead of the local clock.
+    """
 
     host: str
     facts: Mapping[str, Sequence[str]]
@@ -80,7 +81,7 @@ class Survey(Struct, frozen=True):
 
     @classmethod
     def of(cls, host: str, more: str = "") -> Survey:
-        """Ask it; `more` is shell that prints further facts. Raises CommandError."""
+        """Survey `host`, running `extra_script` for additional facts. Raises `CommandError`."""
         try:
             output = ShellStep(host, f'{_SURVEY}{more}\necho "time $(date +%s)"').run()
         except CommandError as wrong:
@@ -99,21 +100,23 @@ class Survey(Struct, frozen=True):
         return cls(host, facts, int(facts["time"][-1]) - int(time.time()))
 
     def all(self, name: str) -> Sequence[str]:
-        """Each fact of that name."""
+        """Return every value of the fact `name`."""
         return self.facts.get(name, ())
 
     def one(self, name: str) -> str:
-        """The first of them; empty where there is none."""
+        """Return the first value of the fact `name`, or an empty string."""
         return next(iter(self.all(name)), "")
 
     def release(self) -> str:
-        """The version of its gitmesh; empty where it has none that runs."""
+        """Return the machine's gitmesh version, or an empty string if gitmesh does not run there."""
         found = re.fullmatch(r"gitmesh (\d+\.\d+\.\d+)", self.one("gitmesh"))
         return found[1] if found else ""
 
     def needs_gitmesh(self) -> bool:
-        """Whether it has none, or one in `VENV` that is broken or is not this one. One that its owner
-        installed elsewhere is theirs."""
+        """Return whether gitmesh is missing, or the copy in `VENV` is broken or differs from this one.
+
+        A manual installation in another location is never replaced.
+        """
         if not self.all("gitmesh"):
             return True
         if not self.all("wheel") or (self.host == HERE and sys.prefix == VENV):
@@ -122,7 +125,7 @@ class Survey(Struct, frozen=True):
 
 
 def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
-    """Why it can't be a node."""
+    """Yield the reasons why the machine cannot become a node."""
     if survey.one("user") != "0":
         yield Obstacle(
             "you are not the root user on the machine", "pass root@HOST; with `.`, run this command as root"
@@ -138,7 +141,7 @@ def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
             "the machine does not run systemd", "use a physical or virtual machine, not a container"
         )
     free = int(survey.one("free")) if survey.one("free").isdecimal() else _ROOM
-    if free < _ROOM and not survey.one("root"):  # a node has its packages and images
+    if free < _ROOM and not survey.one("root"):  # an existing node has its packages and images
         yield Obstacle(f"/var/lib has {free >> 10} MiB free, but needs {_ROOM >> 10} MiB", "du -xhd2 /var")
     if abs(survey.ahead) > _CLOCKS:
         how = f"{abs(survey.ahead)} s {'ahead of' if survey.ahead > 0 else 'behind'}"
@@ -157,22 +160,24 @@ def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
 
 
 def refuse_obstacles(obstacles: Sequence[Obstacle]) -> None:
-    """Raise CommandError with all of them, if there are any."""
+    """Raise a `CommandError` that lists all obstacles, if there are any."""
     if obstacles:
         lines = [f"- {each.what}\n  try: {each.way_out}" for each in obstacles]
         raise CommandError("\n".join(["preflight checks failed; nothing was changed:", *lines]))
 
 
 def installation_steps(survey: Survey) -> Iterator[ShellStep]:
-    """What brings the packages that it lacks and, where it needs it, this gitmesh. The machine's own pip
-    fetches what gitmesh depends on, so those wheels are for its Python."""
+    """Yield the steps that install missing packages and, if needed, this version of gitmesh.
+
+    The machine's own pip downloads the dependencies, so the wheels match its Python.
+    """
     host = survey.host
     if lacks := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
         yield ShellStep(
             host,
             "export DEBIAN_FRONTEND=noninteractive\n"
             "apt-get -qq update\n"
-            # What an interrupted run left; a machine that has just booted may be upgrading, with the lock.
+            # Finish an interrupted install. After a boot, automatic upgrades may hold the lock.
             "dpkg --configure --pending || true\n"
             "apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "
             f"install --no-install-recommends {' '.join(lacks)}",
@@ -180,7 +185,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         )
     if not survey.needs_gitmesh():
         return
-    # One that runs stays until pip has fetched everything: without it git takes no push.
+    # Keep a working gitmesh until pip has downloaded everything: git rejects pushes without it.
     room = f"rm -f {_INSTALLED} {VENV}/*.whl" if survey.release() else f"python3 -m venv --clear {VENV}"
     between_pulls = f"flock /{HOME} " if survey.release() and survey.one("root") else ""
     yield ShellStep(
@@ -195,7 +200,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         f"{between_pulls}bin/pip install --quiet --no-input --force-reinstall --only-binary=:all: "
         f"-c constraints.txt ./{WHEEL}\n"
         f"sha256sum {WHEEL} | cut -c-64 > {_INSTALLED}\n"
-        # Last, so that a gitmesh that is found is a whole one.
+        # Link last, so that a gitmesh on PATH is always completely installed.
         f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
         own_constraints,
     )
@@ -208,8 +213,10 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
 
 
 def bring_up(host: str, on_step: StepCallback) -> None:
-    """Give the machine that ssh reaches as `host` Debian's packages and this gitmesh, unless it has one.
-    Raises CommandError, before anything is changed where something is in the way."""
+    """Install the Debian packages and gitmesh on the SSH host, unless it already has gitmesh.
+
+    Raises `CommandError`. If a preflight check fails, nothing is changed.
+    """
     if not _lacks_gitmesh(host):
         return
     survey = Survey.of(host)
@@ -218,7 +225,7 @@ def bring_up(host: str, on_step: StepCallback) -> None:
 
 
 def upgrade(survey: Survey, on_step: StepCallback) -> None:
-    """Give a node this gitmesh, and the units that go with it. Raises CommandError."""
+    """Install this version of gitmesh and its systemd units on a node. Raises `CommandError`."""
     if survey.all("gitmesh") and not survey.all("wheel"):
         message = f"{PROGRAM} on the node was installed manually; nothing was changed"
         raise CommandError(
@@ -229,11 +236,11 @@ def upgrade(survey: Survey, on_step: StepCallback) -> None:
 
 
 def _lacks_gitmesh(host: str) -> bool:
-    """False also where ssh does not get in, which whoever goes there next will say."""
+    """Return whether `host` has no gitmesh. If SSH fails, return False; the next step reports that."""
     try:
         done = subprocess.run(
             ["ssh", "-n", "--", host, "command -v gitmesh"], capture_output=True, check=False
         )
     except FileNotFoundError:
         return False
-    return done.returncode in (1, 127)  # as bash and dash say it
+    return done.returncode in (1, 127)  # "not found" in bash and dash

@@ -1,4 +1,4 @@
-"""The commands of `gitmesh start`: those that are left to do, by what is there, and those that undo them."""
+"""The shell steps that `gitmesh start` runs to set up the first node, or to undo the setup."""
 
 from __future__ import annotations
 
@@ -28,17 +28,16 @@ _ACCOUNT = f"id git || useradd --system --create-home --home-dir {GIT_HOME} --sh
 _AUTHORIZED = f"{GIT_HOME}/.ssh/authorized_keys"
 _OPERATOR = r'restrict,command="exec git-shell -c \"$SSH_ORIGINAL_COMMAND\""'
 _ROOTS_KEY = f"/{ETC}/controller/git"
-"""With it root on the machine reaches git: the controller's job, which renews deploys."""
+"""The SSH key that gives the root user access to git, for the controller job that renews deployments."""
 _OWN = "gitmesh-start"
-"""The comment of that key."""
 _SSH_CONFIG = "/etc/ssh/ssh_config.d/gitmesh.conf"
 _HOOKS_KEY = f"{GIT_HOME}/deploy.key"
-"""The hook's copy of the controller's key: a key is read by its owner alone."""
+"""The hook's copy of the controller key. A key file is readable only by its owner."""
 _LENT_KEY = "/run/gitmesh-recovery.age"
-"""In memory, so that the recovery key is on no disk of a server."""
+"""A path in memory, so that the recovery key is never written to a server's disk."""
 _REMEMBERED = (ON_DISK, f"{HOME}/trust", CONTENT, SERVED)
-"""What a node that comes back has to know: the numbers of what it sent and saw, or its next words would be
-taken for old ones and itself for one that lost its disk; and which directories and databases had content."""
+"""The state needed to resume after `--undo`: which directories and databases had content, and the counters
+without which the node's messages would look outdated and its disk would appear lost."""
 _HOOKS = ("hooks/pre-receive", "hooks/post-receive", f"{HOOKS}/pre-receive")
 _SETTINGS = {
     "gitmesh.program": PROGRAM,
@@ -49,8 +48,10 @@ _SETTINGS = {
 
 
 def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Iterator[ShellStep]:
-    """All that is left to do; `copy` is a folder for a second copy of the keys. Once main is pushed, the
-    folder is its owner's, and nothing in it is committed."""
+    """Yield the setup steps that remain. `key_backup` is a folder for a second copy of the keys.
+
+    Once main is pushed, the clone belongs to the operator, whose changes are never committed.
+    """
     restored = is_restored(survey)
     pushed = restored or bool(survey.one("main"))
     yield from installation_steps(survey)
@@ -78,7 +79,7 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
         yield ShellStep(
             first.folder, f"git add -A\n{commit}\ngit push -qu origin main", purpose="Commit and push."
         )
-    # Before the hook has its key, so that the first deploy is one, and says here why it fails.
+    # Deploy before the hook has its key, so that the first deployment runs once and shows its errors here.
     yield ShellStep(
         first.host,
         "gitmesh deploy --restored" if restored else "gitmesh deploy",
@@ -88,9 +89,9 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
         first.host,
         f"{_AS_GIT} sh -c 'umask 077 && cat > {_HOOKS_KEY}' < /{CONTROLLER_KEY}\n"
         f"{_AS_GIT} git -C {first.repo} config gitmesh.key {_HOOKS_KEY}\n"
-        # The units of this gitmesh, wherever the one that enrolled was. It ends `is_restored`, so it is last.
+        # Point the units at this installation. This makes `is_restored` false, so it must come last.
         "gitmesh enrol --timer\n"
-        # The timer would do the same within a minute; what fails is for status to say.
+        # The timer would pull within a minute anyway, and `gitmesh status` reports any failure.
         f"systemctl start {SERVICE} || true",
         purpose="Enable deployment on every push, and start the node's services.",
     )
@@ -105,7 +106,7 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
 
 
 def wait_step(first: FirstMachine) -> ShellStep:
-    """What follows them."""
+    """Return the final step, which waits until all services are running."""
     return ShellStep(
         first.folder, "git fetch -q\ngitmesh status --watch", purpose="Wait until all services are running."
     )
@@ -141,6 +142,7 @@ def _remote(first: FirstMachine) -> Iterator[ShellStep]:
 
 
 def _hooks(first: FirstMachine, purpose: str = "") -> Iterator[ShellStep]:
+    """Yield the steps that install the git hooks, with `purpose` as their heading."""
     for hook in _HOOKS:
         put = f"{_AS_GIT} sh -c 'cat > $0 && chmod 755 $0' {first.repo}/{hook}"
         yield ShellStep(first.host, put, (asset("hooks") / Path(hook).name).read_bytes, purpose)
@@ -148,8 +150,9 @@ def _hooks(first: FirstMachine, purpose: str = "") -> Iterator[ShellStep]:
 
 
 def _mesh_repo(first: FirstMachine) -> Iterator[ShellStep]:
+    """Yield the steps that create the local mesh repository and its keys, if they are missing."""
     if first.written() is None:
-        # Under another name until it is whole.
+        # Use a temporary name until the repository is complete.
         new = f".{first.folder.name}.gitmesh-new"
         init = ["gitmesh", "init", new, "--name", first.name, "--domain", first.domain, "--forge", "bare"]
         init += ["--origin", first.origin, "--approve", "merge", "--node", first.node]
@@ -179,12 +182,13 @@ def _mesh_repo(first: FirstMachine) -> Iterator[ShellStep]:
 
 
 def _remote_url(first: FirstMachine) -> str:
-    """By the name that ssh was given, so that what the user's configuration says of it counts for git."""
+    """Return the clone's origin URL, with the SSH alias so that the user's SSH configuration applies."""
     name = first.host.rpartition("@")[2]
     return first.origin if first.host == HERE or ":" in name else f"ssh://git@{name}{first.repo}"
 
 
 def _first_node(first: FirstMachine) -> Iterator[ShellStep]:
+    """Yield the steps that enrol the machine as a node and give it access to git."""
     mesh = first.written()
     if mesh is None or mesh.nodes[first.node].keys is None:
         add = ["gitmesh", "node", "add", first.node, "--public", first.public, f"--on={first.host}"]
@@ -202,7 +206,7 @@ def _let_node_in(first: FirstMachine) -> ShellStep:
 
 
 def _first_account(first: FirstMachine) -> bytes:
-    """What lets the node in for its first pull, which writes such lines from then on."""
+    """Return the authorized_keys block for the node's first pull. Later pulls maintain the block."""
     mesh = first.written()
     keys = None if mesh is None else mesh.nodes[first.node].keys
     assert keys is not None and keys.git is not None, "it has enrolled with an origin over ssh"
@@ -211,6 +215,7 @@ def _first_account(first: FirstMachine) -> bytes:
 
 
 def _assignments(first: FirstMachine) -> Iterator[ShellStep]:
+    """Yield the steps that assign gitmesh-git, PostgreSQL and Caddy, unless they are assigned."""
     for module, (what, *options) in {
         "gitmesh-git": (
             "the manager of the nodes' git accounts",
@@ -234,7 +239,7 @@ def _assignments(first: FirstMachine) -> Iterator[ShellStep]:
 
 
 def _take_up(first: FirstMachine) -> Iterator[ShellStep]:
-    """After `--undo` the machine is the same node again, and finds its data where it was."""
+    """Yield the steps that reverse `--undo`, restoring the node's identity and reusing its data."""
     yield from _remote(first)
     if first.host != HERE:
         yield _let_node_in(first)
@@ -249,7 +254,7 @@ def _restore(first: FirstMachine) -> Iterator[ShellStep]:
     """Resume deployments after a backup was unpacked (docs/how-to/restore-git-host.md)."""
     yield ShellStep(
         first.host,
-        # The account has another number here. Until the first deploy a push is to deploy nothing.
+        # The account has a different UID here. Pushes must not deploy until the first deployment is done.
         f"{_ACCOUNT}\nchown -R git: {GIT_HOME}\n"
         f"{_AS_GIT} git -C {first.repo} config --unset gitmesh.key || true",
         purpose="Set up the git repository from the backup.",
@@ -257,7 +262,7 @@ def _restore(first: FirstMachine) -> Iterator[ShellStep]:
     yield from _remote(first)
     yield ShellStep(
         first.folder,
-        # git refuses either where the backup is the newer one.
+        # git rejects each push if the backup is newer.
         "git push -q origin origin/main:refs/heads/main || true\n"
         "git push -q --atomic origin origin/deploy:refs/heads/deploy origin/deploy:refs/gitmesh/whole "
         "|| true",
@@ -266,6 +271,7 @@ def _restore(first: FirstMachine) -> Iterator[ShellStep]:
 
 
 def _new_domain(first: FirstMachine, pushed: bool) -> Iterator[ShellStep]:
+    """Yield a step that changes the domain if it differs, and commits that if main was `pushed`."""
     if first.other_domain() is None:
         return
     lines = [f"sed -i.old 's/^domain:.*/domain: {first.domain}/' mesh.yaml && rm mesh.yaml.old"]
@@ -277,7 +283,7 @@ def _new_domain(first: FirstMachine, pushed: bool) -> Iterator[ShellStep]:
 
 
 def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
-    """What takes all off the machine but data, packages, and a gitmesh that was there before."""
+    """Yield the steps that remove everything except data, packages and a manually installed gitmesh."""
     if survey.all("gitmesh"):
         yield ShellStep(
             survey.host,

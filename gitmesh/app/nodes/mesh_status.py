@@ -1,4 +1,4 @@
-"""What the nodes say of themselves, fetched from origin and verified against the mesh's root (G10)."""
+"""Fetch the deployment and the nodes' reports from origin, and verify them against the trust root (G10)."""
 
 from __future__ import annotations
 
@@ -67,9 +67,11 @@ _MAIN = "refs/heads/main"
 
 
 class PublishedMesh(Struct, frozen=True):
-    """What stands on origin, as the clone `checkout` finds it at `now`: the files of the deploy `branch`, its
-    verified `head` and `record`, and the commit of `main`. `mail` is the mailbox, by its refs without
-    `refs/gitmesh/`."""
+    """The state of origin, as fetched from the clone `checkout` at the time `now`.
+
+    `branch` holds the deploy branch's files, from which `head` and `record` are verified. `main` is a commit.
+    `mail` maps each mailbox ref, without the `refs/gitmesh/` prefix, to its files.
+    """
 
     checkout: Checkout
     branch: Files
@@ -80,18 +82,18 @@ class PublishedMesh(Struct, frozen=True):
     now: int
 
     def slice(self, node: str) -> Slice | None:
-        """The node's approved slice; None where nothing is approved for it."""
+        """Return the node's approved slice, or None if the approval does not include the node."""
         return approved_slice(self.branch, self.head.approval, node)
 
     def is_active(self, node: str) -> bool:
-        """Whether it is neither revoked nor paused."""
+        """Return whether the node is approved and neither revoked nor paused."""
         return (found := self.slice(node)) is not None and found.state not in (
             NodeState.REVOKED,
             NodeState.PAUSED,
         )
 
     def declaration(self, of: Slice) -> Declaration:
-        """What a slice approves. Raises `VerificationError`."""
+        """Return the declaration that the slice approves. Raises `VerificationError`."""
         blob = self.branch.get(f"nodes/{of.node}/declaration.json", b"")
         if canonical.digest(blob) != of.declaration_sha256:
             raise VerificationError(
@@ -101,7 +103,7 @@ class PublishedMesh(Struct, frozen=True):
         return read_declaration(blob)
 
     def declarations(self) -> dict[str, Declaration]:
-        """By node, all that count."""
+        """Return the declarations that pass verification, by node."""
         found = {}
         for node in sorted(self.nodes()):
             with suppress(VerificationError):
@@ -110,7 +112,7 @@ class PublishedMesh(Struct, frozen=True):
         return found
 
     def nodes(self) -> set[str]:
-        """Every node that the deploy branch has a declaration for."""
+        """Return the names of the nodes on the deploy branch."""
         return {path.split("/")[1] for path in self.branch if path.startswith("nodes/")}
 
     def indexes(self) -> Iterator[tuple[Slice, VaultIndex | None]]:
@@ -123,7 +125,7 @@ class PublishedMesh(Struct, frozen=True):
             yield of, index
 
     def answers(self, node: str) -> dict[str, bytes]:
-        """What each providing node answers `node`."""
+        """Return the unverified answer documents sent to `node`, by providing node."""
         suffix = f"/{node}"
         return {
             ref.split("/")[1]: files.get("answers.json", b"")
@@ -133,8 +135,10 @@ class PublishedMesh(Struct, frozen=True):
 
 
 def open_readable(repo: Path | None) -> Checkout:
-    """The clone, with the mesh that was deployed last where its own mesh.yaml can't be read: a bad merge is
-    not to silence what tells of it. Raises CommandError and `RepoError`."""
+    """Open the clone, falling back to the last deployed mesh if mesh.yaml is invalid.
+
+    A bad merge must not disable the commands that report it. Raises `CommandError` and `RepoError`.
+    """
     checkout = open_mesh(repo)
     if not checkout.mesh.id and (commit := approved_commit(checkout.folder, checkout.mesh.branch)):
         with suppress(RepoError):
@@ -143,8 +147,10 @@ def open_readable(repo: Path | None) -> Checkout:
 
 
 def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMesh:
-    """What is deployed, without the mailbox. Where origin does not answer, which is when people ask most, it
-    is what the clone fetched last, and that is said. Raises CommandError and `RepoError`."""
+    """Fetch and verify the current deployment, without the mailbox. Raises `CommandError` and `RepoError`.
+
+    This is needed most during outages, so if origin is unreachable, warn and use the last fetched state.
+    """
     checkout = open_readable(repo)
     try:
         try:
@@ -160,13 +166,16 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
 
 
 def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> PublishedMesh:
-    """Raises CommandError, `VerificationError` and `RepoError`."""
+    """Fetch and verify the deployment, including the mailbox if `mail` is set.
+
+    Raises `CommandError`, `VerificationError` and `RepoError`.
+    """
     mesh = checkout.mesh
     if not mesh.id:
         raise CommandError(
             "cannot determine the origin and mailbox because mesh.yaml is invalid", "gitmesh check"
         )
-    newest_root(checkout.files)  # a mesh that has not begun has nothing deployed either, and is told that
+    newest_root(checkout.files)  # report a missing genesis instead of a missing deployment
     origin = origin_of(checkout.folder) or mesh.origin
     mailbox = origin if mesh.mailbox == mesh.origin else mesh.mailbox
     access = access_from(checkout.folder, credentials)
@@ -174,6 +183,7 @@ def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> P
 
 
 def _verified(checkout: Checkout, branch: Files, main: str, mail: Mapping[str, Files]) -> PublishedMesh:
+    """Verify the deploy branch against the clone's trust root. An invalid record counts as empty."""
     now = int(time.time())
     trusted = deployed_root(branch, checkout.files, newest_root(checkout.files))
     head = last_valid_head(
@@ -189,7 +199,10 @@ def _verified(checkout: Checkout, branch: Files, main: str, mail: Mapping[str, F
 
 
 def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> tuple[Files, str, dict[str, Files]]:
-    """Raises RepoError, and CommandError before the first deploy."""
+    """Return the deploy branch's files, main's commit, and the files of each mailbox ref.
+
+    An empty `mailbox` is skipped. Raises `RepoError`, and `CommandError` before the first deployment.
+    """
     with scratch_repo() as cache:
         ref = f"refs/heads/{branch}"
         tips = fetch(cache, origin, [ref, _MAIN], access=access, newest=True)
@@ -206,7 +219,7 @@ def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> tuple[File
 
 
 def _read(cache: Path, commit: str) -> Files:
-    """The files of one node's ref; none where it is not what a node of gitmesh writes."""
+    """Return the files of a mailbox commit, or no files if the commit is malformed."""
     try:
         return read_files(cache, commit)
     except MalformedCommitError:
@@ -214,8 +227,7 @@ def _read(cache: Path, commit: str) -> Files:
 
 
 def fetch_remarks(checkout: Checkout) -> list[str]:
-    """What nodes remark in the reports that count. Raises CommandError, `VerificationError` and
-    `RepoError`."""
+    """Return the remarks in verified reports. Raises `CommandError`, `VerificationError` and `RepoError`."""
     there, found = _published(checkout, None, mail=True), list[str]()
     for node in sorted(there.nodes()):
         of, blob = there.slice(node), there.mail.get(f"report/{node}", {}).get("report.json")
@@ -226,7 +238,7 @@ def fetch_remarks(checkout: Checkout) -> list[str]:
 
 
 def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
-    """The mesh of a clone as it stands now. Raises CommandError, `VerificationError` and `RepoError`."""
+    """Fetch the mesh's current status. Raises `CommandError`, `VerificationError` and `RepoError`."""
     there = _published(open_readable(repo), credentials, mail=True)
     mesh, head, now, declared = there.checkout.mesh, there.head, there.now, there.declarations()
     names = sorted({*mesh.nodes, *there.nodes()})
@@ -301,7 +313,7 @@ def _exposed_credentials(
 def _rotations(
     there: PublishedMesh, nodes: Sequence[NodeStatus], exposed: Collection[str]
 ) -> tuple[RotationProgress, ...]:
-    """The rotations that run, as the vault's indexes have them."""
+    """Return the rotations in progress, according to the vault's indexes."""
     indexes, roles = {}, {}
     for of, index in there.indexes():
         roles[of.node] = {secret: each.role for secret, each in of.secrets.items()}
@@ -315,7 +327,7 @@ def _rotations(
 
 
 def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
-    """What people have to renew, with main's `newest` root, and what the controller should have renewed."""
+    """Yield the expiry of the `newest` trust root, the approval (if operators renew it) and the deploy."""
     life = newest.expires - newest.issued
     yield Expiry(
         f"root {newest.version}", newest.expires, "gitmesh trust renew --key FILE", stages_within(life)
@@ -324,7 +336,7 @@ def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
     if not any(merge_approves(newest, each) for each in newest.roles.deployer.keys):
         name, renew = f"approval {approval.seq}", "gitmesh approve --renew --key FILE"
         yield Expiry(name, approval.expires, renew, stages_within(approval.expires - approval.issued))
-    # It is renewed daily: by half its time the controller has not come for days.
+    # Deployments are renewed daily, so at half their lifetime the controller has not run for days.
     life = deploy.expires - deploy.issued
     stages = (life // 2, life // 7)
     yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, renewed=deploy.issued)
@@ -334,11 +346,12 @@ def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
 
 
 def _node(name: str, known: Node | None, declaration: Declaration | None, there: PublishedMesh) -> NodeStatus:
+    """Return a node's status from its slice and report. `known` is its definition in the clone, if any."""
     slice_ = there.slice(name)
     if slice_ is None:
         enrolled = known is not None and known.keys is not None
         note = "not deployed yet" if enrolled else "has not enrolled"
-        # Only this clone may know of it, and nothing runs there that could be wrong.
+        # The node may exist only in this clone, and it runs nothing that could fail.
         return NodeStatus(name, note=note, notes=[note], approved=False)
     assignments = sorted(declaration.assignments) if declaration else []
     if slice_.state is NodeState.REVOKED:
@@ -357,7 +370,7 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
         why = f"failed verification: {refused.message}"
         return _unreported(unknown, f"its report {why}", f"has sent a report that {why}", slice_, there)
     if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
-        # Its last word under a name that was taken away then, and has come back.
+        # This report dates from when the name was removed. The node has since been given that name again.
         return _unreported(unknown, silent, silent, slice_, there)
     return _reported(
         report, slice_, unknown, there, declaration is not None and is_staggered(declaration.hosts)
@@ -365,6 +378,7 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
 
 
 def _unreported(node: NodeStatus, note: str, message: str, slice_: Slice, there: PublishedMesh) -> NodeStatus:
+    """Return the status of a node without a valid report: paused, or waiting with `message`."""
     pause = pause_of(None, slice_, there.now)
     waits = Condition(node.node, Reason.NODE_UNREPORTED, message, since=there.head.approval.issued)
     return replace(
@@ -375,7 +389,7 @@ def _unreported(node: NodeStatus, note: str, message: str, slice_: Slice, there:
 
 
 def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
-    """A node whose word counts no more, whatever it reported last. `replaced`: another machine may enrol."""
+    """Return a revoked node's status, ignoring its reports. If `replaced`, another machine may enrol."""
 
     def way(id_: str) -> str:
         if replaced:
@@ -403,7 +417,7 @@ def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatu
 def _with_expected(
     node: NodeStatus, slice_: Slice, declaration: Declaration | None, there: PublishedMesh
 ) -> NodeStatus:
-    """What a node that runs its declaration still waits for, and what was sent that does not count."""
+    """Add the secrets and answers that the node still needs, and notes on those that fail verification."""
     try:
         declaration = declaration or there.declaration(slice_)
     except VerificationError as refused:
@@ -422,6 +436,10 @@ def _with_expected(
 def _reported(
     report: Report, slice_: Slice, unknown: NodeStatus, there: PublishedMesh, large: bool
 ) -> NodeStatus:
+    """Return a node's status from its verified report, adding a condition if the node is behind.
+
+    `baseline` is the status without a report. `staggered` is set for meshes large enough to stagger reports.
+    """
     head, now = there.head, there.now
     same = report.applied is not None and report.applied.sha256 == slice_.declaration_sha256
     alarm = _alarm(report, head)
@@ -445,7 +463,7 @@ def _reported(
 
 
 def _alarm(report: Report, head: Head) -> str:
-    """What a node saw that this clone was not shown (S10), or what it was shown and refused."""
+    """Describe a deployment that the node refused, or accepted but origin lacks (S10). Empty if none."""
     seen, shown = report.deploy_seq, head.deploy.seq
     if seen == shown and report.deploy_sha256 != head.deploy_sha256:
         two = "the git host is serving conflicting histories or was restored from a backup"

@@ -1,6 +1,6 @@
-"""What has arrived for a node, from the refs of the vault and the providers: whom it still waits for (B11).
+"""Find the secrets and provider answers that have not reached a node yet (B11).
 
-Status asks this beside the node's own report, so that it also knows of a node that has not reported.
+This reads the mailbox refs of the vault and the providers, so it also works if the node has not reported.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ def find_missing_inputs(
     sealed: Mapping[str, bytes],
     answers: Mapping[str, bytes],
 ) -> tuple[tuple[Dependency, ...], tuple[str, ...]]:
-    """Whom the node of the approved slice `of` waits for, and what was sent to it that does not count.
+    """Return the node's unmet dependencies, and a message for each input that fails verification.
 
-    `sealed` are the files of its `sealed` ref, `answers` the file of each providing node for it.
+    `sealed` holds the files of the node's `sealed` ref, and `answers` the document from each providing node.
     """
     wrong: list[str] = []
     secrets: set[str] = set()
@@ -36,7 +36,7 @@ def find_missing_inputs(
     except VerificationError as refused:
         wrong.append(f"vault: {refused.message}")
     fields: dict[str, Mapping[str, object]] = {}
-    # What a node answered that is asked no more lies there still, and nobody reads it.
+    # Former providers' answers remain in the mailbox and are ignored.
     for node in sorted(answers.keys() & of.answers_from.keys()):
         try:
             document = _answers(of, head, node, answers[node])
@@ -51,7 +51,7 @@ def find_missing_inputs(
 
 
 def _secrets(declaration: Declaration, of: Slice, head: Head, sealed: Mapping[str, bytes]) -> set[str]:
-    """The secrets that a reader on the node may have now. Raises `VerificationError`."""
+    """Return the IDs of the secrets that the node's services can read now. Raises `VerificationError`."""
     index = index_of(of, head, sealed)
     arrived = set()
     for secret, entry in ({} if index is None else index.secrets).items():
@@ -64,8 +64,7 @@ def _secrets(declaration: Declaration, of: Slice, head: Head, sealed: Mapping[st
 
 
 def index_of(of: Slice, head: Head, sealed: Mapping[str, bytes]) -> VaultIndex | None:
-    """The vault's index among what is sealed to the node of `of`; None where there is none yet. Raises
-    `VerificationError`."""
+    """Return the vault index in a node's sealed files, or None if absent. Raises `VerificationError`."""
     if INDEX not in sealed:
         return None
     root = head.trusted.root
@@ -77,6 +76,7 @@ def index_of(of: Slice, head: Head, sealed: Mapping[str, bytes]) -> VaultIndex |
 
 
 def _answers(of: Slice, head: Head, node: str, blob: bytes) -> Answers:
+    """Verify and return the answers that the providing `node` sent to the slice's node."""
     source = of.answers_from[node]
     document, _ = read_signed(Answers, blob, head.trusted.root.mesh, [raw_sign(source.sign)])
     if (document.node, document.for_, document.epoch) != (node, of.node, source.epoch):

@@ -1,4 +1,4 @@
-"""Tells the mesh's webhooks what has to be looked into: each cause once, daily after that, and its end."""
+"""Notify the mesh's webhooks when a problem starts, daily while it lasts, and when it is resolved."""
 
 from __future__ import annotations
 
@@ -18,19 +18,18 @@ from gitmesh.core.model.notices import NoticeHistory, due_notices
 from gitmesh.report.notices import PACE, OpenProblems, message
 
 _PATIENCE = 15
-"""Seconds that a webhook may take."""
 
 NoticeHistories = Mapping[str, Mapping[str, NoticeHistory]]
-"""By webhook's name, what it was told."""
+"""The notices sent so far, by webhook name and problem."""
 
 
 def notify(
     mesh: str, webhooks: Mapping[str, str], seen: OpenProblems, memory: Path, now: int
 ) -> Iterator[str]:
-    """Tell each webhook what is news to it at `now`, and remember that in the file `memory`.
+    """Send the due notices to each webhook, record them in `history_file`, and yield delivery errors.
 
-    `webhooks` are URLs, or files that hold one, by name. Gives what went wrong, naming no URL: whoever has
-    one can write there. What was not told is told the next time. Raises CommandError, OSError.
+    `webhooks` maps names to URLs or to files that contain a URL. Errors omit the URL because it grants write
+    access. Undelivered notices are retried on the next run. Raises `CommandError` and `OSError`.
     """
     before = _read(memory)
     after: dict[str, Mapping[str, NoticeHistory]] = {}
@@ -50,14 +49,14 @@ def notify(
 
 
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
-    """A POST that is sent elsewhere arrives there as a GET, without what it had to say."""
+    """A handler that refuses redirects, which would turn the POST into a GET without its body."""
 
     def redirect_request(self, *_: Any, **__: Any) -> None:
         return None
 
 
 def _send(where: str, body: Mapping[str, Json]) -> str | None:
-    """Post it; why that did not work, or None."""
+    """Post `body` to a URL, or to the URL stored in a file. Return an error message, or None on success."""
     try:
         url = fsops.read_private(Path(where)).decode("utf-8").strip() if where.startswith("/") else where
         if not url.startswith(("https://", "http://")):
@@ -66,7 +65,7 @@ def _send(where: str, body: Mapping[str, Json]) -> str | None:
             json.dumps(body).encode(),
             {"Content-Type": "application/json", "User-Agent": "gitmesh"},
         )
-        request = urllib.request.Request(url, blob, headers)  # noqa: S310 - its scheme was just looked at
+        request = urllib.request.Request(url, blob, headers)  # noqa: S310 - the scheme is checked above
         with urllib.request.build_opener(_NoRedirect).open(request, timeout=_PATIENCE):
             return None
     except urllib.error.HTTPError as wrong:

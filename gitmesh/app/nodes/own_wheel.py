@@ -1,5 +1,4 @@
-"""The gitmesh that runs, as a wheel for another machine. No index is asked for it: the package of that name
-on PyPI is somebody else's."""
+"""Package the running gitmesh as a wheel for another machine. The PyPI package of that name is unrelated."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ _TAGS = b"Wheel-Version: 1.0\nGenerator: gitmesh\nRoot-Is-Purelib: true\nTag: py
 
 
 def own_wheel() -> bytes:
-    """The content of `WHEEL`, from an installed package or from a checkout: the same bytes each time."""
+    """Build a reproducible wheel from the installed package or source checkout."""
     written, record = io.BytesIO(), ""
     with ZipFile(written, "w") as wheel:
         for name, blob, mode in _files():
@@ -30,11 +29,12 @@ def own_wheel() -> bytes:
             wheel.writestr(entry, blob, ZIP_DEFLATED)
             digest = urlsafe_b64encode(sha256(blob).digest()).rstrip(b"=").decode()
             record += f"{name},sha256={digest},{len(blob)}\n"
-        wheel.writestr(ZipInfo(f"{_INFO}/RECORD"), f"{record}{_INFO}/RECORD,,\n")  # without the time of day
+        wheel.writestr(ZipInfo(f"{_INFO}/RECORD"), f"{record}{_INFO}/RECORD,,\n")  # with a fixed timestamp
     return written.getvalue()
 
 
 def _files() -> Iterator[tuple[str, bytes, int]]:
+    """Yield the path, content and mode of each file in the wheel, except RECORD."""
     folders = {"gitmesh": Path(gitmesh.__file__).parent}
     folders |= {f"gitmesh/_assets/{name}": asset(name) for name in ASSETS}
     for prefix, folder in folders.items():
@@ -48,7 +48,7 @@ def _files() -> Iterator[tuple[str, bytes, int]]:
 
 
 def own_constraints() -> bytes:
-    """For pip: all that gitmesh depends on, at the versions that run here."""
+    """Return a pip constraints file that pins all dependencies to the locally installed versions."""
     versions: dict[str, str] = {}
     waiting = list(_required_by("gitmesh"))
     while waiting:
@@ -57,13 +57,14 @@ def own_constraints() -> bytes:
             continue
         try:
             versions[name] = distribution(name).version
-        except PackageNotFoundError:  # it is for another system or Python
+        except PackageNotFoundError:  # only required on another platform or Python version
             continue
         waiting += _required_by(name)
     return "".join(f"{name}=={version}\n" for name, version in sorted(versions.items())).encode()
 
 
 def _required_by(name: str) -> Iterator[str]:
+    """Yield the normalised names of a distribution's direct dependencies, excluding extras."""
     for requirement in distribution(name).requires or ():
         if not re.search(r"\bextra\s*==", requirement):
             yield re.sub(r"[_.]", "-", re.split(r"[^\w.-]", requirement)[0]).lower()

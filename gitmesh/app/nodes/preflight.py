@@ -1,4 +1,4 @@
-"""`gitmesh start` looks first: at the machine, the name, and what an earlier run left."""
+"""Preflight checks for `gitmesh start`: the machine, the domain, and files left by an earlier run."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from gitmesh.host.node.installation import NODE_FILE
 
 GIT_HOME = "/srv/git"
 PLAIN_KEYS = "grep -hsE '^(ssh|ecdsa|sk)-' /root/.ssh/authorized_keys"
-"""Root's keys without options: one that is limited there is not let in elsewhere without its limits."""
+"""A command that lists the root user's unrestricted SSH keys. Restricted keys must not gain push access."""
 UNDONE = f"/{ETC}/undone.tar"
-"""What made the machine a node, once `--undo` took that away."""
+"""The archive in which `--undo` saves the node's keys and state."""
 _LOCAL = (".home.arpa", ".internal", ".local")
-"""For names that end so Caddy is its own certificate authority."""
+"""Suffixes of names for which Caddy uses its own certificate authority."""
 _WEB = (80, 443)
 _RESTORE = "docs/how-to/disaster-recovery.md#restore-the-first-node"
 
@@ -48,8 +48,11 @@ for each in docker ufw firewalld nftables; do systemctl -q is-active $each && ec
 
 
 class FirstMachine(Struct, frozen=True, kw_only=True):
-    """A mesh that is to begin: `host` is how ssh reaches its machine from here, `public` and `port` how other
-    machines do. `folder` is its repo here, `keys` where the root's key and the recovery key lie."""
+    """The settings of a new mesh and its first node.
+
+    `host` is the SSH destination from this machine; other machines use `public` and `port`. `folder` is the
+    local mesh repository, and `keys` the folder for the root key and the recovery key.
+    """
 
     domain: str
     name: str
@@ -64,31 +67,31 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
 
     @property
     def repo(self) -> str:
-        """The bare repository on the machine."""
+        """The path of the bare repository on the machine."""
         return bare_repo(self.name)
 
     @property
     def origin(self) -> str:
-        """Its URL for nodes."""
+        """The URL from which nodes pull."""
         host = f"[{self.public}]" if ":" in self.public else self.public
         return f"ssh://git@{host}{'' if self.port == '22' else f':{self.port}'}{self.repo}"
 
     @property
     def is_local(self) -> bool:
-        """Whether no public authority vouches for its names."""
+        """Whether the domain is a local name, which public authorities do not certify."""
         return f".{self.domain}".endswith(_LOCAL)
 
     def written(self) -> Mesh | None:
-        """The mesh in `folder`; None where there is none yet."""
+        """Load the mesh in `folder`, or return None if it has not been created."""
         return open_mesh(self.folder).mesh if (self.folder / "mesh.yaml").is_file() else None
 
     def other_domain(self) -> str | None:
-        """The domain that an earlier run was given, where that is another."""
+        """Return the existing mesh's domain if it differs from `domain`, otherwise None."""
         mesh = self.written()
         return None if mesh is None or mesh.domain == self.domain else mesh.domain
 
     def mail_to_change(self) -> str:
-        """The file of the edge's assignment, if its address of mail was made of that domain; else empty."""
+        """Return Caddy's assignment file if its ACME email is the previous domain's default, or else ""."""
         mesh = self.written()
         edge = mesh.assignments.get(f"caddy@{self.node}") if mesh else None
         is_made = edge is not None and edge.values.get("acme") == f"hostmaster@{self.other_domain()}"
@@ -96,12 +99,12 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
 
 
 def bare_repo(name: str) -> str:
-    """Where the mesh of that name has its repository on its first machine."""
+    """Return the path of the named mesh's bare repository on its first node."""
     return f"{GIT_HOME}/{name}.git"
 
 
 def survey_first(host: str, name: str) -> Survey:
-    """What the machine says, also of what the mesh `name` has there. Raises CommandError."""
+    """Survey `host`, including any existing state of the mesh `name`. Raises `CommandError`."""
     more = _MORE.format(
         plain_keys=PLAIN_KEYS,
         node_file=NODE_FILE,
@@ -114,12 +117,12 @@ def survey_first(host: str, name: str) -> Survey:
 
 
 def is_restored(survey: Survey) -> bool:
-    """Whether a backup brought a node's keys and a git that has deployed to a machine that never pulled."""
+    """Return whether a backup of a node's keys and repository is on a machine that has never pulled."""
     return bool(survey.one("restored") and survey.one("root") and not survey.one("undone"))
 
 
 def ssh_address(survey: Survey) -> tuple[str, str]:
-    """The name or address and the port that its host stands for, by the user's ssh configuration."""
+    """Return the machine's host name or address and its SSH port, from the user's SSH configuration."""
     if survey.host == HERE:
         return survey.one("address"), "22"
     settings = ssh_settings(survey.host)
@@ -127,7 +130,7 @@ def ssh_address(survey: Survey) -> tuple[str, str]:
 
 
 def obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstacle]:
-    """All that keeps the mesh from beginning; `dns`: a name that leads elsewhere does."""
+    """Yield every problem that prevents setup. If `dns` is set, include a domain that resolves elsewhere."""
     yield from machine_obstacles(survey)
     yield from _taken(first, survey)
     yield from _left_here(first)
@@ -145,6 +148,7 @@ def obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstac
 
 
 def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
+    """Yield obstacles for busy web ports, a conflicting git account or gitmesh, and missing SSH keys."""
     for port in _WEB:
         if f"{port:04X}" in survey.all("listens") and not survey.one("root"):
             yield Obstacle(
@@ -169,6 +173,7 @@ def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
 
 
 def _left_here(first: FirstMachine) -> Iterator[Obstacle]:
+    """Yield obstacles for local mesh and key folders that do not match the requested mesh."""
     mesh, other = first.written(), "pass a different --folder"
     if mesh is None:
         if first.folder.exists() and (not first.folder.is_dir() or any(first.folder.iterdir())):
@@ -181,12 +186,12 @@ def _left_here(first: FirstMachine) -> Iterator[Obstacle]:
     elif mesh.origin != first.origin:
         yield Obstacle(f"{first.folder} already contains the mesh for {mesh.domain} at {mesh.origin}", other)
     elif first.node not in mesh.nodes:
-        way = "pass this machine's current node name with --node"  # a backup may be older than a rename
+        way = "pass this machine's current node name with --node"  # a backup may predate a rename
         yield Obstacle(f"{first.folder} has no node `{first.node}`", way)
 
 
 def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
-    """What is of another mesh than that in the folder, or of this one's earlier life."""
+    """Yield obstacles for state on the machine that does not match the local mesh repository."""
     ours = root_digest(first.folder) if (first.folder / ROOT_FILE).exists() else ""
     if ours and ours == (survey.one("root") or survey.one("undone")):
         edited = filter(None, ("mesh.yaml", first.mail_to_change()))
@@ -208,7 +213,7 @@ def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
         yield Obstacle(
             what, f"to restore the node, see {_RESTORE}; for a new mesh, pass a different --folder"
         )
-    # Keys without a root in the folder may be this mesh's own, of a run that was interrupted.
+    # If the local mesh has no trust root yet, the keys may be from its own interrupted run.
     keys = survey.one("undone") or (survey.one("keys") and mesh is None)
     left = {first.repo: survey.one("main"), "/var/lib/mesh": survey.one("data"), f"/{ETC}": keys}
     if paths := [path for path, found in left.items() if found]:
@@ -224,12 +229,12 @@ def _aside(path: str) -> str:
 
 
 def mesh_name(survey: Survey) -> str:
-    """The name of the mesh whose node the machine is, by its repository; empty where it is none."""
+    """Return the name of the machine's mesh, taken from its origin URL. Empty if it is not a node."""
     return survey.one("origin").rpartition("/")[2].removesuffix(".git")
 
 
 def warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
-    """What does not keep the mesh from beginning, and may keep people from its sites."""
+    """Yield problems that do not prevent setup but may make the sites unreachable."""
     if not _addresses(f"any-name.{first.domain}"):
         where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
         yield (
@@ -258,13 +263,14 @@ def warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
 
 
 def _addresses(name: str) -> set[str]:
+    """Return the IP addresses of a host name, or an empty set if it does not resolve."""
     with suppress(OSError, UnicodeError):
         return {str(each[4][0]) for each in socket.getaddrinfo(name, None)}
     return set()
 
 
 def _gets_through(host: str, port: int) -> bool:
-    """A refusal comes from the machine itself, where nothing listens yet; a firewall is silent."""
+    """Return whether a connection succeeds or is refused. A firewall would drop it silently."""
     try:
         socket.create_connection((host, port), timeout=4).close()
     except OSError as wrong:
@@ -273,7 +279,7 @@ def _gets_through(host: str, port: int) -> bool:
 
 
 def check_undo(survey: Survey, name: str) -> None:
-    """Raise CommandError where the machine is not one that the mesh `name` began on."""
+    """Raise `CommandError` if the user is not root or the machine belongs to a mesh other than `name`."""
     if survey.one("user") != "0":
         raise CommandError("you are not the root user on the machine; nothing was changed")
     if survey.one("origin") and not survey.one("origin").endswith(bare_repo(name)):

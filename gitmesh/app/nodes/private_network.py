@@ -1,4 +1,4 @@
-"""What `gitmesh node add` and `replace` write of a node on the mesh's own WireGuard: address and endpoint."""
+"""Choose the addresses and WireGuard endpoint that `node add` and `node replace` write to a node file."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ from gitmesh.host.node.wireguard import INTERFACE
 
 
 def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
-    """Whether the node is to be on it; `address` is the one that was said. Raises UsageError where the mesh
-    has a network of its own and none was, and CommandError where its nodes could not be told."""
+    """Return whether the node should join the mesh's WireGuard network, given the --address option.
+
+    Raises `UsageError` if the mesh uses another private network and `address` is missing, and `CommandError`
+    if the mesh's release does not support WireGuard.
+    """
     if name in mesh.nodes:
         return mesh.nodes[name].wireguard
     if any(each.wireguard for each in mesh.nodes.values()):
@@ -45,8 +48,10 @@ def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
 def wireguard_entries(
     mesh: Mesh, name: str, host: str | None, address: str | None = None, public: str | None = None
 ) -> dict[str, Json]:
-    """`address` and `wireguard` of the node's file, for the machine that ssh reaches as `host`, if any.
-    What was said stands. Raises CommandError."""
+    """Return the node file's `address` and `wireguard` entries, inspecting the SSH `host` if given.
+
+    Explicit values take precedence over detected ones. Raises `CommandError`.
+    """
     there = mesh.nodes.get(name)
     routes = [] if host is None else _routes_of(host)
     address = address or _address(mesh, name, routes)
@@ -58,15 +63,18 @@ def wireguard_entries(
             "move the machine's network to a different address range"
         )
     before = there.endpoint if there else None
-    if before and there and there.keys is None:  # somebody wrote it for this very machine
+    if before and there and there.keys is None:  # the operator set this machine's endpoint
         return {"address": address}
     at = _reached_at(host, public or (there.public if there else None))
     return {"address": address, "wireguard": {"endpoint": endpoint_at(at, port_of(before))} if at else {}}
 
 
 def public_entry(mesh: Mesh, name: str, host: str | None) -> dict[str, Json]:
-    """`public` of the node's file, where it has none or only the address of its endpoint: the host that ssh
-    reaches, unless that may be of a private network that the mesh was given."""
+    """Return a node file's `public` entry with the address of the SSH `host`, or {} to leave it unchanged.
+
+    An existing entry is replaced only if it repeats the endpoint's IP address. An address that may belong to
+    the operator's own private network is not used.
+    """
     there = mesh.nodes.get(name)
     if there and there.public:
         is_a_name = re.search(r"[a-z]", there.public) and ":" not in there.public
@@ -78,7 +86,7 @@ def public_entry(mesh: Mesh, name: str, host: str | None) -> dict[str, Json]:
 
 
 def _address(mesh: Mesh, name: str, routes: list[IPv4Network]) -> str:
-    """The one that the node has, else the next. The first machine decides the network."""
+    """Return the node's private address, or allocate one. The first node's routes determine the network."""
     there, others = mesh.nodes.get(name), [each for each in mesh.nodes.values() if each.name != name]
     if there is not None and (others or there.keys is not None):
         return there.address
@@ -91,7 +99,7 @@ def _address(mesh: Mesh, name: str, routes: list[IPv4Network]) -> str:
 
 
 def _routes_of(host: str) -> list[IPv4Network]:
-    """But for that of the mesh itself, which a machine has that was this node before."""
+    """Return the host's routes, except the mesh's own, which a former node still has."""
     if host == HERE:
         return routes_in(Path(ROUTES).read_text(), but=INTERFACE)
     with needs_ssh():
@@ -106,7 +114,7 @@ def _routes_of(host: str) -> list[IPv4Network]:
 
 
 def _reached_at(host: str | None, public: str | None) -> str | None:
-    """Where other nodes call the machine: where ssh does, unless that is private and it has a public name."""
+    """Return the host that other nodes connect to: the SSH address, or `public` if that is private."""
     found = None if host is None or host == HERE else ssh_settings(host).get("hostname")
     if found is None or found in ("localhost", "::1") or found.startswith("127."):
         return public

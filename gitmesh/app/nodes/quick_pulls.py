@@ -1,4 +1,4 @@
-"""While a person waits, nodes pull every few seconds, by that person's ssh; else their timers do it."""
+"""Trigger pulls over SSH every few seconds while an operator waits, instead of relying on the timers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.host.node.enrolment import SERVICE
 
-# systemd refuses a sixth start in ten seconds. `echo` ends it once nobody listens.
+# systemd refuses a sixth start within ten seconds. `echo` ends the loop when the connection closes.
 _PULLS = (
     f'[ "$(id -u)" = 0 ] && for _ in $(seq 100); do sleep 3; echo || exit; systemctl start {SERVICE}; done'
 )
@@ -21,8 +21,10 @@ _UNASKED = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 
 
 def routes_awaited(resolution: Resolution, id_: str, repo: Path) -> set[Route]:
-    """To the nodes that an assignment waits for: its own, its providers', the vault's, and that of git, which
-    lets a new node in."""
+    """Return the SSH routes to the nodes that must pull before an assignment can run.
+
+    These are its own node and those of its providers, the vault and git, which gives new nodes access.
+    """
     providers = [each.by for (of, _), each in resolution.bindings.items() if of == id_ and "@" in each.by]
     holders = [each for seat, each in resolution.holders.items() if seat in ("mesh-vault", "mesh-git")]
     return {route_to(node, repo) for node in set(map(node_of, (id_, *providers, *holders)))}
@@ -30,7 +32,7 @@ def routes_awaited(resolution: Resolution, id_: str, repo: Path) -> set[Route]:
 
 @contextmanager
 def quick_pulls(routes: set[Route]) -> Iterator[None]:
-    """Inside, for five minutes at most. A host that refuses is left to its timer."""
+    """Trigger pulls while the block runs, for up to five minutes. Unreachable nodes use their timers."""
     with ExitStack() as running:
         for route in routes if shutil.which("ssh") else routes & {Route(HERE)}:
             command = ["sh", "-c", _PULLS] if route.host == HERE else [*route.ssh(*_UNASKED), _PULLS]

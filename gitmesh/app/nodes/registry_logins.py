@@ -1,4 +1,4 @@
-"""The mesh's credentials for registries of images, for whoever is root on the vault's node."""
+"""Read image registry credentials from the vault. This requires root access to the vault's node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from gitmesh.trust.secret import Secret
 
 
 def with_logins(checkout: Checkout) -> Mesh:
-    """Its mesh, in which a registry with a `credential` asks the vault for that when it needs it, once."""
+    """Return the checkout's mesh with registries that fetch their login from the vault on first use."""
     known: dict[str, Secret | None] = {}
     turn = threading.Lock()
 
@@ -38,8 +38,11 @@ def with_logins(checkout: Checkout) -> Mesh:
 
 
 def _from_vault(checkout: Checkout, host: str) -> Secret | None:
-    """Only what is deployed counts, or a branch with another `mirror` would get the password."""
-    # Here, since most registries need no login.
+    """Return the deployed credential for the registry `host`, or None if it cannot be read.
+
+    The mirror must match the deployed one, or a branch could send the password to another server.
+    """
+    # Imported late because most registries need no login.
     from gitmesh.app.nodes.mesh_status import fetch_published
     from gitmesh.app.nodes.site import read_secret
     from gitmesh.app.nodes.ssh_forward import route_to

@@ -1,4 +1,4 @@
-"""`gitmesh node add --on HOST`: a machine is enrolled from a clone, over the ssh that reaches it anyway."""
+"""Enrol a machine from a clone over SSH, for `gitmesh node add --on HOST`."""
 
 from __future__ import annotations
 
@@ -33,18 +33,17 @@ class RemoteEnrolment(Struct, frozen=True):
 
 
 def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallback) -> RemoteEnrolment:
-    """Let the machine that ssh reaches as `host` make the node's keys, and write their public halves into the
-    node's file. Nobody has to compare them: ssh knows which machine it is, and the token goes nowhere else.
-    A bare Debian gets its packages and gitmesh first.
+    """Generate the node's keys on the SSH `host` and write the public keys to the node file.
 
-    Raises CommandError, RefusedError, OSError.
+    Installs gitmesh first if it is missing. Fingerprints need no comparison, because SSH authenticates the
+    machine and the token is sent nowhere else. Raises `CommandError`, `RefusedError` and `OSError`.
     """
     sha256 = root_digest(checkout.folder)
     token = Token.generate(file.name)
     after = file.put({"enrol": token.key.public_text}).check(checkout)
     if host != HERE:
         bring_up(host, on_step)
-    # Who works as root on a node reaches git already; a node's own account may write its own refs alone.
+    # An operator who is root on the node already has git access. A node account can write only its own refs.
     account = ("--no-account",) if host == HERE else ()
     words = enrol_line(after, file.name, sha256, ("--token", "-", "--print", *account))
     blob = _enrolled(host, shlex.split(words), token)
@@ -67,16 +66,19 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
 
 
 def _architecture(host: str) -> str:
-    """For `gitmesh image`. Empty where the machine does not say, which is no reason to lose its enrolment."""
+    """Return the host's CPU architecture for `gitmesh image`, or "" on failure, to keep the enrolment."""
     try:
-        last = ShellStep(host, "uname -m").run().strip().rpartition("\n")[2]  # a login may print more
+        last = ShellStep(host, "uname -m").run().strip().rpartition("\n")[2]  # skip any login banner
     except CommandError:
         return ""
     return last if re.fullmatch(r"[a-z0-9_]{1,32}", last) else ""
 
 
 def _enrolled(host: str, words: list[str], token: Token) -> bytes:
-    """What `gitmesh enrol` prints there. Raises CommandError; why it failed was said on standard error."""
+    """Run the `gitmesh enrol` command on `host` and return the enrolment document that it prints.
+
+    Raises `CommandError`. The command reports the cause on the inherited standard error.
+    """
     command = [sys.executable, "-m", *words] if host == HERE else ["ssh", "--", host, shlex.join(words)]
     with needs_ssh():
         done = subprocess.run(command, input=token.text.reveal() + b"\n", stdout=subprocess.PIPE, check=False)

@@ -1,4 +1,4 @@
-"""Lines of shell that run here or on a machine, and are shown as they run, so that one learns them."""
+"""Shell scripts that run locally or over SSH. Commands display them so that operators learn the steps."""
 
 from __future__ import annotations
 
@@ -14,15 +14,18 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
 
 _BY_KEY = ("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no")
-"""git and the next commands sign in without anybody to ask for a password."""
+"""SSH options that require a key, because git and later commands cannot prompt for a password."""
 _ROOTS_PATH = "export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _LAST_LINES = 15
 
 
 class ShellStep(Struct, frozen=True):
-    """A `script` for root on the machine that ssh reaches as `place`, or for this user in the folder `place`.
-    `given` makes its standard input, once it runs. `purpose` says in words what it and the next ones
-    without one are for. Each can be run again."""
+    """A shell script that is safe to run again.
+
+    If `place` is an SSH destination, the script runs there as root. If it is a path, the script runs in that
+    folder as the current user. `stdin` is called at run time to produce the input. `purpose` is a heading for
+    this step and for following steps that have none.
+    """
 
     place: str | Path
     script: str
@@ -30,7 +33,7 @@ class ShellStep(Struct, frozen=True):
     purpose: str = ""
 
     def run(self) -> str:
-        """What it prints. Raises CommandError, with the last that it said."""
+        """Run the script and return its output. On failure, raise `CommandError` with the last lines."""
         with needs_ssh():
             done = subprocess.run(self._command(), input=self.given(), capture_output=True, check=False)
         if done.returncode:
@@ -42,6 +45,7 @@ class ShellStep(Struct, frozen=True):
         return done.stdout.decode(errors="replace")
 
     def _command(self) -> list[str]:
+        """Return the sh or ssh arguments that run the script."""
         if isinstance(self.place, Path):
             this = shlex.join([sys.executable, "-P", "-m", "gitmesh"])
             folder = shlex.quote(str(self.place.absolute()))
@@ -57,7 +61,7 @@ StepCallback = Callable[[ShellStep], None]
 
 
 def run_steps(steps: Iterable[ShellStep], on_step: StepCallback) -> None:
-    """Show and run each, until one fails. Raises CommandError."""
+    """Run the steps in order. Raise `CommandError` at the first failure."""
     for step in steps:
         on_step(step)
         step.run()

@@ -1,4 +1,4 @@
-"""An assignment as its visitors meet it: whether its address answers, and with what they sign in first."""
+"""Probe an assignment's public site and find its initial login."""
 
 from __future__ import annotations
 
@@ -17,15 +17,18 @@ from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.trust.secret import Secret
 
 ADMIN = "admin"
-"""What a module calls the secret of its first administrator, and that user."""
+"""The conventional name of a module's first administrator and of that user's secret."""
 _LOCAL = (".localhost", ".local", ".internal", ".home.arpa")
-"""No public authority certifies such names, and Caddy does so itself."""
+"""Suffixes of names for which Caddy uses its own certificate authority."""
 _SECONDS = 10
 
 
 class Visit(Struct, frozen=True):
-    """What one request found. `lacks` is empty where the site answers; `untrusted`: with a certificate that
-    this machine does not trust; `unnamed`: only at its edge's address, since its name leads nowhere."""
+    """The result of one request to a site.
+
+    `problem` is empty if the site responded. `untrusted` means that this machine does not trust the
+    certificate. `unresolved` means that the name is not in DNS, so the edge's address was used.
+    """
 
     lacks: str = ""
     untrusted: bool = False
@@ -41,7 +44,7 @@ class Site(Struct, frozen=True):
 
     @classmethod
     def of(cls, resolution: Resolution, id_: str) -> Site | None:
-        """That of an assignment's route `web`, else of its first; None where it has none."""
+        """Return the site of the assignment's `web` route or its first route, or None without routes."""
         values = resolution.mesh.assignments[id_].values
         routes = {
             name: each.by
@@ -56,11 +59,14 @@ class Site(Struct, frozen=True):
 
     @property
     def url(self) -> str:
-        """What people open."""
+        """The site's HTTPS URL."""
         return f"https://{self.name}"
 
     def visit(self, *, untrusted: bool = False, unnamed: bool = False) -> Visit:
-        """Ask for its first page. A local name may be `untrusted` and `unnamed`; nothing secret is sent."""
+        """Request the front page. Nothing secret is sent.
+
+        Local names are retried without certificate checks (`untrusted`) or without DNS (`unresolved`).
+        """
         local = self.name.endswith(_LOCAL)
         try:
             code = self._status(self.address if unnamed else self.name, verified=not untrusted)
@@ -79,6 +85,7 @@ class Site(Struct, frozen=True):
         return Visit(f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unnamed)
 
     def _status(self, host: str, *, verified: bool) -> int:
+        """Request the site's front page from `host` and return the HTTP status code."""
         context = ssl.create_default_context()
         if not verified:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -93,8 +100,10 @@ class Site(Struct, frozen=True):
 
 
 def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | None]:
-    """The first user of an assignment and the id of the secret, each None where there is none. A secret
-    that the software stores is a user's password; one that it reads at each start is a token."""
+    """Return the assignment's initial user name and secret ID. Each is None if it does not exist.
+
+    A secret that the software stores is a user's password. One read at each start is a token without a user.
+    """
     binding = resolution.bindings.get((id_, ADMIN))
     if binding is None or binding.requirement.contract != "secret":
         return None, None
@@ -102,7 +111,7 @@ def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | Non
 
 
 def read_secret(route: Route, secret: str) -> Secret | None:
-    """What `gitmesh reveal --now` shows there; None where it shows nothing. Nobody is asked anything."""
+    """Read a secret with `gitmesh reveal --now` over `route`, without prompts. Return None on failure."""
     words = ["--now", "--stdout", "--", secret]
     options = ("-o", "BatchMode=yes", "-o", f"ConnectTimeout={_SECONDS}")
     command = [*route.ssh(*options), as_root(["reveal", *words])]

@@ -1,4 +1,4 @@
-"""Commands that work on a node, typed anywhere: away from it they run there, by the operator's own ssh."""
+"""Find the SSH route to a node and run gitmesh there with the operator's SSH login."""
 
 from __future__ import annotations
 
@@ -26,41 +26,43 @@ if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Node
 
 HERE = "."
-"""The host that is this machine itself."""
+"""The host name that means this machine."""
 _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo "$@"; exec "$@"'
-"""Debian has no sudo where root signs in itself."""
+"""A script that uses sudo only for other users, because Debian omits sudo if root can log in."""
 _SSH_FAILED, _NOT_FOUND = 255, 127
-"""Exit codes: ssh's own, and a shell's for a command that is not there."""
+"""The exit codes for an SSH failure and for a command that the shell cannot find."""
 _PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
-"""What a node's file may say to ssh, which gives a jump to a shell."""
+"""Host names from node files that are safe for ssh, which passes jump hosts to a shell."""
 
 
 class Route(Struct, frozen=True):
-    """How ssh reaches a machine: as `host`, which may be `HERE`, and through the host `jump` if any."""
+    """An SSH destination, which may be `HERE`, and an optional jump host."""
 
     host: str
     jump: str = ""
 
     def ssh(self, *options: str) -> list[str]:
-        """The command, up to what is to run there."""
+        """Return the ssh arguments that precede the remote command."""
         return ["ssh", *options, *(("-J", self.jump) if self.jump else ()), "--", self.host]
 
     @property
     def typed(self) -> str:
-        """The same as a person types it."""
+        """The ssh command as an operator would type it."""
         return shlex.join(word for word in self.ssh() if word != "--")
 
 
 class Target(Struct, frozen=True):
-    """An assignment, or a module of which its node knows the assignment, and the way to that node."""
+    """The name of an assignment or module, and the route to the node that runs it."""
 
     name: str
     route: Route
 
     @classmethod
     def of(cls, name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Target:
-        """Where `name` runs. A module alone is looked up in what is deployed now, unless this is a node and
-        no clone. Raises CommandError and `RepoError`."""
+        """Locate the node that runs `name`. Raises `CommandError` and `RepoError`.
+
+        A module name is looked up in the current deployment, except on a node outside a clone.
+        """
         if on is not None or root != Path("/"):
             return cls(name, Route(on or HERE))
         if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
@@ -73,7 +75,7 @@ class Target(Struct, frozen=True):
 
 
 def _check_node(node: str, repo: Path | None) -> None:
-    """Raise UsageError for what looks like a misspelt node; any other may only be newer than this clone."""
+    """Raise `UsageError` if `node` looks misspelt. Other unknown nodes may be newer than this clone."""
     from gitmesh.app.workspace.checkout import open_mesh
 
     nodes = list(open_mesh(repo).mesh.nodes)
@@ -84,7 +86,7 @@ def _check_node(node: str, repo: Path | None) -> None:
 
 
 def this_node(root: Path) -> str:
-    """The node that this machine is; empty where it is none, or only root may know."""
+    """Return this machine's node name, or "" if it is not enrolled or the name is unreadable."""
     from gitmesh.host.node.installation import NotEnrolledError, read_installation
 
     try:
@@ -94,8 +96,10 @@ def this_node(root: Path) -> str:
 
 
 def route_to(node: str, repo: Path | None) -> Route:
-    """How a node is reached where nobody says otherwise, from the clone at `repo` or around the current
-    folder. Where nothing is known of it, that is by its name. Raises CommandError and `RepoError`."""
+    """Return the default SSH route to a node, using the clone at `repo` or the current directory.
+
+    An unknown node is addressed by its name. Raises `CommandError` and `RepoError`.
+    """
     from gitmesh.app.workspace.checkout import open_mesh
 
     if node == this_node(Path("/")):
@@ -117,7 +121,10 @@ def route_to(node: str, repo: Path | None) -> Route:
 
 
 def _direct_host(node: Node, checkout: Checkout) -> str | None:
-    """The user's own word, then what worked for this very machine, then what the mesh says of it."""
+    """Return an SSH destination that needs no jump through another node, or None.
+
+    Prefer the user's SSH configuration, then the host used at enrolment, then the mesh's addresses.
+    """
     from gitmesh.app.workspace.clone import remembered_host
 
     settings = ssh_settings(node.name)
@@ -141,7 +148,7 @@ def _has_git(node: Node, checkout: Checkout) -> bool:
 
 
 def _git_host(checkout: Checkout) -> str | None:
-    """Where this clone reaches git by ssh, with the port."""
+    """Return root's SSH destination on origin's host and port, or None if origin does not use SSH."""
     from gitmesh.app.workspace.clone import origin_of
 
     origin = origin_of(checkout.folder) or ""
@@ -153,7 +160,7 @@ def _git_host(checkout: Checkout) -> str | None:
 
 
 def _root_at(host: str | None, port: int | None = None) -> str | None:
-    """In a form that ssh takes both as a host and as a jump."""
+    """Return root@host in a form valid as SSH destination and jump host, or None for an unsafe host."""
     if not host or not _PLAIN_HOST.fullmatch(host):
         return None
     if ":" in host:
@@ -162,7 +169,7 @@ def _root_at(host: str | None, port: int | None = None) -> str | None:
 
 
 def ssh_settings(host: str) -> dict[str, str]:
-    """What the user's ssh configuration says of a host, by lowercase keyword; nothing without ssh."""
+    """Return the user's SSH settings for `host` by lowercase keyword, or {} if ssh is not installed."""
     try:
         done = subprocess.run(
             ["ssh", "-G", "--", host], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
@@ -173,33 +180,33 @@ def ssh_settings(host: str) -> dict[str, str]:
 
 
 def printed_ssh(repo: Path | None) -> Callable[[str], str]:
-    """For a node, what a person types before a command for root there. Each is looked up once."""
+    """Return a cached function that maps a node to the prefix for running a command there as root."""
 
     @cache
     def ssh(node: str) -> str:
         route = route_to(node, repo)
         if route.host == HERE:
             return "sudo sh -c" if os.geteuid() else "sh -c"
-        # A node's bare name may stand for a user who has sudo, which can't ask in a pipe.
+        # A bare node name may log in as a sudo user, and sudo cannot prompt inside a pipeline.
         return (Route(f"root@{node}") if route.host == node else route).typed
 
     return ssh
 
 
 def with_route(text: str, node: str, repo: Path | None) -> str:
-    """`text`, in which `ssh NODE COMMAND` goes the way that leads there."""
+    """Replace `ssh NODE` in `text` with the ssh command that reaches the node."""
     by_name = f"ssh {node} "
     route = route_to(node, repo) if by_name in text else Route(HERE)
     return text if route.host == HERE else text.replace(by_name, f"{route.typed} ")
 
 
 def in_a_clone() -> bool:
-    """Whether the current folder lies in a mesh repo."""
+    """Return whether the current directory is inside a mesh repository."""
     return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
 
 
 def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
-    """The one of these assignments that `name` means. Raises UsageError."""
+    """Return the only assignment whose ID or module is `name`, or raise `UsageError`."""
     found = [each for each in assignments if name in (each, module_of(each))]
     if not found:
         known = [*assignments, *(module_of(each) for each in assignments)]
@@ -215,7 +222,7 @@ def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
 
 
 def as_root(arguments: Sequence[str]) -> str:
-    """The line of shell that runs this command of gitmesh as root, on the machine that reads it."""
+    """Return a shell line that runs gitmesh with `arguments` as root, without further forwarding."""
     command, *rest = arguments
     return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
 
@@ -224,7 +231,7 @@ def run_remote(route: Route, arguments: Sequence[str], reads: IO[bytes] | None =
     """Run gitmesh as root on another machine, and end as it does. It `reads` that file, or else what this one
     would. Raises CommandError."""
     host, command, there = route.host, arguments[0], as_root(arguments)
-    # With a terminal sudo can ask, and Ctrl-C ends what follows a log. A pipe gets the bytes as they are.
+    # A terminal lets sudo prompt and Ctrl-C stop `logs --follow`. A pipe must receive unmodified bytes.
     terminal = ["-t", "-o", "LogLevel=ERROR"] if (reads or sys.stdin).isatty() and sys.stdout.isatty() else []
     with needs_ssh():
         code = subprocess.run([*route.ssh(*terminal), there], stdin=reads, check=False).returncode
@@ -239,7 +246,7 @@ def run_remote(route: Route, arguments: Sequence[str], reads: IO[bytes] | None =
 
 @contextmanager
 def needs_ssh() -> Iterator[None]:
-    """Inside, a program that is not there is ssh, and a CommandError says how to get it."""
+    """Convert `FileNotFoundError` into a `CommandError` that explains how to install ssh."""
     try:
         yield
     except FileNotFoundError:
@@ -248,7 +255,7 @@ def needs_ssh() -> Iterator[None]:
 
 @contextmanager
 def node_errors(command: str) -> Iterator[None]:
-    """Inside, what is wrong with this machine as a node is a CommandError."""
+    """Convert errors from this node's permissions, state, keys and containers into `CommandError`."""
     from gitmesh.host.node.home import DamagedStateError
     from gitmesh.host.node.installation import NotEnrolledError
     from gitmesh.host.node.programs import ContainerError
@@ -265,7 +272,7 @@ def node_errors(command: str) -> Iterator[None]:
 
 
 def local_declaration(root: Path) -> Declaration:
-    """What this node accepted last. Raises as `node_errors` expects."""
+    """Return the declaration that this node last accepted. Call it inside `node_errors`."""
     from gitmesh.fsops import RootDir
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.state import StateStore
@@ -280,7 +287,7 @@ def local_declaration(root: Path) -> Declaration:
 
 
 def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
-    """That declaration, and the assignment of it that `name` means."""
+    """Return this node's declaration and the ID of the assignment that `name` refers to."""
     declaration, node = local_declaration(root), this_node(root)
     if node_of(name) not in ("", node):
         raise UsageError(f"{name} does not run on this machine, which is {node}")
@@ -288,7 +295,7 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
 
 
 def select_containers(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:
-    """The containers or jobs among `names` that --container means. Raises UsageError."""
+    """Return the container or job selected by --container, or all `names`. Raises `UsageError`."""
     if not names:
         raise UsageError(
             f"{id_} has no container because it runs as part of `gitmesh pull`", "journalctl --unit gitmesh"

@@ -1,4 +1,4 @@
-"""What the commands share that work on the machine that they are typed on."""
+"""Operations on this machine as a node, and the errors that they share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def needs_root_error(wrong: PermissionError, command: str) -> CommandError:
-    """What to say where only root may write."""
+    """Return an error that suggests running `command` with sudo."""
     return CommandError(
         f"{wrong.filename}: {wrong.strerror}\n"
         "run the command as the root user, or pass another directory with --root",
@@ -26,12 +26,12 @@ def needs_root_error(wrong: PermissionError, command: str) -> CommandError:
 
 
 def file_error(wrong: OSError, root: Path, command: str | None = None) -> CommandError:
-    """What to say where something below `root` can't be read or written."""
+    """Return the error for a file under `root` that cannot be read or written."""
     return CommandError(f"{wrong.filename or root}: {wrong.strerror}", command)
 
 
 def repin_root_hint(root: Path, wrong: Exception) -> str | None:
-    """What tells a machine another first root, where origin has not the one that it was told."""
+    """Return a command that pins another first trust root, or None unless the error is a root mismatch."""
     from gitmesh.host.node.installation import NODE_FILE
     from gitmesh.trust.envelope import DocumentKind
     from gitmesh.trust.errors import VerificationError, VerificationReason
@@ -53,9 +53,11 @@ def _now() -> int:
 def pull_once(
     root: Path, retry: bool = False, ending: Collection[str] = (), timed: bool = False
 ) -> PullResult:
-    """One pull of the node whose files are below `root`, after another one that is at work there. Raises
-    CommandError, and `VerificationError` or `RepoError` where nothing was ever accepted that it could go on
-    with."""
+    """Run one pull, after waiting for any pull in progress. Raises `CommandError`.
+
+    `take_over` names foreign containers to stop, and `timed` marks a pull started by the timer. Raises
+    `VerificationError` or `RepoError` only if the node has no accepted deployment to fall back on.
+    """
     from gitmesh.fsops import exclusive_lock
     from gitmesh.host.node.home import HOME, BusyError, DamagedStateError
     from gitmesh.host.node.installation import NotEnrolledError, read_installation

@@ -1,4 +1,4 @@
-"""What main says that no deploy has published, and why not: the first half of "where is my change?"."""
+"""Find the changes on main that are not deployed, and explain why."""
 
 from __future__ import annotations
 
@@ -29,18 +29,17 @@ from gitmesh.trust.succession import NEXT
 from gitmesh.trust.verify import Head
 
 _UNKNOWN = (CommandError, VerificationError, RepoError, OSError)
-"""Why a look at main may give no answer."""
+"""The errors that can prevent main from being inspected."""
 
 
 def check_unpublished(
     checkout: Checkout, credentials: Path | None, head: Head, tip: str, revoked: Sequence[str], now: int
 ) -> tuple[list[str], list[Condition], list[str]]:
     """Return warnings, the conditions of main, and the warnings that those conditions make redundant.
-    `tip` is main's commit. The clone may be behind it or ahead of it.
 
-    Main itself is looked at only where something may be the matter with it. Where that can't be done the
-    nodes' reports are shown all the same, as in a clone that can't be written; `gitmesh approve` says what is
-    wrong.
+    `tip` is main's commit; the clone may be behind or ahead of it. Main is inspected only if it may have a
+    problem. Errors, such as a read-only clone, are ignored so that the nodes' reports are still shown;
+    `gitmesh approve` reports them.
     """
     mine, published = newest_root(checkout.files).root.version, head.trusted.root.version
     root = [f"trust root {mine} is on main but is not deployed yet"] if mine > published else []
@@ -52,7 +51,7 @@ def check_unpublished(
             with origin.in_turn():
                 main = origin.look(readers=False)
             agenda = _agenda(origin, main) if main.commit != head.approval.source.commit else None
-            # A root that only lives longer needs a deploy, and nobody's approval.
+            # A trust root that was only renewed needs a deployment but no approval.
             if agenda is not None and (agenda.all or agenda.refused):
                 root = root if main.published.trusted.root.version == mine else []
             warnings = [_unsigned(replace(checkout, files=main.tree.files)), *_signing(agenda), *root]
@@ -60,7 +59,7 @@ def check_unpublished(
                 warnings = [
                     f"trust root {mine} is in this clone but not on main: git add -A, commit and push"
                 ]
-            # What a revoked node received can't be told of a main that is refused, and that has to be said.
+            # If main is refused, a revoked node's secrets are unknown, but the refusal must be reported.
             with suppress(*_UNKNOWN):
                 warnings += _not_put_out(checkout, main, revoked)
             warnings += _still_trusted(main, revoked)
@@ -75,13 +74,13 @@ def check_unpublished(
 
 
 def _some_went(checkout: Checkout, tip: str) -> bool:
-    """Whether a person's key or a node may have been taken out; a clone without main's `tip` can't tell."""
+    """Return whether an operator key or node may have been removed. True if the clone lacks `tip`."""
     keys = removed_person_keys([each.root for each in root_chain(checkout.files)])
     return bool(keys) or ever_removed(checkout.folder, tip, "nodes/*.yaml")
 
 
 def _agenda(origin: Origin, main: RemoteState) -> Agenda | None:
-    """What operators have to sign; None where a merge approves."""
+    """Return the approvals that operators must sign, or None if merging approves changes."""
     if main.trusted.root.roles.merges:
         return None
     try:
@@ -91,12 +90,13 @@ def _agenda(origin: Origin, main: RemoteState) -> Agenda | None:
 
 
 def _unsigned(checkout: Checkout) -> str:
-    """The change of who is trusted that waits to be signed; empty where none does."""
+    """Return a warning about a trust root that needs signatures, or an empty string."""
     waits = describe_pending_root(checkout.files)
     return f"{waits}: gitmesh trust sign --key FILE" if waits else ""
 
 
 def _uncommitted(checkout: Checkout) -> list[str]:
+    """Return warnings about uncommitted rotation requests and an uncommitted pending trust root."""
     found = []
     if checkout.mesh.rotations and uncommitted(checkout.folder, "rotations.yaml", "rotations.d"):
         found.append("this clone has rotation requests that are not committed")
@@ -123,7 +123,7 @@ def _wanting(agenda: Agenda) -> str:
 
 
 def _still_trusted(main: RemoteState, revoked: Sequence[str]) -> list[str]:
-    """The nodes that main revokes, and that are not among those `revoked` in what is deployed."""
+    """Return a warning for each node that main revokes but the deployment has not `revoked` yet."""
     return [
         f"{name} is revoked on main, but its keys and passwords work until the revocation is deployed"
         for name, node in main.mesh.nodes.items()
@@ -132,8 +132,10 @@ def _still_trusted(main: RemoteState, revoked: Sequence[str]) -> list[str]:
 
 
 def _not_put_out(checkout: Checkout, main: RemoteState, revoked: Sequence[str]) -> list[str]:
-    """Where main takes back a root or a revoke, or leaves `revoked` nodes secrets that work. The clone can't
-    tell: it may hold the very file that was not committed."""
+    """Return warnings if main reverts a trust root or revocation, or keeps the secrets of `revoked` nodes.
+
+    This checks main instead of the clone, which may contain a file that was never committed.
+    """
     for each in main.refused:
         if each.code is Code.ROOT_BAD:
             ways = [answer.text for answer in each.answers[:1]]
@@ -153,23 +155,23 @@ def _not_put_out(checkout: Checkout, main: RemoteState, revoked: Sequence[str]) 
 def _ahead(
     folder: Path, origin: Origin, main: RemoteState, head: Head, agenda: Agenda | None
 ) -> list[Condition]:
-    """Why main is ahead of what is deployed; nothing where it says the same, whatever its commits changed."""
+    """Return the reason why main is not deployed, or no conditions if deploying would change nothing."""
     if main.commit == head.approval.source.commit:
         return []
     new, now = commits(main.cache, head.approval.source.commit, main.commit), origin.now
     ahead = f"is {pluralize(len(new), 'commit')} ahead" if new else "differs from the deployed commit"
     if main.head is not None and main.head.approval.seq > head.approval.seq:
-        # It came between two fetches. The nodes were held against `head`, so "well" would be of the old one.
+        # A deployment arrived between two fetches, so the nodes' health refers to the older `head`.
         return [Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead} and was deployed a moment ago", since=now)]
     # A commit may be pushed long after it was made. Only the clone that pushed it knows when.
     since = min(now, max([pushed_at(folder, main.commit), *(each.when for each in new[:1])]))
 
     if agenda is not None and agenda.all and not agenda.all[0].wanting:
-        # The controller could do nothing before the last signature, however long operators took.
+        # The controller could not deploy before the last signature, however long the operators took.
         since = min(now, max([since, *(each.when for each in commits(main.cache, "", agenda.over)[:1])]))
 
     def conditions(reason: Reason, more: str) -> list[Condition]:
-        # What came before the approval that stands did not wait behind it. A refusal is older than renewals.
+        # Count waiting time from the current approval at the earliest. Renewals do not reset a refusal's age.
         began = since if reason is Reason.MAIN_REFUSED else min(now, max(since, head.approval.issued))
         return [escalate_overdue(Condition(MAIN, reason, f"{ahead} and {more}", since=began), now)]
 

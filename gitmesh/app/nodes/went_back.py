@@ -1,5 +1,7 @@
-"""That origin has less than a clone saw there. Where nodes came back from one snapshot with it, as in a mesh
-of one machine, no report tells of that: the clone alone knows."""
+"""Detect that origin has lost commits or deployments that this clone saw earlier.
+
+If the nodes were restored from the same snapshot as origin, as in a one-machine mesh, no report shows this.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from gitmesh.trust.errors import RESTORED, VerificationError
 
 
 def went_back(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]:
-    """A warning where origin, which has `deploy` on `branch` and the commit `main`, lacks what it had."""
+    """Return a warning if origin, at `deploy` and the commit `main`, lacks history that the clone saw."""
     seen, commit = _deploy_seen(folder, branch), seen_at_origin(folder, "main")
     if seen is not None and seen.seq >= deploy.seq and seen != deploy:
         lacks = f"deploy {seen.seq}"
@@ -29,7 +31,7 @@ def went_back(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]
 
 
 def _deploy_seen(folder: Path, branch: str) -> Deploy | None:
-    """It is not verified: a forged one costs a warning."""
+    """Return the deployment that the clone last saw, if any. Unverified: a forgery only causes a warning."""
     commit = seen_at_origin(folder, branch)
     if commit is None:
         return None

@@ -1,4 +1,4 @@
-"""What `gitmesh add` is to commit: a module, the node that takes it, and its assignment. Writes nothing."""
+"""Draft the change that `gitmesh add` commits: the module, its node and its assignment. Writes nothing."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.report.terminal import render
 
 _ASKED = (Code.VALUE_MISSING, Code.AMBIGUOUS_PROVIDER)
-"""What a person answers, on whichever node."""
+"""Refusals that the operator must fix on any node, so they do not make a node unsuitable."""
 
 
 class Addition(Struct, frozen=True):
@@ -33,7 +33,7 @@ class Addition(Struct, frozen=True):
     say: Callable[[str], None]
 
     def drafted(self, node: str | None) -> tuple[str, Checkout]:
-        """The node, and the last commit with this addition and no other change, which resolves."""
+        """Return the chosen node, and HEAD with only this addition applied. Raise if that does not resolve."""
         base = self._with_module()
         module = assignable_module(base, self.name)
         node = self._node(base, module, node)
@@ -49,7 +49,7 @@ class Addition(Struct, frozen=True):
         return node, base
 
     def _with_module(self) -> Checkout:
-        """The last commit with the module as it lies there, else as it is shipped."""
+        """Return HEAD with the module from the working tree, or with the bundled module if the mesh lacks it."""
         own = {path: blob for path, blob in self.tree.files.items() if path.startswith(self._folder)}
         if own or self.name in self.head.mesh.modules:
             gone = dict.fromkeys(path for path in self.head.files if own and path.startswith(self._folder))
@@ -72,7 +72,7 @@ class Addition(Struct, frozen=True):
         return f"modules/{self.name}/"
 
     def _node(self, base: Checkout, module: Module, wish: str | None) -> str:
-        """The node that `wish` names, the one that has it already, or one that can take it."""
+        """Return the `requested` node, the node that already has the module, or a suitable node."""
         nodes = base.mesh.nodes
         has = sorted(each.node for each in self.tree.assignments_of(self.name))
         if wish is None and has[1:]:
@@ -88,7 +88,7 @@ class Addition(Struct, frozen=True):
         return node
 
     def _why_not(self, base: Checkout, module: Module, node: Node) -> str:
-        """Empty where the node could take it."""
+        """Return the reason why the node cannot run the module, or an empty string if it can."""
         if why := _absent(node):
             return why
         draft, _ = draft_assignment(base, module, node.name, self.wishes)
@@ -97,6 +97,7 @@ class Addition(Struct, frozen=True):
         return next((f"{each.subject}: {each.message}" for each in refusals), "")
 
     def _choose(self, why_not: Mapping[str, str]) -> str:
+        """Return a node whose entry in `why_not` is empty, asking the operator if there are several."""
         able, width = [node for node, why in why_not.items() if not why], max(map(len, why_not), default=0)
         table = "".join(
             f"\n  {node:<{width}}  " + (f"unsuitable: {why}" if why else "suitable")
@@ -112,7 +113,7 @@ class Addition(Struct, frozen=True):
         return str(click.prompt("Node", able[0], type=click.Choice(able))) if able[1:] else able[0]
 
     def _refused(self, after: Checkout, id_: str, refusals: Sequence[Refusal]) -> RefusedError:
-        """With the options that give what is missing: `gitmesh set` has no file to edit yet."""
+        """Return an error for the refusals. It suggests --set, because `gitmesh set` has no file to edit yet."""
         mine = [e for e in refusals if e.code is Code.VALUE_MISSING and e.subject.startswith(f"{id_}.")]
         flags = "".join(f" --set {each.subject.removeprefix(f'{id_}.')}=VALUE" for each in mine)
         again = f"gitmesh add {self.name} --node {id_.partition('@')[2]}{flags}" if mine else None
@@ -127,12 +128,12 @@ class Addition(Struct, frozen=True):
 
 
 def _absent(node: Node) -> str:
-    """Why a node takes nothing at all; empty where it does."""
+    """Return the reason why the node cannot run any service, or an empty string if it can."""
     if node.state != "active":
         return f"the node is {node.state}"
     return "the node has not enrolled" if node.keys is None else ""
 
 
 def changed_paths(before: Checkout, after: Checkout) -> set[str]:
-    """The files that differ."""
+    """Return the paths of the files that differ between two checkouts."""
     return {path for path in {*before.files, *after.files} if before.files.get(path) != after.files.get(path)}

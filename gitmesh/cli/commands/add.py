@@ -1,4 +1,4 @@
-"""`gitmesh add`: from a module's name to a site that one can sign in to."""
+"""`gitmesh add`: deploy a module and show how to sign in."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from gitmesh.report.safe import safe
 
 
 class Added(Struct, frozen=True, kw_only=True):
-    """How far it got, as schemas/added.json has it. `next` are commands for a person."""
+    """The result of adding a service (schemas/added.json). `next` lists commands for the operator."""
 
     v: int = 1
     result: str

@@ -1,4 +1,4 @@
-"""What the service `gitmesh-boot` runs."""
+"""`gitmesh boot`: restore secret files after a reboot. The `gitmesh-boot` service runs this command."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""`gitmesh demo`: a whole mesh on this machine, from a refused change to a running login.
+"""`gitmesh demo`: run a complete mesh on this machine, from a refused change to a working login.
 
-It runs the same commands that an operator, a controller and three nodes would run, each in a process of
-its own, and shows what they print. The only part that it plays is sparta's container: it starts
-PostgreSQL from the distribution's package where gitmesh says that the container listens.
+The demo runs the real commands of an operator, a controller and three nodes as subprocesses, and shows their
+output. Only sparta's container is simulated, by the distribution's PostgreSQL on the container's address.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ from gitmesh.repo.yaml.edit import put
 
 NODES = ("delphi", "sparta", "athens")
 PORTS = 31000
-"""Where the template's nodes begin to give out ports, each of them up to a thousand."""
+"""The start of the template's range of 1,000 ports."""
 
 
 @click.command(epilog="Example: gitmesh demo --keep hellas")
@@ -51,7 +50,7 @@ def demo(keep: Path | None) -> None:
         raise CommandError(f"{keep} already exists", f"gitmesh demo --keep {keep}-2")
     folder = Path(tempfile.mkdtemp(prefix="gitmesh-demo-")) if keep is None else keep.absolute()
     folder.mkdir(parents=True, exist_ok=True)
-    # PostgreSQL does not run as root: as root it runs as `postgres`, which has to reach its folder.
+    # Under root, PostgreSQL runs as the user `postgres`, which needs access to its folder.
     folder.chmod(0o755)
     demo = DemoMesh(folder)
     try:
@@ -63,12 +62,12 @@ def demo(keep: Path | None) -> None:
 
 
 def _exit_by_signal(number: int, _: object) -> None:
-    """Ended by a signal, the demo still stops PostgreSQL, as it does after Ctrl-C."""
+    """Exit through `SystemExit`, so that the demo still stops PostgreSQL."""
     sys.exit(128 + number)
 
 
 class DemoMesh(Struct):
-    """The mesh of the demo, in `folder`: origin.git, a clone `mesh`, and a folder for each node."""
+    """The demo's files and processes. `folder` holds origin.git, the clone, and a directory for each node."""
 
     folder: Path
     server: PostgresServer | None = None
@@ -81,15 +80,15 @@ class DemoMesh(Struct):
 
     @property
     def origin(self) -> str:
-        """The bare repo that is origin and mailbox."""
+        """The URL of the bare repository that serves as origin and mailbox."""
         return (self.folder / "origin.git").as_uri()
 
     def node(self, name: str) -> Path:
-        """The root of a node's files."""
+        """Return the root directory of a node's files."""
         return self.folder / "nodes" / name
 
     def tell(self) -> None:
-        """Every step in order; one that goes wrong ends the story with its output."""
+        """Run every step of the demo, stopping at the first failure."""
         self.begin()
         self.refuse()
         self.answer()
@@ -99,16 +98,14 @@ class DemoMesh(Struct):
         self.repeat()
 
     def end(self) -> None:
-        """Stop what the demo started."""
+        """Stop PostgreSQL and release the port range."""
         if self.server is not None:
             self.server.stop()
         if self.ports is not None:
             self.ports.close()
 
-    # --- the steps -------------------------------------------------------------------------------------
-
     def begin(self) -> None:
-        """A mesh repo from the template, with three things left out."""
+        """Create the mesh repository from the template, with three deliberate omissions."""
         shutil.copytree(asset("mesh-repo-template"), self.mesh)
         _git(self.folder, "init", "-q", "--bare", "-b", "main", "origin.git")
         self._edit("mesh.yaml", ["origin"], self.origin)
@@ -134,7 +131,7 @@ class DemoMesh(Struct):
         _git(self.mesh, "remote", "add", "origin", self.origin)
 
     def refuse(self) -> None:
-        """Step 1."""
+        """Show how `check` refuses the incomplete mesh."""
         _say(
             1,
             "Gitea is assigned to athens, but two PostgreSQL servers could serve it, its public name is "
@@ -143,7 +140,7 @@ class DemoMesh(Struct):
         self._run("check", expect=3)
 
     def answer(self) -> None:
-        """Step 2."""
+        """Fix the refusals, generate the keys and enrol the nodes."""
         _say(
             2, "Each refusal suggests a command that fixes it. These commands preserve comments in the files:"
         )
@@ -162,7 +159,7 @@ class DemoMesh(Struct):
         self._run("check")
 
     def deploy(self) -> None:
-        """Step 3."""
+        """Commit, push and deploy the mesh."""
         _say(3, "The change is merged, and the controller deploys it:")
         _git(self.mesh, "add", "-A")
         _git(self.mesh, "commit", "-q", "-m", "gitea on athens")
@@ -170,7 +167,7 @@ class DemoMesh(Struct):
         self._deploy()
 
     def pull(self) -> None:
-        """Step 4."""
+        """Pull on every node until nothing changes, starting PostgreSQL when its files arrive."""
         _say(
             4,
             "Each node pulls its desired state. The vault on delphi generates the required secrets and "
@@ -190,7 +187,7 @@ class DemoMesh(Struct):
         self._run("status", expect=None)
 
     def show(self) -> None:
-        """Step 5."""
+        """Show Gitea's settings and log in to the database with them."""
         _say(5, "Gitea received these settings on athens. Secrets are passed only as files with mode 0400:")
         described = self._described("athens", "gitea@athens")
         for name in ("GITEA__database__HOST", "GITEA__database__NAME", "GITEA__database__USER",
@@ -211,7 +208,7 @@ class DemoMesh(Struct):
             )
 
     def repeat(self) -> None:
-        """Step 6."""
+        """Show that deploying and pulling again changes nothing."""
         _say(6, "Deploying and pulling the same commit again changes nothing:")
         self._deploy()
         click.echo()
@@ -228,13 +225,13 @@ class DemoMesh(Struct):
             )
         )
 
-    # --- what the steps do -----------------------------------------------------------------------------
-
     def _run(
         self, *arguments: str, expect: int | None = 0, quiet: bool = False, lines: int | None = None
     ) -> str:
-        """One command in the clone, as an operator types it; the first `lines` it prints are shown, unless
-        `quiet`."""
+        """Run gitmesh in the clone and return its output. Unless `quiet`, print the first `lines` of it.
+
+        Raises `CommandError` if `expect` is set and differs from the exit code.
+        """
         if not quiet:
             click.secho(f"\n$ gitmesh {' '.join(_short(each, self.folder) for each in arguments)}", bold=True)
         done = _gitmesh(self.mesh, *arguments)
@@ -249,7 +246,7 @@ class DemoMesh(Struct):
         self._run("deploy", "--root", str(self.node("delphi")))
 
     def _round(self) -> bool:
-        """One pull on each node, as their timers would; whether anything changed."""
+        """Pull once on each node, print the results, and return whether anything changed."""
         changed = False
         quiet = []
         for name in NODES:
@@ -267,7 +264,7 @@ class DemoMesh(Struct):
         return changed
 
     def _start_postgres(self) -> bool:
-        """Play sparta's container: initdb with the superuser's file, and listen where the mesh says."""
+        """Start PostgreSQL in place of sparta's container, or print why that failed. Return whether it runs."""
         secret = next(
             self.node("sparta").glob("run/gitmesh/secrets/postgres@sparta/**/postgres_password_file"), None
         )
@@ -307,7 +304,7 @@ class DemoMesh(Struct):
         return described
 
     def _described(self, node: str, assignment: str) -> dict[str, str]:
-        """The filled environment of a node's container."""
+        """Return the environment variables of the assignment's container, or {} if it is still waiting."""
         found = next(self.node(node).glob(f"var/lib/gitmesh/files/{assignment}/*.environment"), None)
         lines = [] if found is None else found.read_text("utf-8").splitlines()
         return dict(line.split("=", 1) for line in lines)
@@ -328,7 +325,7 @@ class DemoMesh(Struct):
         )
 
     def _hosts(self, node: str) -> dict[str, str]:
-        """The mesh's names, as the node's accepted declaration says them."""
+        """Return the addresses of the mesh's host names, from the node's accepted declaration."""
         found = next(self.node(node).glob("var/lib/gitmesh/accepted/*/declaration.json"))
         hosts: dict[str, str] = json.loads(found.read_bytes())["hosts"]
         return hosts
@@ -342,8 +339,10 @@ class DemoMesh(Struct):
 
 
 def own_ports() -> tuple[int, socket.socket]:
-    """Where a thousand ports begin that no other demo on this machine has, and what keeps them until it is
-    closed. Raises CommandError."""
+    """Reserve 1,000 ports that no other demo uses. Raises `CommandError` if no range is free.
+
+    Return the first port, and a socket that holds the reservation until it is closed.
+    """
     for first in range(PORTS, 1024, -1000):
         name = socket.socket(socket.AF_UNIX)
         with socket.socket() as port, contextlib.suppress(OSError):
@@ -370,17 +369,17 @@ def _gitmesh(where: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 def _git(where: Path, *arguments: str) -> None:
     names = {"GIT_AUTHOR_NAME": "Ada", "GIT_AUTHOR_EMAIL": "ada@example.org"}
     names |= {key.replace("AUTHOR", "COMMITTER"): value for key, value in names.items()}
-    # Without the person's own settings: a commit here is signed by nobody and runs no hook.
+    # Ignore the user's git configuration, so that commits are unsigned and run no hooks.
     subprocess.run(["git", *arguments], cwd=where, check=True, env={**environment(), **FORMATS, **names})
 
 
 def _open_to_all(folder: Path) -> bool:
-    """Whether every folder on the way can be passed by anyone."""
+    """Return whether every user can traverse the folder and its parents."""
     return all(each.stat().st_mode & 0o001 for each in (folder, *folder.parents))
 
 
 def _short(text: str, folder: Path) -> str:
-    """Without the temporary folder's name, which says nothing."""
+    """Remove the temporary folder's path from `text`."""
     return text.replace(folder.as_uri() + "/", "").replace(f"{folder}/", "").replace(str(folder), ".")
 
 

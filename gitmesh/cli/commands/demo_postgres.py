@@ -1,4 +1,4 @@
-"""A private PostgreSQL from this machine's packages, for where no container can run: the demo, the tests."""
+"""A private PostgreSQL server from this machine's packages, for the demo and tests without containers."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from gitmesh.trust.secret import Secret
 
 _DEBIAN = Path("/usr/lib/postgresql")
 _PATIENCE = 30.0
-"""Seconds that the server has to take connections after its start, and to end once it is told to."""
+"""The time allowed for the server to start or stop."""
 _ENVIRONMENT = {"PATH": "/usr/bin:/bin", "LC_ALL": "C.UTF-8"}
 _RULES = b"local all all reject\nhost all all all scram-sha-256\n"
 
 
 class PostgresStartError(Exception):
-    """The server did not start; the text is the end of what it said."""
+    """The server did not start. The message includes the end of its output."""
 
 
 def find_postgres() -> Path | None:
-    """The folder with `initdb` and `postgres`, of the newest version that is installed; None without one."""
+    """Return the folder with the newest installed `initdb` and `postgres`, or None if there is none."""
     versions = sorted(
         (each for each in _DEBIAN.glob("*/bin") if (each / "initdb").exists()),
         key=lambda each: [int(part) for part in each.parent.name.split(".") if part.isdigit()],
@@ -39,12 +39,11 @@ def find_postgres() -> Path | None:
 
 
 class PostgresServer:
-    """A server with its superuser `postgres`, on one address and port. Use it in a `with` statement.
+    """A context manager that runs PostgreSQL on one address and port, with the superuser `postgres`.
 
-    `data` is its own directory, made where it is missing; as root the server runs as the user `postgres`, who
-    must be able to reach it. `password_file` is read when the directory is first initialised, and gives the
-    superuser's password without a trailing newline. `settings` are added to the server's own; it writes its
-    log to `log`.
+    The `data` directory is created if needed. Under root, the server runs as the user `postgres`, who needs
+    access to it. `password_file` supplies the superuser's password at initialisation; trailing newlines are
+    ignored. `settings` are additional server options, and `log` is the log file.
     """
 
     def __init__(
@@ -75,7 +74,8 @@ class PostgresServer:
         self.stop()
 
     def start(self) -> None:
-        """Initialise what is new, start, and wait until it accepts sessions. Raises `PostgresStartError`."""
+        """Start the server, initialising it if needed, and wait until it is ready. Raises
+        `PostgresStartError`."""
         if not (self._data / "PG_VERSION").exists():
             self._initialise()
         options = (
@@ -96,7 +96,7 @@ class PostgresServer:
         self._wait(self._running)
 
     def stop(self) -> None:
-        """End the sessions and the server; nothing where it does not run."""
+        """Close all sessions and stop the server, if it is running."""
         if self._running is not None:
             self._running.send_signal(signal.SIGINT)
             self._running.wait(_PATIENCE)
@@ -112,7 +112,7 @@ class PostgresServer:
             time.sleep(0.05)
 
     def _initialise(self) -> None:
-        """The cluster, then its password over standard input: no argument and no file holds it."""
+        """Create the cluster. Its password is set through standard input, never an argument or a file."""
         owner = _owner()
         fsops.make_directory(self._data, 0o700, owner)
         self._run(
@@ -132,6 +132,7 @@ class PostgresServer:
         fsops.write(self._data / "pg_hba.conf", _RULES, 0o600, owner)
 
     def _run(self, command: list[str], stdin: bytes = b"") -> None:
+        """Run a PostgreSQL program as the server's user. Raise `PostgresStartError` if it fails."""
         done = subprocess.run(
             [str(self._binaries / command[0]), *command[1:]],
             input=stdin,
@@ -148,14 +149,14 @@ class PostgresServer:
 
 
 def _as_owner() -> dict[str, Any]:
-    """For `subprocess`: as whom and where the server's programs run."""
+    """Return the `subprocess` arguments that set the server's user, directory and environment."""
     owner = _owner()
     user = {} if owner is None else {"user": owner[0], "group": owner[1], "extra_groups": []}
     return {"cwd": "/", "env": _ENVIRONMENT, **user}
 
 
 def _owner() -> fsops.Owner | None:
-    """Whom the server runs as, if not this user: PostgreSQL refuses to run as root."""
+    """Return the UID and GID of `postgres` under root, which PostgreSQL refuses to run as. Otherwise None."""
     if os.geteuid() != 0:
         return None
     try:

@@ -1,4 +1,4 @@
-"""`gitmesh doctor`: what keeps a node from pulling, and the command that mends it."""
+"""`gitmesh doctor`: diagnose problems that prevent this node from pulling."""
 
 from __future__ import annotations
 

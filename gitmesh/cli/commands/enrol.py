@@ -1,4 +1,4 @@
-"""`gitmesh enrol`: a machine becomes a node. Its keys are made on it and leave it never (C3, C7)."""
+"""`gitmesh enrol`: enrol this machine as a node."""
 
 from __future__ import annotations
 
@@ -54,7 +54,6 @@ from gitmesh.trust.root import open_root
 from gitmesh.trust.secret import Secret
 
 _STDIN = 4096
-"""As many bytes of standard input are read as a token."""
 
 
 @click.command(
@@ -216,7 +215,7 @@ def _without_token(request: Installation, repo: Path | None) -> None:
 
 
 def _same_root(request: Installation, first: str) -> None:
-    """Raise UsageError where the machine is told another first root than the mesh has."""
+    """Raise `UsageError` if the requested digest differs from that of the mesh's `first` trust root."""
     if first != request.root_sha256:
         raise UsageError(
             "--root-sha256 does not match the mesh's first trust root; nothing was created\n"
@@ -225,12 +224,8 @@ def _same_root(request: Installation, first: str) -> None:
         )
 
 
-# --- with a token --------------------------------------------------------------------------------------
-
-
 def _token(text: str | None, file: Path | None) -> Token:
-    """The token, from standard input or a file. Raises UsageError, and CommandError, which quote nothing of
-    it."""
+    """Read the token from standard input (`text` is "-") or from `file`. Errors never quote the token."""
     if (text is None) is (file is None):
         raise UsageError("pass either --token - or --token-file, not both")
     try:
@@ -256,8 +251,10 @@ def _token(text: str | None, file: Path | None) -> Token:
 
 
 def _check_root(request: Installation) -> None:
-    """Hold what the machine is told against origin, before there is anything to take back. Where origin can't
-    be read yet, as over ssh before a node is accepted, the first pull that reads it does the same."""
+    """Compare the requested trust root with origin's, before anything is created.
+
+    If origin is unreadable, as it is over SSH until the node is accepted, the first pull does this check.
+    """
     try:
         with scratch_repo() as cache:
             refs = fetch(
@@ -270,7 +267,7 @@ def _check_root(request: Installation) -> None:
 
 
 def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
-    """The public halves of the keys that are made where there are none. Raises as `install` does."""
+    """Generate any missing node keys, with an SSH key for git if `account` is set. Return the public keys."""
     keys = install(request.node, request.root, request.origin, request.mailbox, request.root_sha256)
     keys = replace(keys, epoch=epoch)
     if account and (is_ssh(request.origin) or is_ssh(request.mailbox)):
@@ -280,13 +277,13 @@ def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
 
 
 def _check_wireguard(root: Path) -> None:
-    """Raise CommandError where the machine lacks a package for it."""
+    """Raise `CommandError` if a package that WireGuard needs is missing."""
     if has_systemd(root) and (package := missing_package()):
         raise CommandError(f"{package} is not installed on this machine", f"apt-get install {package}")
 
 
 def _wireguard_key(root: Path) -> str:
-    """The public half of the one that is made where there is none. Raises CommandError."""
+    """Return the node's public WireGuard key, generating the key if needed. Raises `CommandError`."""
     try:
         with RootDir(root) as files:
             return make_key(files)
@@ -311,7 +308,7 @@ def _with_token(request: Installation, mesh: str, token: Token, keys: Keys) -> N
 
 
 def _rename(root: Path, node: str) -> None:
-    """Let the machine go on as `node`, with the keys that it has. Raises UsageError, CommandError."""
+    """Rename this node to `node`, keeping its keys, and return its previous name. Raises `CommandError`."""
     _check_name(node)
     try:
         _check_called(root, node)
@@ -326,8 +323,10 @@ def _rename(root: Path, node: str) -> None:
 
 
 def _check_called(root: Path, node: str) -> None:
-    """Raises CommandError where origin has another name for this machine's keys. Where that can't be told,
-    the person's word counts."""
+    """Raise `CommandError` if the deployment has another name for this node's keys.
+
+    If the deployed name cannot be determined, trust the operator.
+    """
     installation = read_installation(root)
     with suppress(RepoError, InvalidKeyError), scratch_repo() as cache:
         if (name := current_node_name(cache, installation)) not in (None, node):
@@ -339,7 +338,7 @@ def _check_called(root: Path, node: str) -> None:
 
 
 def _renew(root: Path, node: str | None) -> None:
-    """Make the next keys, and let those before vouch for them. Raises UsageError, CommandError."""
+    """Generate replacement keys and return an enrolment signed with the current keys. Raises `CommandError`."""
     try:
         installation = read_installation(root)
         if node not in (None, installation.node):
@@ -390,8 +389,10 @@ def hand_in(root: Path, blob: bytes) -> None:
 
 
 def _first_pull(root: Path) -> None:
-    """One pull; that nothing is approved for this machine yet is how it begins. Raises CommandError where
-    origin has another mesh than the machine was told: waiting mends that never."""
+    """Pull once and print the result. A missing approval is normal for a new node.
+
+    Raises `CommandError` if origin has a different trust root, because waiting cannot fix that.
+    """
     try:
         result = pull_once(root)
     except (VerificationError, RepoError) as wrong:
@@ -403,7 +404,7 @@ def _first_pull(root: Path) -> None:
 
 
 def _renew_timer(root: Path) -> None:
-    """Write and start the timer of a machine that is a node. Raises CommandError."""
+    """Reinstall an enrolled node's pull timer and return whether it was started. Raises `CommandError`."""
     try:
         read_installation(root)
         _begin_pulls(root)

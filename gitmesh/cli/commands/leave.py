@@ -1,4 +1,4 @@
-"""`gitmesh leave`: this machine is a node no more, and its data stays."""
+"""`gitmesh leave`: uninstall gitmesh from this node, keeping its data."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _FOR_ALL = {
     "vault": "the vault: no secrets are generated or sealed until another node runs it",
     "git": "the git accounts: git is unchanged, but nodes can no longer be added or revoked there",
 }
-"""By its adapter, what the whole mesh loses with this machine."""
+"""The function that the whole mesh loses with this node, by adapter."""
 
 
 @click.command(epilog="Example: gitmesh leave --keep-running")
@@ -69,6 +69,7 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
 
 
 def _agree(yes: bool, again: str) -> None:
+    """Raise `UsageError` unless --yes was passed or the operator confirms."""
     if not yes and not (
         sys.stdin.isatty() and click.confirm("Uninstall gitmesh from this machine?", err=True)
     ):
@@ -76,6 +77,7 @@ def _agree(yes: bool, again: str) -> None:
 
 
 def _before(footprint: Footprint, kept_in: str) -> Iterator[str]:
+    """Yield lines that list what is removed and kept. `kept_in` is the folder for --keep-running, or empty."""
     if not footprint.anything:
         yield "gitmesh is not installed on this machine"
     if kept_in:
@@ -102,6 +104,7 @@ def _before(footprint: Footprint, kept_in: str) -> Iterator[str]:
 
 
 def _after(footprint: Footprint) -> Iterator[str]:
+    """Yield the instructions to print after the uninstall."""
     node = "NODE" if footprint.declaration is None else footprint.declaration.node
     yield f"gitmesh is uninstalled, except for the program itself in {sys.prefix}"
     yield "to find older data in other locations, run: sudo find / -name .gitmesh -printf '%h\\n'"

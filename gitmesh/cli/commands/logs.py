@@ -1,4 +1,4 @@
-"""`gitmesh logs`: what the containers and jobs of an assignment wrote, and what systemd did with them."""
+"""`gitmesh logs`: show the journal of an assignment's containers and jobs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 
 _LINES = 100
-"""So many are shown where no time is named."""
 
 
 @click.command(epilog="Example: gitmesh logs gitea --since 10m --follow")

@@ -1,4 +1,4 @@
-"""`gitmesh node adopt`: assignments for what runs on a machine already, its data where it lies (E6, G13)."""
+"""`gitmesh node adopt`: write assignments for a node's existing containers."""
 
 from __future__ import annotations
 
@@ -159,9 +159,6 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     save_and_print(Edit(before, modules | files, list(drafts), notes), form, found)
 
 
-# --- what runs -----------------------------------------------------------------------------------------
-
-
 def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
     if source is None:
         from gitmesh.host.node.programs import ContainerError
@@ -186,7 +183,7 @@ def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
     except FileNotFoundError:
         raise UsageError(f"{source} does not exist") from None
     except (ValueError, InspectOutputError) as wrong:
-        # What a parser says of JSON can quote it, and there are secrets in this.
+        # JSON parser errors can quote the input, which contains secrets.
         why = (
             str(wrong)
             if isinstance(wrong, InspectOutputError)
@@ -199,6 +196,7 @@ def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
 
 
 def _matches(pairs: Iterable[str], inspected: Sequence[RunningContainer]) -> dict[str, str]:
+    """Parse --match options into a map from running container to module. Raises `UsageError`."""
     running = [each for each in inspected if each.runs]
     names, matches = [each.name for each in running], {}
     for each in pairs:
@@ -217,12 +215,11 @@ def _matches(pairs: Iterable[str], inspected: Sequence[RunningContainer]) -> dic
 def _new_modules(
     checkout: Checkout, node: str, matches: Mapping[str, str], inspected: Sequence[RunningContainer]
 ) -> tuple[dict[str, bytes], list[Json]]:
-    """The files of the modules that `matches` names and that are not there, and what there is to say of each.
-    Raises CommandError."""
+    """Draft the matched modules that the mesh lacks. Return their files and their report entries."""
     files, drafted = {}, []
     for name in sorted(set(matches.values()) - checkout.mesh.modules.keys()):
         containers = [each for each in inspected if each.runs and matches.get(each.name) == name]
-        # Where the mesh has modules for all of them, a name near one is more likely misspelt than new.
+        # If existing modules cover all these containers, a similar name is probably a typo.
         is_near = (
             did_you_mean(name, list(checkout.mesh.modules))
             and not name.startswith(OWN)
@@ -241,8 +238,11 @@ def _new_modules(
 def _adoptions(
     checkout: Checkout, node: str, running: Sequence[RunningContainer], matches: Mapping[str, str]
 ) -> tuple[list[Adoption], list[UnrecognizedContainer]]:
-    """What is taken up, and the rest. A server that an import made a requirement of is neither: the mesh has
-    its own, which must not be put on this one's directory."""
+    """Match running containers to modules. Return the adoptions and the containers that are not adopted.
+
+    A server that an import turned into a requirement is in neither list: the mesh has its own server, which
+    must not be placed on the old server's directory.
+    """
     mesh, projects = checkout.mesh, imported_projects(checkout)
     imported = {
         module: there.values()
@@ -285,8 +285,11 @@ def _adoptions(
 
 
 def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]) -> Iterator[str]:
-    """An import has every volume of its file, so a named one that the module lacks is data that nobody
-    decided to leave, unless a person has `matched` that this container is the module's."""
+    """Yield an objection for each named volume that an imported module does not mount.
+
+    An import includes every volume in its Compose file, so nobody chose to leave this data behind, unless the
+    operator `matched` the container explicitly.
+    """
     mounted = {each.name: module.containers[name].mounts for name, each in adoption.there.items()}
     for running, path in adoption.unbound:
         it = running.mounts[path]
@@ -300,7 +303,7 @@ def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]
 
 
 def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Adoption]) -> Iterator[str]:
-    """What an earlier try has left: the same on another node, or another import, which would begin empty."""
+    """Yield warnings about earlier attempts: the module on another node, or another import without data."""
     for other in checkout.assignments_of(adoption.module):
         if other.node == node:
             continue
@@ -326,12 +329,12 @@ def _is_imported(checkout: Checkout, module: str) -> bool:
     return f"modules/{module}/{KEPT}" in checkout.files
 
 
-# --- what is written -----------------------------------------------------------------------------------
-
-
 def _with_keys_handed(checkout: Checkout, node: str, adoptions: Iterable[Adoption]) -> dict[str, bytes]:
-    """The imported modules, saying that the secrets which their data needs are handed over: `check` then
-    refuses a commit without them. One that runs elsewhere too is left to a person, who knows those keys."""
+    """Return imported module files, edited so that the operator must supply the secrets their data needs.
+
+    `check` then refuses a commit without those secrets. A module that also runs on another node is left to
+    the operator, who knows its keys.
+    """
     files: dict[str, bytes] = {}
     for each in adoptions:
         nodes = {one.node for one in checkout.assignments_of(each.module)}
@@ -347,7 +350,7 @@ def _with_keys_handed(checkout: Checkout, node: str, adoptions: Iterable[Adoptio
 
 
 def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft:
-    """The assignment's file. What it says already stays as it is, and the difference is told."""
+    """Draft the assignment file. Keep its existing values and note any differences in `adoption`."""
     draft = AssignmentDraft.of(checkout, adoption.module, node)
     standing = checkout.mesh.assignments.get(f"{adoption.module}@{node}")
     module = checkout.mesh.modules[adoption.module]
@@ -380,14 +383,14 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
             draft.put(keys, value)
         elif is_ != value:
             _say_differs(draft, adoption, ".".join(keys), is_, value)
-            # It does not stay, so nothing may say that.
+            # The running value is not kept, so the report must not list it.
             if keys[0] != "as":
                 del (adoption.values if keys[0] == "values" else adoption.place)[keys[1]]
     return draft
 
 
 def _say_differs(draft: AssignmentDraft, adoption: Adoption, key: str, said: Json, found: Json) -> None:
-    """An earlier adopt may have been given other containers, such as those of a test."""
+    """Note that a configured value differs from the running one, as after adopting test containers."""
     how = f"to use that value, remove `{key}` from {draft.path} and run this command again"
     is_data = key.startswith("from.") or (key.startswith("place.") and isinstance(found, str))
     message = f"the assignment sets `{key}: {said}`, but the running service uses {found}; {how}"
@@ -395,11 +398,13 @@ def _say_differs(draft: AssignmentDraft, adoption: Adoption, key: str, said: Jso
 
 
 def _is_default(checkout: Checkout, module: str, key: str, value: Json) -> bool:
+    """Return whether `value` is the default of the module's requirement `key`."""
     requirement = checkout.mesh.modules[module].requires[key.partition(".")[0]]
     return "." not in key and requirement.has_default and requirement.default == value
 
 
 def _standing(assignment: object, keys: Sequence[str]) -> Json:
+    """Return the assignment's value at the YAML path `keys`, or None if it is unset."""
     if keys == ("as",):
         return getattr(assignment, "as_", None)
     return getattr(assignment, keys[0]).get(keys[1])
@@ -413,10 +418,10 @@ def _put_sources(
     adopted: Sequence[Adoption],
     running: Sequence[RunningContainer],
 ) -> None:
-    """Let the assignment wait for each database whose server does not become its provider."""
+    """Add a `from` entry for each database that must be copied because its server is not its new provider."""
     mesh, there = resolution.mesh, adoption.there.values()
     if not can_read(resolution.formats, V0_2) and not _is_imported(draft.checkout, adoption.module):
-        return  # no node could wait, and `_say_apart` tells what to do
+        return  # older nodes cannot wait for a copy; `note_database_copies` explains what to do
     module = mesh.modules[adoption.module]
     taken = [one for each in adopted for one in each.there.values()]
     gone = [each for each in replaced_redis(module, there, running) if each not in taken]
@@ -437,7 +442,7 @@ def _put_sources(
         elif (said := _awaited(mesh, f"{module.name}@{node}").get(name)) and said.container != server.name:
             _say_differs(draft, adoption, f"from.{name}", said.container, server.name)
         elif said and (more := [each.name for each in there if each.name not in said.stop]):
-            draft.put(["from", name, "stop"], [*more, *said.stop])  # they were stopped the last time
+            draft.put(["from", name, "stop"], [*more, *said.stop])  # stopped during the last adoption
     for each in gone:
         end = f"; once the new Redis is running: {each.engine} rm -f {shlex.quote(each.name)}"
         adoption.notes.append(
@@ -446,12 +451,12 @@ def _put_sources(
 
 
 def _awaited(mesh: Mesh, id_: str) -> Mapping[str, SourceDatabase]:
+    """Return the databases whose copy the assignment waits for, by requirement."""
     return mesh.assignments[id_].awaited if id_ in mesh.assignments else {}
 
 
 def _say_apart(resolution: Resolution, node: str, adopted: Sequence[Adoption]) -> set[str]:
-    """Where a database is to be another server's than the one that has it, say that its data has to follow.
-    Returns the modules that others of those adopted use."""
+    """Add notes about databases that must be copied. Return the modules that adopted services depend on."""
     bindings, ids = resolution.bindings, {f"{each.module}@{node}": each for each in adopted}
     for id_, adoption in ids.items():
         awaited = _awaited(resolution.mesh, id_)
@@ -476,9 +481,6 @@ def _say_apart(resolution: Resolution, node: str, adopted: Sequence[Adoption]) -
     return {module_of(each.by) for (id_, _), each in bindings.items() if id_ in ids and each.by != id_}
 
 
-# --- what is said --------------------------------------------------------------------------------------
-
-
 def _tell(found: Mapping[str, Json], form: str) -> None:
     for line in adopt_lines(found) if form == "text" else ():
         click.echo(line)
@@ -487,6 +489,7 @@ def _tell(found: Mapping[str, Json], form: str) -> None:
 def _described(
     node: str, adoption: Adoption, declared: Mapping[str, AssignmentSpec] | None, repo: Path
 ) -> Json:
+    """Return an adoption's report entry. `declared` is None if the mesh does not resolve."""
     id_ = f"{adoption.module}@{node}"
     there = [{"name": each.name, "engine": each.engine} for each in adoption.there.values()]
     said = {"assignment": id_, "containers": there, "against": list(adoption.against)}
@@ -510,6 +513,7 @@ def _left_alone(
     running: Sequence[RunningContainer],
     adopted: Mapping[str, Adoption],
 ) -> Json:
+    """Return the report entry for a container that was not adopted, with the ways to adopt it."""
     it = left.container
     ways = [
         {"text": "to use an existing module", "options": f"--match {it.name}={each}"}
@@ -529,7 +533,7 @@ def _left_alone(
 
 
 def _passed_over(containers: Iterable[RunningContainer]) -> Iterator[Json]:
-    """What is stopped, and what `compose run` started."""
+    """Yield report entries for stopped containers and those started by `compose run`."""
     for each in containers:
         if not each.is_of_gitmesh and (each.runs or not each.is_one_off):
             why = (
@@ -541,7 +545,10 @@ def _passed_over(containers: Iterable[RunningContainer]) -> Iterator[Json]:
 
 
 def _take_over(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collection[str]) -> str | None:
-    """What others use is ended last, and what waits for a database by the command that copies it."""
+    """Return the command that takes over the containers, `used` modules last, or None if there are none.
+
+    Services that wait for a database are omitted, because the copy command stops them.
+    """
     from gitmesh.host.runtimes.foreign_containers import takeover_command
 
     in_turn = sorted(adopted, key=lambda each: each.module in used)
@@ -551,7 +558,7 @@ def _take_over(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collect
 
 
 def _next(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | None) -> Iterator[str]:
-    """What happens then."""
+    """Yield the instructions for the operator to follow after deployment."""
     copied = [each.module for each in adopted if _awaited(mesh, f"{each.module}@{node}")]
     if any(one.engine == "docker" for each in adopted for one in each.there.values()):
         yield f"Docker's firewall may block the mesh's ports; to check, run on {node}: sudo gitmesh doctor"

@@ -1,4 +1,4 @@
-"""`gitmesh pull`: this machine makes itself what the mesh declares (`host.pull.pipeline`)."""
+"""`gitmesh pull`: fetch and apply this node's declaration (see `host.pull.pipeline`)."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None,
 
 
 def _upgrade(root: Path, name: str, form: str) -> None:
-    """Bring the data over, and say what comes next. Raises CommandError."""
+    """Upgrade a service's PostgreSQL data and print the next step. Raises `CommandError`."""
     from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.programs import ContainerError
@@ -103,8 +103,10 @@ def _upgrade(root: Path, name: str, form: str) -> None:
 
 
 def _interrupted_once() -> AbstractContextManager[None]:
-    """Inside, a lost connection or a `kill` is as Ctrl-C, and no second one cuts short what is undone then.
-    What `nohup` ignores stays so."""
+    """Treat SIGHUP and SIGTERM as Ctrl-C, then ignore further signals so that the rollback can finish.
+
+    Signals that are already ignored, as under `nohup`, stay ignored.
+    """
     numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
     heard = [each for each in numbers if signal.getsignal(each) != signal.SIG_IGN]
 
@@ -117,11 +119,10 @@ def _interrupted_once() -> AbstractContextManager[None]:
 
 
 def _take_release(root: Path, result: PullResult, now: int) -> None:
-    """Let another release of gitmesh pull from now on, if that is what the node is to run. Raises
-    CommandError."""
+    """Switch future pulls to the gitmesh release that the deployment specifies. Exit with 1 on failure."""
     from gitmesh.host.pull.release import BrokenReleaseError, switch_release
 
-    # On standard error, where the service's journal has it too, and no reader of JSON.
+    # Standard error reaches the journal without corrupting JSON output.
     try:
         for did in switch_release(root, result.gitmesh, result.seq, now):
             click.echo(journal.journal_line(journal.NOTICE, did), err=True)
@@ -131,7 +132,7 @@ def _take_release(root: Path, result: PullResult, now: int) -> None:
 
 
 class NothingAcceptedError(CommandError):
-    """Nothing was ever accepted that the node could go on with."""
+    """The pull failed, and the node has no accepted deployment to fall back on."""
 
     exit_code = STALE
     word = "refused"
@@ -142,7 +143,7 @@ class NothingAcceptedError(CommandError):
 
 
 def _end(root: Path, failure: CommandError, form: str, now: int) -> NoReturn:
-    """End a pull that could not begin, with the failure's exit code."""
+    """Record and report a pull that could not start, then exit with the failure's code."""
     save_metrics(root, None, failure.exit_code, now)
     if form == "journal":
         attempt = f" (try: {failure.command})" if failure.command else ""

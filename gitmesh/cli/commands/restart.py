@@ -1,4 +1,4 @@
-"""`gitmesh restart`: the containers of an assignment end and are made anew, as they are declared."""
+"""`gitmesh restart`: recreate an assignment's containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh restore`: a dump takes the place of a service's database, at the server that has it."""
+"""`gitmesh restore`: replace a service's database with a dump."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from gitmesh.host.restore.database import Database, Restored
 
 _TELLS_AFTER = 15
-"""Seconds between two lines of progress where there is no terminal, as behind ssh."""
+"""The interval between progress lines without a terminal, such as over SSH."""
 
 
 @click.command(epilog="Example: gitmesh restore gitea gitea.sql.gz")
@@ -77,15 +77,16 @@ def restore(
 
 @contextmanager
 def _opened(file: str, name: str) -> Iterator[IO[bytes]]:
+    """Open the dump, or standard input for "-". The service's `name` is only used in hints."""
     if Path(file).is_dir():
         unpacked = f"pg_restore --create --file=- FOLDER | gitmesh restore {name} -"
         raise UsageError(f"{file} is a folder", f"{unpacked}  # if pg_dump wrote it")
     if file == "-":
-        # Not Python's own, which it would close at its end, while a thread may still wait for it.
+        # Avoid sys.stdin, which Python closes at exit while a thread may still be reading it.
         yield os.fdopen(0, "rb", closefd=False)
         return
     try:
-        backup = Path(file).open("rb")  # noqa: SIM115 - only an error of opening it is the user's
+        backup = Path(file).open("rb")  # noqa: SIM115 - only errors from opening are usage errors
     except OSError as wrong:
         raise UsageError(f"{file}: {wrong.strerror}") from None
     with backup:
@@ -93,7 +94,7 @@ def _opened(file: str, name: str) -> Iterator[IO[bytes]]:
 
 
 def _meant(name: str, databases: Sequence[Database], where: str) -> Database:
-    """By its requirement, its assignment, its module or its own name. Raises UsageError."""
+    """Return the only database whose requirement, assignment, module or name is `name`. Raises `UsageError`."""
 
     def names(each: Database) -> tuple[str, ...]:
         return (each.to, assignment_of(each.to), module_of(each.to), each.name)
@@ -112,6 +113,11 @@ def _meant(name: str, databases: Sequence[Database], where: str) -> Database:
 
 
 def _restore_here(root: Path, name: str, source: str | None, file: IO[bytes]) -> tuple[Database, Restored]:
+    """Load a dump into the database that `name` selects on this node. Raises `CommandError`.
+
+    `source` is the database's name in the dump. `progress` is entered once the restore lock is held, and
+    provides a function that receives the current activity.
+    """
     from gitmesh.fsops import exclusive_lock
     from gitmesh.host.node.home import HOME
     from gitmesh.host.restore.backup_file import open_backup
@@ -148,13 +154,14 @@ def _restore_here(root: Path, name: str, source: str | None, file: IO[bytes]) ->
 
 @contextmanager
 def _progress() -> Iterator[Callable[[str], None]]:
+    """Provide a function that shows progress: a status line in a terminal, otherwise occasional lines."""
     told = time.monotonic()
 
     def tell(text: str) -> None:
         nonlocal told
         if time.monotonic() > told + _TELLS_AFTER:
             told = time.monotonic()
-            with suppress(OSError):  # a lost connection must not end what has to be finished
+            with suppress(OSError):  # a lost connection must not abort the restore
                 click.echo(text, err=True)
 
     with progress_line(otherwise=tell) as doing:

@@ -1,4 +1,4 @@
-"""`gitmesh show`: what the containers of an assignment are started with, without any secret."""
+"""`gitmesh show`: show the settings of an assignment's containers, with secrets masked."""
 
 from __future__ import annotations
 

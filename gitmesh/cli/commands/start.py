@@ -1,4 +1,4 @@
-"""`gitmesh start`: from a bare Debian to a mesh of one node, by the commands that one would type."""
+"""`gitmesh start`: set up a one-node mesh on a fresh Debian machine."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def start(
     if undo:
         _undo(survey, name, dry_run, yes)
         return
-    # A mesh that began under a mistyped domain keeps the name that it got from it.
+    # A mesh created with a mistyped domain keeps the name derived from that domain.
     begun = _as_name(mesh_name(survey), name)
     if not named and begun != name and (_folder(folder, begun) / "mesh.yaml").is_file():
         name, survey = begun, survey_first(host, begun)
@@ -140,23 +140,25 @@ def start(
 
 
 def _check_forms(*values: str | None) -> None:
-    """Raise UsageError for the first that has not the form of its place in `_FORMS`."""
+    """Raise `UsageError` for the first malformed value. The values follow the order of `_ARGUMENT_FORMATS`."""
     for (what, (form, expected)), value in zip(_FORMS.items(), values, strict=True):
         if value is not None and not re.fullmatch(form, value, re.ASCII):
             raise UsageError(f"{what} must be {expected}")
 
 
 def _folder(given: Path | None, name: str) -> Path:
-    """Of the mesh repo, also for one who stands in it."""
+    """Return the `given` folder, the current directory if it is a mesh repository, or ./NAME."""
     return (given or Path("." if Path("mesh.yaml").is_file() else name)).resolve()
 
 
 def _as_name(dotted: str, otherwise: str) -> str:
+    """Return the first label of a host name if it is a valid mesh or node name, or else `otherwise`."""
     label = dotted.lower().partition(".")[0]
     return label if is_name(label) and label != "localhost" else otherwise
 
 
 def _begin(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool, yes: bool) -> None:
+    """Print the plan, ask for confirmation, run the setup and wait for the services."""
     _tell_plan(first, survey)
     for each in warnings(first, survey):
         click.echo(f"note: {each}")
@@ -165,7 +167,7 @@ def _begin(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool
         copy = copy or (None if survey.one("main") or is_restored(survey) else _asked_copy())
     _do(list(start_steps(first, survey, copy and copy.absolute())), dry_run)
     if is_restored(survey) and not dry_run:
-        # No waiting: until other nodes and the vault agree again, status calls them failed.
+        # Do not wait: status reports other nodes as failed until they agree with the vault again.
         click.echo(f"\n{first.node} is restored. Other nodes may be reported as failed for a few pulls.")
         click.echo("next, in a few minutes: gitmesh status")
         return
@@ -179,7 +181,7 @@ def _tell_end(first: FirstMachine, copy: Path | None) -> None:
     click.echo(f"\n{first.name} runs on {first.node}, and each push to main is deployed.")
     mesh = first.written()
     if mesh is not None and not all(each.holds for each in mesh.assignments.values()):
-        return  # It has applications, so this was an upgrade, and its owner has heard the rest.
+        return  # the mesh has applications, so this was an upgrade
     click.echo(f"The root key and the recovery key are in {first.keys}.")
     if copy is None:
         click.echo("warning: back up both keys. Without them, losing the node means losing every secret.")
@@ -207,6 +209,7 @@ def _tell_plan(first: FirstMachine, survey: Survey) -> None:
 
 
 def _agree(question: str) -> None:
+    """Ask for confirmation. Raise `CommandError` if the operator declines or there is no terminal."""
     if not is_interactive():
         raise UsageError(
             "cannot ask for confirmation without a terminal, so nothing was changed\n  pass --yes"
@@ -216,6 +219,7 @@ def _agree(question: str) -> None:
 
 
 def _asked_copy() -> Path | None:
+    """Prompt for a folder for the backup of the keys. Return None if the operator skips it."""
     folder = click.Path(exists=True, file_okay=False, writable=True)
     reply = click.prompt(
         "Folder on another disk for a backup of the keys (press Enter to copy them yourself)",
@@ -227,6 +231,7 @@ def _asked_copy() -> Path | None:
 
 
 def _do(steps: Sequence[ShellStep], dry_run: bool) -> None:
+    """Print the steps and, unless `dry_run` is set, run them. After a failure, explain how to resume."""
     if dry_run:
         for step in steps:
             print_step(step)
@@ -244,6 +249,7 @@ def _do(steps: Sequence[ShellStep], dry_run: bool) -> None:
 
 
 def _undo(survey: Survey, name: str, dry_run: bool, yes: bool) -> None:
+    """Describe the uninstall of the mesh `name`, ask for confirmation and run it."""
     check_undo(survey, name)
     click.echo(
         "will stop: every mesh service on that machine, including deployments and the vault for all nodes"

@@ -1,4 +1,4 @@
-"""`gitmesh status`: whether anything is wrong, why, and what helps (G10)."""
+"""`gitmesh status`: show the mesh's health, problems and fixes (G10)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from gitmesh.report.overview import Overview
 
 _PAUSE = 10
-"""Seconds between two looks of --watch. Each is two connections to git, and nodes report once a minute."""
+"""The polling interval of --watch. Each poll connects to git twice, and nodes report once a minute."""
 
 
 @click.command(epilog="Example: gitmesh status --watch")
@@ -97,7 +97,7 @@ def _notify(repo: Path | None, result: Overview | CommandError, history: Path | 
 
 
 def _fail(failure: CommandError, form: str) -> NoReturn:
-    """End with the failure's exit code; for programs the reason is on standard output."""
+    """Raise the failure or, for JSON, print it on standard output and exit with its code."""
     if form != "json":
         raise failure
     click.echo(json.dumps({"v": 1} | _error(failure)))
