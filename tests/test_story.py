@@ -15,8 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app import demo_mesh
+from gitmesh.app.demo_mesh import NODES
 from gitmesh.cli.commands import demo
-from gitmesh.cli.commands.demo import NODES, DemoMesh
+from gitmesh.cli.commands.demo import DemoStory
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.edit import put
@@ -51,7 +53,7 @@ CADDY = {"caddy@delphi": ("edge at /var/lib/mesh/caddy/config/admin.sock", "gite
 class Told:
     """A story, with everything that its commands have printed."""
 
-    story: DemoMesh
+    story: DemoStory
     arguments: Path
     printed: list[str] = field(default_factory=list)
     pulled: dict[str, Json] = field(default_factory=dict)
@@ -90,12 +92,12 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
     for name in ("temporary", "audit", "story"):
         (folder / name).mkdir()
     (folder / "audit/sitecustomize.py").write_text(AUDIT)
-    told = Told(DemoMesh(folder / "story"), folder / "arguments.log", capture=capsys)
+    told = Told(DemoStory(folder / "story"), folder / "arguments.log", capture=capsys)
     monkeypatch.setenv("PYTHONPATH", str(folder / "audit"))
     monkeypatch.setenv("STORY_ARGUMENTS", str(told.arguments))
     monkeypatch.setenv("TMPDIR", str(folder / "temporary"))
     monkeypatch.setattr(demo, "PostgresServer", functools.partial(PostgresServer, settings=LOUD))
-    gitmesh = demo._gitmesh
+    gitmesh = demo_mesh.run_gitmesh
 
     def printing(where: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
         done = gitmesh(where, *arguments)
@@ -104,7 +106,8 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
             told.pulled[Path(arguments[2]).name] = json.loads(done.stdout)
         return done
 
-    monkeypatch.setattr(demo, "_gitmesh", printing)
+    for module in (demo, demo_mesh):
+        monkeypatch.setattr(module, "run_gitmesh", printing)
     try:
         yield told
     finally:
@@ -133,7 +136,7 @@ def test_the_story_from_three_refusals_to_a_login_that_works(told: Told) -> None
     _nothing_shown(told)
 
 
-def _move_port(story: DemoMesh) -> int:
+def _move_port(story: DemoStory) -> int:
     """Give sparta's PostgreSQL a port that is free, since a demo may be running beside this test."""
     port = free_port("127.0.0.12")
     file = story.mesh / "nodes/sparta.yaml"
@@ -202,7 +205,7 @@ def _pulled(told: Told, port: int) -> None:
     assert not story._round()
 
 
-def _owners(story: DemoMesh) -> None:
+def _owners(story: DemoStory) -> None:
     """Every secret file is its reader's alone: the container's `reads-as`, mode 0400."""
     found = 0
     for node in NODES:
@@ -264,7 +267,7 @@ def _processes() -> list[str]:
     return found
 
 
-def _values(story: DemoMesh) -> dict[str, str]:
+def _values(story: DemoStory) -> dict[str, str]:
     """Every secret's value, from the vault's store; each stands in its readers' files."""
     location = next(story.node("delphi").glob("var/lib/mesh/gitmesh-vault/*"))
     store = Store(location, story.node("delphi") / "etc/gitmesh/vault/age", ())

@@ -193,7 +193,7 @@ def test_a_secret_is_asked_for_again_with_other_data(mesh, monkeypatch):
     def with_handed(opened, *more, **named):
         return adoption(replace(opened, handed={"wiki@athens.smtp-password": "0" * 64}), *more, **named)
 
-    monkeypatch.setattr("gitmesh.cli.commands.node_adopt.adopt", with_handed)
+    monkeypatch.setattr("gitmesh.app.adopt.matching.adopt", with_handed)
     web = container("web", "a/b:1", [], [volume("data")])
     assert "first: the secret `smtp-password` was supplied earlier" in adopted(mesh, web)
     assert "first:" not in adopted(mesh, web)

@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.demo_mesh import reserve_ports
 from gitmesh.cli.commands import demo
-from gitmesh.cli.commands.demo import DemoMesh
+from gitmesh.cli.commands.demo import DemoStory
 from gitmesh.cli.commands.demo_postgres import PostgresServer, PostgresStartError, find_postgres
 from gitmesh.cli.main import cli
 from tests.real import require
@@ -67,7 +68,7 @@ def test_without_postgresql_it_shows_everything_up_to_the_login(
 def test_a_postgresql_that_does_not_start_ends_no_story(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wrong: Exception
 ) -> None:
-    story = DemoMesh(tmp_path)
+    story = DemoStory(tmp_path)
     secret = story.node("sparta") / SECRETS / "postgres@sparta/postgres/run/secrets/postgres_password_file"
     secret.parent.mkdir(parents=True)
     secret.write_text("GMCANARY")
@@ -95,13 +96,13 @@ def test_however_it_ends_it_stops_what_it_started(
 ) -> None:
     server = FakeServer()
 
-    def tell(story: DemoMesh) -> None:
+    def tell(story: DemoStory) -> None:
         monkeypatch.setattr(story, "server", server)
         if isinstance(ending, BaseException):
             raise ending
         signal.raise_signal(ending)
 
-    monkeypatch.setattr(DemoMesh, "tell", tell)
+    monkeypatch.setattr(DemoStory, "tell", tell)
     before = signal.getsignal(signal.SIGTERM)
     done = CliRunner().invoke(cli, ["demo", "--keep", str(tmp_path / "hellas")])
     assert done.exit_code != 0
@@ -132,18 +133,18 @@ def test_ctrl_c_stops_the_real_server(open_folder: Path) -> None:
 
 
 def test_two_at_once_have_ports_of_their_own() -> None:
-    first, held = demo.own_ports()
-    second, other = demo.own_ports()
+    first, held = reserve_ports()
+    second, other = reserve_ports()
     assert second == first - 1000
     held.close()
     with socket.socket() as server:
         server.bind(("127.0.0.12", first))
         server.listen()
-        third, last = demo.own_ports()
+        third, last = reserve_ports()
         assert third == second - 1000, "another program has that port"
     other.close()
     last.close()
-    assert demo.own_ports()[0] == first
+    assert reserve_ports()[0] == first
 
 
 def test_a_folder_that_is_there_is_left_alone(tmp_path: Path) -> None:

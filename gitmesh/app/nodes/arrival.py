@@ -22,7 +22,7 @@ _PAUSE = 3
 
 
 def await_arrival(
-    folder: Path, id_: str, site: Site | None, minutes: int, say: Callable[[str], None]
+    folder: Path, id_: str, site: Site | None, minutes: int, on_waiting: Callable[[str], None]
 ) -> Visit | None:
     """Wait until the assignment runs and return its site probe, or None if it needs operator approval.
 
@@ -45,7 +45,7 @@ def await_arrival(
             lacks = lacks or [f"{id_} is not running yet"]
         for each in lacks:
             if each not in printed:
-                say(f"waiting: {each}")
+                on_waiting(each)
         printed = set(lacks)
         if monotonic() >= until:
             raise _ended(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *lacks)))

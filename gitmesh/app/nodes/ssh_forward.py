@@ -1,4 +1,4 @@
-"""Find the SSH route to a node and run gitmesh there with the operator's SSH login."""
+"""Reach a node: over the operator's SSH login, or directly if this machine is the node."""
 
 from __future__ import annotations
 
@@ -228,8 +228,10 @@ def as_root(arguments: Sequence[str]) -> str:
 
 
 def run_remote(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = None) -> int:
-    """Run gitmesh as root on another machine, and end as it does. It `reads` that file, or else what this one
-    would. Raises CommandError."""
+    """Run gitmesh as root over SSH and return its exit code. Raises `CommandError` if it cannot start.
+
+    The command inherits this process's streams, unless `stdin` replaces the input.
+    """
     host, command, there = route.host, arguments[0], as_root(arguments)
     # A terminal lets sudo prompt and Ctrl-C stop `logs --follow`. A pipe must receive unmodified bytes.
     terminal = ["-t", "-o", "LogLevel=ERROR"] if (reads or sys.stdin).isatty() and sys.stdout.isatty() else []
@@ -292,14 +294,3 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
     if node_of(name) not in ("", node):
         raise UsageError(f"{name} does not run on this machine, which is {node}")
     return declaration, one_of(name, list(declaration.assignments), f" to {node}")
-
-
-def select_containers(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:
-    """Return the container or job selected by --container, or all `names`. Raises `UsageError`."""
-    if not names:
-        raise UsageError(
-            f"{id_} has no container because it runs as part of `gitmesh pull`", "journalctl --unit gitmesh"
-        )
-    if container is not None and container not in names:
-        raise UsageError(f"{id_} has no container or job `{container}`; available: {', '.join(names)}")
-    return names if container is None else [container]

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from typing import Protocol
 
-import click
 from msgspec import Struct
 
 from gitmesh.app.errors import RefusedError, UsageError, did_you_mean
-from gitmesh.app.workspace.assign import Wishes, assignable_module, complete_assignment, draft_assignment
+from gitmesh.app.workspace.assign import (
+    AssignPrompter,
+    Wishes,
+    assignable_module,
+    complete_assignment,
+    draft_assignment,
+)
 from gitmesh.app.workspace.assignment_draft import known_node, name_routes
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, shipped_files, shipped_modules
-from gitmesh.cli.assign_options import TerminalPrompter
 from gitmesh.core.model.mesh import Module, Node
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.report.terminal import render
@@ -21,19 +26,34 @@ _ASKED = (Code.VALUE_MISSING, Code.AMBIGUOUS_PROVIDER)
 """Refusals that the operator must fix on any node, so they do not make a node unsuitable."""
 
 
+class DraftListener(Protocol):
+    """The events and questions that arise while an addition is drafted."""
+
+    def using_bundled_module(self, module: str) -> None:
+        """Report that the mesh lacks the module, so the bundled one is copied in."""
+
+    def assignment_completed(self, notes: Sequence[str]) -> None:
+        """Report the notes about the choices and values that were filled in."""
+
+    def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
+        """Return one of the `suitable` nodes. `why_not` maps every node to its problem, or to ""."""
+
+
 class Addition(Struct, frozen=True):
-    """The module `name` for the mesh whose last commit is `head`, and whose files lie there as `tree`.
-    `asked`: a person is there; `say` tells them. Its methods raise CommandError."""
+    """A request to add the module `name`. Its methods raise `CommandError`.
+
+    `head` is the last commit and `tree` the working tree. `prompter` is None if nobody can be asked.
+    """
 
     name: str
     head: Checkout
     tree: Checkout
     wishes: Wishes
-    asked: bool
-    say: Callable[[str], None]
+    prompter: AssignPrompter | None
+    listener: DraftListener
 
     def drafted(self, node: str | None) -> tuple[str, Checkout]:
-        """Return the chosen node, and HEAD with only this addition applied. Raise if that does not resolve."""
+        """Return the chosen node, and HEAD with only this addition applied. Raise if that is refused."""
         base = self._with_module()
         module = assignable_module(base, self.name)
         node = self._node(base, module, node)
@@ -41,22 +61,21 @@ class Addition(Struct, frozen=True):
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
         if id_ not in self.head.mesh.assignments or self.wishes != Wishes():
             draft, _ = draft_assignment(base, module, node, self.wishes)
-            for note in complete_assignment(draft, module, id_, TerminalPrompter() if self.asked else None):
-                self.say(note)
+            self.listener.assignment_completed(complete_assignment(draft, module, id_, self.prompter))
             base = draft.after()
         if refusals := base.resolve()[1]:
             raise self._refused(base, id_, refusals)
         return node, base
 
     def _with_module(self) -> Checkout:
-        """Return HEAD with the module from the working tree, or with the bundled module if the mesh lacks it."""
+        """Return HEAD with the module from the working tree, or the bundled module if the mesh lacks it."""
         own = {path: blob for path, blob in self.tree.files.items() if path.startswith(self._folder)}
         if own or self.name in self.head.mesh.modules:
             gone = dict.fromkeys(path for path in self.head.files if own and path.startswith(self._folder))
             new = set(contract_paths(self.tree.mesh.modules.get(self.name))) - self.head.files.keys()
             return self.head.with_files({**gone, **own, **{path: self.tree.files.get(path) for path in new}})
         if self.name in shipped_modules():
-            self.say(f"the mesh has no `{self.name}` yet, so the bundled module will be added")
+            self.listener.using_bundled_module(self.name)
             return self.head.with_files(shipped_files(self.head, self.name))
         if self.name in self.tree.mesh.modules:
             raise UsageError(f"`{self.name}` belongs to a catalogue that is not committed", "git status")
@@ -98,22 +117,17 @@ class Addition(Struct, frozen=True):
 
     def _choose(self, why_not: Mapping[str, str]) -> str:
         """Return a node whose entry in `why_not` is empty, asking the operator if there are several."""
-        able, width = [node for node, why in why_not.items() if not why], max(map(len, why_not), default=0)
-        table = "".join(
-            f"\n  {node:<{width}}  " + (f"unsuitable: {why}" if why else "suitable")
-            for node, why in why_not.items()
-        )
+        able, table = [node for node, why in why_not.items() if not why], suitability_table(why_not)
         if not able:
             answers = f"gitmesh add {self.name} --node NODE  # shows the fixes for that node"
             raise RefusedError(f"no node can run {self.name}:{table}", answers)
-        if able[1:] and not self.asked:
+        if able[1:] and self.prompter is None:
             command = f"gitmesh add {self.name} --node {able[0]}"
             raise UsageError(f"several nodes can run {self.name}:{table}", command)
-        self.say(f"nodes for {self.name}:{table}")
-        return str(click.prompt("Node", able[0], type=click.Choice(able))) if able[1:] else able[0]
+        return self.listener.choose_node(self.name, able, why_not)
 
     def _refused(self, after: Checkout, id_: str, refusals: Sequence[Refusal]) -> RefusedError:
-        """Return an error for the refusals. It suggests --set, because `gitmesh set` has no file to edit yet."""
+        """Return an error for the refusals. Suggest --set, because `gitmesh set` has no file to edit yet."""
         mine = [e for e in refusals if e.code is Code.VALUE_MISSING and e.subject.startswith(f"{id_}.")]
         flags = "".join(f" --set {each.subject.removeprefix(f'{id_}.')}=VALUE" for each in mine)
         again = f"gitmesh add {self.name} --node {id_.partition('@')[2]}{flags}" if mine else None
@@ -125,6 +139,15 @@ class Addition(Struct, frozen=True):
         if others := changed_paths(self.head, self.tree) - changed_paths(self.head, after):
             report += f"\nuncommitted changes were ignored: {', '.join(sorted(others))}"
         return RefusedError(f"the mesh would not resolve:\n\n{report}", again)
+
+
+def suitability_table(why_not: Mapping[str, str]) -> str:
+    """Format each node and the reason why it is unsuitable, if any. Each row starts with a newline."""
+    width = max(map(len, why_not), default=0)
+    return "".join(
+        f"\n  {node:<{width}}  " + (f"unsuitable: {why}" if why else "suitable")
+        for node, why in why_not.items()
+    )
 
 
 def _absent(node: Node) -> str:

@@ -3,48 +3,25 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
-from functools import partial
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
 from msgspec import Struct, to_builtins
-from msgspec.structs import replace
 
-from gitmesh import fsops
-from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.arrival import await_arrival
-from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_awaited
-from gitmesh.app.nodes.site import Site, Visit, first_login, read_secret
-from gitmesh.app.nodes.ssh_forward import Route, route_to
-from gitmesh.app.workspace.add_draft import Addition, changed_paths
+from gitmesh.app.add import AddRequest, AddResult, add_service, mark_password_shown
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.add_draft import suitability_table
 from gitmesh.app.workspace.assign import Wishes
-from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.own_commit import OwnCommit
-from gitmesh.app.workspace.save_edits import write
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli import completers
-from gitmesh.cli.assign_options import wish_options
+from gitmesh.cli.assign_options import TerminalPrompter, wish_options
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.core.model.ids import node_of
-from gitmesh.core.plan.mesh_plan import plan_mesh
+from gitmesh.core.plan.mesh_plan import MeshPlan
 from gitmesh.report.plan import as_summary
 from gitmesh.report.safe import safe
-
-
-class Added(Struct, frozen=True, kw_only=True):
-    """The result of adding a service (schemas/added.json). `next` lists commands for the operator."""
-
-    v: int = 1
-    result: str
-    assignment: str | None = None
-    address: str | None = None
-    user: str | None = None
-    secret: str | None = None
-    password: str | None = None
-    notes: Sequence[str] = ()
-    next: Sequence[str] = ()
 
 
 @click.command(epilog="Example: gitmesh add gitea --node athens --set web.name=git.example.org")
@@ -96,139 +73,77 @@ def add(
 
     Exits with 1 if the deployment fails or the wait times out.
     """
-    say = partial(_say, err=form == "json")
     with report_errors_as(form):
-        own = OwnCommit(open_mesh(repo).with_settings().folder, name)
-        branch = own.branch()
-        if branch == "main" and own.catch_up():
-            say("this clone was behind origin and has been fast-forwarded")
-        head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
-        assigned = head.assignments_of(name)
-        if branch == "main" and not assigned and own.is_proposed():
-            _tell(_proposed(own, None), form)
-            return
-        asked = is_interactive() and form == "text"
-        addition = Addition(name=name, head=head, tree=tree, wishes=Wishes(**options), asked=asked, say=say)
-        node, after = addition.drafted(node)
-        _commit(addition, after, own, node, yes)
-        added = _push(own, branch, node, addition) or _arrive(addition, after, node, wait)
-        if added.secret is not None:
-            added = _with_password(added, after, None if no_password else own.unshown(node), on)
-        _tell(added, form)
-        if added.password is not None:
-            fsops.remove(own.unshown(node))
+        request = AddRequest(
+            folder=open_mesh(repo).with_settings().folder,
+            name=name,
+            node=node,
+            wishes=Wishes(**options),
+            wait_minutes=wait,
+            vault_host=on,
+            read_password=not no_password,
+        )
+        interactive = is_interactive() and form == "text"
+        listener = _TerminalListener(yes=yes, interactive=interactive, err=form == "json")
+        added = add_service(request, listener, TerminalPrompter() if interactive else None)
+        _print_result(added, form)
+        mark_password_shown(request, added)
 
 
-def _say(text: str, *, err: bool = False) -> None:
+class _TerminalListener(Struct, frozen=True):
+    """An `AddListener` that prints its events, on standard error if `err` is set."""
+
+    yes: bool
+    interactive: bool
+    err: bool
+
+    def fast_forwarded(self) -> None:
+        self._print("this clone was behind origin and has been fast-forwarded")
+
+    def using_bundled_module(self, module: str) -> None:
+        self._print(f"the mesh has no `{module}` yet, so the bundled module will be added")
+
+    def assignment_completed(self, notes: Sequence[str]) -> None:
+        for note in notes:
+            self._print(note)
+
+    def choose_node(self, module: str, suitable: Sequence[str], why_not: Mapping[str, str]) -> str:
+        self._print(f"nodes for {module}:{suitability_table(why_not)}")
+        default, *others = suitable
+        return str(click.prompt("Node", default, type=click.Choice(suitable))) if others else default
+
+    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+        if plan is not None:
+            self._print(as_summary(plan))
+        self._print(f"to commit: {', '.join(sorted(paths))}")
+        if excluded:
+            self._print(f"other changes, which will not be committed: {', '.join(sorted(excluded))}")
+        if not (self.yes or self.interactive):
+            raise UsageError(
+                "cannot ask for confirmation, so nothing was written\npass --yes to commit and push"
+            )
+        return self.yes or click.confirm("Commit and push this?", default=True)
+
+    def pushed(self, id_: str) -> None:
+        self._print(f"committed and pushed: Add {id_}")
+
+    def waiting(self, reason: str) -> None:
+        self._print(f"waiting: {reason}")
+
+    def wait_interrupted(self, resume: str) -> None:
+        _print_text(
+            f"\nthe change is pushed and the deployment continues\nto resume waiting: {resume}", err=True
+        )
+
+    def _print(self, text: str) -> None:
+        _print_text(text, err=self.err)
+
+
+def _print_text(text: str, *, err: bool = False) -> None:
     click.echo("\n".join(map(safe, text.split("\n"))), err=err)
 
 
-def _commit(addition: Addition, after: Checkout, own: OwnCommit, node: str, yes: bool) -> None:
-    """Show what would change, and commit it once that is agreed; nothing where all is committed."""
-    head, tree = addition.head, addition.tree
-    if not (paths := changed_paths(head, after)):
-        return
-    old, refused = head.resolve()
-    if not refused:
-        new, _ = replace(after, record=old.record).resolve()
-        addition.say(as_summary(plan_mesh(old, new)))
-    addition.say(f"to commit: {', '.join(sorted(paths))}")
-    if others := changed_paths(head, tree) - paths:
-        addition.say(f"other changes, which will not be committed: {', '.join(sorted(others))}")
-    if not (yes or addition.asked):
-        raise UsageError("cannot ask for confirmation, so nothing was written\npass --yes to commit and push")
-    if not (yes or click.confirm("Commit and push this?", default=True)):
-        raise CommandError("nothing was written")
-    write(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
-    if f"{own.module}@{node}" not in head.mesh.assignments:
-        fsops.write(own.unshown(node), b"", 0o644)
-    own.commit(node, paths)
-
-
-def _push(own: OwnCommit, branch: str, node: str, addition: Addition) -> Added | None:
-    """Bring the commit to origin's main; returns what is next where a person has to do that."""
-    id_ = f"{own.module}@{node}"
-    if branch != "main":
-        return Added(
-            result="awaits-merge",
-            assignment=id_,
-            notes=[f"{id_} is committed on the branch {branch}, and only main is deployed"],
-            next=[
-                f"git push -u origin {branch}",
-                f"git switch main && gitmesh add {own.module}  # once merged",
-            ],
-        )
-    if own.unpushed():
-        if not own.push():
-            return _proposed(own, id_)
-        addition.say(f"committed and pushed: Add {id_}")
-    return None
-
-
-def _proposed(own: OwnCommit, id_: str | None) -> Added:
-    branch = own.side_branch
-    return Added(
-        result="awaits-merge",
-        assignment=id_,
-        notes=[
-            f"main is protected, so the change was pushed to the branch {branch}\n"
-            "open a pull request for that branch"
-        ],
-        next=[f"gitmesh add {own.module}  # once merged", f"git push origin --delete {branch}  # to drop it"],
-    )
-
-
-def _arrive(addition: Addition, after: Checkout, node: str, minutes: int) -> Added:
-    id_, resolution = f"{addition.name}@{node}", after.resolve()[0]
-    site, again = Site.of(resolution, id_), f"gitmesh add {addition.name} --node {node}"
-    try:
-        with quick_pulls(routes_awaited(resolution, id_, after.folder) if minutes else set()):
-            visit = await_arrival(after.folder, id_, site, minutes, addition.say)
-    except KeyboardInterrupt:
-        _say(f"\nthe change is pushed and the deployment continues\nto resume waiting: {again}", err=True)
-        raise
-    if visit is None:
-        notes = [f"{id_} is on main and is waiting for operator approval"]
-        return Added(result="awaits-approval", assignment=id_, notes=notes, next=["gitmesh approve", again])
-    if site is None:
-        return Added(result="running", assignment=id_)
-    user, secret = first_login(resolution, id_)
-    notes = list(_of_a_local_name(site, visit))
-    return Added(result="running", assignment=id_, address=site.url, user=user, secret=secret, notes=notes)
-
-
-def _of_a_local_name(site: Site, visit: Visit) -> Iterator[str]:
-    if visit.unnamed:
-        yield (
-            f"this machine cannot resolve {site.name}\n"
-            f"point the name to {site.address} in your DNS or /etc/hosts"
-        )
-    if visit.untrusted:
-        yield (
-            "The certificate was issued by Caddy's own authority, so browsers will warn that the "
-            "connection is not private.\n"
-            "Continue under Advanced, or make the browser trust caddy/pki/authorities/local/root.crt from "
-            f"the `data` directory of {site.edge}."
-        )
-
-
-def _with_password(added: Added, after: Checkout, unshown: Path | None, on: str | None) -> Added:
-    """With the first password while the file `unshown` is there, else with the command that shows it."""
-    assert added.secret is not None
-    reveal = f"gitmesh reveal {added.secret} --now"
-    if unshown is None or not unshown.exists():
-        return replace(added, next=[f"{reveal}  # shows the initial password"])
-    route = Route(on) if on else route_to(node_of(after.resolve()[0].holders["mesh-vault"]), after.folder)
-    if (value := read_secret(route, added.secret)) is not None:
-        return replace(added, password=value.reveal().decode(errors="replace"))
-    return replace(
-        added,
-        notes=[*added.notes, f"the initial password could not be read as root on {route.host}"],
-        next=[f"{reveal} --on root@ADDRESS", f"gitmesh reveal {added.secret} --to KEY  # without ssh"],
-    )
-
-
-def _tell(added: Added, form: str) -> None:
+def _print_result(added: AddResult, form: str) -> None:
     if form == "json":
         click.echo(json.dumps(to_builtins(added)))
         return
@@ -243,4 +158,4 @@ def _tell(added: Added, form: str) -> None:
         [f"  {key:<9} {value}" for key, value in rows.items() if value],
         [f"next: {each}" for each in added.next],
     )
-    _say("\n\n".join("\n".join(part) for part in parts if part))
+    _print_text("\n\n".join("\n".join(part) for part in parts if part))

@@ -77,7 +77,7 @@ def _agree(yes: bool, again: str) -> None:
 
 
 def _before(footprint: Footprint, kept_in: str) -> Iterator[str]:
-    """Yield lines that list what is removed and kept. `kept_in` is the folder for --keep-running, or empty."""
+    """Yield lines listing what is removed and kept. `kept_in` is the folder for --keep-running, or empty."""
     if not footprint.anything:
         yield "gitmesh is not installed on this machine"
     if kept_in:

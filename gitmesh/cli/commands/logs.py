@@ -10,7 +10,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, select_containers
+from gitmesh.app.nodes.services import service_journal_matches
+from gitmesh.app.nodes.ssh_forward import Target
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
@@ -44,22 +45,14 @@ def logs(
     with your SSH login. Times are in the node's time zone. JSON output uses the journal's format, with one
     entry per line.
     """
-    from gitmesh.host.runtimes.base import unit_of_job
-    from gitmesh.host.runtimes.last_run import journal_matches
-    from gitmesh.host.runtimes.units import MeshOwner
-
     target = Target.of(name, on, root, repo, credentials)
     given = (container and f"--container={container}", since and f"--since={since}", "--follow" * follow)
     forward_if_remote(target, "logs", *given, f"--format={form}")
-    with node_errors("logs"):
-        declaration, id_ = local_assignment(root, target.name)
-    spec, owned = declaration.assignments[id_], MeshOwner(declaration.mesh, declaration.name)
-    names = select_containers(container, id_, [*spec.containers, *spec.jobs])
-    units = [owned.unit(id_, each if each in spec.containers else unit_of_job(each)) for each in names]
+    matches = service_journal_matches(root, target.name, container)
     ago = since is not None and re.fullmatch(r"(\d+ ?[a-z]+ ?)+", since) and not since.endswith("ago")
     options = [f"--lines={_LINES}" if since is None else f"--since={'-' if ago else ''}{since}"]
     options += ["--output=json"] if form == "json" else ["--no-hostname"]
-    command = ["journalctl", "--no-pager", *options, *["--follow"] * follow, *journal_matches(units)]
+    command = ["journalctl", "--no-pager", *options, *["--follow"] * follow, *matches]
     try:
         sys.exit(subprocess.run(command, check=False).returncode)
     except FileNotFoundError:

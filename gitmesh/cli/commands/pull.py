@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import signal
 import sys
 import time
-from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
@@ -15,7 +13,6 @@ import click
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint
-from gitmesh.app.signals import handling_signals
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import make_format_option
 from gitmesh.cli.output import journal
@@ -61,36 +58,24 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None,
     try:
         result = pull_once(root, retry, ending, timed=form == "journal")
     except (VerificationError, RepoError) as wrong:
-        _end(root, NothingAcceptedError(str(wrong), repin_root_hint(root, wrong)), form, now)
+        _exit_failed(root, NothingAcceptedError(str(wrong), repin_root_hint(root, wrong)), form, now)
     except CommandError as wrong:
-        _end(root, wrong, form, now)
+        _exit_failed(root, wrong, form, now)
     if upgraded is not None:
         with report_errors_as(form):
             _upgrade(root, upgraded, form)
         return
     code = print_pull(root, result, form, now)
     if result.gitmesh not in (None, __version__):
-        _take_release(root, result, now)
+        _switch_release(root, result, now)
     sys.exit(code)
 
 
 def _upgrade(root: Path, name: str, form: str) -> None:
     """Upgrade a service's PostgreSQL data and print the next step. Raises `CommandError`."""
-    from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
-    from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.node.programs import ContainerError
-    from gitmesh.host.pull.upgrade import UpgradeError, upgrade
+    from gitmesh.app.nodes.services import upgrade_service_data
 
-    with node_errors("pull"), _interrupted_once():
-        id_ = local_assignment(root, name)[1]
-        try:
-            then = upgrade(
-                read_installation(root), id_, int(time.time()), lambda step: click.echo(safe(step), err=True)
-            )
-        except (UpgradeError, ContainerError, OSError) as wrong:
-            raise CommandError(
-                f"{id_} was not upgraded, and its data is unchanged: {safe(str(wrong))}"
-            ) from None
+    id_, then = upgrade_service_data(root, name, lambda step: click.echo(safe(step), err=True))
     if form == "json":
         click.echo(json.dumps({"v": 1, "assignment": id_, "next": then or None}))
     elif then:
@@ -102,30 +87,14 @@ def _upgrade(root: Path, name: str, form: str) -> None:
         click.echo(f"the data of {id_} is upgraded; the service starts within the next few pulls")
 
 
-def _interrupted_once() -> AbstractContextManager[None]:
-    """Treat SIGHUP and SIGTERM as Ctrl-C, then ignore further signals so that the rollback can finish.
-
-    Signals that are already ignored, as under `nohup`, stay ignored.
-    """
-    numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
-    heard = [each for each in numbers if signal.getsignal(each) != signal.SIG_IGN]
-
-    def interrupt(*_: object) -> NoReturn:
-        for each in heard:
-            signal.signal(each, signal.SIG_IGN)
-        raise KeyboardInterrupt
-
-    return handling_signals(heard, interrupt)
-
-
-def _take_release(root: Path, result: PullResult, now: int) -> None:
+def _switch_release(root: Path, result: PullResult, now: int) -> None:
     """Switch future pulls to the gitmesh release that the deployment specifies. Exit with 1 on failure."""
     from gitmesh.host.pull.release import BrokenReleaseError, switch_release
 
     # Standard error reaches the journal without corrupting JSON output.
     try:
-        for did in switch_release(root, result.gitmesh, result.seq, now):
-            click.echo(journal.journal_line(journal.NOTICE, did), err=True)
+        for message in switch_release(root, result.gitmesh, result.seq, now):
+            click.echo(journal.journal_line(journal.NOTICE, message), err=True)
     except (BrokenReleaseError, DamagedStateError) as wrong:
         click.echo(journal.journal_line(journal.ERROR, f"gitmesh {result.gitmesh}: {wrong}"), err=True)
         sys.exit(1)
@@ -142,7 +111,7 @@ class NothingAcceptedError(CommandError):
         self.why = why
 
 
-def _end(root: Path, failure: CommandError, form: str, now: int) -> NoReturn:
+def _exit_failed(root: Path, failure: CommandError, form: str, now: int) -> NoReturn:
     """Record and report a pull that could not start, then exit with the failure's code."""
     save_metrics(root, None, failure.exit_code, now)
     if form == "journal":

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError
-from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, select_containers
+from gitmesh.app.nodes.services import restart_service
+from gitmesh.app.nodes.ssh_forward import Target
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
@@ -35,23 +33,12 @@ def restart(
     NAME is a module or assignment. From another machine, connects to the node with your SSH login. Exits with
     1 if the service does not become healthy.
     """
-    from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.pull.restart import restart as restart_here
-
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
         forward_if_remote(target, "restart", container and f"--container={container}", f"--format={form}")
-        with node_errors("restart"), progress_line() as doing:
-            declaration, id_ = local_assignment(root, target.name)
-            names = select_containers(container, id_, list(declaration.assignments[id_].containers))
-            doing(f"restarting {id_}")
-            found = restart_here(
-                read_installation(root), declaration, id_, names, int(time.time()), announce_lock_wait
+        with progress_line() as show_progress:
+            id_, restarted = restart_service(
+                root, target.name, container, lambda id_: show_progress(f"restarting {id_}")
             )
-        wrong = [f"container {each}: {health.why}" for each, health in found.items() if not health.works]
-        if wrong:
-            raise CommandError(
-                f"{id_} was restarted but is not healthy: {'; '.join(wrong)}", f"gitmesh logs {id_}"
-            )
-    document = {"v": 1, "assignment": id_, "restarted": list(found)}
-    click.echo(json.dumps(document) if form == "json" else f"restarted {id_}: {', '.join(found)}")
+    document = {"v": 1, "assignment": id_, "restarted": restarted}
+    click.echo(json.dumps(document) if form == "json" else f"restarted {id_}: {', '.join(restarted)}")

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, select_containers
+from gitmesh.app.nodes.services import read_service_settings
+from gitmesh.app.nodes.ssh_forward import Target
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
@@ -36,25 +35,13 @@ def show(
     These are the settings that the node last applied, so after a rollback they differ from the deployment.
     From another machine, connects to the node with your SSH login.
     """
-    from gitmesh.fsops import RootDir
-    from gitmesh.host.node.installation import read_installation
-    from gitmesh.host.pull.last_applied import last_applied
-    from gitmesh.host.pull.local_node import LocalNode
-    from gitmesh.host.runtimes.container_settings import as_text, settings_of
+    from gitmesh.host.runtimes.container_settings import as_text
     from gitmesh.report.safe import safe
 
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
         forward_if_remote(target, "show", container and f"--container={container}", f"--format={form}")
-        with node_errors("show"):
-            _, id_ = local_assignment(root, target.name)
-            with RootDir(root) as files:
-                filled = last_applied(LocalNode.read(read_installation(root), files, int(time.time()))).get(
-                    id_
-                )
-        if filled is None:
-            raise CommandError(f"{id_} has not been applied on its node yet", f"gitmesh status {id_}")
-        found = settings_of(filled, select_containers(container, id_, [*filled.containers, *filled.jobs]))
+        id_, found = read_service_settings(root, target.name, container)
     if form == "json":
         click.echo(json.dumps({"v": 1, "assignment": id_, "containers": found}))
     else:

@@ -2,55 +2,31 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.node_token import is_name
-from gitmesh.app.nodes.bare_machine import VENV, Survey, refuse_obstacles
+from gitmesh.app.nodes.bare_machine import VENV, Survey
 from gitmesh.app.nodes.first_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.nodes.preflight import (
     FirstMachine,
     bare_repo,
     check_undo,
     is_restored,
-    mesh_name,
-    obstacles,
-    ssh_address,
-    survey_first,
     warnings,
 )
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.ssh_forward import HERE, Route
+from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
 from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.core.model.ids import NAME
 from gitmesh.report.safe import safe
-
-_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
-_HOST = r"[\w:][\w.:-]*"
-_A_NAME = "at most 63 characters from a-z, 0-9 and -, and must not start or end with -"
-_FORMS = {
-    "DOMAIN": (
-        rf"{_LABEL}(\.{_LABEL})+",
-        "a domain such as example.org\n  if you have no domain, use home.arpa",
-    ),
-    "HOST": (
-        rf"\.|(\w[\w.-]*@)?{_HOST}",
-        "root@NAME-OR-ADDRESS or `.`\n  set a custom port in ~/.ssh/config",
-    ),
-    "--name": (NAME, _A_NAME),
-    "--node": (NAME, _A_NAME),
-    "--public": (_HOST, "a host name or an address"),
-    "--address": (_HOST, "an address"),
-    "--email": (r"[^@\s]+@[^@\s]+", "an email address"),
-}
 
 
 @click.command(epilog="Example: gitmesh start example.org root@203.0.113.7")
@@ -78,21 +54,7 @@ _FORMS = {
 @click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
 @click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-def start(
-    domain: str,
-    host: str,
-    name: str | None,
-    node: str | None,
-    public: str | None,
-    address: str | None,
-    email: str | None,
-    folder: Path | None,
-    copy: Path | None,
-    dns_check: bool,
-    dry_run: bool,
-    undo: bool,
-    yes: bool,
-) -> None:
+def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, **settings: Any) -> None:
     """Set up a new mesh on a Debian server.
 
     HOST is a fresh Debian 12 or 13 machine that accepts root logins over SSH, or `.` for this machine. If you
@@ -105,79 +67,36 @@ def start(
     Run the command again to resume after an interruption or `--undo`, to correct DOMAIN, or to upgrade
     gitmesh. To recover the first node, unpack its backup on the new machine, then run the command.
     """
-    domain = domain.lower().removesuffix(".")
-    _check_forms(domain, host, name, node, public, address, email)
-    if folder is not None and not (above := folder.resolve().parent).is_dir():
-        raise UsageError(f"folder {above} does not exist", shlex.join(["mkdir", "-p", str(above)]))
-    named, name = name is not None, name or _as_name(domain, "mesh")
-    survey = survey_first(host, name)
+    options = StartOptions(domain=domain.lower().removesuffix("."), **settings)
+    survey = inspect_machine(options)
     if undo:
-        _undo(survey, name, dry_run, yes)
+        _undo(survey, options.mesh_name, dry_run, yes)
         return
-    # A mesh created with a mistyped domain keeps the name derived from that domain.
-    begun = _as_name(mesh_name(survey), name)
-    if not named and begun != name and (_folder(folder, begun) / "mesh.yaml").is_file():
-        name, survey = begun, survey_first(host, begun)
-    reached_at, port = ssh_address(survey)
-    if not re.fullmatch(_HOST, public or reached_at, re.ASCII):
-        raise UsageError(
-            "cannot determine the machine's public host name or address\n  pass it with --public"
-        )
-    first = FirstMachine(
-        domain=domain,
-        name=name,
-        node=node or _as_name(survey.one("node") or survey.one("hostname"), "first"),
-        host=host,
-        public=public or reached_at,
-        port=port,
-        address=address,
-        email=email or f"hostmaster@{domain}",
-        folder=_folder(folder, name),
-        keys=Path.home() / ".gitmesh" / name,
-    )
-    refuse_obstacles(list(obstacles(first, survey, dns_check)))
-    _begin(first, survey, copy, dry_run, yes)
+    first, survey = plan_first_node(options, survey)
+    _run_setup(first, survey, copy, dry_run, yes)
 
 
-def _check_forms(*values: str | None) -> None:
-    """Raise `UsageError` for the first malformed value. The values follow the order of `_ARGUMENT_FORMATS`."""
-    for (what, (form, expected)), value in zip(_FORMS.items(), values, strict=True):
-        if value is not None and not re.fullmatch(form, value, re.ASCII):
-            raise UsageError(f"{what} must be {expected}")
-
-
-def _folder(given: Path | None, name: str) -> Path:
-    """Return the `given` folder, the current directory if it is a mesh repository, or ./NAME."""
-    return (given or Path("." if Path("mesh.yaml").is_file() else name)).resolve()
-
-
-def _as_name(dotted: str, otherwise: str) -> str:
-    """Return the first label of a host name if it is a valid mesh or node name, or else `otherwise`."""
-    label = dotted.lower().partition(".")[0]
-    return label if is_name(label) and label != "localhost" else otherwise
-
-
-def _begin(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool, yes: bool) -> None:
+def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool, yes: bool) -> None:
     """Print the plan, ask for confirmation, run the setup and wait for the services."""
-    _tell_plan(first, survey)
+    _print_plan(first, survey)
     for each in warnings(first, survey):
         click.echo(f"note: {each}")
     if not (dry_run or yes):
-        _agree("Continue?")
-        copy = copy or (None if survey.one("main") or is_restored(survey) else _asked_copy())
-    _do(list(start_steps(first, survey, copy and copy.absolute())), dry_run)
+        _confirm("Continue?")
+        copy = copy or (None if survey.one("main") or is_restored(survey) else _ask_backup_folder())
+    _run_or_preview(list(start_steps(first, survey, copy and copy.absolute())), dry_run)
     if is_restored(survey) and not dry_run:
         # Do not wait: status reports other nodes as failed until they agree with the vault again.
         click.echo(f"\n{first.node} is restored. Other nodes may be reported as failed for a few pulls.")
         click.echo("next, in a few minutes: gitmesh status")
         return
     with quick_pulls(set() if dry_run else {Route(first.host)}):
-        _do([wait_step(first)], dry_run)
+        _run_or_preview([wait_step(first)], dry_run)
     if not dry_run:
-        _tell_end(first, copy)
+        _print_next_steps(first, copy)
 
 
-def _tell_end(first: FirstMachine, copy: Path | None) -> None:
+def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
     click.echo(f"\n{first.name} runs on {first.node}, and each push to main is deployed.")
     mesh = first.written()
     if mesh is not None and not all(each.holds for each in mesh.assignments.values()):
@@ -190,7 +109,7 @@ def _tell_end(first: FirstMachine, copy: Path | None) -> None:
     click.echo(f"next:\n  cd {shlex.quote(str(first.folder))} && gitmesh add gitea")
 
 
-def _tell_plan(first: FirstMachine, survey: Survey) -> None:
+def _print_plan(first: FirstMachine, survey: Survey) -> None:
     lines = [
         f"{'Updating' if first.written() else 'Creating'} the mesh `{first.name}` for {first.domain}.",
         f"{first.public} will be the node `{first.node}`, with:",
@@ -208,7 +127,7 @@ def _tell_plan(first: FirstMachine, survey: Survey) -> None:
     click.echo("\n".join(map(safe, lines)))
 
 
-def _agree(question: str) -> None:
+def _confirm(question: str) -> None:
     """Ask for confirmation. Raise `CommandError` if the operator declines or there is no terminal."""
     if not is_interactive():
         raise UsageError(
@@ -218,7 +137,7 @@ def _agree(question: str) -> None:
         raise CommandError("nothing was changed")
 
 
-def _asked_copy() -> Path | None:
+def _ask_backup_folder() -> Path | None:
     """Prompt for a folder for the backup of the keys. Return None if the operator skips it."""
     folder = click.Path(exists=True, file_okay=False, writable=True)
     reply = click.prompt(
@@ -230,7 +149,7 @@ def _asked_copy() -> Path | None:
     return Path(str(reply)) if reply else None
 
 
-def _do(steps: Sequence[ShellStep], dry_run: bool) -> None:
+def _run_or_preview(steps: Sequence[ShellStep], dry_run: bool) -> None:
     """Print the steps and, unless `dry_run` is set, run them. After a failure, explain how to resume."""
     if dry_run:
         for step in steps:
@@ -261,5 +180,5 @@ def _undo(survey: Survey, name: str, dry_run: bool, yes: bool) -> None:
     click.echo("  the keys in /etc/gitmesh, and your local mesh repository and its keys")
     click.echo("running `gitmesh start` again reuses everything that is kept")
     if not (dry_run or yes):
-        _agree("Uninstall gitmesh from that machine?")
-    _do(list(undo_steps(survey, name)), dry_run)
+        _confirm("Uninstall gitmesh from that machine?")
+    _run_or_preview(list(undo_steps(survey, name)), dry_run)

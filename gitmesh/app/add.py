@@ -1,0 +1,204 @@
+"""Add a service: assign its module, commit, push, and wait until it responds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.arrival import await_arrival
+from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_awaited
+from gitmesh.app.nodes.site import Site, Visit, first_login, read_secret
+from gitmesh.app.nodes.ssh_forward import Route, route_to
+from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
+from gitmesh.app.workspace.assign import AssignPrompter, Wishes
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.own_commit import OwnCommit
+from gitmesh.app.workspace.save_edits import write
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+
+
+class AddRequest(Struct, frozen=True, kw_only=True):
+    """The module `name` to add to the clone at `folder`. `vault_host` overrides the vault's SSH route."""
+
+    folder: Path
+    name: str
+    node: str | None
+    wishes: Wishes
+    wait_minutes: int
+    vault_host: str | None
+    read_password: bool
+
+
+class AddResult(Struct, frozen=True, kw_only=True):
+    """The result of adding a service (schemas/added.json). `next` lists commands for the operator."""
+
+    v: int = 1
+    result: str
+    assignment: str | None = None
+    address: str | None = None
+    user: str | None = None
+    secret: str | None = None
+    password: str | None = None
+    notes: Sequence[str] = ()
+    next: Sequence[str] = ()
+
+
+class AddListener(DraftListener, Protocol):
+    """The events and questions of `add_service`."""
+
+    def fast_forwarded(self) -> None:
+        """Report that the clone was updated to origin's main."""
+
+    def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+        """Return whether to commit `paths`, without the `excluded` changes. A refused HEAD has no plan."""
+
+    def pushed(self, id_: str) -> None:
+        """Report that the assignment's commit is on origin's main."""
+
+    def waiting(self, reason: str) -> None:
+        """Report a new reason why the service is not ready."""
+
+    def wait_interrupted(self, resume: str) -> None:
+        """Report that Ctrl-C stopped the wait, which the command `resume` continues."""
+
+
+def add_service(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> AddResult:
+    """Add the service, or resume adding it, until it runs or needs a merge or an approval."""
+    name = request.name
+    own = OwnCommit(request.folder, name)
+    branch = own.branch()
+    if branch == "main" and own.catch_up():
+        listener.fast_forwarded()
+    head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
+    if branch == "main" and not head.assignments_of(name) and own.is_proposed():
+        return _pull_request_result(own, None)
+    addition = Addition(
+        name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
+    )
+    node, after = addition.drafted(request.node)
+    _commit(addition, after, own, node, listener)
+    added = _push(own, branch, node, listener) or _wait_until_running(request, after, node, listener)
+    if added.secret is None:
+        return added
+    return _with_password(
+        added, after, own.unshown(node) if request.read_password else None, request.vault_host
+    )
+
+
+def mark_password_shown(request: AddRequest, added: AddResult) -> None:
+    """Record that the operator has seen the result's password, if any, so that it is shown only once."""
+    if added.password is not None and added.assignment is not None:
+        fsops.remove(OwnCommit(request.folder, request.name).unshown(node_of(added.assignment)))
+
+
+def _commit(addition: Addition, after: Checkout, own: OwnCommit, node: str, listener: AddListener) -> None:
+    """Write and commit the addition once the listener confirms it, unless it is already committed."""
+    head, tree = addition.head, addition.tree
+    if not (paths := changed_paths(head, after)):
+        return
+    old, refused = head.resolve()
+    plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
+    if not listener.confirm_commit(plan, paths, changed_paths(head, tree) - paths):
+        raise CommandError("nothing was written")
+    write(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
+    if f"{own.module}@{node}" not in head.mesh.assignments:
+        fsops.write(own.unshown(node), b"", 0o644)
+    own.commit(node, paths)
+
+
+def _push(own: OwnCommit, branch: str, node: str, listener: AddListener) -> AddResult | None:
+    """Push the commit. Return None if it is on origin's main, or the result if it must be merged first."""
+    id_ = f"{own.module}@{node}"
+    if branch != "main":
+        return AddResult(
+            result="awaits-merge",
+            assignment=id_,
+            notes=[f"{id_} is committed on the branch {branch}, and only main is deployed"],
+            next=[
+                f"git push -u origin {branch}",
+                f"git switch main && gitmesh add {own.module}  # once merged",
+            ],
+        )
+    if own.unpushed():
+        if not own.push():
+            return _pull_request_result(own, id_)
+        listener.pushed(id_)
+    return None
+
+
+def _pull_request_result(own: OwnCommit, id_: str | None) -> AddResult:
+    """Return the result for a change that was pushed to a branch because main is protected."""
+    branch = own.side_branch
+    return AddResult(
+        result="awaits-merge",
+        assignment=id_,
+        notes=[
+            f"main is protected, so the change was pushed to the branch {branch}\n"
+            "open a pull request for that branch"
+        ],
+        next=[f"gitmesh add {own.module}  # once merged", f"git push origin --delete {branch}  # to drop it"],
+    )
+
+
+def _wait_until_running(request: AddRequest, after: Checkout, node: str, listener: AddListener) -> AddResult:
+    """Wait for the pushed service and return its address and login, or that it awaits approval."""
+    minutes = request.wait_minutes
+    id_, resolution = f"{request.name}@{node}", after.resolve()[0]
+    site, again = Site.of(resolution, id_), f"gitmesh add {request.name} --node {node}"
+    try:
+        with quick_pulls(routes_awaited(resolution, id_, after.folder) if minutes else set()):
+            visit = await_arrival(after.folder, id_, site, minutes, listener.waiting)
+    except KeyboardInterrupt:
+        listener.wait_interrupted(again)
+        raise
+    if visit is None:
+        notes = [f"{id_} is on main and is waiting for operator approval"]
+        return AddResult(
+            result="awaits-approval", assignment=id_, notes=notes, next=["gitmesh approve", again]
+        )
+    if site is None:
+        return AddResult(result="running", assignment=id_)
+    user, secret = first_login(resolution, id_)
+    notes = list(_local_name_notes(site, visit))
+    return AddResult(
+        result="running", assignment=id_, address=site.url, user=user, secret=secret, notes=notes
+    )
+
+
+def _local_name_notes(site: Site, visit: Visit) -> Iterator[str]:
+    """Yield advice for a local site that is missing from DNS or has an untrusted certificate."""
+    if visit.unnamed:
+        yield (
+            f"this machine cannot resolve {site.name}\n"
+            f"point the name to {site.address} in your DNS or /etc/hosts"
+        )
+    if visit.untrusted:
+        yield (
+            "The certificate was issued by Caddy's own authority, so browsers will warn that the "
+            "connection is not private.\n"
+            "Continue under Advanced, or make the browser trust caddy/pki/authorities/local/root.crt from "
+            f"the `data` directory of {site.edge}."
+        )
+
+
+def _with_password(added: AddResult, after: Checkout, unshown: Path | None, on: str | None) -> AddResult:
+    """Add the initial password if the marker file `unshown` exists, or else the command that reveals it."""
+    assert added.secret is not None
+    reveal = f"gitmesh reveal {added.secret} --now"
+    if unshown is None or not unshown.exists():
+        return replace(added, next=[f"{reveal}  # shows the initial password"])
+    route = Route(on) if on else route_to(node_of(after.resolve()[0].holders["mesh-vault"]), after.folder)
+    if (value := read_secret(route, added.secret)) is not None:
+        return replace(added, password=value.reveal().decode(errors="replace"))
+    return replace(
+        added,
+        notes=[*added.notes, f"the initial password could not be read as root on {route.host}"],
+        next=[f"{reveal} --on root@ADDRESS", f"gitmesh reveal {added.secret} --to KEY  # without ssh"],
+    )

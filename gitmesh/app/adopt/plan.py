@@ -1,0 +1,95 @@
+"""Plan the adoption of a node's existing containers, leaving their data in place (E6, G13)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.adopt.assignments import (
+    add_database_sources,
+    draft_adopted_assignment,
+    note_database_copies,
+    require_handed_secrets,
+)
+from gitmesh.app.adopt.guards import mind_clients, require_readable_imports
+from gitmesh.app.adopt.matching import (
+    draft_missing_modules,
+    earlier_attempt_warnings,
+    match_containers,
+    parse_matches,
+    read_containers,
+)
+from gitmesh.app.adopt.summary import (
+    describe_adoption,
+    describe_skipped,
+    describe_unadopted,
+    next_steps,
+    ordered_takeover_command,
+)
+from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import Edit, exposed_inputs
+from gitmesh.core.compose.declarations import compose
+from gitmesh.core.model.mesh import Json
+
+
+class AdoptionPlan(Struct, frozen=True):
+    """The adoption `report` (schemas/edited.json) and the `edit` to save, or None if nothing is adopted.
+
+    If `invalid_draft` is set, the edit holds only the drafted modules, which the operator must fix first.
+    """
+
+    report: Mapping[str, Json]
+    edit: Edit | None
+    invalid_draft: bool = False
+
+
+def plan_adoption(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[str]) -> AdoptionPlan:
+    """Plan the assignments for the containers in `source`, given the --match `pairs`. Writes nothing."""
+    readable_node(checkout.mesh, name)
+    inspected = list(read_containers(source))
+    matches = parse_matches(pairs, inspected)
+    one_offs = [each for each in inspected if each.is_one_off and each.name not in matches]
+    inspected = [each for each in inspected if each not in one_offs]
+    running = [each for each in inspected if each.runs]
+    require_readable_imports(checkout, running)
+    before, (modules, drafted) = checkout, draft_missing_modules(checkout, name, matches, inspected)
+    report: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
+    checkout = checkout.with_files(modules)
+    if any(each not in checkout.mesh.modules for each in matches.values()):
+        return AdoptionPlan(report, Edit(before, modules), invalid_draft=True)
+    adoptions, rest = match_containers(checkout, name, running, matches)
+    if handing := require_handed_secrets(checkout, name, adoptions):
+        modules, checkout = modules | handing, checkout.with_files(handing)
+        adoptions, rest = match_containers(checkout, name, running, matches)
+    mind_clients(adoptions, rest, matches)
+    adopted = [each for each in adoptions if not each.against]
+    drafts = {f"{each.module}@{name}": draft_adopted_assignment(checkout, name, each) for each in adopted}
+    placed, _ = checkout.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
+    for each in adopted:
+        draft = drafts[f"{each.module}@{name}"]
+        add_database_sources(draft, placed, name, each, adopted, running)
+        if draft.blob != before.files.get(draft.path):
+            # These may be other containers than those whose secrets were handed over.
+            each.first += (
+                f"the secret `{key}` was supplied earlier; if these containers use another value, run: {hand}"
+                for key, hand in each.handed.items()
+            )
+        each.first += earlier_attempt_warnings(checkout, name, each, adoptions)
+    files = {draft.path: draft.blob for draft in drafts.values()}
+    resolution, refused = checkout.with_files(files).resolve()
+    used = note_database_copies(resolution, name, adopted)
+    declared = None if refused else compose(resolution)[name].assignments
+    by_id = dict(zip(drafts, adopted, strict=True))
+    report["adoptions"] = [describe_adoption(name, each, declared, checkout.folder) for each in adoptions]
+    report["left_alone"] = [describe_unadopted(checkout.mesh, each, running, by_id) for each in rest]
+    report["left_alone"] += describe_skipped([*one_offs, *(each for each in inspected if not each.runs)])
+    report["take_over"] = ordered_takeover_command(resolution.mesh, name, adopted, used)
+    if not drafts:
+        return AdoptionPlan(report, None)
+    notes = list(next_steps(resolution.mesh, name, adopted, report["take_over"]))
+    if source is not None:
+        notes += exposed_inputs(checkout, [Path("/dev/stdin").resolve() if source == Path("-") else source])
+    return AdoptionPlan(report, Edit(before, modules | files, list(drafts), notes))

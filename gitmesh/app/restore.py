@@ -1,0 +1,102 @@
+"""Replace a service's database with a dump, on the node of its database server."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.nodes import ssh_forward
+from gitmesh.core.model.ids import assignment_of, module_of
+
+if TYPE_CHECKING:
+    from gitmesh.host.restore.database import Database, Restored
+
+
+def locate_database(
+    name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None
+) -> ssh_forward.Target:
+    """Return the database that `name` selects and the route to its server. The SSH host `on` overrides it."""
+    route = ssh_forward.Route(on or ssh_forward.HERE)
+    is_here = ssh_forward.this_node(root) and repo is None and not ssh_forward.in_a_clone()
+    if on is None and root == Path("/") and not is_here:
+        from gitmesh.app.nodes.mesh_status import fetch_published
+        from gitmesh.host.restore.database import databases_of
+
+        deployed = fetch_published(repo, credentials).declarations().values()
+        database = _select_database(
+            name, [each for one in deployed for each in databases_of(one)], "the mesh"
+        )
+        name, route = database.to, ssh_forward.route_to(database.server.node, repo)
+    return ssh_forward.Target(name, route)
+
+
+def _select_database(name: str, databases: Sequence[Database], where: str) -> Database:
+    """Return the one database whose requirement, assignment, module or name is `name`, or raise an error."""
+
+    def names(each: Database) -> tuple[str, ...]:
+        return (each.to, assignment_of(each.to), module_of(each.to), each.name)
+
+    found = [each for each in databases if name in names(each)]
+    if not found:
+        hint = did_you_mean(name, [one for each in databases for one in names(each)])
+        raise UsageError(
+            f"{where} has no PostgreSQL or MariaDB database for `{name}`{hint}", "gitmesh status"
+        )
+    if found[1:]:
+        raise UsageError(
+            f"several databases match\n  specify one of: {', '.join(sorted(each.to for each in found))}"
+        )
+    return found[0]
+
+
+def restore_database(
+    root: Path,
+    name: str,
+    source: str | None,
+    file: IO[bytes],
+    progress: AbstractContextManager[Callable[[str], None]],
+) -> tuple[Database, Restored]:
+    """Load a dump into the database that `name` selects on this node. Raises `CommandError`.
+
+    `source` is the database's name in the dump. `progress` is entered once the restore lock is held, and
+    provides a function that receives the current activity.
+    """
+    from gitmesh.fsops import exclusive_lock
+    from gitmesh.host.node.home import HOME
+    from gitmesh.host.restore.backup_file import open_backup
+    from gitmesh.host.restore.database import Restore, RestoreError, databases_of
+    from gitmesh.host.restore.mariadb import DroppedError, restore_mariadb
+    from gitmesh.host.restore.postgres import restore_postgres
+    from gitmesh.host.restore.watch import StoppedError, watched
+
+    declaration = ssh_forward.local_declaration(root)
+    database = _select_database(name, list(databases_of(declaration)), declaration.node)
+    load = {"postgres": restore_postgres, "mariadb": restore_mariadb}[database.server.adapter]
+    scratch = root / (database.folder or HOME).lstrip("/")
+
+    with exclusive_lock(root / HOME / "restore.lock", announce_lock_wait), progress as on_progress:
+        try:
+            head, backup = open_backup(
+                file, lambda read: on_progress(f"read {read // 1_000_000:,} MB of the dump")
+            )
+            with watched(scratch) as end_watch:
+                request = Restore(
+                    database=database,
+                    source=source or database.name,
+                    scratch=scratch,
+                    now=int(time.time()),
+                    without_pulls=lambda: exclusive_lock(root / HOME),
+                    end_watch=end_watch,
+                    doing=on_progress,
+                )
+                return database, load(request, head, backup)
+        except StoppedError as why:
+            raise CommandError(f"the dump was not loaded: {why}\n{database.name} is unchanged") from None
+        except RestoreError as wrong:
+            state = "" if isinstance(wrong, DroppedError) else f"\n{database.name} is unchanged"
+            raise CommandError(f"the dump was not loaded: {wrong}{state}", wrong.command) from None

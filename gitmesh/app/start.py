@@ -1,0 +1,120 @@
+"""Check the options and the machine for a new mesh, and work out the settings of its first node."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.node_token import is_name
+from gitmesh.app.nodes.bare_machine import Survey, refuse_obstacles
+from gitmesh.app.nodes.preflight import FirstMachine, mesh_name, obstacles, ssh_address, survey_first
+from gitmesh.core.model.ids import NAME
+
+_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
+_HOST = r"[\w:][\w.:-]*"
+_NAME_RULE = "at most 63 characters from a-z, 0-9 and -, and must not start or end with -"
+_ARGUMENT_FORMATS = {
+    "DOMAIN": (
+        rf"{_LABEL}(\.{_LABEL})+",
+        "a domain such as example.org\n  if you have no domain, use home.arpa",
+    ),
+    "HOST": (
+        rf"\.|(\w[\w.-]*@)?{_HOST}",
+        "root@NAME-OR-ADDRESS or `.`\n  set a custom port in ~/.ssh/config",
+    ),
+    "--name": (NAME, _NAME_RULE),
+    "--node": (NAME, _NAME_RULE),
+    "--public": (_HOST, "a host name or an address"),
+    "--address": (_HOST, "an address"),
+    "--email": (r"[^@\s]+@[^@\s]+", "an email address"),
+}
+
+
+class StartOptions(Struct, frozen=True, kw_only=True):
+    """The options of `gitmesh start`. None selects the default."""
+
+    domain: str
+    host: str
+    name: str | None
+    node: str | None
+    public: str | None
+    address: str | None
+    email: str | None
+    folder: Path | None
+    dns_check: bool
+
+    @property
+    def mesh_name(self) -> str:
+        """The requested name, which defaults to the first label of the domain."""
+        return self.name or _first_label(self.domain, "mesh")
+
+
+def inspect_machine(options: StartOptions) -> Survey:
+    """Validate the options and survey the machine, changing nothing. Raises `CommandError`."""
+    _check_formats(
+        options.domain,
+        options.host,
+        options.name,
+        options.node,
+        options.public,
+        options.address,
+        options.email,
+    )
+    if options.folder is not None and not (parent := options.folder.resolve().parent).is_dir():
+        raise UsageError(f"folder {parent} does not exist", shlex.join(["mkdir", "-p", str(parent)]))
+    return survey_first(options.host, options.mesh_name)
+
+
+def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine, Survey]:
+    """Return the first node's settings and the survey to use. Raise `CommandError` if a check fails."""
+    name = options.mesh_name
+    # A mesh created with a mistyped domain keeps the name derived from that domain.
+    existing = _first_label(mesh_name(survey), name)
+    if (
+        options.name is None
+        and existing != name
+        and (_mesh_folder(options.folder, existing) / "mesh.yaml").is_file()
+    ):
+        name, survey = existing, survey_first(options.host, existing)
+    ssh_host, port = ssh_address(survey)
+    public = options.public or ssh_host
+    if not re.fullmatch(_HOST, public, re.ASCII):
+        raise UsageError(
+            "cannot determine the machine's public host name or address\n  pass it with --public"
+        )
+    first = FirstMachine(
+        domain=options.domain,
+        name=name,
+        node=options.node or _first_label(survey.one("node") or survey.one("hostname"), "first"),
+        host=options.host,
+        public=public,
+        port=port,
+        address=options.address,
+        email=options.email or f"hostmaster@{options.domain}",
+        folder=_mesh_folder(options.folder, name),
+        keys=Path.home() / ".gitmesh" / name,
+    )
+    refuse_obstacles(list(obstacles(first, survey, options.dns_check)))
+    return first, survey
+
+
+def _check_formats(*values: str | None) -> None:
+    """Raise `UsageError` for the first malformed value. Values follow the order of `_ARGUMENT_FORMATS`."""
+    for (what, (form, expected)), value in zip(_ARGUMENT_FORMATS.items(), values, strict=True):
+        if value is not None and not re.fullmatch(form, value, re.ASCII):
+            raise UsageError(f"{what} must be {expected}")
+
+
+def _mesh_folder(given: Path | None, name: str) -> Path:
+    """Return the `given` folder, the current directory if it is a mesh repository, or ./NAME."""
+    return (given or Path("." if Path("mesh.yaml").is_file() else name)).resolve()
+
+
+def _first_label(dotted: str, otherwise: str) -> str:
+    """Return the first label of a host name if it is a valid mesh or node name, or else `otherwise`."""
+    label = dotted.lower().partition(".")[0]
+    return label if is_name(label) and label != "localhost" else otherwise
