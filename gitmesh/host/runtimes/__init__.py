@@ -1,1 +1,1 @@
-"""What runs containers: the seam in `base.py`, `files.py`, and podman under systemd in most of the rest."""
+"""Container runtimes: the protocol in `base`, the `files` runtime, and podman under systemd."""

@@ -1,4 +1,4 @@
-"""The seam between apply and what runs containers: a Protocol, and what goes over it."""
+"""The `Runtime` protocol that apply uses to run containers, and the file layout of all runtimes."""
 
 from __future__ import annotations
 
@@ -16,188 +16,195 @@ from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 from gitmesh.host.runtimes.ownership import Ownership
 
 FILES = "var/lib/gitmesh/files"
-"""Where the files that hold no secret are, below the root: by assignment and container, at their paths."""
+"""The directory for non-secret container files, arranged by assignment, container and path."""
 
 SECRETS = "run/gitmesh/secrets"
-"""The same for the files that hold one; only root may enter it."""
+"""The equivalent of `FILES` for files that contain secrets. Only the root user can enter it."""
 
 APPLIED_SINCE_BOOT = "run/gitmesh/applied"
-"""There once an apply has ended since the machine booted."""
+"""A file that exists once an apply has finished since the last boot."""
 
 
 class RuntimeFile(PartialStruct, frozen=True):
-    """A file that apply puts in place. `unit` is whose it is, `mark` changes with its content."""
+    """A file that apply writes for the container or job `unit`. `mark` changes with the content."""
 
     NOT_SHOWN = ("content",)
 
     content: bytes
     mode: int
     owner: tuple[int, int] | None
-    """None: of who runs"""
+    """The user and group IDs, or None for the current user."""
     unit: str
     mark: str
     applied: bool = False
-    """taken without a restart (D6)"""
+    """Whether a change takes effect without a restart (D6)."""
 
 
 def text_file(text: str, unit: str, mode: int = 0o644, applied: bool = False) -> RuntimeFile:
-    """A file that a runtime words itself, and that holds no secret: its mark is its digest."""
+    """Return a generated, non-secret file whose change mark is its digest."""
     content = text.encode()
     return RuntimeFile(content, mode, None, unit, hashlib.sha256(content).hexdigest(), applied=applied)
 
 
 class RuntimeSnapshot(Protocol):
-    """What a runtime saw, as a noun of its own that `codec` can keep. A glance imports its module each
-    minute, so that module imports little."""
+    """A runtime's observed state, as a type that `codec` can store.
+
+    The idle-pull check imports the implementing module every minute, so keep its imports light.
+    """
 
     def still(self) -> bool:
-        """Whether all of it is so now. Raises `ContainerError` and OSError."""
+        """Return whether the state is unchanged. Raises `ContainerError` and OSError."""
 
 
 class Runtime(Protocol):
-    """Runs the containers of filled assignments. An OSError or `ContainerError` fails one container only.
+    """The interface for running containers. An OSError or `ContainerError` fails only one container.
 
-    Each pull that applies makes one anew and calls `prepare`. `host.apply.phases` then goes through `items`
-    and `observe`, `fetch`, `take_over`, the writing of directories and files, `stop`, `reload_units`, and for
-    each container `start`, `reload` or `refresh`. `host.apply.rollback` asks for `health` and what else tells
-    whether it works. `restart` is for the command of that name, and `snapshot` for the next pull's glance.
+    Each pull that applies creates a runtime and calls `prepare`. `host.apply.phases` then calls `items`,
+    `observe`, `fetch` and `take_over`, writes directories and files, and calls `stop`, `reload_units` and,
+    for each container, `start`, `reload` or `refresh`. `host.apply.rollback` calls `health` and the other
+    status methods. `restart` serves `gitmesh restart`, and `snapshot` serves the idle-pull check.
     """
 
     @property
     def starts_containers(self) -> bool:
-        """Whether anything runs; False where it only writes files. Then a pull looks at no disks or
-        neighbours and waits for no restore, and nothing can be restarted."""
+        """Return whether the runtime starts containers instead of only writing files.
+
+        If False, a pull checks no disks or peers and waits for no restore, and nothing can be restarted.
+        """
 
     @property
     def enter(self) -> AssignmentShellOpener | None:
-        """How a module's own program is run in its container; None where it can't run one."""
+        """Return the function that opens a container for running programs, or None if unsupported."""
 
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
-        """What it wants written for the assignment beside the containers' files, by path below the root."""
+        """Return the runtime's own files for the assignment, such as units, by root-relative path."""
 
     def prepare(self) -> list[str]:
-        """Make the place for secrets, before any is written; returns what is to be known of it."""
+        """Prepare the secrets directory before any secret is written, and return warnings."""
 
     def not_run(self, filled: FilledAssignment) -> tuple[str, ...]:
-        """The jobs and adapters of the assignment that it can't run, to be named in the outcome."""
+        """Return the assignment's jobs and adapters that this runtime cannot run."""
 
     def observe(self, assignment: str) -> Mapping[str, str]:
-        """By container: the identity of what is there now (`FilledContainer.identity`)."""
+        """Return the `FilledContainer.identity` of each existing container, by container name."""
 
     def overruled(self, assignment: str) -> str:
-        """What a person did on the machine so that it does not run as declared, with the command that ends
-        that; empty where they did nothing."""
+        """Describe a manual change that blocks the assignment and how to undo it, or return ""."""
 
     def resume(self, assignment: str) -> None:
-        """Let what a person stopped of it be started again."""
+        """Allow the assignment's manually stopped containers to be started again."""
 
     def is_resumed(self, assignment: str, container: str) -> bool:
-        """Whether it is down by a person's word that has ended since, so that its start repairs nothing."""
+        """Return whether the container's manual stop was lifted, so starting it is not a drift repair."""
 
     def runs(self, assignment: str, container: str) -> bool:
-        """Whether it runs now; one that is only about to be started again does not."""
+        """Return whether the container is running now. A pending restart returns False."""
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
-        """Whether a container of it runs on the very folder that lies at `location` now."""
+        """Return whether a running container has the directory currently at `location` mounted."""
 
     def fetch(self, filled: FilledAssignment, container: str) -> None:
-        """Have the container's image here, by its digest. Called before anything is changed or stopped."""
+        """Download the container's image by digest. Called before anything is changed or stopped."""
 
     def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
-        """Owner and mode that its containers need of a new directory, by their images, which are here."""
+        """Return the owner and mode that the already fetched images need for a new directory."""
 
     def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
-        """Make a directory that is not there of what its image has at that path, if it has anything."""
+        """Create a missing directory from the image's content at the mount path, if there is any."""
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
-        """End what somebody else runs in its place, where a person said so. Called once all images of the
-        assignment are here."""
+        """Stop the unmanaged containers that an operator has allowed this container to replace.
+
+        Called once all of the assignment's images are fetched.
+        """
 
     def reload_units(self) -> None:
-        """Take note of units that were written or removed."""
+        """Make the service manager load added, changed and removed units."""
 
     def stop(self, assignment: str, container: str) -> None:
-        """Stop the container and take it away. Called before its files and units change or leave."""
+        """Stop and remove the container. Called before its files and units are changed or removed."""
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
-        """Have the images that its jobs name themselves; `fetch` and `refresh` do that too."""
+        """Download the images of jobs that declare their own. `fetch` and `refresh` also do this."""
 
     def awaits_job(self, filled: FilledAssignment, container: str) -> bool:
-        """Begin the jobs that come before the container; whether one is under way that is worth waiting for.
-        What fails is told by `start`, which waits for none."""
+        """Start the container's init jobs, and return whether a running job is worth waiting for.
+
+        Failures are reported by `start`, which never waits for a job.
+        """
 
     def start(self, filled: FilledAssignment, container: str) -> None:
-        """Make and start the container; its files and directories are in place."""
+        """Create and start the container. Its files and directories already exist."""
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
-        """End the container and make it anew, in one go that nothing leaves half done."""
+        """Stop and recreate the container in one operation that cannot be left half done."""
 
     def refresh(self, filled: FilledAssignment, container: str) -> None:
-        """Let the running container see its files as they are now, where it takes them without a restart."""
+        """Expose changed files to the running container if they need no restart."""
 
     def reconnect(self, filled: FilledAssignment, container: str) -> str:
-        """Give a running container its ports and its name server again; returns what it had lost, if any."""
+        """Restore a running container's ports and DNS. Return the name of the restored part, or ""."""
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
-        """Make the running container take its changed files, as its module says how."""
+        """Make the running container reread its changed files, with the signal or command in `how`."""
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
-        """One look at a container that was started, within a few seconds; several are looked at at once.
+        """Check a started container once, within a few seconds. Calls run concurrently.
 
-        What ended is started again by the runtime itself, for ever: a pull does not, once it has failed.
+        The runtime itself restarts exited containers indefinitely; a pull does not restart a failed
+        container.
         """
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
-        """The jobs that failed when they ran last, and why; each until it has run well."""
+        """Return the failure message of each job whose last run failed, by job name."""
 
     def keep_trying(self, filled: FilledAssignment) -> None:
-        """Pulls have given it up: try by itself, for ever, what never started since its first job failed."""
+        """Keep retrying containers that a failed init job blocked, after pulls have given up."""
 
     def catch_up(self, filled: FilledAssignment) -> None:
-        """Start the jobs that missed their turn, as while a container was stopped; all of it works."""
+        """Start a healthy assignment's jobs that missed a run, for example while it was stopped."""
 
     def remarks(self, filled: FilledAssignment) -> Iterable[str]:
-        """What is to be known of it, and is no trouble."""
+        """Return informational notes about the assignment."""
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterable[Condition]:
-        """What of the machine keeps these from their work, though they are healthy."""
+        """Return node-level problems that affect these assignments although they are healthy."""
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
-        """What a job that failed wrote last; it may hold anything."""
+        """Return the last output lines of a failed job. They are untrusted and may contain secrets."""
 
     def snapshot(self) -> RuntimeSnapshot | None:
-        """What this pull saw of what runs, where all of it works, so that the next one can tell whether it
-        still is so. None where nothing runs that could change."""
+        """Return the healthy state for the next pull to compare, or None if nothing can change."""
 
 
 def unit_of_job(job: str) -> str:
-    """A job's name among the units of an assignment; no container is called so."""
+    """Return a job's name among its assignment's units, which cannot clash with a container's."""
     return f"{job}.job"
 
 
 def file_path(assignment: str, unit: str, container: FilledContainer, path: str) -> str:
-    """Where the file that a container sees at `path` is, below the root."""
+    """Return the root-relative host path of the file that a container sees at `path`."""
     closed = container.files[path].secret or in_folder(container.spec, path)
     return f"{SECRETS if closed else FILES}/{assignment}/{unit}/{path.lstrip('/')}"
 
 
 def folder_path(assignment: str, unit: str, folder: str) -> str:
-    """The same for a folder that is mounted whole, whose files may be secret."""
+    """Return the root-relative host path of a mounted folder, whose files may be secret."""
     return f"{SECRETS}/{assignment}/{unit}/{folder.lstrip('/')}"
 
 
 def env_file_path(assignment: str, unit: str) -> str:
-    """Where a container's env-file is, below the root."""
+    """Return the root-relative path of a container's env-file."""
     return f"{SECRETS}/{assignment}/{unit}.env-file"
 
 
 def hosts_path(assignment: str, unit: str) -> str:
-    """Where a container's /etc/hosts is, below the root."""
+    """Return the root-relative path of a container's /etc/hosts."""
     return f"{FILES}/{assignment}/{unit}.hosts"
 
 
 def files_of(filled: FilledAssignment) -> dict[str, RuntimeFile]:
-    """The files of an assignment's containers and jobs that every runtime needs, by path below the root."""
+    """Return the container and job files that every runtime needs, by root-relative path."""
     units = dict(filled.containers) | {
         unit_of_job(name): each.container for name, each in filled.jobs.items()
     }
@@ -214,7 +221,7 @@ def files_of(filled: FilledAssignment) -> dict[str, RuntimeFile]:
                 applied=file.applied,
             )
         for folder in container.spec.folders:
-            # It is there before the first file, and stays after the last.
+            # The folder must exist even while it has no files.
             kept = f"{folder_path(filled.id, unit, folder)}/.keep"
             items[kept] = RuntimeFile(b"", 0o444, None, unit, "empty", applied=True)
         if container.env_file is not None:

@@ -1,8 +1,7 @@
-"""What brings secrets back at a boot where gitmesh itself does not start, as after an upgrade of Debian that
-took its Python away: a copy of them that tar and openssl open, and a few lines of shell.
+"""Restores secrets at boot if gitmesh cannot start, for example after an upgrade removed its Python.
 
-The copy is encrypted with the node's sealing key, which opens the same secrets in the accepted bundle beside
-it: who has the one can read no more than before.
+A shell script unpacks a copy of the secrets with openssl and tar. The copy is encrypted with the node's
+sealing key. That key already opens the same secrets in the accepted bundle, so the copy exposes nothing new.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ SCRIPT = f"{HOME}/boot"
 COPY = f"{HOME}/secrets.tar.enc"
 _KEY = f"{ETC}/keys/seal"
 _COPIED = "run/gitmesh/copied.json"
-"""Of which files the copy was made. It goes with a boot, after which the copy is made once more."""
+"""The change marks of the copied files. A reboot clears them, so the copy is rebuilt after each boot."""
 _OPENSSL = ("openssl", "enc", "-aes-256-ctr", "-pbkdf2", "-pass", f"file:/{_KEY}")
 _ABOVE, _, _NAME = SECRETS.rpartition("/")
 
@@ -32,8 +31,10 @@ OUT_OF_SWAP = (
     f'mount -t "${{kind%,*}}" -o "mode=700,nosuid,nodev${{kind#*fs}}" secrets /{SECRETS} '
     "&& break; done 2> /dev/null; true"
 )
-"""A line of shell that gives secrets memory which is never swapped out, before the first is written. tmpfs
-can do that from Linux 6.4 on; ramfs always could."""
+"""A shell command that mounts unswappable memory on the still empty secrets directory.
+
+tmpfs supports `noswap` since Linux 6.4; ramfs is never swapped.
+"""
 
 TEXT = f"""\
 # gitmesh writes this file. At a boot systemd runs it with the gitmesh that pulled last.
@@ -45,7 +46,7 @@ mkdir -p -m 755 /{_ABOVE}
 
 
 def keep_out_of_swap(root: RootDir) -> list[str]:
-    """See to that, or answer a remark. Raises `ContainerError` and OSError."""
+    """Mount unswappable memory for secrets, or return a warning. Raises `ContainerError` and OSError."""
     folder = root.path / SECRETS
     if not folder.is_mount():
         run("sh", "-c", OUT_OF_SWAP)
@@ -56,8 +57,10 @@ def keep_out_of_swap(root: RootDir) -> list[str]:
 
 
 def keep_copy(root: RootDir) -> None:
-    """Make the copy anew where a secret or the key has changed. Without openssl, or without room, a boot
-    leans on gitmesh alone, and the next pull tries again."""
+    """Rebuild the encrypted copy if a secret or the key has changed.
+
+    If openssl or disk space is missing, booting depends on gitmesh alone and the next pull tries again.
+    """
     if not (root.exists(SECRETS) and root.exists(_KEY)):
         return
     with suppress(OSError, subprocess.CalledProcessError):

@@ -1,4 +1,4 @@
-"""How a module's own program is run in its container: the seam that the adapter `exec` needs, and no more."""
+"""Runs a module's program inside its container, for the `exec` adapter."""
 
 from __future__ import annotations
 
@@ -17,46 +17,48 @@ for signal in TERM KILL; do
     left=$(grep -lszxF "{STARTED_BY}=$1" /proc/[0-9]*/environ | cut -d / -f 3)
     test -n "$left" && kill -s $signal $left && test $signal = TERM && sleep 3
 done 2> /dev/null"""
-"""Lines of shell that end every program whose variable `STARTED_BY` is their argument. What `podman exec`
-started in a container runs on when podman is ended."""
+"""A shell script that kills every process whose `STARTED_BY` environment variable equals `$1`.
+
+A process started by `podman exec` keeps running when podman is killed.
+"""
 _LIMIT = 30
-"""Seconds that a look at a container may take."""
 
 
 class NotRunningError(Exception):
-    """The container is not there to run anything in; the text says why."""
+    """The container is not available for running programs."""
 
 
 class ContainerShell(Struct, frozen=True):
-    """A running container: `root` is its own `/`, `memory` a folder in it that is on no disk, and `command`
-    what a program that is to run in it is put after."""
+    """Access to a running container.
+
+    `root` is the container's `/`, `memory` is an in-memory directory inside it, and `command` is the prefix
+    that runs a program there.
+    """
 
     root: RootDir
     command: tuple[str, ...] = ()
     memory: str = "/dev/shm"  # noqa: S108 - reached by descriptor; every container has it
     end: tuple[str, ...] = ("true",)
-    """what ends the programs that were run in it so"""
+    """The command that kills the programs started through `command`."""
 
 
 ShellOpener = Callable[[str], AbstractContextManager[ContainerShell]]
-"""The inside of a container, by the name that it has in its module, while the `with` statement lasts. Raises
-`NotRunningError`."""
+"""A function that opens a container by its name in the module. Raises `NotRunningError`."""
 
 AssignmentShellOpener = Callable[[str, str], AbstractContextManager[ContainerShell]]
-"""The same, by assignment and container."""
+"""A `ShellOpener` that takes the assignment and the container name."""
 
 
 @contextmanager
 def enter_container(name: str, podman: Sequence[str] = ("podman",)) -> Iterator[ContainerShell]:
-    """The inside of the container that podman calls `name`; `podman` is the command with its own options."""
+    """Open the podman container `name`. `podman` is the podman command with its global options."""
     number = _number(name, podman)
     try:
         root = RootDir(Path(f"/proc/{number}/root"))
     except OSError:
         raise NotRunningError(f"the container {name} has just exited") from None
     with root:
-        # A number is given anew once its program ended. What was opened before it is still the container's
-        # now was the container's, and no stranger's.
+        # PIDs are reused. If the container still has this PID, the directory opened above belongs to it.
         if _number(name, podman) != number:
             raise NotRunningError(f"the container {name} has just been recreated")
         yield ContainerShell(
@@ -67,7 +69,7 @@ def enter_container(name: str, podman: Sequence[str] = ("podman",)) -> Iterator[
 
 
 def _number(name: str, podman: Sequence[str]) -> str:
-    """The first program of the container, by its number on this machine."""
+    """Return the host PID of the container's first process, or raise `NotRunningError`."""
     command = [*podman, "inspect", "--type=container", "--format={{.State.Pid}}", name]
     try:
         done = subprocess.run(

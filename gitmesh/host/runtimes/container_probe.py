@@ -1,6 +1,6 @@
-"""Tries a port of a container at the container's own address, once, within a few seconds in all.
+"""Probes a port at a container's own address once, with a total timeout.
 
-What answers is whoever runs in the container: a slow drip, endless text or broken TLS is a failed try.
+The response is untrusted: slow or endless output and broken TLS fail the probe.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck
 from gitmesh.host.runtimes.podman_state import ProbeResult
 
 LIMIT = 5.0
-"""So many seconds one try takes at most."""
 _LINE = 4096
-"""As many bytes of an answer are looked at."""
 _STATUS = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})(?: |\r|\n)")
 
 
 def listening_address(spec: ContainerSpec, port: int, own: str, node: str) -> str:
-    """Where a container listens: at its `own` address, if it has one. Software in the machine's own network
-    may do so at the `node`'s address alone."""
+    """Return the address at which to probe a container's port, preferring the container's own.
+
+    Software in the host network may listen only on the node's address.
+    """
     if spec.in_host_network:
         is_local = any(each.listens == port and each.reach == "local" for each in spec.publish)
         return "127.0.0.1" if is_local else node
@@ -31,7 +31,7 @@ def listening_address(spec: ContainerSpec, port: int, own: str, node: str) -> st
 
 
 def probe(check: HttpCheck | TcpCheck, address: str, limit: float = LIMIT) -> Health:
-    """Whether the port takes a connection and, for HTTP, answers with a status below 400."""
+    """Check that the port accepts a connection and, for HTTP, returns a status below 400."""
     deadline = time.monotonic() + limit
     try:
         with socket.create_connection((address, check.port), timeout=limit) as connection:
@@ -52,13 +52,13 @@ def still_responds(tried: ProbeResult) -> bool:
 
 def _ask(check: HttpCheck, connection: socket.socket, deadline: float) -> Health:
     if check.https:
-        # It is asked at its address, for which no certificate is made; whether it works is all that is asked.
+        # No certificate covers the container's address, and the probe only checks liveness.
         trusting = ssl.create_default_context()
         trusting.check_hostname = False
         trusting.verify_mode = ssl.CERT_NONE
         connection = trusting.wrap_socket(connection)
     with connection:
-        # As curl says it inside the container: software that knows its names may count the port in.
+        # Send the Host header that curl would send inside the container: allow lists may include the port.
         host = "localhost" if check.port == (443 if check.https else 80) else f"localhost:{check.port}"
         request = f"GET {check.path} HTTP/1.0\r\nHost: {host}\r\nUser-Agent: gitmesh\r\nAccept: */*\r\n\r\n"
         connection.settimeout(_left(deadline))
@@ -83,7 +83,7 @@ def _first_line(connection: socket.socket, deadline: float) -> bytes:
 
 
 def _left(deadline: float) -> float:
-    """The seconds that are left. Raises TimeoutError where none are."""
+    """Return the seconds until `deadline`, or raise TimeoutError if it has passed."""
     left = deadline - time.monotonic()
     if left <= 0:
         raise TimeoutError

@@ -1,4 +1,4 @@
-"""What containers are started with, for people and programs. No secret's value is touched for it. Pure."""
+"""Describes container settings for `gitmesh show` without reading any secret value. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gitmesh.host.runtimes.base import file_path, unit_of_job
 
 
 def settings_of(filled: FilledAssignment, names: Collection[str]) -> dict[str, dict[str, Json]]:
-    """These containers and jobs of an assignment, by name."""
+    """Return the settings of the assignment's containers and jobs in `names`, by name."""
     found = {name: _container(filled.id, name, each) for name, each in filled.containers.items()}
     for name, job in filled.jobs.items():
         settings = _container(filled.id, unit_of_job(name), job.container)
@@ -44,7 +44,7 @@ def _container(assignment: str, unit: str, container: FilledContainer) -> dict[s
 
 
 def as_text(assignment: str, containers: Mapping[str, Mapping[str, Json]]) -> Iterator[str]:
-    """The lines of what `settings_of` gives."""
+    """Yield the result of `container_settings` as lines of text."""
     for name, container in containers.items():
         yield f"{assignment}, {'job' if 'schedule' in container else 'container'} {name}"
         for key, value in container.items():

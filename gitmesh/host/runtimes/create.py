@@ -1,4 +1,4 @@
-"""Makes a node's runtime. Which there are, and which fits a machine, is in `host.node.runtime_table`."""
+"""Creates a node's runtime. `host.node.runtime_table` lists and detects the runtimes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gitmesh.host.runtimes.base import Runtime
 
 
 def runtime_of(root: RootDir, declaration: Declaration, values: Values, chosen: str | None) -> Runtime:
-    """The runtime that `/etc/gitmesh/node.yaml` names, else the one that fits the machine."""
+    """Return the runtime `chosen` in `/etc/gitmesh/node.yaml`, or by default the detected runtime."""
     runtime: Runtime = import_entry(RUNTIMES[chosen or detect_runtime(root.path)].factory)(
         root, declaration, values
     )

@@ -1,5 +1,8 @@
-"""What lies in a container's directories, held against its image before anything is stopped: no server starts
-on data that it can't read, wherever that came from, nor beside data that it would ignore (E6, G8)."""
+"""Checks a container's data against its image before anything is stopped (E6, G8).
+
+No server may start on data that it cannot read, whatever the data's source, or next to data that it would
+ignore.
+"""
 
 from __future__ import annotations
 
@@ -29,23 +32,22 @@ from gitmesh.host.node.expectations import has_marker, holds_anything, is_same_f
 from gitmesh.host.node.programs import ContainerError
 
 _LONGEST = 1024
-"""Bytes of a file that says a version."""
 _PROGRAM = re.compile(r"(?:^|[;&|\n]|\bexec |\.sh |sh -[a-z]*c )(?=\s*(?:\S*/)?([\w-]+)(?![\w./-]))")
-"""A word of a command line that is run, as `postgres` is not in `pg_dump -U postgres`."""
+"""A word in command position. It does not match `postgres` in `pg_dump -U postgres`."""
 _DEEPEST = 3
-"""So many folders deep data is looked for in a directory: `data/18/docker`."""
+"""Enough levels to find `data/18/docker`."""
 
 
 def check_data_versions(
     root: RootDir, filled: FilledAssignment, container: str, variables: Mapping[str, str]
 ) -> None:
-    """Raise `ContainerError` where the container would be started on data that it can't go on with.
-    `variables` are its image's own."""
+    """Raise `ContainerError` if the container could not read, or would ignore, its existing data.
+
+    `variables` are the image's environment variables.
+    """
     known = image_of(variables)
     variables = {**variables, **filled.containers[container].env}
-    with suppress(
-        OSError, PathEscapeError
-    ):  # what can't be read here is for those to say who place directories
+    with suppress(OSError, PathEscapeError):  # directory placement reports unreadable paths
         if known is not None:
             _check_version(root, filled, container, variables, known)
             _check_folder(root, filled, container, variables, known)
@@ -60,6 +62,7 @@ def _check_version(
     variables: Mapping[str, str],
     known: DatabaseImage,
 ) -> None:
+    """Raise `ContainerError` if the image's server version cannot read the data on disk."""
     folder = _on_node(root, filled, container, variables.get(known.folder) or known.usual)
     file = next((each for each in known.files if folder and root.exists(f"{folder}/{each}")), None)
     if folder is None or file is None:
@@ -84,7 +87,7 @@ def _check_folder(
     variables: Mapping[str, str],
     known: DatabaseImage,
 ) -> None:
-    """A database server that finds no data where it looks begins anew, and says nothing."""
+    """Raise `ContainerError` if the server would silently start empty while its data is elsewhere."""
     path = _looks_in(filled.containers[container], variables, known)
     if path is None:
         return
@@ -93,7 +96,7 @@ def _check_folder(
         return
     server = filled.containers[container]
     if folder is None and not (server.entrypoint or server.command or server_in(server.spec.image)):
-        return  # an image that is built upon the server's may start anything
+        return  # an image derived from the server's may run any program
     for name, found in _data_in_directories(root, filled, container, known.sign, folder):
         there = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
         raise ContainerError(
@@ -104,8 +107,11 @@ def _check_folder(
 
 
 def _looks_in(server: FilledContainer, variables: Mapping[str, str], known: DatabaseImage) -> str | None:
-    """Where in its container a server has its data. None where that is said in a way that is not read here,
-    and of a container that helps the server with the same image."""
+    """Return the server's data path inside its container.
+
+    Return None if the path is configured in an unsupported way, or if the container only runs a tool from the
+    server's image.
+    """
     line = " ".join((*server.entrypoint, *server.command))
     words = line.split()
     if words and not words[0].startswith("-") and {*_PROGRAM.findall(line)}.isdisjoint(known.programs):
@@ -127,9 +133,11 @@ def _looks_in(server: FilledContainer, variables: Mapping[str, str], known: Data
 def _data_in_directories(
     root: RootDir, filled: FilledAssignment, container: str, sign: str, folder: str | None
 ) -> Iterator[tuple[str, str]]:
-    """The folders with a server's `sign` in the directories that a container writes to, each after its
-    directory's name: in the directory of the `folder` in which it looks, since another may hold backups, and
-    without one in what it mounts. Left out is what only other containers have."""
+    """Yield (directory name, path) for each folder of the container that contains `sentinel`.
+
+    If the server's data `folder` is known, only its directory is searched, because others may hold backups.
+    Otherwise all writable mounts are searched. Paths that only other containers mount are skipped.
+    """
     own = [each.location for each in filled.containers[container].spec.mounts.values() if not each.read_only]
     others = [each.location for one in filled.containers.values() for each in one.spec.mounts.values()]
     apart = {
@@ -146,8 +154,11 @@ def _data_in_directories(
 
 
 def _goes_on(root: RootDir, filled: FilledAssignment, directory: FilledDirectory) -> bool:
-    """Whether a directory is to go on with what lies at its place. Not where `fresh` lets it begin anew now;
-    nor while its data is elsewhere or a folder too deep, for which those who place it have the command."""
+    """Return whether a directory is meant to keep using the data at its location.
+
+    It is not if `fresh` resets it now, or if its data is elsewhere or nested one level too deep. Directory
+    placement reports those cases with a fix.
+    """
     at, now_at = directory.location, _now_at(root, filled, directory.location)
     if now_at is None or not is_same_folder(root, now_at, at):
         return False
@@ -172,7 +183,7 @@ def _folders_with(root: RootDir, path: str, sign: str, depth: int) -> Iterator[s
 
 
 def cluster_versions(root: RootDir, location: str) -> set[str]:
-    """The major versions of PostgreSQL's clusters in a directory; none where it can't be read."""
+    """Return the major versions of the readable PostgreSQL clusters in a directory."""
     found = set()
     for folder in _folders_with(root, location, POSTGRESQL.sign, _DEEPEST):
         with suppress(OSError, PathEscapeError):
@@ -189,7 +200,7 @@ def _anew(filled: FilledAssignment, name: str) -> str:
 
 
 def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> None:
-    """Redis with an append-only file begins empty where there is none, and writes over the snapshot."""
+    """Raise `ContainerError` if Redis, lacking its append-only file, would overwrite a snapshot."""
     command = filled.containers[container].command
     first = (job.container.command for job in filled.jobs.values() if job.spec.schedule == "init")
     if not writes_append_only(command) or any(map(reads_snapshot, first)):
@@ -207,7 +218,7 @@ def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> 
 def _check_server_name(
     root: RootDir, filled: FilledAssignment, container: str, variables: Mapping[str, str]
 ) -> None:
-    """RabbitMQ calls the folder of its data after itself, and begins empty under another name."""
+    """Raise `ContainerError` if RabbitMQ would start empty because its data has another node name."""
     server = filled.containers[container]
     is_alone = server.spec.in_host_network
     hostname = socket.gethostname() if is_alone else server.hostname or container
@@ -219,7 +230,7 @@ def _check_server_name(
         return
     folder = _on_node(root, filled, container, base)
     found = list(_data_in_directories(root, filled, container, "msg_stores", folder))
-    # Whether a name has its domain is a setting, so that is left out.
+    # Ignore the domain, because a setting decides whether the name includes it.
     there = () if folder is None else root.entries(folder)
     own = (each for each in there if each.partition(".")[0] == name.partition(".")[0])
     if found and not any(root.exists(f"{folder}/{each}/msg_stores") for each in own):
@@ -232,13 +243,16 @@ def _check_server_name(
 
 
 def _on_node(root: RootDir, filled: FilledAssignment, container: str, path: str) -> str | None:
-    """Where a path of the container is on the node; of a directory that moves, where its data still is.
-    None while that is to be upgraded by hand, which `gitmesh.host.apply.placement.awaits_upgrade` sees to."""
+    """Return the host path that currently holds the data for a container path.
+
+    Return None if the path is not mounted or awaits a manual upgrade, which `host.apply.placement` handles.
+    """
     place = mounted_at(filled.containers[container], path)
     return None if place is None else _now_at(root, filled, place)
 
 
 def _now_at(root: RootDir, filled: FilledAssignment, place: str) -> str | None:
+    """Return `place`, its old path during a move on this node, or None if it awaits an upgrade."""
     for each in filled.directories.values():
         origin = each.moving
         if (
@@ -255,7 +269,7 @@ def _now_at(root: RootDir, filled: FilledAssignment, place: str) -> str | None:
 
 
 def mounted_at(container: FilledContainer, path: str) -> str | None:
-    """Where a path of the container is on the node; None where no folder of the node is mounted there."""
+    """Return the host path of a container path, or None if no host directory is mounted there."""
     mounts = container.spec.mounts
     above = innermost(path, mounts)
     if above is None or mounts[above].kind not in ("directory", "access"):
@@ -264,5 +278,5 @@ def mounted_at(container: FilledContainer, path: str) -> str | None:
 
 
 def _put(path: str, folder: str, other: str) -> str:
-    """A path in `folder` as it is in `other`."""
+    """Replace the prefix `folder` of `path` with `new_folder`."""
     return other.rstrip("/") + path[len(folder.rstrip("/")) :]

@@ -1,9 +1,9 @@
-"""Whether containers find names, by the way that they take: from within their network, at podman's server.
+"""Tests podman's DNS server from inside each container's network namespace.
 
-That server may have ended, another program may have its port, and a firewall may drop what comes to the
-machine. A container is as healthy as before, and finds neither its neighbours nor anything else.
+The server may have exited, another program may hold its port, or a firewall may drop the queries. A container
+then stays healthy but resolves no names.
 
-This module imports little: the glance before each pull uses it.
+Keep imports light: the idle-pull check uses this module.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ from enum import StrEnum
 from msgspec import Struct
 
 _NEW_NETWORK = 0x40000000
-"""CLONE_NEWNET: setns(2) enters the container's network, and none of its other namespaces."""
+"""The flag that makes setns(2) enter only the network namespace."""
 _TRIES, _LIMIT = 3, 1.0
-"""So often each is asked, and so many seconds all have for an answer."""
+"""The number of attempts, and the seconds that all lookups of an attempt share."""
 _HEADER = struct.Struct("!6H")
-"""Of a DNS message (RFC 1035): its id, its flags, how many questions and answers it has, and two more."""
+"""A DNS header (RFC 1035): ID, flags, question count, answer count and two more counts."""
 
 
 class DnsFailure(StrEnum):
-    """Why a name is not found, in the words that follow the server's address."""
+    """The reason for a failed lookup, worded to follow the server's address."""
 
     SILENT = "does not answer"
     FOREIGN = "does not know them"
 
 
 class Lookup(Struct, frozen=True):
-    """The container whose first process is `pid` asks `server` for its own `name`."""
+    """A query to `server` for a container's own `name`, from the network of process `pid`."""
 
     pid: int
     server: str
@@ -43,7 +43,7 @@ class Lookup(Struct, frozen=True):
 
 
 def failed_lookups(lookups: Iterable[Lookup]) -> dict[Lookup, DnsFailure]:
-    """Those that get no address. A container that has ended meanwhile has no trouble."""
+    """Return the lookups that yield no address, with reasons. Exited containers are skipped."""
     with ExitStack() as stack:
         waiting = {}
         for each in lookups:
@@ -58,8 +58,8 @@ def failed_lookups(lookups: Iterable[Lookup]) -> dict[Lookup, DnsFailure]:
 
 
 def _socket_of(pid: int) -> socket.socket:
-    """One in the network of that process, where it stays."""
-    import ctypes  # here, since a node without containers needs none of it
+    """Return a UDP socket that belongs to the network namespace of process `pid`."""
+    import ctypes  # lazy: a node without containers does not need it
 
     libc = ctypes.CDLL(None, use_errno=True)
     with ExitStack() as stack:
@@ -73,7 +73,7 @@ def _socket_of(pid: int) -> socket.socket:
 
 
 def _ask(sockets: Mapping[Lookup, socket.socket]) -> dict[Lookup, bool]:
-    """Of those that are answered, whether with an address."""
+    """Send every lookup once, and return for each response whether it contains an address."""
     answered = {}
     with selectors.DefaultSelector() as waiting:
         for each, one in sockets.items():
@@ -90,6 +90,6 @@ def _ask(sockets: Mapping[Lookup, socket.socket]) -> dict[Lookup, bool]:
 
 
 def _question(name: str) -> bytes:
-    """For the IPv4 address of a name."""
+    """Return a DNS query for the IPv4 address of `name`."""
     labels = b"".join(bytes([len(each)]) + each.encode() for each in name.split("."))
     return _HEADER.pack(1, 0x0100, 1, 0, 0, 0) + labels + b"\0" + struct.pack("!2H", 1, 1)

@@ -1,7 +1,7 @@
-"""Images are fetched by a service of their own beside the pull, which waits only for a short while.
+"""Downloads images in a separate systemd service, for which a pull waits only briefly.
 
-A layer may take longer than a pull may last. Fetched within it, it would begin anew each time, and no other
-change would reach the node.
+A layer may take longer than a pull is allowed to run. Inside the pull, the download would restart every time
+and block all other changes to the node.
 """
 
 from __future__ import annotations
@@ -16,19 +16,20 @@ from gitmesh.host.node.programs import ContainerError, last_line, run, state_of,
 from gitmesh.host.runtimes.units import PODMAN, description_lines
 
 PATIENCE = 45
-"""Seconds that a pull waits for all its images together: most come within that, and start in the same
-pull."""
+"""A pull's total wait for images. Most arrive within this time and start in the same pull."""
 _FOLDER = "run/gitmesh/downloads"
-"""In memory: what podman signs in with, what it said, and why the try before failed."""
+"""The in-memory directory for podman's auth file, its output and the last failure."""
 _LONGEST = "12h"
-"""A connection that hangs is not to keep an image away for ever."""
+"""The limit that keeps a hung connection from blocking an image forever."""
 _INHERITED = ("_proxy", "_PROXY", "SSL_CERT_DIR", "SSL_CERT_FILE", "CONTAINERS_CONF", "TMPDIR")
-"""The ends of variables that somebody may have given the pull's service for podman's sake."""
+"""Environment variables that an operator may have set on the pull's service for podman."""
 
 
 def download(root: RootDir, image: str, login: bytes, until: float) -> None:
-    """Have podman pull `image`, and wait for that until a time of the monotonic clock. Raises
-    `ContainerError`, also while it goes on."""
+    """Pull `image` in the background and wait until the monotonic `deadline`.
+
+    Raises `ContainerError` if the download failed or is still running.
+    """
     name = f"gitmesh-image-{hashlib.sha256(image.encode()).hexdigest()[:12]}"
     unit, files = f"{name}.service", f"{_FOLDER}/{name}"
     if state_of(unit) == "failed":
@@ -44,7 +45,7 @@ def download(root: RootDir, image: str, login: bytes, until: float) -> None:
         for end in ("said", "why"):
             root.remove(f"{files}.{end}")
     elif root.exists(f"{files}.why"):
-        # Until a try succeeds: a registry that does not answer takes minutes to fail each time.
+        # Report the failure until a retry succeeds: an unresponsive registry takes minutes to fail.
         raise ContainerError(f"podman pull: {root.read(f'{files}.why').decode()}", Reason.IMAGE_UNAVAILABLE)
     else:
         raise ContainerError(f"{image.partition('@')[0]} is being fetched by {unit}", Reason.AWAITS_IMAGE)
@@ -57,7 +58,7 @@ def _begin(root: RootDir, unit: str, files: str, image: str, login: bytes) -> No
         **dict(description_lines(f"fetches {image.partition('@')[0]}")),
         "Type": "oneshot",
         "TimeoutStartSec": _LONGEST,
-        # Not `truncate:`, which would empty it again for the command that follows.
+        # `truncate:` would empty the file again for the ExecStopPost command.
         "StandardError": f"append:/{files}.said",
         "ExecStopPost": f"/bin/rm -f /{files}.json",
     }
@@ -73,6 +74,7 @@ def _begin(root: RootDir, unit: str, files: str, image: str, login: bytes) -> No
 
 
 def _keep_why(root: RootDir, unit: str, files: str) -> None:
+    """Save the last error line of a failed download and reset its unit."""
     output = (root.read_if_there(f"{files}.said") or b"").decode(errors="replace")
     root.write(f"{files}.why", (last_line(output) or "the download was stopped").encode())
     systemctl("reset-failed", unit)

@@ -1,7 +1,7 @@
-"""A runtime that writes what would run and starts nothing: for `--root`, for tests, and for other engines.
+"""A runtime that writes files and starts nothing, for `--root`, tests and other engines.
 
-Beside a container's files it writes `<container>.json`, what would run, and `<container>.environment`, its
-environment as `NAME=value` lines, each literal to its end.
+Next to a container's files it writes `<container>.json` with the settings, and `<container>.environment` with
+literal `NAME=value` lines.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _SUFFIX = ".json"
 
 
 class FilesRuntime:
-    """See the module; a `Runtime`."""
+    """A `Runtime` that describes containers in files instead of running them."""
 
     starts_containers = False
     enter = None
@@ -43,7 +43,7 @@ class FilesRuntime:
         self._root = root
 
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
-        """The description and the environment of each container and job."""
+        """Return the description file and environment file of each container and job."""
         items: dict[str, RuntimeFile] = {}
         for name, container in filled.containers.items():
             items |= _items(filled.id, name, container, {})
@@ -55,11 +55,11 @@ class FilesRuntime:
         return items
 
     def prepare(self) -> list[str]:
-        """Nothing is mounted below a folder."""
+        """Return no warnings: this runtime mounts nothing for secrets."""
         return []
 
     def not_run(self, filled: FilledAssignment) -> tuple[str, ...]:
-        """Every job, and adapters that run in a container; the others reach their backend by its address."""
+        """Return all jobs and `exec` adapters. Other adapters reach their backend by address."""
         jobs = [f"job {name}" for name in filled.jobs]
         adapters = [
             f"adapter exec of {contract}"
@@ -69,7 +69,7 @@ class FilesRuntime:
         return (*jobs, *adapters)
 
     def observe(self, assignment: str) -> Mapping[str, str]:
-        """The containers described on disk, each with the identity its description says."""
+        """Return the identity in each description file, by container name."""
         found = {}
         for name in self._root.entries(f"{FILES}/{assignment}"):
             unit = name.removesuffix(_SUFFIX)
@@ -80,7 +80,7 @@ class FilesRuntime:
         return found
 
     def _described(self, path: str) -> str | None:
-        """The identity that a description says; None where somebody made it something else."""
+        """Return the identity in a description file, or None if the file is damaged."""
         try:
             document = json.loads(self._root.read(path))
         except (OSError, ValueError, RecursionError):
@@ -89,104 +89,105 @@ class FilesRuntime:
         return identity if isinstance(identity, str) else None
 
     def overruled(self, assignment: str) -> str:
-        """Nothing runs that anybody could stop."""
+        """Return "": there is no container to stop manually."""
         return ""
 
     def resume(self, assignment: str) -> None:
-        """Nothing runs."""
+        """Do nothing: no container runs."""
 
     def is_resumed(self, assignment: str, container: str) -> bool:
-        """Nothing runs."""
+        """Return False: no container runs."""
         return False
 
     def runs(self, assignment: str, container: str) -> bool:
-        """Nothing runs."""
+        """Return False: no container runs."""
         return False
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
-        """Nothing runs."""
+        """Return False: no container runs."""
         return False
 
     def fetch(self, filled: FilledAssignment, container: str) -> None:
-        """Nothing runs, and no image is needed."""
+        """Do nothing: no image is needed."""
 
     def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
-        """No image is here to tell."""
+        """Return root ownership: there is no image to inspect."""
         return OF_ROOT
 
     def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
-        """No image is here to copy from."""
+        """Do nothing: there is no image to copy from."""
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
-        """Nothing is started in another's place."""
+        """Do nothing: no container is replaced."""
 
     def reload_units(self) -> None:
-        """Nobody reads them."""
+        """Do nothing: there are no units."""
 
     def stop(self, assignment: str, container: str) -> None:
-        """Nothing runs; the description leaves with the other files."""
+        """Do nothing: the description is removed with the other files."""
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
-        """No job runs."""
+        """Do nothing: no job runs."""
 
     def awaits_job(self, filled: FilledAssignment, container: str) -> bool:
-        """No job runs."""
+        """Return False: no job runs."""
         return False
 
     def start(self, filled: FilledAssignment, container: str) -> None:
-        """Nothing is started; the description is in place."""
+        """Do nothing: the description is already written."""
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
-        """Nothing runs."""
+        """Do nothing: no container runs."""
 
     def refresh(self, filled: FilledAssignment, container: str) -> None:
-        """Nothing runs."""
+        """Do nothing: no container runs."""
 
     def reconnect(self, filled: FilledAssignment, container: str) -> str:
-        """Nothing runs."""
+        """Return "": there is no network to restore."""
         return ""
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
-        """Nothing runs."""
+        """Do nothing: no container runs."""
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
-        """Nothing runs that could fail."""
+        """Return the health of a container without a check: nothing runs that could fail."""
         return NOTHING_SAYS
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
-        """None runs."""
+        """Return no failures: no job runs."""
         return {}
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
-        """None runs."""
+        """Return no output: no job runs."""
         return ()
 
     def keep_trying(self, filled: FilledAssignment) -> None:
-        """None runs."""
+        """Do nothing: no container runs."""
 
     def catch_up(self, filled: FilledAssignment) -> None:
-        """None runs."""
+        """Do nothing: no job runs."""
 
     def remarks(self, filled: FilledAssignment) -> Iterable[str]:
-        """None runs."""
+        """Return no notes: no container runs."""
         return ()
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterable[Condition]:
-        """None runs."""
+        """Return no problems: no container runs."""
         return ()
 
     def snapshot(self) -> None:
-        """Nothing runs."""
+        """Return None: there is no running state to compare."""
 
 
 def create(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
-    """The runtime `files`."""
+    """Create the `files` runtime."""
     return FilesRuntime(root)
 
 
 def _items(
     assignment: str, unit: str, container: FilledContainer, more: Mapping[str, Json]
 ) -> dict[str, RuntimeFile]:
+    """Return the `.json` and `.environment` files of a container or job, by path."""
     where = f"{FILES}/{assignment}/{unit}"
     text = json.dumps({**_described(assignment, unit, container), **more}, indent=1, sort_keys=True) + "\n"
     mode = 0o400 if container.holds_login else 0o444
@@ -198,7 +199,7 @@ def _items(
 
 
 def _described(assignment: str, unit: str, container: FilledContainer) -> dict[str, Json]:
-    """What would run; of files and environment where they are, not what they say."""
+    """Return a container's settings, with the paths of its files instead of their contents."""
     spec = container.spec
     described: dict[str, Json] = {
         "image": spec.image,
@@ -211,7 +212,7 @@ def _described(assignment: str, unit: str, container: FilledContainer) -> dict[s
         "publish": codec.encode(spec.publish),
         "health": spec.health,
         "user": spec.user,
-        # A name that a recreated container keeps: some software finds its data by it.
+        # The hostname must survive recreation, because some software locates its data by it.
         "hostname": None if spec.in_host_network else container.hostname or unit,
         **spec.plain,
     }

@@ -1,4 +1,4 @@
-"""Jobs at `init` run beside the pull, which asks how they stand (`host.apply.start_rounds`)."""
+"""Runs init jobs in the background while the pull polls them (`host.apply.start_rounds`)."""
 
 from __future__ import annotations
 
@@ -7,16 +7,19 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, state_of, systemctl
 
 _BEGUN = "run/gitmesh/first-jobs"
-"""By its service, the digest of the assignment for which a pull began a job whose end none has seen."""
+"""One file per started job whose result no pull has seen yet, holding the assignment's digest."""
 
 
 class JobPendingError(ContainerError):
-    """A job is not done, and may soon be."""
+    """A job has not finished but may do so soon."""
 
 
 def run_first_job(root: RootDir, job: str, unit: str, digest: str, fresh: set[str]) -> None:
-    """Have the job run once for the assignment with that digest. `fresh` are the units that this pull began,
-    which it adds to. Raises `ContainerError`, also while it goes on: `JobPendingError` where it is fresh."""
+    """Start an init job once for this assignment digest, and raise `ContainerError` unless it succeeded.
+
+    `started_units` collects the units that this pull started. If such a unit is still running, the error is a
+    `JobPendingError`.
+    """
     begun = f"{_BEGUN}/{unit}"
     if root.read_if_there(begun) != digest.encode():
         systemctl("restart", "--no-block", unit)
@@ -32,5 +35,5 @@ def run_first_job(root: RootDir, job: str, unit: str, digest: str, fresh: set[st
 
 
 def job_running_message(job: str) -> str:
-    """Why a container has not started."""
+    """Return the message for a container that is waiting for an init job."""
     return f"the init job {job} is still running"

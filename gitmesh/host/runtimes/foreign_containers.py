@@ -1,6 +1,8 @@
-"""Containers that somebody else started on this machine. Nothing is started beside one on the same data or
-port. None is touched (G12) but those that a person here said may end: what takes their place goes on with
-their data (E6)."""
+"""Detects unmanaged containers, so that gitmesh starts nothing on their data or ports.
+
+They are never touched (G12) unless an operator allows a takeover on this node. The replacement then keeps
+their data (E6).
+"""
 
 from __future__ import annotations
 
@@ -27,15 +29,15 @@ from gitmesh.host.runtimes.installed_units import remove_handed_over_units
 from gitmesh.host.runtimes.takeover import load_takeovers, save_takeovers
 
 _DOCKER = Path("/run/docker.sock")
-"""There where docker's daemon runs, or systemd starts it for whoever asks."""
+"""The socket, which exists if Docker's daemon is running or is socket-activated."""
 _DOCKER_RUNS = Path("/run/docker.pid")
 
 
 def running_here(*, stopped: bool = False, wake: bool = True) -> tuple[RunningContainer, ...]:
-    """The containers that run here, or the `stopped` too: podman's, of who runs this, and docker's. Without
-    `wake` a docker that somebody has stopped stays so.
+    """Return the running containers of Docker and of the current user's podman.
 
-    Raises `ContainerError` where one of them can't be asked.
+    `stopped` includes stopped containers. Without `wake`, a stopped Docker daemon is not activated. Raises
+    `ContainerError` if an engine cannot be queried.
     """
     found: list[RunningContainer] = []
     for ask in (podman, _docker) if (_DOCKER if wake else _DOCKER_RUNS).exists() else (podman,):
@@ -45,18 +47,19 @@ def running_here(*, stopped: bool = False, wake: bool = True) -> tuple[RunningCo
 
 
 def _docker(*arguments: str) -> str:
-    """Nothing where there is no docker but something that speaks like it."""
+    """Run docker and return its output, which is empty if only a compatible socket exists."""
     return run("docker", *arguments).stdout
 
 
 def second_writers(
     assignments: Iterable[FilledAssignment], default_root: str, unit_of: Callable[[str, str], str]
 ) -> Iterator[Condition]:
-    """Where somebody runs an assignment's own software on its data once more, as `docker compose up` does
-    after a take-over. Only data that was placed outside the node's `default_root` has had another user.
+    """Yield a failure for each assignment whose data an unmanaged copy of its software also writes.
 
-    `unit_of` has the unit of an assignment's container. Before its first start it has none, and the other
-    container is the only one."""
+    This happens with `docker compose up` after a takeover. Only data outside `default_root` can have had
+    another user. `unit_of` returns a container's unit, or "" before its first start, when the unmanaged
+    container is the only writer.
+    """
     placed = [
         each
         for each in assignments
@@ -65,7 +68,7 @@ def second_writers(
     try:
         others = [each for each in running_here(wake=False) if not each.is_of_gitmesh] if placed else []
     except ContainerError:
-        return  # an engine's trouble is none of these assignments'
+        return  # an engine failure is not a failure of these assignments
     for filled in placed if others else ():
         units = {name: unit for name in filled.containers if (unit := unit_of(filled.id, name))}
         twins = [each for other in others if (each := _as_twin(filled, units, other))]
@@ -74,7 +77,7 @@ def second_writers(
                 f"{each.location} with the {each.it.engine} container {each.it.name}" for each in twins
             )
             rest = _rest_of_project(filled, [each.it for each in twins], others)
-            # All in one command: a restart beside any of them would be one more start on shared files.
+            # Use one command: a restart while any of them runs would start on shared files again.
             ends = " && ".join((*map(_end_twin, twins), *(_end_command(each) for each in rest)))
             message = (
                 f"shares {shared}, and two containers writing the same files corrupt them. If both ran, the "
@@ -88,8 +91,10 @@ def second_writers(
 def refuse_second_writer(
     filled: FilledAssignment, container: str, unit_of: Callable[[str, str], str], default_root: str
 ) -> None:
-    """Raise `ContainerError` where a start of the container would make it one of two on the same files. The
-    error names all that the assignment has to be rid of."""
+    """Raise `ContainerError` if starting the container would put two writers on the same files.
+
+    The error lists the conflicting containers of the whole assignment.
+    """
     alone = replace(filled, containers={container: filled.containers[container]})
     if any(second_writers([alone], default_root, unit_of)):
         for each in second_writers([filled], default_root, unit_of):
@@ -97,7 +102,7 @@ def refuse_second_writer(
 
 
 class _Twin(Struct, frozen=True):
-    """Somebody's container, which writes to the directory at `location` as that of the mesh's `unit` does."""
+    """An unmanaged container that writes to the same `location` as the mesh's `unit`."""
 
     it: RunningContainer
     location: str
@@ -105,6 +110,7 @@ class _Twin(Struct, frozen=True):
 
 
 def _as_twin(filled: FilledAssignment, units: Mapping[str, str], other: RunningContainer) -> _Twin | None:
+    """Return `other` as a second writer if it shares an image and a directory with one of `units`."""
     for name, unit in units.items():
         spec = filled.containers[name].spec
         if repository(spec.image) == repository(other.image):
@@ -118,7 +124,10 @@ def _as_twin(filled: FilledAssignment, units: Mapping[str, str], other: RunningC
 def _rest_of_project(
     filled: FilledAssignment, twins: Sequence[RunningContainer], others: Iterable[RunningContainer]
 ) -> list[RunningContainer]:
-    """What came back with the `twins`, and the assignment runs too: one of them may have its port."""
+    """Return other containers of the writers' Compose projects that run one of the assignment's images.
+
+    They may hold the assignment's ports.
+    """
     images = {repository(each.spec.image) for each in filled.containers.values()}
     projects = {each.project for each in twins if each.project}
     beside = (each for each in others if each.project in projects and each not in twins)
@@ -126,14 +135,17 @@ def _rest_of_project(
 
 
 def _end_twin(twin: _Twin) -> str:
-    """Beside the mesh's it is killed: a second PostgreSQL that shuts down leaves a checkpoint from which the
-    first never starts again. Alone it may save what it has. The command looks: a status may be old."""
+    """Return a command that kills the writer if the mesh's unit is active, or else stops it cleanly.
+
+    A second PostgreSQL that shuts down cleanly writes a checkpoint from which the first cannot start. The
+    command tests the unit itself, because the reported status may be outdated.
+    """
     hard, gentle = _end_command(twin.it, hard=True), _end_command(twin.it)
     return f"if systemctl is-active --quiet {shlex.quote(twin.unit)}; then {hard}; else {gentle}; fi"
 
 
 def _end_command(container: RunningContainer, *, hard: bool = False) -> str:
-    """Ends it for good."""
+    """Return a shell command that stops the container permanently. `hard` kills it."""
     name = shlex.quote(container.name)
     if container.engine == "docker":
         return f"docker update --restart=no {name} && docker {'kill' if hard else 'stop'} {name}"
@@ -141,7 +153,7 @@ def _end_command(container: RunningContainer, *, hard: bool = False) -> str:
 
 
 class ForeignContainers:
-    """What others run here, looked at once for a whole pull; of `mesh`, the mesh's id, nothing is one."""
+    """The running containers that lack the label of the mesh ID `mesh`, listed once per pull."""
 
     def __init__(self, root: RootDir, mesh: str) -> None:
         self._root = root
@@ -152,9 +164,11 @@ class ForeignContainers:
         return [each for each in running_here() if each.labels.get("gitmesh.mesh") != self._mesh]
 
     def check(self, filled: FilledAssignment, container: str) -> None:
-        """Raise `ContainerError` where one writes to the assignment's data, or has the container's port, and
-        nobody said that it may end; so too where the container would begin without the data of the compose
-        service that it was made of."""
+        """Raise `ContainerError` if an unmanaged container conflicts and no takeover is allowed.
+
+        It conflicts if it writes the assignment's data or holds the container's port, or if it is the
+        imported Compose service and the container would start without its data.
+        """
         for each in self._running:
             if _would_be_left_behind(filled, container, each) and each.id not in load_takeovers(self._root):
                 raise ContainerError(self._why_held(filled, container, each), Reason.AWAITS_TAKE_OVER)
@@ -168,11 +182,10 @@ class ForeignContainers:
                 )
 
     def end(self, filled: FilledAssignment, container: str) -> None:
-        """End those whose place it takes and that a person said may end, for good; their data stays. One that
-        has neither data nor a port is known by its image.
+        """Permanently stop the containers that this container is allowed to replace, keeping their data.
 
-        A kill may leave one that was stopped and is still there: what brings it back at a boot is gone first,
-        and it is taken away with the next.
+        A container without data or ports is matched by image. An interruption may leave a stopped container
+        behind. Its autostart is disabled first, and the next takeover removes it.
         """
         takeovers = load_takeovers(self._root)
         image = repository(filled.containers[container].spec.image)
@@ -189,7 +202,7 @@ class ForeignContainers:
         save_takeovers(self._root, {id_: engine for id_, engine in takeovers.items() if id_ not in ended})
 
     def _why_held(self, filled: FilledAssignment, container: str, same: RunningContainer) -> str:
-        """Where what runs has all of the assignment's directories, it was adopted."""
+        """Explain how to replace `predecessor`, suggesting adoption unless all directories are shared."""
         ours, command = {each.location for each in filled.directories.values()}, self._command(filled, same)
         if ours and ours <= {one for each in self._running for one in _held(filled, container, each)}:
             return f"the {same.engine} project {same.project} is still running; to replace it, run: {command}"
@@ -200,7 +213,7 @@ class ForeignContainers:
         )
 
     def _command(self, filled: FilledAssignment, first: RunningContainer) -> str:
-        """The take-over of `first`, the assignment's other predecessors, and what it has of that project."""
+        """Return the command that takes over `first`, its matching project peers and other predecessors."""
         images = {repository(each.spec.image) for each in filled.containers.values()}
         project = (each for each in self._running if first.project and each.project == first.project)
         rest = (
@@ -219,6 +232,7 @@ class ForeignContainers:
         return takeover_command(each for each in self._running if each.id in named)
 
     def _in_the_way(self, filled: FilledAssignment, container: str) -> Iterator[tuple[RunningContainer, str]]:
+        """Yield each conflicting unmanaged container with the first directory or port that it uses."""
         for each in self._running:
             resource = next(_held(filled, container, each), None)
             if resource is not None:
@@ -226,14 +240,14 @@ class ForeignContainers:
 
 
 def _stop(root: RootDir, container: RunningContainer) -> None:
-    """Stop it so that no boot starts it again."""
+    """Stop a container and prevent it from starting at boot."""
     unit = container.labels.get("PODMAN_SYSTEMD_UNIT")
     if unit is not None and "gitmesh.left" in container.labels:
         remove_handed_over_units(root, unit.rsplit(".", 2)[0])
         return
     if unit is not None:
-        # What a generator makes, as Quadlet does, stays away only masked; a file can only be disabled. Once
-        # systemd has read a mask it knows no more how the unit is stopped.
+        # A generated unit, such as Quadlet's, must be masked; a unit file can only be disabled. Reload last,
+        # because systemd forgets how to stop a unit once it reads the mask.
         if run("systemctl", "mask", "--no-reload", unit).returncode:
             systemctl("disable", unit)
         systemctl("stop", unit)
@@ -247,8 +261,11 @@ def _stop(root: RootDir, container: RunningContainer) -> None:
 
 
 def _remove(engine: str, id_: str) -> None:
-    """Docker's stays, stopped, where it has an anonymous volume: only by its container does compose find that
-    again, and does `docker volume prune` spare it. podman 4 can't keep one from starting at a boot."""
+    """Remove a stopped container, unless it is a Docker container with an anonymous volume.
+
+    Without the container, Compose cannot find that volume and `docker volume prune` deletes it. podman
+    containers are always removed, because podman 4 cannot disable their start at boot.
+    """
     if engine == "docker":
         volumes = run(
             engine, "container", "inspect", "--format={{range .Mounts}}{{.Name}} {{end}}", id_
@@ -260,18 +277,19 @@ def _remove(engine: str, id_: str) -> None:
 
 
 def _is_clash(filled: FilledAssignment, container: str, stranger: RunningContainer, resource: str) -> bool:
-    """Other software that only has the same port is no predecessor."""
+    """Return whether `foreign` is unrelated software on the same port rather than a predecessor."""
     image = filled.containers[container].spec.image
     is_port = all(resource != each.location for each in filled.directories.values())
     return is_port and repository(stranger.image) != repository(image)
 
 
 def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: RunningContainer) -> bool:
+    """Return whether `foreign` is the container's predecessor and its data would not be reused."""
     spec = filled.containers[container].spec
     if not is_same(stranger, module_of(filled.id), container, spec.image):
         return False
     ours = {each.location for each in filled.directories.values()}
-    # What only another container mounts is held against that one's predecessor.
+    # A directory that only another container mounts is compared with that container's predecessor.
     mounted = [each.location for each in spec.mounts.values() if not each.read_only]
     ours = {each for each in ours if holds_any(each, mounted)} or ours
     return not ours <= set(_held(filled, container, stranger)) if ours else bool(filled.spec.checks)
@@ -285,6 +303,7 @@ def _written(filled: FilledAssignment, stranger: RunningContainer) -> Iterator[s
 
 
 def _held(filled: FilledAssignment, container: str, stranger: RunningContainer) -> Iterator[str]:
+    """Yield the assignment's directories and the container's ports that `foreign` uses."""
     yield from _written(filled, stranger)
     for port in filled.containers[container].spec.publish:
         if any(_meet(port, *each) for each in _published(stranger)):
@@ -292,6 +311,7 @@ def _held(filled: FilledAssignment, container: str, stranger: RunningContainer) 
 
 
 def _published(stranger: RunningContainer) -> Iterator[tuple[int, str, str]]:
+    """Yield (port, protocol, address) for each port that `foreign` publishes."""
     for (_, protocol), published in stranger.ports.items():
         for each in published:
             yield each.port, protocol, each.address
@@ -303,5 +323,5 @@ def _meet(port: PublishSpec, number: int, protocol: str, address: str) -> bool:
 
 
 def takeover_command(containers: Iterable[RunningContainer]) -> str:
-    """The command, for the machine itself, that lets the mesh end containers when it takes their place."""
+    """Return the command, to be run on the node, that allows the mesh to replace `containers`."""
     return " ".join(("gitmesh pull", *(f"--take-over {shlex.quote(each.name)}" for each in containers)))

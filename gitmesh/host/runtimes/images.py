@@ -1,7 +1,7 @@
-"""Images, pulled by their digest: from a registry or its mirror, and as whom the mesh says.
+"""Pulls images by digest from a registry or its mirror, with the mesh's credentials.
 
-What was pulled here is remembered, and removed when no unit has named it for a while (G12): until then an
-earlier declaration can be put back without a registry.
+Pulled images are recorded, and removed once no unit has used them for a while (G12). Until then, a rollback
+needs no registry.
 """
 
 from __future__ import annotations
@@ -22,33 +22,33 @@ from gitmesh.host.runtimes.download import download
 
 _PULLED = "var/lib/gitmesh/images.json"
 KEPT = 14 * 86_400
-"""How long an image is kept that nothing needs, in seconds."""
 
 
 class PulledImage(Struct, frozen=True):
-    """An image that was pulled here: the names that podman got for it, and when it was needed last, in
-    seconds."""
+    """A pulled image's names in podman, and the Unix time at which it was last needed."""
 
     names: tuple[str, ...]
     needed: int
 
 
 class PulledImages(Struct, frozen=True):
-    """By the name that a declaration gives it."""
+    """The pulled images, by declared name."""
 
     images: Mapping[str, PulledImage] = field(default_factory=dict)
 
 
 def is_here(image: str) -> bool:
-    """Whether podman has it. Raises `ContainerError`."""
+    """Return whether podman has the image locally. Raises `ContainerError`."""
     return run("podman", "image", "exists", qualify_image(image)).returncode == 0
 
 
 def fetch(
     root: RootDir, declaration: Declaration, values: Values, image: str, now: int, until: float
 ) -> None:
-    """Have `image` here, by a time of the monotonic clock. Raises `ContainerError`, also while it still
-    comes."""
+    """Download `image` if it is missing, waiting until the monotonic `deadline`.
+
+    Raises `ContainerError` if the download failed or is still running.
+    """
     name = qualify_image(image)
     if is_here(image):
         return
@@ -57,11 +57,11 @@ def fetch(
     there = registry.mirror or host
     names = [_by_digest(there + name.removeprefix(host))]
     if there != host:
-        # Containers name it as their module does. No tag of the registry's is taken, which another digest of
-        # the same tag would take away again.
+        # Containers use the module's name for the image, not the mirror's. Use a tag of our own, because
+        # another digest could take over the registry's tag.
         repository, _, digest = _by_digest(name).partition("@sha256:")
         names.append(f"{repository}:gitmesh-{digest[:16]}")
-    # Remembered first, so that a killed pull leaves no image that nobody removes.
+    # Record the image first, so that it is cleaned up even if the pull is killed.
     _save(root, {**_pulled(root), name: PulledImage(tuple(names), now)})
     download(root, names[0], _login(declaration, values, there, registry), until)
     for more in names[1:]:
@@ -69,14 +69,13 @@ def fetch(
 
 
 def variables_of(image: str) -> dict[str, str]:
-    """The variables that an image which is here sets by itself. Raises `ContainerError`."""
+    """Return the environment variables that a local image sets. Raises `ContainerError`."""
     variables = json.loads(podman("image", "inspect", "--format={{json .Config.Env}}", qualify_image(image)))
     return {name: value for name, _, value in (each.partition("=") for each in variables or ())}
 
 
 def remove_unneeded(root: RootDir, needed: Collection[str], now: int) -> None:
-    """Remove images that were pulled here and that nothing has needed for long. One that somebody else gave a
-    name, or runs, stays."""
+    """Remove pulled images unused for the retention period, unless someone else tagged or runs them."""
     pulled = _pulled(root)
     last = {name: replace(each, needed=now) if name in needed else each for name, each in pulled.items()}
     for name, each in last.items():
@@ -88,19 +87,19 @@ def remove_unneeded(root: RootDir, needed: Collection[str], now: int) -> None:
 
 
 def remove_all(root: RootDir) -> None:
-    """The same for every image that was pulled here."""
+    """Remove all images that gitmesh pulled, unless someone else tagged or runs them."""
     remove_unneeded(root, (), max((each.needed for each in _pulled(root).values()), default=0) + KEPT)
 
 
 def _by_digest(image: str) -> str:
-    """A name without its tag, since the digest says it all."""
+    """Return `repository@digest` for an image reference."""
     tagged, _, digest = image.partition("@")
     folder, slash, last = tagged.rpartition("/")
     return f"{folder}{slash}{last.partition(':')[0]}@{digest}"
 
 
 def _pulled(root: RootDir) -> dict[str, PulledImage]:
-    """What is remembered; nothing where that is damaged, and then those images stay."""
+    """Return the pulled images by declared name. A damaged file counts as empty, so its images stay."""
     try:
         return dict(codec.decode(PulledImages, json.loads(root.read(_PULLED))).images)
     except (FileNotFoundError, ValueError, codec.DecodeError):
@@ -113,6 +112,7 @@ def _save(root: RootDir, pulled: Mapping[str, PulledImage]) -> None:
 
 
 def _login(declaration: Declaration, values: Values, there: str, registry: RegistrySpec) -> bytes:
+    """Return the content of podman's auth file. Raises `ContainerError` if the credential is pending."""
     if registry.credential is None:
         return b"{}"
     try:

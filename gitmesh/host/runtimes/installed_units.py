@@ -1,4 +1,4 @@
-"""The units of this mesh on the machine: read by systemd when they change, ended when they left."""
+"""Manages the mesh's installed systemd units: reloads changed units and stops removed units."""
 
 from __future__ import annotations
 
@@ -38,16 +38,16 @@ from gitmesh.host.runtimes.units import (
 )
 
 _READ = "run/gitmesh/units.json"
-"""The units as systemd read them last. A boot takes it away, after which systemd has read them all."""
+"""The change marks of the units that systemd last loaded. A reboot clears them and loads all units."""
 _MADE = re.compile(r"(.+)-(network|volume)\.service")
 _QUADLET = {"container": "{}.service", "network": "{}-network.service", "volume": "{}-volume.service"}
-"""What Quadlet makes of its files, by their ends."""
+"""The name of the service that Quadlet generates, by file extension."""
 _COMES_BACK = ("activating", "active", "deactivating")
-"""A container that ended by itself passes through each of these, and nobody has changed anything."""
+"""The states that an exited container's service passes through without any manual change."""
 
 
 class InstalledUnits:
-    """See the module. All methods raise OSError and `ContainerError`."""
+    """The mesh's systemd units on this node. All methods raise OSError and `ContainerError`."""
 
     def __init__(self, root: RootDir, owner: MeshOwner) -> None:
         self._root = root
@@ -55,31 +55,31 @@ class InstalledUnits:
 
     @cached_property
     def known(self) -> Mapping[str, podman_state.UnitState]:
-        """The units that systemd has of this mesh."""
+        """Return the state of each unit of this mesh that systemd knows, by name."""
         return podman_state.known_units(self._owner.name)
 
     def forget(self) -> None:
-        """Something was started or stopped, so that the next look is a new one."""
+        """Discard the cached unit states after a start or stop."""
         self.__dict__.pop("known", None)
 
     def restarts(self, unit: str) -> int:
-        """How often systemd started a service again by itself."""
+        """Return how often systemd has restarted a service automatically."""
         return self.known[unit].restarts if unit in self.known else 0
 
     def _state(self, unit: str) -> str:
-        """As `UnitState.active`; empty for a unit that systemd does not know."""
+        """Return the unit's ActiveState, or "" if systemd does not know the unit."""
         return self.known[unit].active if unit in self.known else ""
 
     def has_failed(self, unit: str) -> bool:
-        """Whether what a unit ran last ended with an error."""
+        """Return whether the unit's last run failed."""
         return self._state(unit) == "failed"
 
     def is_at_work(self, unit: str) -> bool:
-        """Whether a job runs, or is about to."""
+        """Return whether a job's service is running or queued."""
         return self._state(unit) == "activating"
 
     def starting(self, assignment: str) -> dict[str, str]:
-        """By container, the identity of those that ended and that systemd is about to start again."""
+        """Return the identity of each container whose service is active or restarting, by name."""
         found = {}
         prefix = f"{self._owner.unit(assignment)}."
         for unit, known in self.known.items():
@@ -91,7 +91,7 @@ class InstalledUnits:
         return found
 
     def overruled(self, assignment: str) -> str:
-        """What a person did that keeps a container of it from running as declared; empty where nothing."""
+        """Describe a manual change that blocks one of the assignment's containers, or return ""."""
         whys = [
             manual_changes.blocking_override(self._root, each, self.known[each])
             for each in self._containers(assignment)
@@ -99,15 +99,15 @@ class InstalledUnits:
         return next(filter(None, whys), "")
 
     def _containers(self, assignment: str) -> list[str]:
-        """Their services. Those of jobs have one part more."""
+        """Return the services of the assignment's containers. Job services have one more name part."""
         pattern = re.compile(rf"{re.escape(self._owner.unit(assignment))}\.[^.]+\.service")
         return [each for each in self.known if pattern.fullmatch(each) and self._files(each)]
 
     def edited(self, assignment: str) -> Iterator[str]:
-        """Everything else that a person did to its units."""
+        """Yield notes on manual changes to the assignment's units, such as drop-ins and stopped timers."""
         for unit, known in sorted(self.known.items()):
             if unit.startswith(f"{self._owner.unit(assignment)}."):
-                # The service of a job is down between its runs, whoever stopped the last one.
+                # A job's service is inactive between runs, so a manual stop is irrelevant.
                 override = (known.masked or unit.endswith(".timer")) and manual_changes.blocking_override(
                     self._root, unit, known
                 )
@@ -116,12 +116,12 @@ class InstalledUnits:
                 )
 
     def resume(self, assignment: str) -> None:
-        """Let pulls start again the containers of it that a person stopped, or is about to."""
+        """Allow pulls to start the assignment's containers after a past or imminent manual stop."""
         for unit in self._containers(assignment):
             manual_changes.record_resume(self._root, unit)
 
     def catch_up(self, job: str, at: str) -> None:
-        """Start a job that left a turn out, unless a person has stopped its timer."""
+        """Start a job that missed a scheduled run, unless its timer was stopped manually."""
         timer = f"{job.removesuffix('.service')}.timer"
         due = job_ended.is_overdue(self._root, job, at, time.time()) or job_ended.was_skipped(self._root, job)
         if due and self._runs(timer) and not self.is_at_work(job):
@@ -129,13 +129,13 @@ class InstalledUnits:
             self.forget()
 
     def keep_trying(self, unit: str) -> None:
-        """Start a service that is down, without a wait for it."""
+        """Start an inactive or failed service without waiting for it."""
         if self._state(unit) in ("inactive", "failed"):
             run("systemctl", "start", "--no-block", unit)
             self.forget()
 
     def is_broken(self, timer: str) -> bool:
-        """Whether a timer does not run though nobody said so, as where the machine lacks its time zone."""
+        """Return whether a timer is inactive without a manual stop, for example for a missing time zone."""
         return not self._is_held(timer) and not self._runs(timer) and bool(self._files(timer))
 
     def _is_held(self, unit: str) -> bool:
@@ -144,15 +144,15 @@ class InstalledUnits:
         )
 
     def image_of(self, name: str) -> str | None:
-        """The image that the unit of a container names."""
+        """Return the image in the unit of container `name`, or None if there is no unit."""
         return min(self._images(self._files(f"{name}.service")[:1]), default=None)
 
     def has(self, name: str) -> bool:
-        """Whether there is a unit for the container of that name, so that it was begun here before."""
+        """Return whether container `name` has a unit, which means that it was started here before."""
         return bool(self._files(f"{name}.service"))
 
     def _files(self, unit: str) -> list[str]:
-        """Where gitmesh has written a unit, the one that counts first."""
+        """Return the files that gitmesh wrote for a unit, highest precedence first."""
         quadlet = f"{QUADLETS}/{unit.removesuffix('.service')}.container"
         paths = (f"{ETC_UNITS}/{unit}", quadlet, f"{UNITS}/{unit}")
         return [each for each in paths if is_ours(self._root, each, self._owner.mesh)]
@@ -164,9 +164,9 @@ class InstalledUnits:
         return None
 
     def reload_units(self) -> None:
-        """Make systemd go by the files as they are now; it reads them only where one is new or gone.
+        """Install the boot unit and scripts, reload systemd if a unit file changed, and start timers.
 
-        What it ran by a unit that left is ended, with the network or the volume that it made.
+        Removed units are stopped, and their networks and volumes are deleted.
         """
         in_shell = (may_start, boot_secrets, job_ended, job_turn, jobs_again)
         scripts = {each.SCRIPT: each.TEXT.encode() for each in in_shell}
@@ -176,7 +176,7 @@ class InstalledUnits:
         install_manual(self._root)
         earlier = False
         for name in self._root.entries(ETC_UNITS):
-            # One that 0.1.0 wrote would count in the place of the new one.
+            # A unit that 0.1.0 wrote here would take precedence over the new unit.
             if (
                 name.startswith(f"{self._owner.name}.")
                 and self._files(name)[1:]
@@ -194,7 +194,7 @@ class InstalledUnits:
             self.forget()
         timers = sorted(each for each in units if each.endswith(".timer") and self.is_broken(each))
         for each in timers:
-            # One that does not start is told with its job, and holds up no other.
+            # A timer that fails to start is reported with its job and blocks no other timer.
             run("systemctl", "start", each)
             manual_changes.record_start(self._root, each)
             self.forget()
@@ -203,6 +203,7 @@ class InstalledUnits:
         return self._state(unit) == "active"
 
     def _read_anew(self, before: Iterable[str], units: set[str]) -> None:
+        """Reload systemd, then stop removed units and delete their networks and volumes."""
         systemctl("daemon-reload")
         gone = sorted({started_by(path) for path in before} - units - {""})
         for each in gone:
@@ -214,11 +215,12 @@ class InstalledUnits:
             run("podman", match[2], "rm", match[1])
 
     def _images(self, units: Iterable[str]) -> set[str]:
-        """The images that units name."""
+        """Return the images referenced in the given unit files."""
         texts = (self._root.read(path).decode() for path in units)
         return {found for text in texts for found in re.findall(r"[^\s=]+@sha256:[0-9a-f]{64}", text)}
 
     def _read(self) -> dict[str, list[int]] | None:
+        """Return the unit file marks saved at the last reload, or None if missing or damaged."""
         try:
             marks = json.loads(self._root.read(_READ))
         except (FileNotFoundError, ValueError):
@@ -226,7 +228,7 @@ class InstalledUnits:
         return marks if isinstance(marks, dict) else None
 
     def _marks(self) -> Iterator[tuple[str, list[int]]]:
-        """By path what changes with each file of this mesh's, and with the one that all have in common."""
+        """Yield (path, [inode, mtime]) for the mesh's unit files and the shared boot unit."""
         for path in (f"{ETC_UNITS}/{BOOT}", *unit_files(self._root, self._owner.mesh, self._owner.name)):
             there = self._root.stat(path)
             if there is not None and stat.S_ISREG(there.st_mode):
@@ -234,15 +236,17 @@ class InstalledUnits:
 
 
 def unit_files(root: RootDir, mesh: str = "", name: str = "") -> Iterator[str]:
-    """The files that gitmesh wrote for systemd: for the mesh with that id and name, or for any."""
+    """Yield the systemd files that gitmesh wrote, optionally only for the given mesh ID and name."""
     for folder in (UNITS, ETC_UNITS, QUADLETS, BOOTED):
         paths = (f"{folder}/{each}" for each in root.entries(folder) if each.startswith(name))
         yield from (each for each in paths if is_ours(root, each, mesh))
 
 
 def remove_handed_over_units(root: RootDir, name: str) -> None:
-    """End and remove the units that `gitmesh leave` handed over of the assignment whose units are called so:
-    a mesh has the machine again, and its units have the same names."""
+    """Stop and remove the units with prefix `name` that `gitmesh leave` left behind.
+
+    The node has joined a mesh again, and the new units have the same names.
+    """
     pattern = re.compile(rf"{re.escape(name)}(\.|-network\.service$)")
     paths = (
         f"{folder}/{each}"
@@ -266,7 +270,7 @@ def remove_handed_over_units(root: RootDir, name: str) -> None:
 
 
 def _boot() -> bytes:
-    """The service that every container's waits for: it runs the gitmesh that runs now."""
+    """Return the unit that restores secrets with the current gitmesh before any container starts."""
     unit = (
         *description_lines("secrets back into memory, before containers start"),
         ("RequiresMountsFor", "/var/lib/gitmesh"),
@@ -285,7 +289,7 @@ def _boot() -> bytes:
 
 
 def started_by(path: str) -> str:
-    """The unit that systemd has by a file; empty for one that only adds to another unit."""
+    """Return the name of the unit that a file defines, or "" for a drop-in."""
     folder, _, name = path.rpartition("/")
     if folder == QUADLETS:
         stem, _, end = name.rpartition(".")

@@ -1,8 +1,7 @@
-"""What systemd runs when a job has ended: a few lines of shell, which keep that it failed, or had to leave
-its turn out.
+"""Records failed and skipped job runs through a shell script that systemd runs after each job.
 
-systemd forgets that at a boot, and as soon as the job starts again. One that hangs each time would seem to be
-at work for ever.
+systemd forgets a result at boot and when the job starts again, so a job that always hangs would appear to be
+running forever.
 """
 
 from __future__ import annotations
@@ -19,9 +18,9 @@ _FAILED = f"{HOME}/failed-jobs"
 _SKIPPED = f"{HOME}/skipped-jobs"
 _RUNS = f"{HOME}/job-runs"
 _LONG = 3600
-"""From this interval on a job's last start is kept: systemd counts anew at each boot and each reload."""
+"""The shortest interval whose last start is recorded. systemd resets intervals at each boot and reload."""
 TIMEOUT = "timeout"
-"""What systemd calls the end of a service whose time was up."""
+"""systemd's result for a service that timed out."""
 TEXT = f"""\
 # gitmesh writes this file. systemd runs it with the name of a job and the containers beside it: once that
 # has run well, which sets no result, and once it is over.
@@ -44,42 +43,44 @@ test "$(cat "$failed" 2> /dev/null)" = "$SERVICE_RESULT" || printf %s "$SERVICE_
 
 
 def failure_result(root: RootDir, unit: str) -> str | None:
-    """In systemd's word, how the last run of a job that is over ended; None where that went well."""
+    """Return systemd's result for the job's last finished run, or None if the run succeeded."""
     blob = root.read_if_there(f"{_FAILED}/{unit}")
     return None if blob is None else blob.decode()
 
 
 def was_skipped(root: RootDir, unit: str) -> bool:
-    """Whether a job has not run since it left a turn out."""
+    """Return whether the job skipped a scheduled run and has not run since."""
     return root.exists(f"{_SKIPPED}/{unit}")
 
 
 def start_record_lines(unit: str, at: str) -> Iterator[tuple[str, str]]:
-    """The lines of a timed job's service that keep its start. It counts as left out until it has ended, so
-    that one which a power cut ended is made up for too."""
+    """Yield the service lines that record the start of a scheduled job.
+
+    A run counts as skipped until it finishes, so a run interrupted by a power cut is repeated.
+    """
     for folder in (_SKIPPED, _RUNS) if _interval(at) else (_SKIPPED,):
         yield "ExecStartPre", f"-+/usr/bin/install -D -m 644 /dev/null /{folder}/{unit}"
 
 
 def is_overdue(root: RootDir, unit: str, at: str, now: float) -> bool:
-    """Whether its interval is over since it started last, or since a pull first asked this."""
+    """Return whether the job's interval has elapsed since its last start, or since the first call."""
     if not _interval(at):
         return False
     last = root.stat(f"{_RUNS}/{unit}")
-    if last is None or last.st_mtime > now + _LONG:  # or a clock was ahead
+    if last is None or last.st_mtime > now + _LONG:  # never started, or the clock was ahead
         root.write(f"{_RUNS}/{unit}", b"")
         return False
-    return now - last.st_mtime > _interval(at) + 60  # its timer comes first
+    return now - last.st_mtime > _interval(at) + 60  # let the timer fire first
 
 
 def _interval(at: str) -> int:
-    """In seconds, where it is a long one; else 0."""
+    """Return the interval of an `every` schedule of at least an hour, or 0 for other schedules."""
     every = seconds(at.removeprefix("every ")) if at.startswith("every ") else 0
     return every if every >= _LONG else 0
 
 
 def forget_others(root: RootDir, units: Collection[str]) -> None:
-    """Keep nothing of jobs that are no more."""
+    """Delete the recorded results of all jobs that are not in `units`."""
     for folder in (_FAILED, _SKIPPED, _RUNS):
         for each in set(root.entries(folder)).difference(units):
             root.remove(f"{folder}/{each}")

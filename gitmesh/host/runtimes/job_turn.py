@@ -1,5 +1,7 @@
-"""What systemd asks before a timed job: a few lines of shell, which leave its turn out while somebody has
-stopped or paused a container of its assignment, as for a restore. A person may start it all the same."""
+"""A shell script that skips a scheduled job while a container of its assignment is stopped or paused.
+
+This protects restores, for example. A manual start of the job is not skipped.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,7 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.runtimes.units import PODMAN
 
 SCRIPT = f"{HOME}/job-turn"
-# Not by $TRIGGER_UNIT, which systemd 252 goes on setting once the timer has started a service.
+# $TRIGGER_UNIT is unusable: systemd 252 keeps setting it once the timer has started the service.
 TEXT = f"""\
 # gitmesh writes this file. systemd runs it with a job's timer and the containers beside the job.
 timer=$1 last=/run/$1.turn

@@ -1,10 +1,10 @@
-"""The units of an assignment's jobs: a service for each, and a timer where it runs at times.
+"""Generates a systemd service for each job, and a timer for each scheduled job. Pure.
 
-They are services that run podman whether or not the machine has Quadlet. A job at `init` has no timer: no
-container of its assignment starts before it is done, but those that it comes `after`. One that runs `in` a
-container can't come before it, and follows each of its starts. Pure.
+The services call podman directly, even if the node has Quadlet. An init job has no timer and must finish
+before the assignment's containers start, except those listed in its `after`. An init job that runs `in` a
+container runs after each start of that container instead.
 
-The format: docs/reference/configuration.md.
+The job format is described in docs/reference/configuration.md.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from gitmesh.host.runtimes.units import (
 
 
 def job_files(owner: MeshOwner, filled: FilledAssignment) -> Iterator[tuple[str, str, str]]:
-    """Of each job's units the path below the root, the text, and whose they are."""
+    """Yield (root-relative path, text, job unit name) for each job's service and timer."""
     for name, job in filled.jobs.items():
         unit = unit_of_job(name)
         path = f"{UNITS}/{owner.unit(filled.id, unit)}"
@@ -66,14 +66,14 @@ def _job(owner: MeshOwner, filled: FilledAssignment, name: str, job: FilledJob) 
     service.append(("TimeoutStartSec", job_timeout(job.spec.schedule, job.spec.spec.plain)))
     timed = job.spec.schedule != INIT
     containers = [owner.service(filled.id, each) for each in filled.containers if timed]
-    # A job of the host may have stopped them itself, for a backup, and that it failed then is to be told.
+    # A host job may stop the containers itself, for a backup, and its failure must still be reported.
     cut_off_by = () if job.spec.where == "host" else containers
     ended = " ".join((f"-+/bin/sh /{job_ended.SCRIPT}", called, *cut_off_by))
     service += job_ended.start_record_lines(called, job.spec.schedule) if timed else ()
     service += [("ExecStartPost", ended), ("ExecStopPost", ended)]
     if not timed and job.spec.where != "in":
         service.append(("RemainAfterExit", "yes"))
-        # A pull runs them one by one; at a boot systemd is asked for all at once.
+        # A pull runs init jobs in order, but at boot systemd starts them all at once.
         order = list(init_jobs(filled))
         unit += ordering_lines(job_unit(owner, filled.id, each) for each in order[: order.index(name)])
     if containers:
@@ -98,8 +98,10 @@ def _job(owner: MeshOwner, filled: FilledAssignment, name: str, job: FilledJob) 
 
 
 def _places(owner: MeshOwner, job: FilledJob) -> list[str]:
-    """The folders of the machine that a job uses: what it mounts, or what the machine's own program is told
-    of. One that runs `in` a container has that one's."""
+    """Return the host paths that a job mounts, or that a host job's command or environment mentions.
+
+    A job that runs `in` a container uses that container's paths.
+    """
     if job.spec.where != "host":
         return places_of(job.container)
     text = " ".join((*job.container.env.values(), *job.container.command))
@@ -107,7 +109,7 @@ def _places(owner: MeshOwner, job: FilledJob) -> list[str]:
 
 
 def _on_host(assignment: str, unit: str, job: FilledJob) -> Iterator[tuple[str, str]]:
-    """A program of the machine. systemd hands it its secret files, which are closed to its user."""
+    """Yield a host job's service lines. systemd passes in secret files, which its user cannot read."""
     credentials = {}
     for path in job.container.files:
         credentials[path] = path.rpartition("/")[2]
@@ -127,6 +129,7 @@ def _on_host(assignment: str, unit: str, job: FilledJob) -> Iterator[tuple[str, 
 
 
 def _in(container: str, unit: str, job: FilledJob) -> str:
+    """Return the `podman exec` command line that runs a job in an existing container."""
     options = [
         f"--env={name}={value}" for name, value in sorted({**job.container.env, STARTED_BY: unit}.items())
     ]
@@ -136,7 +139,7 @@ def _in(container: str, unit: str, job: FilledJob) -> str:
 
 
 def _like(owner: MeshOwner, assignment: str, name: str, job: FilledJob) -> Iterator[tuple[str, str]]:
-    """A container of its own, which is gone when the job is done. What it prints goes to the journal."""
+    """Yield the service lines that run a job in a temporary container and log to the journal."""
     unit = unit_of_job(name)
     networks = tuple(each.name for each in needs_of(owner, assignment, job.container) if each.is_network)
     options = options_of(
@@ -151,8 +154,10 @@ def _like(owner: MeshOwner, assignment: str, name: str, job: FilledJob) -> Itera
 
 
 def _timer(assignment: str, name: str, job: FilledJob) -> str:
-    """`every 5m` counts from the last start; a calendar's time that passed while the machine was off is made
-    up for."""
+    """Return a job's timer unit.
+
+    `every 5m` counts from the last start. A calendar run that was missed while the node was off runs later.
+    """
     schedule = job.spec.schedule
     if schedule.startswith("every "):
         every = schedule.removeprefix("every ")

@@ -1,8 +1,7 @@
-"""What systemd runs first at a container's start: a few lines of shell, which run its jobs at `init` again
-where somebody started it, as after a restore. They don't after a crash, nor where they have run since it
-went down, for a pull or for a neighbour.
+"""A shell script that reruns init jobs when a container is started manually, as after a restore.
 
-`PartOf=` and `StopPropagatedFrom=` would pass on each crash too, and so migrate every five seconds.
+Jobs are not rerun after a crash, or if a pull or another container has run them since the container stopped.
+`PartOf=` and `StopPropagatedFrom=` would propagate crashes too, and run migrations every five seconds.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from gitmesh.host.node.home import HOME
 
 SCRIPT = f"{HOME}/jobs-again"
-# Not by `ExecStopPost=`, which does not run for a service that is stopped between two tries.
+# `ExecStopPost=` is unusable: it does not run for a service that is stopped between two restarts.
 TEXT = """\
 # gitmesh writes this file. Before a container starts, systemd runs it with its service and the jobs that
 # come first. It works without gitmesh.
@@ -40,12 +39,11 @@ done
 
 
 def count_file(unit: str) -> str:
-    """Where the script notes how often systemd had restarted that service, below the root."""
+    """Return the root-relative file in which the script stores a service's restart count."""
     return f"run/{unit}.restarts"
 
 
 def jobs_again_lines(jobs: Sequence[str]) -> Iterator[tuple[str, str]]:
-    """The line of a container's service that these jobs come before. It never fails: the lines after it say
-    what holds the container back."""
+    """Yield the service line that reruns `jobs`. It never fails; later lines report a blocked start."""
     if jobs:
         yield "ExecStartPre", f"-+/bin/sh /{SCRIPT} %n {' '.join(jobs)}"

@@ -1,4 +1,4 @@
-"""How a container's service ended last, from the journal: by that run alone, and no older one."""
+"""Reads from the journal how a service's most recent finished run ended, ignoring older runs."""
 
 from __future__ import annotations
 
@@ -17,10 +17,9 @@ from gitmesh.host.node.programs import ERROR, run
 Entry = Mapping[str, Any]
 
 LINES = 5
-"""So many of the last lines of a container are told."""
 _ENTRIES = 200
-"""Room for a run that has just begun and is talkative, behind the one that ended."""
-# systemd's own messages, by their ids in its catalogue.
+"""Enough entries to reach the finished run behind a verbose run that has just started."""
+# Message IDs from systemd's catalogue.
 _STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
 _SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
@@ -29,17 +28,17 @@ _OVER = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
 _NO_CONTROLLER = re.compile(r"/(?:memory|cpu)\.[a-z.]+: no such file|cgroup controller `?(?:memory|cpu)")
-"""As runc and crun say it."""
+"""The errors of runc and crun for a missing cgroup controller."""
 _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 
 
 def last_run(unit: str) -> Health:
-    """Why the container of a service does not run. Raises `ContainerError`."""
+    """Return an unhealthy result that explains why a service is down. Raises `ContainerError`."""
     return ended(_journal(unit), unit)
 
 
 def last_run_seconds(unit: str) -> int | None:
-    """For how many seconds its last run went on; None where that is not known. Raises `ContainerError`."""
+    """Return the duration of the last finished run, or None if unknown. Raises `ContainerError`."""
     last = _last_ended(_journal(unit))
     if not last or _id(last[0]) != _STARTING:
         return None
@@ -48,7 +47,7 @@ def last_run_seconds(unit: str) -> int | None:
 
 
 def last_lines(unit: str) -> tuple[str, ...]:
-    """What a job wrote last in its last run. Raises `ContainerError`."""
+    """Return the last output lines of a job's last finished run. Raises `ContainerError`."""
     return _lines(each for each in _last_ended(_journal(unit)) if each.get("_PID") != "1")
 
 
@@ -64,8 +63,10 @@ def _journal(unit: str) -> list[Entry]:
 
 
 def journal_matches(names: Iterable[str]) -> list[str]:
-    """What has journalctl show all of these containers or jobs. `--unit` would miss the last words of a
-    program that ended before the journal could look up whose it was."""
+    """Return the journalctl arguments that select all entries of these containers or jobs.
+
+    `--unit` would miss the last output of a process that exited before the journal could identify its unit.
+    """
     fields = ("UNIT={}.service", "SYSLOG_IDENTIFIER={}", "CONTAINER_NAME={}")
     return [word for name in names for each in fields for word in ("+", each.format(name))][1:]
 
@@ -77,9 +78,9 @@ def _entries(output: str) -> Iterator[Entry]:
 
 
 def ended(entries: Sequence[Entry], unit: str) -> Health:
-    """What the newest run among these entries that is over ended with. Pure."""
+    """Return an unhealthy result that explains how the last finished run in `entries` ended. Pure."""
     last = _last_ended(entries)
-    # What a container writes does not come by the service's own output, so that it can't play podman.
+    # Container output uses another transport than the service's stdout, so it cannot impersonate podman.
     own = [_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
     errors = [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
     if errors and (lacking := _NO_ADDRESS.search(errors[-1])):
@@ -113,7 +114,7 @@ def _last_ended(entries: Sequence[Entry]) -> Sequence[Entry]:
 
 
 def _id(entry: Entry) -> str:
-    """Which of systemd's messages it is; empty for anybody else's."""
+    """Return the entry's message ID, or "" if systemd did not write the entry."""
     return str(entry.get("MESSAGE_ID", "")) if entry.get("_PID") == "1" else ""
 
 
@@ -128,7 +129,7 @@ def _how(last: Sequence[Entry]) -> str:
         return "after running out of memory"
     exits = [each for each in last if _id(each) == _EXITED]
     if not exits:
-        # systemd says no status where that counts as success: 0, and 137 and 143 as the unit has it.
+        # systemd logs no status for a success, which the unit defines as 0, 137 or 143.
         return "normally or was killed"
     status = str(exits[0].get("EXIT_STATUS", ""))
     if exits[0].get("EXIT_CODE") != "exited":
@@ -139,6 +140,6 @@ def _how(last: Sequence[Entry]) -> str:
 
 
 def _text(entry: Entry) -> str:
-    """The journal gives a list of bytes for what is not printable, and nothing for what is very long."""
+    """Return an entry's message. The journal gives bytes for unprintable text and omits very long text."""
     message = entry.get("MESSAGE")
     return bytes(message).decode(errors="replace") if isinstance(message, list) else str(message or "")

@@ -1,6 +1,6 @@
-"""What a person told systemd about the mesh's units. Their word stands, and is named.
+"""Detects manual systemd changes to the mesh's units, which gitmesh respects and reports.
 
-A stop counts until the unit is started or the machine boots, as with any other service.
+As with any service, a manual stop lasts until the unit is started or the node reboots.
 """
 
 from __future__ import annotations
@@ -15,21 +15,23 @@ from gitmesh.host.runtimes.podman_state import UnitState
 from gitmesh.host.runtimes.units import ETC_UNITS, is_ours
 
 _STOPPED = "run/gitmesh/stopped"
-"""By unit, who stopped it. The journal tells only that somebody did, and forgets that in time."""
+"""One file per unit that records who stopped it. The journal omits that, and its entries expire."""
 LEAVES = "gitmesh-leave"
-"""What `gitmesh leave` is called in the journal: the stops before its line were no person's."""
+"""The journal identifier of `gitmesh leave`. Stops before its entry were not manual."""
 _GITMESH, _PERSON, _RESUMED = b"gitmesh", b"person", b"resumed"
 _DOWN = ("inactive", "failed")
 _OTHER_START = re.compile(rb"^\s*ExecStart\s*=", re.MULTILINE)
 
 
 def blocking_override(root: RootDir, unit: str, known: UnitState) -> str:
-    """What keeps a unit from running as declared, with the command that ends that; empty where nothing does.
-    Raises OSError and `ContainerError`."""
+    """Describe the manual change that blocks a unit and how to undo it, or return "".
+
+    Raises OSError and `ContainerError`.
+    """
     if known.masked:
-        record_resume(root, unit)  # the stop came with the mask, and ends with it
+        record_resume(root, unit)  # the stop belongs to the mask, so unmasking lifts both
         return f"{unit} was masked manually; to resume, run: systemctl unmask {unit}"
-    # Started by that, a container would never be as declared, and each pull would make it anew.
+    # With another ExecStart the container never matches its declaration, so each pull would recreate it.
     other = [each for each in known.drop_ins if _starts_another(root, each)]
     if other or _is_replaced(root, unit, known):
         file = other[0] if other else known.fragment
@@ -43,29 +45,29 @@ def blocking_override(root: RootDir, unit: str, known: UnitState) -> str:
 
 
 def manual_additions(root: RootDir, unit: str, known: UnitState) -> Iterator[str]:
-    """What a person has changed of a unit that runs all the same."""
+    """Yield a note for each drop-in or replacement file of a unit."""
     yield from (f"the drop-in {each} extends {unit}" for each in known.drop_ins)
     if _is_replaced(root, unit, known):
         yield f"{known.fragment} replaces gitmesh's unit; to restore the unit, run: systemctl revert {unit}"
 
 
 def record_own_stop(root: RootDir, unit: str) -> None:
-    """The stop of that unit is gitmesh's, so that a pull starts it again."""
+    """Record that gitmesh stopped the unit, so that a pull may start it again."""
     root.write(f"{_STOPPED}/{unit}", _GITMESH)
 
 
 def record_resume(root: RootDir, unit: str) -> None:
-    """The stop of that unit was a person's and counts no more, so that a pull starts it again."""
+    """Record that the unit's manual stop is lifted, so that a pull may start it again."""
     root.write(f"{_STOPPED}/{unit}", _RESUMED)
 
 
 def is_resumed(root: RootDir, unit: str) -> bool:
-    """Whether that was recorded, and the unit has not run since."""
+    """Return whether the unit's manual stop was lifted and the unit has not run since."""
     return root.read_if_there(f"{_STOPPED}/{unit}") == _RESUMED
 
 
 def record_start(root: RootDir, unit: str) -> None:
-    """Whoever stopped it before, the next stop is another one."""
+    """Clear the record of who stopped the unit."""
     if root.exists(f"{_STOPPED}/{unit}"):
         root.remove(f"{_STOPPED}/{unit}")
 
@@ -82,6 +84,7 @@ def _starts_another(root: RootDir, drop_in: str) -> bool:
 
 
 def _is_stopped(root: RootDir, unit: str, known: UnitState) -> bool:
+    """Return whether an operator stopped the unit, and update the stop record."""
     file = f"{_STOPPED}/{unit}"
     if known.active not in _DOWN:
         record_start(root, unit)
@@ -92,7 +95,10 @@ def _is_stopped(root: RootDir, unit: str, known: UnitState) -> bool:
 
 
 def _last_job(unit: str) -> str:
-    """What systemd was asked last. A service is down also where something that it needs did not start."""
+    """Return the last systemd request for the unit: "start", "stop", "restart" or "".
+
+    This distinguishes a stopped service from a service whose dependency failed to start.
+    """
     run("journalctl", "--sync")
     kinds = (f"JOB_TYPE={each}" for each in ("start", "stop", "restart"))
     asked = ("journalctl", "--quiet", "--boot", "--lines=1", "--output=json", "_PID=1", f"UNIT={unit}")

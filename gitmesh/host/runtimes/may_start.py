@@ -1,9 +1,7 @@
-"""What systemd asks before it starts anything on a directory, whether or not gitmesh is there: a few lines of
-shell that hold the directory's marker against what the node expects (`core.model.marker`,
-`host.node.expectations`).
+"""A shell script that checks directory markers before systemd starts a service. Pure.
 
-A service that may not start is tried again every few seconds, and so starts by itself once its disk is back.
-Pure.
+It works without gitmesh; see `core.model.marker` and `host.node.expectations`. A refused service is retried
+every few seconds, so it starts automatically once its disk is back.
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.runtimes.unit_text import words
 
 SCRIPT = f"{HOME}/may-start"
-"""Where the lines are, below the root."""
+"""The root-relative path of the script."""
 TEXT = f"""\
 # gitmesh writes this file. Before a service starts, systemd runs it with each of its directories and
 # the folder of what is expected there. It works without gitmesh.
@@ -99,16 +97,18 @@ _PLAIN = re.compile(rb"[A-Za-z0-9:_.]")
 
 
 def start_condition_lines(folders: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """The line of a service that needs these directories, each with the folder of what is expected there."""
+    """Yield the service line that runs the guard. `folders` maps directories to expectation folders."""
     if folders:
         given = words(part for pair in folders.items() for part in (pair[0], f"/{pair[1]}"))
-        # As root, whoever the service runs as.
+        # `+` runs the script as root, regardless of the service's user.
         yield "ExecStartPre", f"+/bin/sh /{SCRIPT} {given}"
 
 
 def mounts_first(locations: Collection[str]) -> Iterator[tuple[str, str]]:
-    """Lines that have whatever is to be mounted on the way to these paths mounted first. Not
-    `RequiresMountsFor=`: a service that failed for it would not be tried again."""
+    """Yield unit lines that first mount every file system at or above `locations`.
+
+    `RequiresMountsFor=` is unusable: a service that fails because of it is not retried.
+    """
     above = {"/".join(parts[:end]) for each in locations for parts in (each.strip("/").split("/"),)
              for end in range(1, len(parts) + 1)}  # fmt: skip
     for path in sorted(above):
@@ -117,7 +117,7 @@ def mounts_first(locations: Collection[str]) -> Iterator[tuple[str, str]]:
 
 
 def mount_unit(path: str) -> str:
-    """What systemd calls the mount of a path, as `systemd-escape --path --suffix=mount` says it."""
+    """Return the name of a path's mount unit, like `systemd-escape --path --suffix=mount`."""
     escaped = "".join(
         "-" if each == "/" else each if _PLAIN.fullmatch(each.encode()) else _escaped(each)
         for each in path.strip("/")

@@ -1,12 +1,11 @@
-"""Lets a running container see a new file where one is mounted alone.
+"""Replaces a single-file mount in a running container.
 
-A mount of one file holds on to that file. What is written whole and renamed into its place is another file,
-and the container would see the old one for as long as it runs. So the new one is mounted in its stead,
-from outside, as the kernel allows since 5.12.
+A file mount is bound to the inode, so a container keeps seeing the old file after an atomic replacement. This
+module mounts the new file from outside, which Linux allows since 5.12.
 
-Writing into the old file would leave half of it after a kill, and mounting its folder would hide what the
-image has beside it. The price: it needs root, and for an instant between the two mounts the container sees
-the image's own file, or none.
+Writing in place could leave a partial file, and mounting the parent directory would hide the image's other
+files. Remounting needs root, and between the two mounts the container briefly sees the image's own file, or
+none.
 """
 
 from __future__ import annotations
@@ -17,21 +16,22 @@ import re
 from pathlib import Path
 
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
-"""These system calls have the same numbers on every architecture that Debian knows."""
+"""System call numbers, which are identical on every Debian architecture."""
 _CLONE, _CLOEXEC, _EMPTY_PATH, _FROM_EMPTY_PATH = 1, os.O_CLOEXEC, 0x1000, 4
 """OPEN_TREE_CLONE, OPEN_TREE_CLOEXEC, AT_EMPTY_PATH and MOVE_MOUNT_F_EMPTY_PATH of Linux's headers."""
 _NEW_MOUNTS, _DETACH = 0x00020000, 2 | 8
 """CLONE_NEWNS for setns(2); MNT_DETACH and UMOUNT_NOFOLLOW for umount2(2), which then follows no link."""
 _HERE = -100
-"""AT_FDCWD: a path is not relative to an open folder."""
 _READ_ONLY = (ctypes.c_uint64 * 4)(1, 8, 0, 0)
-"""A `struct mount_attr` that sets MOUNT_ATTR_RDONLY and clears MOUNT_ATTR_NOEXEC, which Debian's /run has:
-the file's mode alone says whether it can be run."""
+"""A `struct mount_attr` that sets MOUNT_ATTR_RDONLY and clears MOUNT_ATTR_NOEXEC.
+
+Debian mounts /run with `noexec`, but only the file's mode should decide whether it is executable.
+"""
 _GONE = "//deleted"
 
 
 def stale_mounts(pid: int) -> set[str]:
-    """The paths at which the container whose first process is `pid` sees a file that was replaced since."""
+    """Return the paths in the container of process `pid` whose mounted file was replaced on the host."""
     found = set()
     for line in Path(f"/proc/{pid}/mountinfo").read_text("utf-8", "surrogateescape").splitlines():
         _, _, _, source, target, *_ = line.split(" ")
@@ -41,7 +41,7 @@ def stale_mounts(pid: int) -> set[str]:
 
 
 def has_mounts(pid: int) -> bool:
-    """Whether that process still has mounts, which it loses as it ends."""
+    """Return whether process `pid` still has mounts. A process loses them as it exits."""
     try:
         return bool(Path(f"/proc/{pid}/mountinfo").read_bytes())
     except OSError:
@@ -49,12 +49,12 @@ def has_mounts(pid: int) -> bool:
 
 
 def _plain(path: str) -> str:
-    """A path of mountinfo, which writes blanks and backslashes as octal numbers."""
+    """Decode the octal escapes that mountinfo uses for whitespace and backslashes."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), path)
 
 
 def remount_file(pid: int, source: Path, target: str) -> None:
-    """Mount the file `source` of this machine, read-only, at `target` in the container. Raises OSError."""
+    """Mount the host file `source` read-only at `target` in the container of `pid`. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
     tree = _call(libc, _OPEN_TREE, _HERE, os.fsencode(source), _CLONE | _CLOEXEC)
     namespace, root = (
@@ -76,13 +76,16 @@ def remount_file(pid: int, source: Path, target: str) -> None:
 
 
 def _in_child(libc: ctypes.CDLL, tree: int, namespace: int, root: int, target: str) -> int:
-    """In a process of its own, since it enters the container's mounts for good; returns an errno, or 0."""
+    """Replace the mount at `target` with `tree`, and return an errno or 0.
+
+    Call this in a child process, because it enters the container's mount namespace permanently.
+    """
     if libc.setns(namespace, _NEW_MOUNTS):
         return ctypes.get_errno()
     try:
         os.fchdir(root)
         os.chroot(".")
-        # Nothing can be mounted over a file that is gone, so that for an instant the image's own is there.
+        # A deleted file cannot be mounted over, so unmount first. This briefly exposes the image's file.
         if libc.umount2(os.fsencode(target), _DETACH):
             return ctypes.get_errno()
         _call(libc, _MOVE_MOUNT, tree, b"", _HERE, os.fsencode(target), _FROM_EMPTY_PATH)

@@ -1,9 +1,9 @@
-"""Whether the firewall has the rules by which podman translates a container's addresses.
+"""Checks that podman's NAT rules are present in the firewall.
 
-A firewall that is loaded anew takes them with it. No probe tells that of a UDP port, or of a container's way
-out, so the rules are read: netavark's and CNI's in iptables, and netavark's table in nftables.
+A firewall reload deletes them. A probe cannot detect that for UDP ports or outbound traffic, so this module
+reads the rules of netavark and CNI in iptables, and netavark's table in nftables.
 
-This module imports little: the glance before each pull uses it.
+Keep imports light: the idle-pull check uses this module.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ _LISTINGS = (
     ("nft", "list", "table", "inet", "netavark"),
 )
 _DRIVER = Path("/run/containers/networks/firewall/firewall-driver")
-"""Where a netavark that has a choice notes it."""
+"""The file in which netavark records its firewall driver, if it supports several."""
 _MASQUERADED = re.compile(r"(?:-A POSTROUTING -s|ip saddr) ([\d./]+) (?:.*-j (?:NETAVARK|CNI)-|jump nv_)")
 _FORWARDED = re.compile(r"(?:--to-destination|dnat ip to) ([\d.]+):")
 
 
 class NatClient(Struct, frozen=True):
-    """A container in a network of podman's: its `address`, and whether it `publishes` a port."""
+    """A container in a podman network: its `address`, and whether it `publishes` a port."""
 
     address: str
     publishes: bool
 
 
 def without_rules(clients: Collection[NatClient]) -> set[NatClient]:
-    """Those whose rules are gone; none where podman is told to write none that could be read here."""
+    """Return the clients whose NAT rules are missing, or none if podman uses another firewall driver."""
     lacking = set(clients)
     for command in _LISTINGS:
         if lacking:
-            with suppress(ContainerError):  # it is not installed
+            with suppress(ContainerError):  # the tool is not installed
                 lacking = not_in(run(*command, limit=20).stdout, lacking)
     with suppress(OSError):
         if lacking and _DRIVER.read_text().strip() not in ("iptables", "nftables"):
@@ -49,7 +49,7 @@ def without_rules(clients: Collection[NatClient]) -> set[NatClient]:
 
 
 def not_in(listing: str, clients: Collection[NatClient]) -> set[NatClient]:
-    """Those for which a listing of rules lacks the way out, or the way in. Pure."""
+    """Return the clients that lack an outbound or inbound rule in a firewall listing. Pure."""
     subnets = [ip_network(each) for each in _MASQUERADED.findall(listing)]
     forwarded = set(_FORWARDED.findall(listing))
     return {

@@ -1,4 +1,4 @@
-"""A filled container as podman is to run it: its options, in podman's own words. Pure."""
+"""Translates a filled container into `podman run` options. Pure."""
 
 from __future__ import annotations
 
@@ -16,14 +16,16 @@ from gitmesh.host.fill.result import FilledContainer
 from gitmesh.host.runtimes.base import env_file_path, file_path, folder_path, hosts_path
 
 VOLUME = "volume:"
-"""What the location of a volume begins with."""
+"""The prefix of a mount location that refers to a volume."""
 _AS_UNDER_DOCKER = ("net.ipv4.ip_unprivileged_port_start=0", "net.ipv4.ping_group_range=0 65534")
-"""In its own network any user may listen at port 80, and ping: images count on that. A node that is a
-container itself knows no higher group."""
+"""Docker's defaults, which images rely on: any user may listen on port 80 and ping.
+
+The range ends at 65534 because a node that is itself a container has no higher group ID.
+"""
 
 
 class Options(Struct, frozen=True):
-    """What follows `podman run`: long options with their values, the image, and what runs in it."""
+    """The arguments of `podman run`: long options with their values, the image and the command."""
 
     options: tuple[tuple[str, str], ...]
     image: str
@@ -37,12 +39,14 @@ def options_of(
     networks: tuple[str, ...],
     volume: Callable[[str], str],
 ) -> Options:
-    """How a container, or a job `like` one, is run. `networks` are those it joins, by podman's name, and
-    `volume` tells that of a volume by its location."""
+    """Return the `podman run` arguments for a container or a `like` job.
+
+    `networks` are podman network names, and `volume` maps a volume's location to its podman name.
+    """
     spec = container.spec
     alone = spec.in_host_network
     options = [
-        # It is here before anything starts, and is pulled by nobody else, with no credential.
+        # gitmesh fetches the image beforehand. podman would pull it without credentials.
         ("pull", "never"),
         *_identity(unit, container, networks, alone),
         *(("env", f"{name}={value}") for name, value in sorted(container.env.items())),
@@ -60,7 +64,7 @@ def options_of(
 def _identity(
     unit: str, container: FilledContainer, networks: tuple[str, ...], alone: bool
 ) -> Iterator[tuple[str, str]]:
-    """Who it is, to itself and in its networks. A name that is kept: some software finds its data by it."""
+    """Yield network, hostname and user options. The hostname is stable, as data may be named after it."""
     if alone:
         yield "network", "host"
     else:
@@ -76,7 +80,7 @@ def _identity(
 
 
 def _files(assignment: str, unit: str, container: FilledContainer) -> Iterator[tuple[str, str]]:
-    """Its env-file, which podman reads, and each of its files, mounted at its path."""
+    """Yield the options that pass the container's env-file and mount its files."""
     if container.env_file is not None:
         yield "env-file", f"/{env_file_path(assignment, unit)}"
     yield "no-hosts", "true"
@@ -87,17 +91,17 @@ def _files(assignment: str, unit: str, container: FilledContainer) -> Iterator[t
     for path in single_files(container):
         file = container.files[path]
         name, value = _bind(f"/{file_path(assignment, unit, container, path)}", path, read_only=True)
-        # Debian mounts /run, where secrets lie, with `noexec`, and a bind mount would inherit that.
+        # Debian mounts /run, which holds secrets, with `noexec`, and a bind mount would inherit that.
         yield name, f"{value},exec" if file.secret and file.mode & 0o111 else value
 
 
 def has_mesh_hosts(container: FilledContainer) -> bool:
-    """Whether its /etc/hosts is the node's to write: podman takes no two mounts at one path."""
+    """Return whether gitmesh supplies /etc/hosts. podman rejects two mounts at one path."""
     return "/etc/hosts" not in (*container.files, *container.spec.mounts)
 
 
 def single_files(container: FilledContainer) -> list[str]:
-    """The paths of the files that are mounted alone."""
+    """Return the container paths of the files that are mounted individually."""
     return sorted(path for path in container.files if not in_folder(container.spec, path))
 
 
@@ -109,17 +113,17 @@ def _mount(path: str, mount: MountSpec, volume: Callable[[str], str]) -> tuple[s
 
 
 def _bind(source: str, path: str, read_only: bool) -> tuple[str, str]:
-    """A mount of what is there: podman refuses a source that is missing, and makes none."""
+    """Return the option that mounts `source` at `path`. podman rejects a missing source."""
     if ":" in source or ":" in path:
         return "mount", f"type=bind,source={source},destination={path}" + (",readonly" if read_only else "")
     return "volume", f"{source}:{path}" + (":ro" if read_only else "")
 
 
 def _health(spec: ContainerSpec) -> Iterator[tuple[str, str]]:
-    """The check that podman makes by itself: a command, or its image's own. Ports are tried from outside."""
+    """Yield the options for a command or image health check. Port checks run outside the container."""
     check = check_of(spec)
     if isinstance(check, CommandCheck):
-        # Of a list with one word podman makes a shell's command, and many an image has no shell.
+        # podman runs a one-word list through a shell, which many images lack.
         alone = len(check.command) == 1 and re.fullmatch(r"[\w./+-]+", check.command[0])
         yield "health-cmd", f"CMD {alone[0]}" if alone else json.dumps(check.command, ensure_ascii=False)
         yield "health-interval", f"{health_interval(spec)}s"
@@ -135,7 +139,7 @@ def _publish(port: PublishSpec) -> Iterator[tuple[str, str]]:
 
 
 def _plain(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
-    """What a module says in the words of podman, or nearly so."""
+    """Yield the options for module settings that map directly to podman, such as limits."""
     limits, stop = plain.get("limits", {}), plain.get("stop", {})
     if "memory" in limits:
         yield "memory", _size(limits["memory"])
@@ -162,5 +166,5 @@ def _plain(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
 
 
 def _size(size: Json) -> str:
-    """Bytes, or a number with its unit, as both podman and the kernel read it."""
+    """Format bytes, or a number with a unit, so that both podman and the kernel accept it."""
     return str(size).lower().removesuffix("b")

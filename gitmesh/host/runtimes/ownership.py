@@ -1,4 +1,4 @@
-"""A new directory whose module says no owner: its image tells whose it is, and what it begins with."""
+"""Derives the owner and initial content of a new directory from images, if its module sets no owner."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from gitmesh.host.node.programs import ContainerError, podman, run
 Ownership = tuple[Owner, int]
 """Owner and mode."""
 OF_ROOT: Ownership = ((0, 0), 0o755)
-"""What a directory gets where no image needs another owner or mode."""
+"""The default if no image needs another owner or mode."""
 
 
 def from_images(filled: FilledAssignment, location: str) -> Ownership:
-    """What the containers that write to the directory at `location` need of it. Root may write anywhere, so
-    the first that needs anything else counts. Their images are here. Raises `ContainerError`, OSError."""
+    """Return the owner and mode needed by the containers that write to `location`.
+
+    Root can write anywhere, so the first non-default result wins. The images must already be fetched. Raises
+    `ContainerError` and OSError.
+    """
     needs = (
         _from_image(qualify_image(each.spec.image), each.spec.user, path)
         for each in filled.containers.values()
@@ -38,8 +41,10 @@ def _from_image(image: str, user: str | None, path: str) -> Ownership:
 
 
 def populate(root: RootDir, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
-    """Make the directory at `location` a copy of the first folder with content that it would hide, as an
-    engine fills a new volume. Raises `ContainerError`, OSError."""
+    """Create `location` as a copy of the first non-empty image directory that its mount would hide.
+
+    Container engines fill new volumes this way. Raises `ContainerError` and OSError.
+    """
     for each in filled.containers.values():
         for path, mount in each.spec.mounts.items():
             if mount.location == location and not mount.read_only:
@@ -50,14 +55,14 @@ def populate(root: RootDir, filled: FilledAssignment, location: str, ownership: 
 
 
 def _has_content(image: RootDir, path: str) -> bool:
-    """Not behind a link, which would lead to the machine's own files."""
+    """Return whether the image has files in `path`. Symlinks could lead to the host and are ignored."""
     with suppress(OSError, PathEscapeError):
         return bool(image.entries(path))
     return False
 
 
 def _copy(source: str, root: RootDir, location: str, ownership: Ownership) -> None:
-    """Beside it first: half a copy would be taken for its content."""
+    """Copy `source` to `location` through a staging directory, so a partial copy is never used."""
     (owner, mode), staged = ownership, f"{location}.gitmesh-new"
     root.remove_tree(staged)
     root.make_directory(staged, 0o700)
@@ -78,7 +83,7 @@ def _step(*command: str) -> None:
 
 @contextmanager
 def _mounted(image: str) -> Iterator[RootDir]:
-    # Mounted and not run: many images have no program that could tell.
+    # Mount the image instead of running it, because many images have no tools to inspect files.
     folder = podman("image", "mount", image).strip()
     try:
         with RootDir(Path(folder)) as files:
@@ -88,26 +93,29 @@ def _mounted(image: str) -> Iterator[RootDir]:
 
 
 def _from_files(image: RootDir, user: str, path: str) -> Ownership:
-    """Of a directory at `path` in a container of `user`. One that starts as root may become anybody: then it
-    is as the image's own folder there, which is what a volume would be."""
+    """Return the owner and mode for a directory mounted at `path` in a container that runs as `user`.
+
+    A container that starts as root may switch to any user, so the image's directory decides, as for a volume.
+    """
     owner, mode = OF_ROOT
     with suppress(OSError, PathEscapeError):
         found = image.stat(path)
         if found is not None and stat.S_ISDIR(found.st_mode):
-            # Images open it to any user that they may be run as; here those would be the machine's users.
+            # Images allow writes by any user that they may run as, but here that would include host users.
             owner, mode = (found.st_uid, found.st_gid), found.st_mode & 0o775 | 0o700
     writer = _numbers(image, user or "0")
     return (writer if writer[0] else owner), mode
 
 
 def _numbers(image: RootDir, user: str) -> Owner:
+    """Return the user and group IDs of `user[:group]` in the image."""
     name, _, group = user.partition(":")
     uid, gid = _entry(image, "etc/passwd", name)
     return uid, _entry(image, "etc/group", group)[0] if group else gid
 
 
 def _entry(image: RootDir, file: str, name: str) -> tuple[int, int]:
-    """The number of a user or a group, which `name` may be itself, and that of a user's group."""
+    """Return (ID, primary group ID) for a name or number in the image's passwd or group `file`."""
     with suppress(OSError, PathEscapeError):
         for line in image.read(file).decode(errors="replace").splitlines():
             match line.split(":"):

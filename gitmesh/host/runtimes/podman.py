@@ -1,6 +1,6 @@
-"""Runs containers with podman under systemd, which keeps them up by itself, gitmesh there or not.
+"""Runs containers with podman under systemd, which keeps them running independently of gitmesh.
 
-Only what carries this mesh's mark is ever touched: a label in podman, a line in a unit's file (G12).
+Only containers and unit files that carry this mesh's label or header are touched (G12).
 """
 
 from __future__ import annotations
@@ -74,15 +74,15 @@ from gitmesh.host.runtimes.units import (
 )
 
 _RELOADED = "run/gitmesh/reloaded"
-"""By podman's id, the identity of containers that took changed files without being made anew."""
+"""The identities of containers that reloaded changed files without being recreated, by podman ID."""
 _IN_VAIN = "run/gitmesh/reconnected"
-"""By podman's id, the containers that stayed cut off when their rules were loaded anew."""
+"""The podman IDs of containers that stayed unreachable after a network reload."""
 _COMES_UP = 60
-"""How many seconds a pull waits for the health of a container that another comes `after`."""
+"""How long a pull waits for a container listed in `after` to become healthy."""
 
 
 class PodmanRuntime:
-    """See the module; a `Runtime`. `printer` is for a machine with Quadlet, or for one without."""
+    """The podman `Runtime`. `printer` renders units as Quadlet files or as plain services."""
 
     starts_containers = True
 
@@ -108,15 +108,15 @@ class PodmanRuntime:
         self._job_images: set[str] = set()
         self._foreign_containers = ForeignContainers(root, declaration.mesh)
         self._awaited: dict[tuple[str, str], float] = {}
-        """by assignment and container, until when its health is waited for"""
+        """The end of the wait for a dependency's health, by assignment and container."""
         self._first: dict[str, ContainerError | None] = {}
-        """by its service why a job at `init` is not done, once it was seen to"""
+        """The error of each init job that this pull handled, or None on success, by service."""
         self._fresh: set[str] = set()
-        """the services that this pull began as such jobs, or for them"""
+        """The init jobs and their dependencies that this pull started."""
 
     @property
     def enter(self) -> AssignmentShellOpener:
-        """As `Runtime.enter`: through podman."""
+        """Return the function that opens a container for `podman exec`."""
         return lambda assignment, container: enter_container(self._owner.unit(assignment, container))
 
     # --- files -----------------------------------------------------------------------------------------
@@ -126,16 +126,18 @@ class PodmanRuntime:
         return podman_files(self._owner, self._printer, self._declaration.addresses, filled)
 
     def prepare(self) -> list[str]:
-        """As `Runtime.prepare`."""
+        """Mount unswappable memory for secrets, and return a warning if that fails."""
         return keep_out_of_swap(self._root)
 
     def not_run(self, filled: FilledAssignment) -> tuple[str, ...]:
-        """Nothing: it runs everything that a declaration can say."""
+        """Return nothing: this runtime supports every job and adapter."""
         return ()
 
     def fetch(self, filled: FilledAssignment, container: str) -> None:
-        """Pull its image, unless it is here, and see that it can go on with the data there is. Before its
-        first start its data and ports have to be free."""
+        """Download the container's image if needed, and check that it can use the existing data.
+
+        Before the first start, also check that no unmanaged container uses the data or ports.
+        """
         image = filled.containers[container].spec.image
         self._fetch(image)
         self.fetch_for_jobs(filled)
@@ -144,7 +146,7 @@ class PodmanRuntime:
             self._foreign_containers.check(filled, container)
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
-        """As `Runtime.fetch_for_jobs`."""
+        """Download the images of jobs that declare their own."""
         for job in filled.jobs.values():
             if job.spec.where == "like" and job.spec.container is None:
                 self._job_images.add(qualify_image(job.spec.spec.image))
@@ -155,36 +157,39 @@ class PodmanRuntime:
         fetch(self._root, self._declaration, self._values, image, int(time.time()), self._images_until)
 
     def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
-        """As the files of its images tell."""
+        """Return the owner and mode that the assignment's images need for a new directory."""
         return from_images(filled, location)
 
     def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
-        """As `Runtime.populate`."""
+        """Create a missing directory from the image's content at the mount path, if there is any."""
         populate(self._root, filled, location, ownership)
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
-        """End what it takes the place of, before its first start here."""
+        """Stop the unmanaged containers that this container replaces, before its first start."""
         if not self._written_unit(filled.id, container):
             self._foreign_containers.end(filled, container)
 
     def _written_unit(self, assignment: str, container: str) -> str:
+        """Return the container's unit name, or "" if no unit is installed yet."""
         return unit if self._units.has(unit := self._owner.unit(assignment, container)) else ""
 
     def reload_units(self) -> None:
-        """Let systemd read its units anew, where one of them changed, came or left."""
+        """Reload systemd if a unit was added, changed or removed."""
         self._units.reload_units()
 
-    # --- what is there ---------------------------------------------------------------------------------
+    # --- current state ---------------------------------------------------------------------------------
 
     def observe(self, assignment: str) -> Mapping[str, str]:
-        """What runs, and what systemd is about to start again, each as it was declared when it was made. What
-        only lies there is as nobody declared it."""
+        """Return the identity of each running or restarting container, by name.
+
+        A stopped container gets an empty identity, which matches no declaration.
+        """
         found = [each for each in self._look() if each.assignment == assignment]
         lying = {each.container: "" for each in found if not each.runs}
         running = {each.container: self._identity(each) for each in found if each.runs}
-        # After a rename of the machine the same services run the containers of another assignment.
+        # After a node rename, the same services run containers labelled with the old assignment.
         names = {each.name for each in self._running()}
-        # Without its image systemd tries in vain, since only a pull fetches one.
+        # systemd cannot restart a container whose image is missing, because only a pull fetches images.
         starting = {
             name: identity
             for name, identity in self._units.starting(assignment).items()
@@ -193,22 +198,22 @@ class PodmanRuntime:
         if self._clashing is None:
             self._clashing = subnets.clashing_networks(self._declaration.hosts.values())
         if self._owner.unit(assignment) in self._clashing:
-            return dict.fromkeys(lying | starting | running, "")  # all have to leave that network
+            return dict.fromkeys(lying | starting | running, "")  # all must be recreated in a new network
         return lying | starting | running
 
     def overruled(self, assignment: str) -> str:
-        """As podman and systemd tell (`manual_changes`)."""
+        """Describe a manual pause, stop or override of the assignment and how to undo it, or return ""."""
         for each in self._look():
             if each.assignment == assignment and each.paused:
                 return f"{each.name} was paused manually; to resume, run: podman unpause {each.name}"
         return self._units.overruled(assignment)
 
     def resume(self, assignment: str) -> None:
-        """As `Runtime.resume`."""
+        """Allow the assignment's manually stopped containers to be started again."""
         self._units.resume(assignment)
 
     def is_resumed(self, assignment: str, container: str) -> bool:
-        """As `Runtime.is_resumed`."""
+        """Return whether the container's manual stop was lifted and it has not run since."""
         return manual_changes.is_resumed(self._root, self._owner.service(assignment, container))
 
     def _has_image(self, assignment: str, container: str) -> bool:
@@ -216,12 +221,15 @@ class PodmanRuntime:
         return image is None or is_here(image)
 
     def runs(self, assignment: str, container: str) -> bool:
-        """As `Runtime.runs`."""
+        """Return whether the container is running now."""
         return self._find(assignment, container) is not None
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
-        """As `Runtime.runs_on`: by what the container itself sees, since something may have been mounted over
-        the folder meanwhile."""
+        """Return whether a running container has the directory currently at `location` mounted.
+
+        This checks the container's own view, because something may have been mounted over the directory
+        since.
+        """
         for name, container in filled.containers.items():
             there = self._find(filled.id, name)
             for path, mount in container.spec.mounts.items():
@@ -235,7 +243,8 @@ class PodmanRuntime:
 
     def _look(self) -> tuple[PodmanContainer, ...]:
         if self._booting:
-            # What starts between this look and the end of the pull would have an old unit and new files.
+            # A container that starts between this listing and the end of the pull would mix an old unit with
+            # new files.
             self._booting = False
             await_starts(self._owner.name)
         if self._containers is None:
@@ -246,24 +255,24 @@ class PodmanRuntime:
         return [each for each in self._look() if each.runs]
 
     def _forget(self) -> None:
-        """Something was started or stopped, so that the next look is a new one."""
+        """Discard the cached container and unit state after a start or stop."""
         self._containers = self._closer = self._nameless = self._ruleless = None
         self._units.forget()
 
     def _find(self, assignment: str, container: str) -> PodmanContainer | None:
-        """The container, if it runs."""
         mine = (assignment, container)
         there = (each for each in self._running() if (each.assignment, each.container) == mine)
         return next(there, None)
 
     def _identity(self, running: PodmanContainer) -> str:
+        """Return the identity recorded at the container's last reload, or else at its creation."""
         reloaded = self._root.read_if_there(f"{_RELOADED}/{running.id}")
         return running.identity if reloaded is None else reloaded.decode()
 
-    # --- doing -----------------------------------------------------------------------------------------
+    # --- actions ---------------------------------------------------------------------------------------
 
     def stop(self, assignment: str, container: str) -> None:
-        """Stop its service, and take away what was not the service's."""
+        """Stop the container's service, and remove any instance that the service did not manage."""
         there = [
             each for each in self._look() if (each.assignment, each.container) == (assignment, container)
         ]
@@ -277,7 +286,7 @@ class PodmanRuntime:
             self._root.remove(f"{_IN_VAIN}/{each.id}")
 
     def awaits_job(self, filled: FilledAssignment, container: str) -> bool:
-        """As `Runtime.awaits_job`."""
+        """Start the container's init jobs, and return whether a running job is worth waiting for."""
         jobs = first_jobs(filled, container)
         with suppress(ContainerError, OSError):
             if jobs:
@@ -292,7 +301,7 @@ class PodmanRuntime:
             self._clashing = None
 
     def start(self, filled: FilledAssignment, container: str) -> None:
-        """Start its service, which makes the container; systemd waits until it runs."""
+        """Run the init jobs, then start the container's service and wait until the container runs."""
         refuse_second_writer(filled, container, self._written_unit, self._declaration.root)
         self._make_network(filled, container)
         for job in first_jobs(filled, container):
@@ -301,7 +310,7 @@ class PodmanRuntime:
         self._begin("start", self._owner.service(filled.id, container))
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
-        """Restart its service, after a start that is under way. That runs its jobs at `init` again."""
+        """Wait for any start in progress, then restart the service, which reruns its init jobs."""
         refuse_second_writer(filled, container, self._written_unit, self._declaration.root)
         unit = self._owner.service(filled.id, container)
         for job in first_jobs(filled, container):
@@ -319,8 +328,10 @@ class PodmanRuntime:
         manual_changes.record_start(self._root, unit)
 
     def _do_first(self, filled: FilledAssignment, job: str, *, patient: bool) -> bool:
-        """Run a job at `init`, once for all containers that are started now. Where `patient`, one that may
-        soon be done is no failure, and returns True."""
+        """Run an init job once per pull, and return False on success or raise `ContainerError`.
+
+        With `allow_pending`, return True instead of raising if the job may finish soon.
+        """
         unit = job_unit(self._owner, filled.id, job)
         if unit not in self._first:
             self._first[unit] = None
@@ -341,15 +352,17 @@ class PodmanRuntime:
         return False
 
     def _comes_up(self, filled: FilledAssignment, container: str) -> bool:
-        """Start a container that a job needs; whether it is healthy by now."""
+        """Start a container that a job needs, and return whether it is healthy yet."""
         if (name := self._owner.unit(filled.id, container)) not in self._fresh:
             self.start(filled, container)
             self._fresh.add(name)
         return self._is_healthy(filled, container)
 
     def _awaits_those_before(self, filled: FilledAssignment, container: FilledContainer) -> None:
-        """Wait for the health of those that it comes `after`, once in a pull however many need it. It starts
-        all the same after a while: the other one's health may need it."""
+        """Wait for the containers in `after` to become healthy, with one deadline for each per pull.
+
+        A timeout is not an error, because a dependency's health may itself depend on this container.
+        """
         for each in started_before(filled, container):
             if filled.containers[each].spec.health:
                 end = self._awaited.setdefault((filled.id, each), time.monotonic() + _COMES_UP)
@@ -360,12 +373,12 @@ class PodmanRuntime:
         self._forget()
         if self.health(filled, container).state is HealthState.HEALTHY:
             return True
-        # By itself podman tries only twice a minute.
+        # Trigger the check now: podman runs it only twice a minute.
         run("podman", "healthcheck", "run", self._owner.unit(filled.id, container))
         return False
 
     def refresh(self, filled: FilledAssignment, container: str) -> None:
-        """Mount anew each of its files that was written since it was made."""
+        """Remount each of the container's files that was replaced on the host."""
         self.fetch_for_jobs(filled)  # a job's image may change alone, and the next boot needs it
         there = self._find(filled.id, container)
         if there is None:
@@ -376,15 +389,18 @@ class PodmanRuntime:
                 if path in outdated:
                     mounts.remount_file(there.pid, self._root.path / source, path)
         except OSError:
-            # One that has ended meanwhile gets its files when it starts again, and its own reason is told.
+            # An exited container gets its files at the next start, and its exit is reported separately.
             if mounts.has_mounts(there.pid):
                 raise
             self._forget()
 
     def reconnect(self, filled: FilledAssignment, container: str) -> str:
-        """Load the networks of all containers anew, which starts their name server too: those that publish
-        nothing have lost their way out as well. That cuts their connections, so it is not done again for one
-        that it did not help."""
+        """Restore the container's NAT rules or DNS. Return the name of the restored part, or "".
+
+        All networks are reloaded, because containers without published ports lose outbound access too. A
+        reload restarts the DNS server and drops connections, so it is not repeated for a container that it
+        did not fix.
+        """
         there = self._find(filled.id, container)
         if there is None:
             return ""
@@ -396,7 +412,7 @@ class PodmanRuntime:
             return ""
         if not self._reconnected:
             self._reconnected = True
-            # It fails for a container in the machine's own network, and goes on with the others.
+            # podman fails for containers in the host network but continues with the others.
             run("podman", "network", "reload", *(each.id for each in self._running()))
             self._forget()
             if not self._lost(filled, there):
@@ -405,8 +421,10 @@ class PodmanRuntime:
         return ""
 
     def _lost(self, filled: FilledAssignment, there: PodmanContainer) -> str:
-        """What a container lacks of podman's network. A stranger at the name server's port would make podman
-        fail halfway, and leave it with none."""
+        """Return the name of the part of podman's network that the container has lost, or "".
+
+        Another program on the DNS port is ignored: a reload would fail halfway and leave no network at all.
+        """
         clients = podman_state.nat_clients(self._inspected())
         if self._ruleless is None:
             self._ruleless = without_rules(clients.values())
@@ -417,10 +435,11 @@ class PodmanRuntime:
         return "podman's name server" if silent and podman_state.has_name_server() else ""
 
     def _blocked(self, spec: ContainerSpec, there: PodmanContainer) -> list[Address]:
+        """Probe the container's published ports, and return those whose traffic does not reach it."""
         ports = forwarded_ports(spec, self._declaration.address)
         replies = probe_ports(ports)
         self._published |= replies
-        # podman takes the rules of a container that has just ended away before it gives up its ports.
+        # When a container exits, podman removes its rules before releasing its ports.
         if all(each is Reply.OPEN for each in replies.values()) or not mounts.has_mounts(there.pid):
             return []
         with self._looking:
@@ -428,7 +447,7 @@ class PodmanRuntime:
         return blocked_ports(replies, ports, address)
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
-        """Show it its new files, tell its program, and keep that it runs as declared now."""
+        """Remount changed files, send the reload signal or command, and record the new identity."""
         self.refresh(filled, container)
         there = self._find(filled.id, container)
         if there is None:
@@ -444,10 +463,10 @@ class PodmanRuntime:
     # --- health ----------------------------------------------------------------------------------------
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
-        """One look: by the check that its module names, then at the ports that it publishes."""
+        """Run the module's health check once, then probe the container's published ports."""
         unit = self._owner.service(filled.id, container)
         spec = filled.containers[container].spec
-        # Whoever comes first looks for all.
+        # The first thread fills the cache for all others.
         with self._looking:
             there = self._find(filled.id, container)
             restarts = self._units.restarts(unit)
@@ -465,14 +484,14 @@ class PodmanRuntime:
         up = int(time.time()) - there.since
         before = last_run_seconds(unit) if restarts and SETTLED <= up < health_timeout(spec) else None
         if before is not None and up > 2 * before:
-            restarts = 0  # it has long outlived its last try: what ended it is mended
+            restarts = 0  # it has run much longer than last time, so the cause of the crash is fixed
         health = self._own_health(spec, there, up, restarts)
         if health.works:
             dead = ", ".join(f"{address}:{port}" for address, port in self._blocked(spec, there))
             why = f"traffic to {dead} does not reach the container"
             return Health(HealthState.UNHEALTHY, why, Reason.PORT_BLOCKED) if dead else health
         if restarts and up < SETTLED:
-            return last_run(unit)  # it keeps ending, and this look fell between two ends
+            return last_run(unit)  # a crash loop, observed between two exits
         if up >= health_timeout(spec) or there.tried == HealthState.UNHEALTHY:
             return replace(health, reason=Reason.UNHEALTHY)
         return replace(health, lines=last_run(unit).lines) if restarts else health
@@ -491,7 +510,7 @@ class PodmanRuntime:
         return health_from_uptime(up, restarts, health_timeout(spec))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
-        """As their last ends were kept; one that comes before a container fails that one's start too."""
+        """Return the failure message of each job by name. A failed init job also fails the start."""
         found = {}
         for name, job in filled.jobs.items():
             unit, at = job_unit(self._owner, filled.id, name), job.spec.schedule
@@ -513,17 +532,17 @@ class PodmanRuntime:
         return found
 
     def keep_trying(self, filled: FilledAssignment) -> None:
-        """As `Runtime.keep_trying`; each try runs the jobs that come first."""
+        """Start the assignment's inactive services, so that systemd retries them and their init jobs."""
         for name in filled.containers:
             self._units.keep_trying(self._owner.service(filled.id, name))
 
     def catch_up(self, filled: FilledAssignment) -> None:
-        """As `Runtime.catch_up`."""
+        """Start the assignment's jobs that missed a scheduled run."""
         for name, job in filled.jobs.items():
             self._units.catch_up(job_unit(self._owner, filled.id, name), job.spec.schedule)
 
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
-        """What a person did to its units, and a check that podman does not make."""
+        """Yield notes on manual unit changes and on image health checks that podman does not run."""
         yield from self._units.edited(filled.id)
         for name, container in filled.containers.items():
             there = self._find(filled.id, name) if container.spec.health == "image" else None
@@ -534,8 +553,10 @@ class PodmanRuntime:
                 )
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
-        """Names that are not found, a firewall before public ports or before the containers' way out, and
-        a second writer of data. Of other ports their consumers tell."""
+        """Yield DNS failures, second writers, and firewalls that block public ports or outbound traffic.
+
+        Consumers report other blocked ports.
+        """
         node = self._declaration.node
         nameless = sorted(self._without_names().keys() & {each.id for each in running})
         if nameless:
@@ -552,11 +573,11 @@ class PodmanRuntime:
         yield from second_writers(running, self._declaration.root, self._written_unit)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
-        """As the journal has them."""
+        """Return the last output lines of a job from the journal."""
         return last_lines(job_unit(self._owner, filled.id, job))
 
     def snapshot(self) -> PodmanSnapshot:
-        """As `Runtime.snapshot`."""
+        """Return the state that this pull observed, for the next pull to compare."""
         clients = podman_state.nat_clients(self._inspected())
         return PodmanSnapshot(
             mesh=self._owner.mesh,
@@ -585,7 +606,7 @@ class PodmanRuntime:
         return podman_state.lookups(self._running(), self._inspected())
 
     def _without_names(self) -> Mapping[str, DnsFailure]:
-        """By assignment, why its containers find none."""
+        """Return the DNS failure of each assignment whose containers cannot resolve names."""
         if self._nameless is None:
             lookups = self._lookups()
             found = failed_lookups(lookups.values())
@@ -594,10 +615,10 @@ class PodmanRuntime:
 
 
 def with_quadlet(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
-    """The runtime `quadlet`."""
+    """Create the `quadlet` runtime."""
     return PodmanRuntime(root, declaration, values, quadlet)
 
 
 def with_services(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
-    """The runtime `podman`: services that run podman themselves."""
+    """Create the `podman` runtime, whose services call podman directly."""
     return PodmanRuntime(root, declaration, values, systemd)

@@ -1,5 +1,8 @@
-"""What podman and systemd say is there of a mesh: one look at each serves a whole pull, and the next one can
-tell by it whether anything is other than it was (`host.pull.glance`)."""
+"""Queries podman and systemd for the mesh's state.
+
+One query of each serves a whole pull. The next pull compares the result to detect changes
+(`host.pull.glance`).
+"""
 
 from __future__ import annotations
 
@@ -22,11 +25,11 @@ if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json
 
 AT_ONCE = 16
-"""So many containers are tried at the same time: one that hangs holds up no other."""
+"""The number of concurrent probes, so that a hung container does not delay the others."""
 
 
 class PodmanContainer(Struct, frozen=True):
-    """A container, as podman tells."""
+    """A container as listed by `podman ps`."""
 
     id: str
     name: str
@@ -34,32 +37,31 @@ class PodmanContainer(Struct, frozen=True):
     container: str
     identity: str
     runs: bool
-    """else it ended, or was never started: a power cut leaves such"""
+    """False if the container exited or never started, for example after a power cut."""
     pid: int
     since: int
-    """when it was started, in seconds"""
+    """The start time in Unix seconds."""
     tried: str
-    """what podman's own check of it says: starting, healthy, unhealthy, or nothing"""
+    """The result of podman's health check: starting, healthy, unhealthy, or empty."""
     paused: bool = False
-    """by `podman pause`"""
 
 
 class UnitState(Struct, frozen=True):
-    """A unit that systemd knows."""
+    """The state of a systemd unit."""
 
     active: str
-    """active, activating, inactive, failed, …"""
+    """The ActiveState, such as active, activating, inactive or failed."""
     restarts: int
-    """how often systemd started it again by itself"""
+    """The number of automatic restarts."""
     masked: bool = False
     fragment: str = ""
-    """the file that it goes by"""
+    """The path of the unit file in effect."""
     drop_ins: tuple[str, ...] = ()
-    """those that add to it alone, or to the mesh's"""
+    """The drop-ins specific to this unit or to the mesh's units."""
 
 
 class ContainerDetails(Struct, frozen=True):
-    """What only a closer look tells of a container; it has no `address` in the machine's own network."""
+    """Details from `podman inspect`. A container in the host network has no `address`."""
 
     address: str = ""
     gateway: str = ""
@@ -68,7 +70,7 @@ class ContainerDetails(Struct, frozen=True):
 
 
 class ProbeResult(Struct, frozen=True):
-    """A port of a container that was tried. `path` is what was asked for by HTTP, and empty by TCP alone."""
+    """A container port that a health check probed. `path` is empty for a TCP check."""
 
     address: str
     port: int
@@ -77,7 +79,7 @@ class ProbeResult(Struct, frozen=True):
 
 
 class PodmanSnapshot(Struct, frozen=True):
-    """What a pull saw of a mesh with that label, whose units begin with `name`."""
+    """The state that a pull observed for the mesh with ID `mesh` and unit prefix `name`."""
 
     mesh: str
     name: str
@@ -87,16 +89,16 @@ class PodmanSnapshot(Struct, frozen=True):
     published: tuple[PortProbe, ...] = ()
     lookups: tuple[Lookup, ...] = ()
     public: bool = False
-    """whether anybody outside the mesh is to reach a container, and the firewall let them"""
+    """Whether a container has a public port, which the firewall allowed."""
     bridged: bool = False
-    """whether a container is in a network of podman's, and the firewall let it out"""
+    """Whether a container uses a podman network, whose outbound traffic the firewall allowed."""
     translated: tuple[NatClient, ...] = ()
-    """the containers that had podman's rules in the firewall"""
+    """The containers whose NAT rules were present."""
     job_images: tuple[str, ...] = ()
-    """jobs' own images, which no container keeps from being pruned"""
+    """The images used only by jobs, which no container protects from pruning."""
 
     def still(self) -> bool:
-        """Whether all of it is so now. Raises `ContainerError`."""
+        """Return whether containers, units, network and health are unchanged. Raises `ContainerError`."""
         if containers(self.mesh) != self.containers or known_units(self.name) != self.units:
             return False
         if (
@@ -109,7 +111,7 @@ class PodmanSnapshot(Struct, frozen=True):
             return False
         if not self.answered:
             return True
-        # Here, since a node without such containers need not load them.
+        # Lazy, because a node without port checks does not need these modules.
         from concurrent.futures import ThreadPoolExecutor
 
         from gitmesh.host.runtimes.container_probe import still_responds
@@ -119,7 +121,7 @@ class PodmanSnapshot(Struct, frozen=True):
 
 
 def containers(mesh: str) -> tuple[PodmanContainer, ...]:
-    """The containers that carry the mesh's label. Raises `ContainerError`."""
+    """Return the containers that carry the mesh's label. Raises `ContainerError`."""
     output = podman("ps", "--all", f"--filter=label=gitmesh.mesh={mesh}", "--format=json")
     return tuple(
         _container(each) for each in json.loads(output or "[]") if "gitmesh.container" in each["Labels"]
@@ -135,7 +137,7 @@ def _container(entry: Mapping[str, Json]) -> PodmanContainer:
         assignment=labels.get("gitmesh.assignment", ""),
         container=labels["gitmesh.container"],
         identity=labels.get("gitmesh.identity", ""),
-        # podman goes on saying so where its monitor was killed with the container.
+        # podman still reports "running" if its monitor was killed with the container.
         runs=entry["State"] == "running" and Path(f"/proc/{entry['Pid']}").exists(),
         pid=entry["Pid"],
         since=entry["StartedAt"],
@@ -145,7 +147,7 @@ def _container(entry: Mapping[str, Json]) -> PodmanContainer:
 
 
 def known_units(name: str) -> dict[str, UnitState]:
-    """The units whose names begin with the mesh's `name`, by name. Raises `ContainerError`."""
+    """Return the state of each unit prefixed with the mesh's `name`. Raises `ContainerError`."""
     shown = systemctl(
         "show",
         "--all",
@@ -156,7 +158,7 @@ def known_units(name: str) -> dict[str, UnitState]:
     for block in shown.strip().split("\n\n"):
         fields = dict(line.partition("=")[::2] for line in block.splitlines())
         if "Id" in fields:
-            # Between two tries a service is inactive while its start waits for that of its network.
+            # Between restarts, a service is inactive while it waits for its network service.
             queued = fields.get("Job") and fields.get("ActiveState") == "inactive"
             active = "activating" if queued else fields.get("ActiveState", "")
             drop_ins = tuple(each for each in fields.get("DropInPaths", "").split() if f"/{name}." in each)
@@ -168,12 +170,12 @@ def known_units(name: str) -> dict[str, UnitState]:
 
 
 def inspect_containers(containers: Iterable[PodmanContainer]) -> dict[str, ContainerDetails]:
-    """Each by podman's id. Raises `ContainerError`."""
+    """Return the details of each container, by podman ID. Raises `ContainerError`."""
     ids = [each.id for each in containers]
     if not ids:
         return {}
     found = {}
-    # It fails for one that has ended meanwhile, and tells of the others all the same.
+    # podman fails if a container has just exited, but still prints the others.
     for each in json.loads(run("podman", "container", "inspect", *ids).stdout or "[]"):
         networks = (each["NetworkSettings"].get("Networks") or {}).values()
         address, gateway = next(
@@ -187,13 +189,15 @@ def inspect_containers(containers: Iterable[PodmanContainer]) -> dict[str, Conta
 
 
 def nat_clients(closer: Mapping[str, ContainerDetails]) -> dict[str, NatClient]:
-    """By podman's id, the containers that need its rules in the firewall."""
+    """Return the containers that need NAT rules, by podman ID."""
     return {id_: NatClient(each.address, each.publishes) for id_, each in closer.items() if each.gateway}
 
 
 def lookups(running: Sequence[PodmanContainer], closer: Mapping[str, ContainerDetails]) -> dict[str, Lookup]:
-    """By assignment, what one of its containers would ask podman's name server. Where there is none, podman
-    gives containers the machine's own, and one that has no neighbour lacks nothing."""
+    """Return one test query to podman's DNS server for each assignment that depends on it.
+
+    Without that server, podman uses the host's resolver, which is enough for a single container.
+    """
     found = {}
     for each in running:
         gateway = closer.get(each.id, ContainerDetails()).gateway
@@ -205,12 +209,12 @@ def lookups(running: Sequence[PodmanContainer], closer: Mapping[str, ContainerDe
 
 @cache
 def has_name_server() -> bool:
-    """Whether podman has one for its networks, in a place where it looks for that."""
+    """Return whether podman can find and use its DNS server, aardvark-dns."""
     places = ("/usr/local/libexec", "/usr/local/lib", "/usr/libexec", "/usr/lib")
     return any(Path(each, "podman/aardvark-dns").exists() for each in places) and _is_netavark()
 
 
 def _is_netavark() -> bool:
-    """A podman that came from version 3 goes on with CNI."""
+    """Return whether podman uses netavark. An installation upgraded from version 3 keeps CNI."""
     chosen = Path("/var/lib/containers/storage/defaultNetworkBackend")
     return not chosen.exists() or chosen.read_text() != "cni"

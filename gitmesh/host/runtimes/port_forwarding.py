@@ -1,7 +1,7 @@
-"""Whether the ports that a container publishes lead to it, by the way that its consumers take.
+"""Checks that published ports reach their container along the path that consumers use.
 
-A firewall that is loaded anew takes podman's rules with it. The container is as healthy as before at its own
-address, and nobody reaches it.
+A firewall reload deletes podman's rules. The container then stays healthy at its own address but is
+unreachable.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from gitmesh.host.node.port_probe import Address, Reply, probe_ports
 
 
 def forwarded_ports(spec: ContainerSpec, node: str) -> dict[Address, int]:
-    """By where consumers connect, the TCP port in the container that this leads to; `node` is the machine's
-    private address. Nothing is forwarded to a container in the machine's own network."""
+    """Return the container's TCP port for each published address. `node` is the node's private address.
+
+    Nothing is forwarded to a container in the host network.
+    """
     if spec.in_host_network:
         return {}
     return {
@@ -29,21 +31,21 @@ def forwarded_ports(spec: ContainerSpec, node: str) -> dict[Address, int]:
 def blocked_ports(
     replies: Mapping[Address, Reply], ports: Mapping[Address, int], container: str
 ) -> list[Address]:
-    """Those of the published `ports` that do not lead to the address `container`, given their `replies`.
+    """Return the published `ports` that, judging by `replies`, do not reach the address `container`.
 
-    podman listens at each port itself, to reserve it: without its rules a connection is taken there, and
-    never read. A port at which the container takes nothing either is not blocked.
+    podman listens on each port to reserve it, so without its rules a connection is accepted but never read. A
+    port is not blocked if the container also rejects direct connections.
     """
     doubtful = [at for at, reply in replies.items() if not reply.taken]
     inside = probe_ports((container, ports[at]) for at in doubtful)
-    # A server that is starting may have begun to listen between the two looks.
+    # A starting server may have begun to listen between the two probes.
     again = probe_ports(at for at in doubtful if inside[container, ports[at]].taken)
     lost = [at for at, reply in again.items() if not reply.taken]
     return sorted([*lost, *(at for at, reply in replies.items() if reply is Reply.LOCAL)])
 
 
 def firewall_drops(node: str, public: Sequence[str]) -> Iterator[Condition]:
-    """A firewall before the ports of the `public` assignments, or before the containers' way out."""
+    """Yield a condition if a firewall blocks the `public` assignments' ports or outbound traffic."""
     blocking = blocking_rules()
     inbound = [each for each in blocking if Traffic.INBOUND in each.traffic]
     outbound = [each.whose for each in blocking if each.cuts_off]

@@ -1,5 +1,4 @@
-"""Brings a PostgreSQL cluster from one server's container to another's, by a dump (G8). `host.pull.upgrade`
-says which, and when."""
+"""Copies a PostgreSQL cluster between two containers through a dump (G8), for `host.pull.upgrade`."""
 
 from __future__ import annotations
 
@@ -14,17 +13,17 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError, last_line, podman, run
 
 SOCKETS = "/var/run/postgresql"
-"""Where the server of PostgreSQL's image, and of those built on it, has its socket."""
+"""The socket directory of the official PostgreSQL image and its derivatives."""
 OLD_SOCKETS = "/old-sockets"
-"""Where the new server's container sees that folder of the old one."""
+"""The path of the old server's socket directory inside the new server's container."""
 NO_LIMIT = 14 * 86_400
-"""Seconds for what takes as long as the data is large."""
+"""The timeout in seconds for steps whose duration depends on the amount of data."""
 _STARTS = 600
-"""Seconds that a server has to get ready."""
 _DONE = "done."
-"""What a script prints last: `podman exec` ends well also when it is stopped."""
+"""A script's last output line. `podman exec` exits with 0 even if it is interrupted."""
 
-# As the image's own start script reads them: neither is in an argument, or leaves the container.
+# Read the user and password like the image's entrypoint, so that neither appears in an argument or leaves the
+# container.
 _SIGN_IN = """\
 export PGUSER=${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}
 export PGPASSWORD=${POSTGRES_PASSWORD:-$(cat "${POSTGRES_PASSWORD_FILE:-/dev/null}")}
@@ -32,7 +31,7 @@ export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off'
 : "${PGUSER:=postgres}"
 sql() { psql -XqtAw -v ON_ERROR_STOP=1 "$@"; }
 """
-# What the image made at its first start, for `POSTGRES_DB` or by scripts, is in the dump too.
+# Drop the objects that `POSTGRES_DB` and init scripts created, because the dump contains them too.
 _EMPTY = r"""sql <<'END'
 UPDATE pg_database SET datistemplate = false WHERE oid > 16383;
 SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
@@ -40,9 +39,9 @@ SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
 SELECT format('DROP OWNED BY %I', rolname), format('DROP ROLE %I', rolname) FROM pg_roles
     WHERE oid > 16383 \gexec
 END"""
-# The superuser is there already. Only the first such line is a statement: a later one is somebody's row.
-# Unless it is quiet, psql says which database it enters. Of the database `postgres` pg_dumpall has only what
-# is in it, without its owner, rights and settings.
+# Skip the superuser's CREATE ROLE, but only the first match: later matches are table rows. With QUIET=off,
+# psql prints each database that it enters. The `postgres` database is dumped separately, because pg_dumpall
+# omits its owner, privileges and settings.
 _LOAD = f"""\
 made=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
 pg_dumpall -w -h {OLD_SOCKETS} -p "$1" --exclude-database=postgres | {{
@@ -51,13 +50,13 @@ pg_dumpall -w -h {OLD_SOCKETS} -p "$1" --exclude-database=postgres | {{
 }} | sql -o /dev/null -v QUIET=off >&2
 pg_dump -w -h {OLD_SOCKETS} -p "$1" --create postgres | sql -o /dev/null -v QUIET=off >&2"""
 _DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2"
-"""All but those whose drop broke off."""
+"""A query for all databases except those whose DROP was interrupted."""
 _TABLES = """\
 SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relkind IN ('r', 'p', 'm') AND relpersistence <> 't' AND c.oid > 16383
 AND nspname <> 'information_schema'
 AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')"""
-"""Those of an extension may be others in its next version."""
+"""A query for all tables except those of extensions, which may differ between versions."""
 _UNDUMPED = """\
 SELECT 'the replication slot ' || slot_name FROM pg_replication_slots
 UNION SELECT 'the prepared transaction ' || gid FROM pg_prepared_xacts
@@ -65,7 +64,7 @@ UNION SELECT format('which tables the subscription %I has: empty them, then ALTE
   'and REFRESH PUBLICATION, which copies them again', subname) FROM pg_subscription
 UNION SELECT format('%s SET %s', CASE setdatabase WHEN 0 THEN 'ALTER ROLE ALL' ELSE 'ALTER DATABASE template1'
   END, split_part(unnest(setconfig), '=', 1)) FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase < 2"""
-"""What a server has in no dump and no file of settings. A setting's value may be a password."""
+"""A query for state that is in no dump or settings file. It omits values, which may be passwords."""
 _MD5_LOGINS = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'"
 _SETTINGS = {
     "postgresql.auto.conf": "ALTER SYSTEM settings",
@@ -74,23 +73,25 @@ _SETTINGS = {
 
 
 class ClusterServer(Struct, frozen=True):
-    """A server in podman's `container`, whose files are in the folder `cluster` of the node. All methods
-    raise `ContainerError` and OSError."""
+    """A PostgreSQL server in the podman `container`, with its data in the host directory `cluster`.
+
+    All methods raise `ContainerError` and OSError.
+    """
 
     root: RootDir
     container: str
     cluster: str
 
     def lock(self) -> list[str]:
-        """The lines of the file that a server has from its start to its clean end."""
+        """Return the lines of postmaster.pid, which exists from start until a clean shutdown."""
         return (self.root.read_if_there(f"{self.cluster}/postmaster.pid") or b"").decode().splitlines()
 
     def port(self) -> str:
-        """Where it listens, once it does."""
+        """Wait until the server is ready, and return its port."""
         end = time.monotonic() + _STARTS
         while time.monotonic() < end:
             match self.lock():
-                # Not the one that an image's script starts for its first setup, which has no address.
+                # Ignore the entrypoint's temporary setup server, which has no listen address.
                 case [process, _, _, port, _, address, _, state] if process == "1" or address:
                     if state.strip() in ("ready", "standby"):
                         return port
@@ -105,7 +106,7 @@ class ClusterServer(Struct, frozen=True):
         )
 
     def shell(self, script: str, *arguments: str, database: str = "postgres") -> str:
-        """What lines of bash print in its container, where PostgreSQL's programs reach it as superuser."""
+        """Run a bash script in the container with the superuser's credentials, and return its output."""
         port, files = self.port(), self.root.stat(self.cluster)
         user = () if files is None else (f"--user={files.st_uid}:{files.st_gid}",)
         variables = (f"--env=PGHOST={SOCKETS}", f"--env=PGPORT={port}", f"--env=PGDATABASE={database}")
@@ -119,8 +120,8 @@ class ClusterServer(Struct, frozen=True):
         return done.stdout.removesuffix(f"{_DONE}\n")
 
     def names(self, query: str, database: str = "postgres") -> set[str]:
-        """The one column of a query."""
-        statement = f"SELECT json_agg(name) FROM ({query}) AS found (name)"  # noqa: S608 - this file's own
+        """Return the values of a single-column query."""
+        statement = f"SELECT json_agg(name) FROM ({query}) AS found (name)"  # noqa: S608 - constant queries
         return set(json.loads(self.shell('sql -c "$1"', statement, database=database).strip() or "[]"))
 
     def analyse(self) -> None:
@@ -129,14 +130,14 @@ class ClusterServer(Struct, frozen=True):
             self.shell("sql -c ANALYZE", database=database)
 
     def stop(self) -> None:
-        """End it, and wait until all is written."""
+        """Stop the server, and wait until it has written all data."""
         podman("stop", f"--time={NO_LIMIT}", self.container, limit=NO_LIMIT)
         if self.lock():
             raise ContainerError(f"the server on {self.root.shown(self.cluster)} did not stop cleanly")
 
 
 def check_dump(old: ClusterServer, new: ClusterServer) -> None:
-    """Raises `ContainerError` where a dump of `old` would not be whole, or not work in `new`."""
+    """Raise `ContainerError` if a dump of `old` would be incomplete or would not work in `new`."""
     if closed := old.names(f"{_DATABASES} AND NOT datallowconn"):
         raise ContainerError(
             f"a dump would omit {_listed(closed)}, which allows no connections; drop the database, or run "
@@ -147,7 +148,7 @@ def check_dump(old: ClusterServer, new: ClusterServer) -> None:
         raise ContainerError(
             f"the old server has no superuser {_listed(superuser)}; keep `POSTGRES_USER` unchanged"
         )
-    # Up to version 13 the image stores passwords so and lets them in; later ones want SCRAM.
+    # Up to version 13 the image stores and accepts MD5 passwords; later versions require SCRAM.
     if _accepts_md5(old) and not _accepts_md5(new) and (locked_out := old.names(_MD5_LOGINS)):
         raise ContainerError(
             f"the new server would refuse the password of {_listed(locked_out)}, which is stored as MD5; "
@@ -163,8 +164,10 @@ def check_dump(old: ClusterServer, new: ClusterServer) -> None:
 
 
 def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
-    """Make `new` what `old` is, which nobody else reaches; yields each step as it begins. Raises
-    `ContainerError` at the first error."""
+    """Replace the content of `new` with a dump of `old`, yielding a progress message for each step.
+
+    `old` must have no other clients. Raises `ContainerError` at the first error.
+    """
     databases = sorted(old.names(_DATABASES))
     yield f"dumping and loading the roles and {len(databases)} databases"
     new.shell(_EMPTY, database="template1")
@@ -181,7 +184,7 @@ def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
 
 
 def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
-    """The files of settings in which `old` has a line that `new` has not. A line may hold a password."""
+    """Yield a note for each settings file with lines that `new` lacks, never quoting possible passwords."""
     for file, what in _SETTINGS.items():
         if _settings(old, file) - _settings(new, file):
             yield f"{what} in {old.root.shown(old.cluster)}/{file}"
@@ -201,7 +204,7 @@ def _listed(names: set[str], most: int = 5) -> str:
 
 
 def _why(said: str) -> str:
-    """The first error, from which the later ones follow, and where it was. Its details may hold a row."""
+    """Return the first error in `output` and its database, without details that may contain row data."""
     errors: list[str] = re.findall(r"(?im)^.*\b(?:error|fatal|panic): .*", said)
     if not errors:
         return last_line(said)

@@ -1,10 +1,11 @@
-"""A container that is made anew gets the address that it had, as it does under Docker.
+"""Gives a recreated container its previous address, as Docker does.
 
-podman gives each the next one, and nginx, like many programs, asks for a neighbour's name only when it
-starts. The address is remembered and not chosen, since podman may have given a chosen one to another, or
-never have freed it. The MAC address stays too, or neighbours would send to the old one for half a minute.
-So does that of their bridge, which Linux else takes from whichever container has the lowest. udev and a
-netavark from 1.9 on fix it themselves; Debian 12 in a container of LXC has neither.
+podman allocates the next free address, but programs such as nginx resolve names only at start. The address is
+remembered rather than chosen, because a chosen address may be in use or never have been freed. The MAC
+address is kept too, or peers would send to the old MAC for half a minute.
+
+The bridge's MAC address is also fixed, because Linux otherwise uses the lowest MAC among the containers. udev
+and netavark 1.9 or later do this themselves, but Debian 12 under LXC has neither.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from collections.abc import Iterator
 from gitmesh.host.runtimes.unit_text import words
 
 LAST_ADDRESS = "$LAST_ADDRESS"
-"""Options of `podman run`; of a variable that is unset, systemd makes no word."""
+"""The address options for `podman run`. systemd expands an unset variable to no argument."""
 _FOLDER = "/run/gitmesh/addresses"
-"""A boot empties it, and then all neighbours ask anew."""
+"""The saved addresses. A reboot clears them, and all peers then resolve names again."""
 _SET_BY_HAND = 3
-"""The kernel's NET_ADDR_SET."""
+"""The kernel's `addr_assign_type` for an explicitly set MAC address."""
 _OPTIONS = (
     "{{range .NetworkSettings.Networks}}{{if .IPAddress}}"
     "--ip={{.IPAddress}} --mac-address={{.MacAddress}}{{end}}{{end}}"
@@ -26,7 +27,7 @@ _OPTIONS = (
 
 
 def same_address_lines(podman: str, container: str, network: str) -> Iterator[tuple[str, str]]:
-    """Lines of its service, before those that stop it."""
+    """Yield the service lines that save and reuse the address. They must precede the stop lines."""
     file = f"{_FOLDER}/{container}"
     note = (
         f"it=$({podman} container inspect --format='{_OPTIONS}' {container} 2>/dev/null); "
@@ -40,16 +41,17 @@ def same_address_lines(podman: str, container: str, network: str) -> Iterator[tu
         f"{{ grep -qx {_SET_BY_HAND} addr_assign_type || ip link set dev $it address $(cat address); }}"
     )
     yield "ExecStartPost", _shell(fix_bridge)
-    # It may have started without these lines, when it had no neighbour yet.
+    # The container may have started without these lines, before it had a peer.
     yield "ExecStop", _shell(f"test -e {file} || {{ {note}; }}")
-    # So podman ends where it can't give that address, and the next try takes any.
+    # podman exits with these codes if the address is unavailable. The retry then takes any address.
     yield "ExecStopPost", _shell(f"case $EXIT_STATUS in 125|126) rm -f {file};; esac")
 
 
 def forget_command(network: str) -> str:
-    """For a shell, before a network is made: it may get other addresses than it had."""
+    """Return a shell command that deletes saved addresses, as a new network may get another subnet."""
     return f"rm -f {_FOLDER}/{network}.*"
 
 
 def _shell(script: str) -> str:
+    """Return an Exec value that runs `script` and whose failure systemd ignores."""
     return f"-{words(['/bin/sh', '-c', script])}"

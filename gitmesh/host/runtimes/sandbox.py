@@ -1,8 +1,8 @@
-"""How little gitmesh's own services may do, as lines for systemd. Pure.
+"""systemd sandbox settings for gitmesh's own services. Pure.
 
-What runs podman has none of this: the pull, containers, their networks, volumes and images. podman mounts and
-routes for the whole machine, and every container inherits what its service may do. A module's own job on the
-host has none either, since nobody here knows what it needs: `systemctl edit` gives it one.
+Services that run podman (the pull, containers, networks, volumes and images) have no sandbox: podman mounts
+and routes for the whole machine, and containers inherit their service's restrictions. Modules' host jobs have
+none because their needs are unknown; operators can add one with `systemctl edit`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ TIGHT = (
     ("NoNewPrivileges", "yes"),
     ("CapabilityBoundingSet", ""),
     ("ProtectSystem", "strict"),
-    # Not hidden: gitmesh may be installed in somebody's home, and root's ssh has its key in root's.
+    # Not hidden: gitmesh may be installed in a home directory, and root's SSH key is in /root.
     ("ProtectHome", "read-only"),
     ("PrivateTmp", "yes"),
     ("PrivateDevices", "yes"),
@@ -35,19 +35,19 @@ TIGHT = (
     ("SystemCallArchitectures", "native"),
     ("SystemCallFilter", "@system-service"),
     ("SystemCallErrorNumber", "EPERM"),
-    # Root needs no capability to have one of these start anything.
+    # Through these sockets, root can start any program without capabilities.
     ("InaccessiblePaths", "-/run/systemd/private -/run/dbus -/run/podman -/run/docker.sock -/run/containerd"),
     ("UMask", "0077"),
     ("LimitCORE", "0"),
 )
-"""They stay root, whose alone the node's keys are, without any of root's rights. Each adds what it needs."""
+"""The shared settings: run as root, who owns the node's keys, without privileges. Services extend them."""
 
 _KEEPS_PRIVATE = "CAP_DAC_READ_SEARCH CAP_IPC_LOCK"
-"""To start a gitmesh in somebody's closed home, and to keep its keys out of swap."""
+"""The capabilities to run gitmesh from a private home directory and to keep keys out of swap."""
 
 BOOT = (
     *TIGHT,
-    # Secrets get the owners that their containers run as.
+    # Secret files must be owned by their containers' users.
     ("CapabilityBoundingSet", f"{_KEEPS_PRIVATE} CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER"),
     ("ReadWritePaths", "-/run/gitmesh"),
     ("PrivateNetwork", "yes"),
@@ -61,14 +61,17 @@ _OF_THE_NODE = (
     *(f"{HOME}/{each}" for each in ("recovered", "replaced-store")),
     *("run/gitmesh", "run/containers", "var/lib/containers"),
 )
-"""Secrets, and what root runs or goes by. The controller's own files lie among them, so each is named."""
+"""Secrets and files that root runs or trusts, listed singly because controller files are among them."""
 
 
 def controller_sandbox(origin: str, directories: Sequence[str]) -> Iterator[tuple[str, str]]:
-    """It reads whatever was merged. `directories` are those of the node's services."""
+    """Yield the sandbox lines for the controller, which reads arbitrary merged content.
+
+    `directories` are the node's service directories, which are hidden from the controller.
+    """
     yield from TIGHT
     yield "CapabilityBoundingSet", _KEEPS_PRIVATE
-    # It asks whether the clock was set (`deploy.clock`), which ProtectClock= would forbid too.
+    # `deploy.clock` checks whether the clock is synchronised, which ProtectClock= would also forbid.
     yield "SystemCallFilter", "adjtimex clock_adjtime"
     yield "ReadWritePaths", f"/{HOME}"
     folder = origin.removeprefix("file://")
@@ -76,6 +79,6 @@ def controller_sandbox(origin: str, directories: Sequence[str]) -> Iterator[tupl
         if not is_at_or_below(folder, each):
             yield "InaccessiblePaths", setting(f"-{each}")
     if folder.startswith("/"):
-        # It pushes into the repository itself, which may be the account git's.
+        # The controller pushes directly into the repository, which the git account may own.
         yield "ReadWritePaths", setting(folder)
         yield "CapabilityBoundingSet", "CAP_DAC_OVERRIDE CAP_FOWNER CAP_FSETID"

@@ -1,7 +1,7 @@
-"""Keeps podman's networks off the addresses of the mesh's machines.
+"""Keeps podman's networks from overlapping the addresses of the mesh's nodes.
 
-podman takes them from 10.89.0.0/16 and avoids only this machine's own addresses. A node in one of them could
-be reached by nobody here.
+podman allocates from 10.89.0.0/16 and avoids only local addresses. A node inside such a subnet would be
+unreachable from this node.
 """
 
 from __future__ import annotations
@@ -21,20 +21,22 @@ _SPARE = tuple(map(IPv4Network, ("10.90.0.0/15", "10.92.0.0/14", "172.28.0.0/14"
 
 
 def in_the_way(hosts: Iterable[str]) -> list[IPv4Address]:
-    """The addresses among these that podman may give to a network."""
+    """Return the addresses in `hosts` that podman could allocate to a network."""
     return [each for each in _addresses(hosts) if each in _PODMANS]
 
 
 def clashing_networks(hosts: Collection[str]) -> set[str]:
-    """The networks that have the address of a machine, by name. Raises `ContainerError`."""
+    """Return the names of podman networks that contain a node's address. Raises `ContainerError`."""
     endangered = in_the_way(hosts)
     subnets = _subnets() if endangered else []
     return {name for name, subnet in subnets if any(each in subnet for each in endangered)}
 
 
 def create_network(name: str, labels: Iterable[str], hosts: Collection[str]) -> None:
-    """Make the network ahead of its unit, or anew, where podman's own choice may clash or does. No container
-    may be in it then. Raises `ContainerError`."""
+    """Create or recreate the network on a safe subnet if podman's choice could overlap `hosts`.
+
+    Otherwise the network's unit creates it. No container may be attached. Raises `ContainerError`.
+    """
     if not in_the_way(hosts):
         return
     if name in clashing_networks(hosts):
@@ -47,7 +49,7 @@ def create_network(name: str, labels: Iterable[str], hosts: Collection[str]) -> 
 
 
 def free(hosts: Iterable[str], taken: Iterable[IPv4Network]) -> IPv4Network:
-    """A subnet far from every machine, since the next one will join beside them. Raises `ContainerError`."""
+    """Return an unused /24 outside each node's /16, where new nodes are likely. Raises `ContainerError`."""
     avoided = [*taken, *(IPv4Network(each).supernet(new_prefix=16) for each in _addresses(hosts))]
     for subnet in (each for spare in _SPARE for each in spare.subnets(new_prefix=24)):
         if not any(map(subnet.overlaps, avoided)):
@@ -57,7 +59,7 @@ def free(hosts: Iterable[str], taken: Iterable[IPv4Network]) -> IPv4Network:
 
 def _addresses(hosts: Iterable[str]) -> Iterator[IPv4Address]:
     for each in hosts:
-        with suppress(ValueError):  # a name, or of IPv6
+        with suppress(ValueError):  # a host name or an IPv6 address
             yield IPv4Address(each)
 
 

@@ -1,5 +1,7 @@
-"""Containers of others that a person on this machine said may end, once the mesh runs what takes their place
-(E6, G12). They are kept by the engine's own number, so that no other one of that name is ever meant."""
+"""Stores the unmanaged containers that an operator has allowed the mesh to replace (E6, G12).
+
+They are stored by ID, so the permission never applies to another container with the same name.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,11 @@ _FILE = f"{HOME}/taken-over.json"
 
 
 class UnknownContainerError(Exception):
-    """What a person named does not run here, or is the mesh's own."""
+    """The named container is not running on this node, or is managed by gitmesh."""
 
 
 def load_takeovers(root: RootDir) -> dict[str, str]:
-    """By the container's number, its engine. What is damaged lets nothing end: it is said again."""
+    """Return the engine of each replaceable container, by ID. A damaged file allows no takeover."""
     try:
         stored = json.loads(root.read(_FILE))
     except (FileNotFoundError, ValueError):
@@ -28,8 +30,7 @@ def load_takeovers(root: RootDir) -> dict[str, str]:
 
 
 def allow_takeover(root: RootDir, running: Collection[RunningContainer], names: Collection[str]) -> None:
-    """Keep that the containers called `names` may be ended. Raises `UnknownContainerError` before anything is
-    kept."""
+    """Record that the containers `names` may be replaced, or raise `UnknownContainerError` and save none."""
     takeovers = load_takeovers(root)
     for name in names:
         found = [each for each in running if each.name == name and not each.is_of_gitmesh]
@@ -43,6 +44,6 @@ def allow_takeover(root: RootDir, running: Collection[RunningContainer], names: 
 
 
 def save_takeovers(root: RootDir, takeovers: Mapping[str, str]) -> None:
-    """Write what is still to end."""
+    """Save the pending takeovers if they have changed."""
     if takeovers != load_takeovers(root):
         root.write(_FILE, json.dumps(takeovers, sort_keys=True).encode())

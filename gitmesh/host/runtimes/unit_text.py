@@ -1,7 +1,7 @@
-"""The text of systemd's units and of Quadlet's, which are read alike: every value arrives as it is.
+"""Formats systemd and Quadlet unit files so that every value is passed on unchanged.
 
-systemd reads a command in three steps: it takes off quotes and escapes, replaces `%` specifiers, and then
-`$` variables. Quadlet takes off quotes and escapes, puts its own around, and leaves the rest to systemd.
+systemd parses a command in three steps: it removes quotes and escapes, expands `%` specifiers, then expands
+`$` variables. Quadlet removes quotes and escapes, adds its own, and leaves the rest to systemd.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _ESCAPED = {"\\": "\\\\", '"': '\\"', "\n": "\\n", "\t": "\\t"}
 
 
 def unit_text(sections: Mapping[str, Lines]) -> str:
-    """The text of a unit's file. A section without lines is left out."""
+    """Return the text of a unit file, omitting empty sections."""
     parts = []
     for name, lines in sections.items():
         body = [f"{key}={value}\n" for key, value in lines]
@@ -27,23 +27,25 @@ def unit_text(sections: Mapping[str, Lines]) -> str:
 
 
 def plain(text: str) -> str:
-    """One line that systemd shows, such as a description: no specifier in it is replaced."""
+    """Return `text` as one display line in which systemd expands no specifier."""
     return " ".join(text.replace("%", "%%").split()).rstrip("\\")
 
 
 def word(text: str) -> str:
-    """One word of a command line: the program gets `text` exactly, be it empty or of many lines."""
+    """Quote one argument so that the program receives exactly `text`, even if empty or multi-line."""
     return _quoted(text.replace("%", "%%").replace("$", "$$"))
 
 
 def setting(text: str, specified: str = "") -> str:
-    """One word of a list in which systemd replaces no variables, such as `Environment=`. `specified` follows
-    it, with specifiers that are meant."""
+    """Quote one item of a setting without variable expansion, such as `Environment=`.
+
+    `raw_suffix` is appended with its `%` specifiers intact.
+    """
     return _quoted(text.replace("%", "%%") + specified)
 
 
 def words(texts: Iterable[str]) -> str:
-    """A command line."""
+    """Quote and join arguments into a systemd command line."""
     return " ".join(word(each) for each in texts)
 
 

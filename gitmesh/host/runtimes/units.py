@@ -1,5 +1,6 @@
-"""The units of an assignment, and their two printers: Quadlet's files, and services that run podman (for a
-podman older than 4.4, which has no Quadlet). Both give systemd the same services, by the same names.
+"""Builds an assignment's units and renders them as Quadlet files or as services that call podman.
+
+podman before 4.4 has no Quadlet. Both forms give systemd the same services under the same names.
 """
 
 from __future__ import annotations
@@ -28,50 +29,50 @@ from gitmesh.host.runtimes.unit_text import Lines, plain, setting, unit_text, wo
 
 UNITS = "usr/local/lib/systemd/system"
 QUADLETS = "etc/containers/systemd"
-"""Where systemd and Quadlet read units, below the root."""
+"""The root-relative directories from which systemd and Quadlet read units."""
 ETC_UNITS = "etc/systemd/system"
-"""What is there comes first, and is a person's: `systemctl mask` and `edit` need the place."""
+"""The overriding unit directory, which is left free for `systemctl mask` and `systemctl edit`."""
 BOOTED = f"{ETC_UNITS}/multi-user.target.d"
-"""Where a file for each assignment says what the machine starts when it boots."""
+"""The directory with one drop-in per assignment, listing the units to start at boot."""
 BOOT = "gitmesh-boot.service"
-"""Fills the secrets' tmpfs; what reads them starts after it."""
+"""The service that restores secrets to tmpfs. Units that read secrets start after it."""
 PODMAN, SYSTEMCTL = "/usr/bin/podman", "/usr/bin/systemctl"
 INIT = "init"
-"""The schedule of a job that comes with each start of a container."""
+"""The schedule of a job that runs at each container start."""
 _GRACE = 20
 """How much longer systemd waits than podman does for a container to stop, in seconds."""
 
 
 class MeshOwner(Struct, frozen=True):
-    """Whose containers, networks and volumes these are; all that is podman's carries it as labels (G12)."""
+    """The mesh that owns containers, networks and volumes, and gives them names and labels (G12)."""
 
     mesh: str
-    """the mesh's id"""
+    """The mesh's ID."""
     name: str
-    """the mesh's name, with which the name of every unit begins"""
+    """The mesh's name, which prefixes every unit name."""
     directories: Mapping[str, Expectation] = field(default_factory=dict)
-    """by location, what is expected of every directory of the node"""
+    """The expected content of each directory on the node, by location."""
     origin: str = ""
-    """where the mesh's repository is, as this node reaches it"""
+    """The URL or path at which this node reaches the mesh's repository."""
 
     def unit(self, assignment: str, *parts: str) -> str:
-        """The name of an assignment's unit, network (without parts), container or volume."""
+        """Return the name of an assignment's unit, container or volume, or without `parts` its network."""
         return ".".join((self.name, module_of(assignment), *parts))
 
     def service(self, assignment: str, unit: str) -> str:
-        """The name of the service that runs a container or a job, by its name among the units."""
+        """Return the name of the service that runs the container or job `unit`."""
         return f"{self.unit(assignment, unit)}.service"
 
     def head(self, assignment: str) -> str:
-        """The first line of a unit's file."""
+        """Return the first line of a unit file, which marks it as managed by this mesh."""
         return f"# gitmesh.mesh={self.mesh} {assignment}: {UNIT_NOTICE}\n"
 
     def looked_at(self, assignment: str, places: Collection[str]) -> dict[str, str]:
-        """The directories that have to have their content before something of an assignment starts that uses
-        these places, each with the folder of what is expected there.
+        """Return the expectation folder of each directory to check before a unit using `places` starts.
 
-        Whoever uses a directory, or a part of it, depends on it. An assignment's own is whole with the disks
-        that are mounted below; a stranger that has all of `/srv`, to watch it, runs without some.
+        A unit depends on every directory that it uses in whole or in part. Directories below a place count
+        only if they belong to the same assignment, so a monitor that mounts all of `/srv` can start without
+        them.
         """
         found = {}
         for location, directory in sorted(self.directories.items()):
@@ -81,14 +82,16 @@ class MeshOwner(Struct, frozen=True):
         return found
 
     def labels(self, assignment: str, **more: str) -> tuple[tuple[str, str], ...]:
-        """As podman's options."""
+        """Return the ownership labels as podman options."""
         labels = {"mesh": self.mesh, "assignment": assignment, **more}
         return tuple(("label", f"gitmesh.{key}={value}") for key, value in labels.items())
 
 
 def is_ours(root: RootDir, path: str, mesh: str = "") -> bool:
-    """Whether gitmesh wrote that very file, for that mesh or for any. Quadlet puts a line of its own before
-    those that it copies."""
+    """Return whether gitmesh wrote the file itself, for `mesh` or by default for any mesh.
+
+    Quadlet's generated copies do not match, because they begin with Quadlet's own line.
+    """
     there = root.stat(path)
     if there is None or not stat.S_ISREG(there.st_mode):
         return False
@@ -99,12 +102,12 @@ def is_ours(root: RootDir, path: str, mesh: str = "") -> bool:
 
 
 def description_lines(text: str) -> tuple[tuple[str, str], ...]:
-    """The lines by which `systemctl status` tells what a unit is, and what made it."""
+    """Return the Description and Documentation lines that `systemctl status` shows."""
     return ("Description", plain(UNIT_DESCRIPTION_PREFIX + text)), DOCUMENTATION
 
 
 class UnitKind(Enum):
-    """What a unit makes of its options."""
+    """The kind of podman object that a unit creates."""
 
     CONTAINER = auto()
     NETWORK = auto()
@@ -112,30 +115,30 @@ class UnitKind(Enum):
 
 
 class Unit(Struct, frozen=True):
-    """A container, a network or a volume that systemd starts and podman makes."""
+    """A container, network or volume that systemd creates through podman."""
 
     kind: UnitKind
     name: str
-    """as podman knows it, and but for its end as systemd does"""
+    """The podman name, which is also the service name without its suffix."""
     whose: str
-    """the container it belongs to; empty for what all of the assignment share"""
+    """The container's name in the module, or empty for a shared network or volume."""
     closed: bool
-    """whether only root may read it"""
+    """Whether only the root user may read the unit file."""
     unit: tuple[tuple[str, str], ...]
     service: tuple[tuple[str, str], ...]
     made: Options
     needs: tuple[Unit, ...] = ()
-    """networks and volumes that are made before it"""
+    """The networks and volumes to create first."""
     keeps_address: bool = False
 
     @property
     def is_network(self) -> bool:
-        """Whether a container joins it."""
+        """Return whether the unit creates a network."""
         return self.kind is UnitKind.NETWORK
 
     @property
     def started(self) -> str:
-        """The service that systemd runs for it."""
+        """Return the name of the unit's systemd service."""
         match self.kind:
             case UnitKind.CONTAINER:
                 return f"{self.name}.service"
@@ -148,14 +151,14 @@ class Unit(Struct, frozen=True):
 
 
 Printer = Callable[[Unit], tuple[str, str]]
-"""From a unit its file's path below the root, and its text."""
+"""A function that renders a unit as (root-relative path, text)."""
 
 
-# --- what there is -------------------------------------------------------------------------------------
+# --- building units ------------------------------------------------------------------------------------
 
 
 def units_of(owner: MeshOwner, filled: FilledAssignment) -> Iterator[Unit]:
-    """The assignment's networks and volumes, then its containers."""
+    """Yield the units of the assignment's networks and volumes, then of its containers."""
     shared: dict[str, Unit] = {}
     containers = []
     for name, container in filled.containers.items():
@@ -167,7 +170,7 @@ def units_of(owner: MeshOwner, filled: FilledAssignment) -> Iterator[Unit]:
 
 
 def needs_of(owner: MeshOwner, assignment: str, container: FilledContainer) -> tuple[Unit, ...]:
-    """The network and the volumes that a container joins and mounts."""
+    """Return the units of the network and volumes that a container uses."""
     alone = container.spec.in_host_network
     locations = sorted({each.location for each in container.spec.mounts.values()})
     volumes = [volume_name(owner, assignment, each) for each in locations if each.startswith(VOLUME)]
@@ -178,13 +181,14 @@ def needs_of(owner: MeshOwner, assignment: str, container: FilledContainer) -> t
 
 
 def volume_name(owner: MeshOwner, assignment: str, location: str) -> str:
-    """Podman's name of the volume at `volume:<as>-<requirement>`."""
+    """Return podman's name for the volume at `volume:<as>-<requirement>`."""
     return owner.unit(assignment, location.partition("-")[2], "volume")
 
 
 def _shared(owner: MeshOwner, assignment: str, kind: UnitKind, name: str) -> Unit:
-    # Each start of a container looks whether it is there: somebody may have removed it. Where many start at
-    # once that is more often than systemd would allow.
+    """Return the unit that creates a network or volume."""
+    # This unit runs at every container start, in case the resource was removed. Many simultaneous starts
+    # would exceed systemd's rate limit.
     about = (*description_lines(f"{kind.name.lower()} {name}"), ("StartLimitIntervalSec", "0"))
     ends = (("RemainAfterExit", "no"),)
     return Unit(
@@ -225,26 +229,26 @@ def _container(
             *wants_lines(*first),
             *(("Wants", each) for each in following_jobs(owner, filled, name)),
             *mount_guard_lines(places, looked_at),
-            # It is tried again for as long as it is declared: what it lacks may come back.
+            # Retry indefinitely, because a missing dependency may come back.
             ("StartLimitIntervalSec", "0"),
         ),
         service=(
-            # First, so that it also sees a start which has to wait for its directory.
+            # This comes first, so that it also sees a start that must wait for a directory.
             *jobs_again_lines(first),
             *start_condition_lines(looked_at),
-            # Not `Requires=`, which would stop what runs when such a job is run again.
+            # `Requires=` would stop the running container whenever an init job is rerun.
             *(("ExecStartPre", f"{SYSTEMCTL} --quiet is-active {each}") for each in first),
             *(same_address_lines(PODMAN, owner.unit(filled.id, name), networks[0]) if keeps_address else ()),
-            # By its name: Quadlet's own lines miss a container that was made before the machine had Quadlet.
+            # Remove by name: Quadlet's lines miss a container created before the node had Quadlet.
             ("ExecStop", remove),
             ("ExecStopPost", f"-{remove}"),
             ("Restart", "always"),
             ("RestartSec", "5"),
             ("TimeoutStopSec", str(stops + _GRACE)),
-            # A program that a signal ended was stopped, and has not failed.
+            # An exit through SIGKILL or SIGTERM is a stop, not a failure.
             ("SuccessExitStatus", "137 143"),
         ),
-        # Whatever the machine's default: `logs` reads the journal, where no container can play podman.
+        # Force journald: `gitmesh logs` reads the journal, where containers cannot impersonate podman.
         made=Options((*labels, ("log-driver", "journald"), *run.options), run.image, run.command),
         needs=needs,
         keeps_address=keeps_address,
@@ -252,32 +256,33 @@ def _container(
 
 
 def requires_lines(needs: Collection[Unit]) -> Iterator[tuple[str, str]]:
-    """Lines that have these networks and volumes made first."""
+    """Return the unit lines that create these networks and volumes first."""
     return ((key, each.started) for each in needs for key in ("Requires", "After"))
 
 
 def wants_lines(*units: str) -> Iterator[tuple[str, str]]:
-    """Lines that start other units first, whether or not that goes well."""
+    """Yield the unit lines that start `units` first and tolerate their failure."""
     for each in units:
         yield "Wants", each
         yield "After", each
 
 
 def ordering_lines(units: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """Lines that only wait for containers which are starting: `Wants=` would start one that a person
-    stopped."""
+    """Return `After=` lines for `units`. `Wants=` would start a manually stopped container."""
     return (("After", each) for each in units)
 
 
 def mount_guard_lines(places: Collection[str], looked_at: Collection[str]) -> Iterator[tuple[str, str]]:
-    """Lines that keep a service off an empty mount point: directories are `looked_at` before each start, and
-    of the other places systemd knows whether they are mounted."""
+    """Yield the unit lines that keep a service from starting on an empty mount point.
+
+    The start guard checks the `guarded` directories, and systemd checks that the other places are mounted.
+    """
     yield from mounts_first(looked_at)
     yield from (("RequiresMountsFor", setting(each)) for each in places if not _lies_in(each, looked_at))
 
 
 def places_of(container: FilledContainer) -> list[str]:
-    """The folders of the machine that a container mounts."""
+    """Return the host directories that a container mounts."""
     mounts = container.spec.mounts.values()
     return sorted({each.location for each in mounts if each.kind in ("directory", "access")})
 
@@ -286,12 +291,11 @@ def _lies_in(location: str, folders: Collection[str]) -> bool:
     return any(f"{location}/".startswith(f"{each}/") for each in folders)
 
 
-# --- jobs that come with containers --------------------------------------------------------------------
+# --- init jobs -----------------------------------------------------------------------------------------
 
 
 def init_jobs(filled: FilledAssignment) -> dict[str, list[str]]:
-    """The jobs that come before containers, in their order, each with the containers that it needs. Those
-    that need none are the first."""
+    """Return the containers that each init job needs, in run order: jobs that need none come first."""
     needs = {
         name: started_before(filled, job.container)
         for name, job in filled.jobs.items()
@@ -301,15 +305,17 @@ def init_jobs(filled: FilledAssignment) -> dict[str, list[str]]:
 
 
 def first_jobs(filled: FilledAssignment, container: str) -> list[str]:
-    """The jobs that have to be done before a container starts, in their order. One that a job needs waits
-    only for those that need none, so that nothing waits in a circle."""
+    """Return the init jobs that must finish before `container` starts, in order.
+
+    To avoid cycles, a container that a job needs waits only for jobs that need no container.
+    """
     needs = init_jobs(filled)
     is_needed = any(container in each for each in needs.values())
     return [name for name in needs if not (is_needed and needs[name])]
 
 
 def started_before(filled: FilledAssignment, container: FilledContainer) -> list[str]:
-    """The containers that it comes `after`, and those that they do."""
+    """Return the containers that `container` starts `after`, directly or indirectly."""
     found: list[str] = []
     waiting = [container]
     while waiting:
@@ -321,7 +327,7 @@ def started_before(filled: FilledAssignment, container: FilledContainer) -> list
 
 
 def following_jobs(owner: MeshOwner, filled: FilledAssignment, container: str) -> list[str]:
-    """The services that run in a container each time that it has started."""
+    """Return the services of the jobs that run inside `container` after each start."""
     return [
         job_unit(owner, filled.id, name)
         for name, job in filled.jobs.items()
@@ -330,22 +336,24 @@ def following_jobs(owner: MeshOwner, filled: FilledAssignment, container: str) -
 
 
 def job_unit(owner: MeshOwner, assignment: str, job: str) -> str:
-    """The name of a job's service."""
+    """Return the name of a job's systemd service."""
     return owner.service(assignment, unit_of_job(job))
 
 
 # --- Quadlet -------------------------------------------------------------------------------------------
 
 _KEYS = {"env": "Environment", "label": "Label"}
-"""What Quadlet has a key for and reads word by word; everything else is handed to podman as it is."""
+"""Options with a Quadlet key that is parsed word by word. All others go to podman unchanged."""
 _SPOILT = re.compile(r"|;|.*[\x80-\x9f].*", re.DOTALL)
-"""Arguments that Quadlet does not hand on as they are: it takes an empty one for the end of its line, puts no
-quotes around what then ends a command for systemd, and mistakes some characters that nobody sees."""
+"""Arguments that Quadlet corrupts: an empty argument ends its line, an unquoted `;` ends systemd's command,
+and some control characters are misread."""
 
 
 def quadlet(unit: Unit) -> tuple[str, str]:
-    """A file for Quadlet, of a container. A network or a volume is a service that runs podman: Quadlet takes
-    no name for them before 4.7."""
+    """Return the path and text of a container's Quadlet file.
+
+    Networks and volumes become plain services, because Quadlet cannot name them before 4.7.
+    """
     if unit.kind is not UnitKind.CONTAINER:
         return systemd(unit)
     lines = [("ContainerName", unit.name), ("Image", unit.made.image)]
@@ -373,7 +381,7 @@ def quadlet(unit: Unit) -> tuple[str, str]:
 
 
 def systemd(unit: Unit) -> tuple[str, str]:
-    """A service that does what Quadlet's would."""
+    """Return the path and text of a plain service that behaves like Quadlet's."""
     run = _run(unit) if unit.kind is UnitKind.CONTAINER else _make(unit)
     sections = {
         "Unit": [*unit.unit, *wants_lines("network-online.target"), *requires_lines(unit.needs)],
@@ -395,7 +403,7 @@ def _run(unit: Unit) -> Iterator[tuple[str, str]]:
 
 
 def podman_words(options: Options) -> str:
-    """What follows `podman run`."""
+    """Return the quoted arguments that follow `podman run`."""
     return words(
         [*(f"--{option}={value}" for option, value in options.options), options.image, *options.command]
     )
