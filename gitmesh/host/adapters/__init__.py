@@ -1,4 +1,4 @@
-"""The adapters by name. Each is imported when it is asked for, so that a pull with nothing new loads none."""
+"""The adapter registry. Adapters are imported on demand, so an idle pull loads none."""
 
 from __future__ import annotations
 
@@ -15,12 +15,15 @@ ADAPTERS: Mapping[str, str] = {
     "rabbitmq": "rabbitmq:RabbitMQ",
     "redis": "redis:Redis",
 }
-"""Those that this version has, each with its `module:class` in this folder. A module may also name `git` and
-`vault`, which have no backend to ask: `host.providers.git_access` and the vault do their work."""
+"""The `module:class` of each adapter in this package, by name.
+
+A module may also specify `git` or `vault`. They have no backend; `host.providers.git_access` and the vault
+implement them.
+"""
 
 
 def adapter(name: str) -> Adapter:
-    """The adapter called `name`. Raises `NoAdapterError`."""
+    """Import and create the adapter `name`. Raises `NoAdapterError`."""
     if name not in ADAPTERS:
         raise NoAdapterError(
             f"this version of gitmesh has no adapter {name!r}; available adapters: {', '.join(ADAPTERS)}"

@@ -1,4 +1,4 @@
-"""Signing in at a broker over AMQP 0-9-1 with py-amqp, its errors as the seam's three."""
+"""Signs in to an AMQP 0-9-1 broker with py-amqp, translating its errors into adapter errors."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from gitmesh.trust.secret import Secret
 def sign_in(
     address: str, port: int, login: str, secret: Secret, vhost: str, *, limit: float = LIMIT
 ) -> amqp.Connection:
-    """A connection of `login` in `vhost`, for the caller to close.
+    """Return a connection to `vhost` as `login`, which the caller must close.
 
-    Raises `BackendDownError`, `BackendTimeoutError`, `SessionLimitError` and `RejectedError`, and does so
-    outside the handler: no error carries the client's frames, whose locals hold the password (S53).
+    Raises `BackendDownError`, `BackendTimeoutError`, `SessionLimitError` and `RejectedError`. They are raised
+    outside the handler, so they carry no client frames, whose locals contain the password (S53).
     """
     try:
         password = secret.text()
@@ -35,7 +35,7 @@ def sign_in(
     taken = False
 
     def framing(connection: amqp.Connection, then: Callable[..., Any]) -> Any:
-        """The client asks for it as soon as somebody took the connection."""
+        """Create the frame handler, which the client requests once the TCP connection is accepted."""
         nonlocal taken
         taken = True
         return frame_handler(connection, then)
@@ -60,7 +60,7 @@ def sign_in(
         )
     except OSError:
         failure = BackendDownError("the connection to the broker was lost" if taken else _UNREACHED)
-    except Exception:  # a server of another kind makes the client fail in any way
+    except Exception:  # a non-AMQP server can cause any exception
         failure = RejectedError(f"{login}: the server is not an AMQP broker")
     else:
         return connection
@@ -70,5 +70,7 @@ def sign_in(
 
 _UNREACHED = "the broker is unreachable"
 _FULL = re.compile(r"connection limit \([1-9]")
-"""Of a virtual host, a user or the whole broker, which looks at them once it has taken the password. A limit
-of 0 is no crowd: it lets nobody in."""
+"""The error for a full virtual host, user or broker, which is sent only after authentication.
+
+A limit of 0 does not match, because it denies access permanently.
+"""

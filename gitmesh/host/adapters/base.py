@@ -1,4 +1,4 @@
-"""What an adapter is: who makes a consumer's resource at a backend, and gives it its logins."""
+"""The adapter protocol: creating a consumer's resource and logins on a backend."""
 
 from __future__ import annotations
 
@@ -18,80 +18,87 @@ from gitmesh.host.runtimes.container_exec import ShellOpener
 from gitmesh.trust.secret import Secret
 
 Rotation = Literal["two", "in-place"]
-"""Whether a backend holds both credentials of a rotation at once (D2), or changes the one it has (D8)."""
+"""Whether a backend holds both credentials during a rotation (D2) or replaces its only credential (D8)."""
 
 IDENTITY = re.compile(r"[a-z][a-z0-9_]{0,17}", re.ASCII)
-"""What the mesh calls a consumer (`core.model.identity`), and all that a backend is given as a name."""
+"""A consumer's identity (`core.model.identity`), from which all names on a backend derive."""
 
 ADMIN_SOCKET = "admin.sock"
-"""Where a backend listens in the directory that its provisioner's `at` names."""
+"""The backend's socket, in the directory that the provisioner's `at` specifies."""
 
 LIMIT = 30.0
-"""Seconds that one answer of a server may take; a new database is the slowest."""
+"""The timeout for one server response. Creating a database is the slowest request."""
 
 Answers = Mapping[str, Json]
 """The fields that only the running backend knows, by name."""
 
 
 class BackendDownError(Exception):
-    """The backend can't be reached or is not ready; whoever needs it waits."""
+    """The backend is unreachable or not ready, so its consumers wait."""
 
 
 class BackendBusyError(BackendDownError):
-    """The backend itself says why it takes no requests, such as that it reads its data."""
+    """The backend reported why it is refusing requests, for example because it is loading data."""
 
 
 class BackendFullError(BackendBusyError):
-    """The backend has no room for a session of anybody, which does not pass by itself."""
+    """The whole backend is at its connection limit, which does not resolve automatically."""
 
 
 class NotReadyError(Exception):
-    """The backend has what it was asked for, and is not done with it. The text is what it waits on, as `the
-    certificate of git.example.org`."""
+    """The backend accepted the request but has not completed it.
+
+    The message names the pending item, such as `the certificate of git.example.org`.
+    """
 
 
 class BackendTimeoutError(Exception):
-    """The backend was reached and gave no answer within the limit."""
+    """The backend was reached but did not respond in time."""
 
 
 class HungBeforeError(BackendTimeoutError):
-    """The backend was not asked, since it gave no answer a short while ago. That took no time."""
+    """The call was skipped, without any delay, because the backend timed out recently."""
 
 
 class RejectedError(Exception):
-    """The backend said no. The text is its own, without a secret."""
+    """The backend rejected a request. The message is the backend's, with secrets redacted."""
 
 
 class SignInError(RejectedError):
-    """The backend does not take that login with that password."""
+    """The backend rejected the login or password."""
 
 
 class AdministratorError(SignInError):
-    """The backend does not let its administrator in, which is no consumer's trouble. Only an adapter without
-    an inventory needs it: for the others, that is refused first."""
+    """The backend rejected its administrator, which is not a consumer's failure.
+
+    Only adapters without an inventory need this error; in the others, `inventory` fails first.
+    """
 
 
 class SessionLimitError(RejectedError):
-    """The backend knows the credential, and has no room for another session of its consumer now. The text is
-    its own."""
+    """The credential is valid, but the consumer is at its session limit. The message is the backend's."""
 
 
 class BrokenResourceError(RejectedError):
-    """The credential works, and the resource is not as it is to be. The text says what is wrong, and what a
-    person can do where `ensure` does not mend it."""
+    """The credential works, but the resource is misconfigured.
+
+    The message states the problem, and the manual fix if `ensure` cannot repair it.
+    """
 
 
 class ResourceGoneError(RejectedError):
-    """What a consumer had at the backend is there no more, and is not made anew unasked. The text says what,
-    as `the database gitea_athens`."""
+    """A consumer's resource has disappeared and is not recreated automatically.
+
+    The message names the resource, such as `the database gitea_athens`.
+    """
 
 
 class NoAdapterError(Exception):
-    """No adapter of this name; the text names it and those there are."""
+    """The adapter name is unknown. The message lists the available adapters."""
 
 
 class Backend(Struct, frozen=True):
-    """How to reach the backend, and as whom. `location` is the directory where `at` names one."""
+    """A backend's address and administrator credentials. `location` is set if `at` names a directory."""
 
     address: str | None = None
     port: int | None = None
@@ -100,38 +107,39 @@ class Backend(Struct, frozen=True):
     location: str | None = None
     options: Mapping[str, Json] = field(default_factory=dict)
     hosts: Mapping[str, str] = field(default_factory=dict)
-    """private names of the mesh's machines to their addresses, which a backend need not know"""
+    """The address of each node by private host name, which the backend may be unable to resolve."""
     enter: ShellOpener | None = None
-    """how to run a program in a container of the provider; None where none runs"""
+    """The function that opens a provider's container, or None if the node runs no containers."""
     reads_as: tuple[int, int] = (0, 0)
-    """who reads secrets in that container"""
+    """The user and group IDs that read secrets in that container."""
     ports: Mapping[int, int] = field(default_factory=dict)
-    """where the machine has what the provider's containers listen at"""
+    """The host port for each port of the provider's containers."""
     serves: Mapping[str, str] = field(default_factory=dict)
-    """what all of its consumers are told alike, such as whether to encrypt; empty while there are none"""
+    """The served fields common to all consumers, such as `tls`. Empty if there are no consumers."""
     root: Path = Path("/")
-    """the node's, below which `location` lies"""
+    """The node's root directory, to which `location` is relative."""
 
 
 class Consumer(Struct, frozen=True):
-    """Whom the resource is for: `to` is the requirement, `as_` names the resource and its owner."""
+    """The user of a resource. `to` is the requirement ID, and `as_` names the resource and its owner."""
 
     to: str
     as_: str
     asks: Mapping[str, Json] = field(default_factory=dict)
     serves: Mapping[str, str] = field(default_factory=dict)
     address: str = ""
-    """the private one of its machine"""
+    """The private address of the consumer's node."""
     answered: Answers = field(default_factory=dict)
-    """what it was answered last: another answer is held back (B12), so that a rebuilt backend keeps to it"""
+    """The previous answers. A changed answer is withheld (B12), so a rebuilt backend should reuse them."""
     issues: str = ""
-    """the field that the backend itself issues as the secret, where it does (C5)"""
+    """The field whose secret the backend issues itself, if any (C5)."""
     begins: bool = True
-    """whether its resource may be made where there is none: it was never served, or is to begin anew. Of any
-    other a backend that has none has lost it"""
+    """Whether a missing resource may be created, because the consumer is new or starts fresh.
+
+    If False, a missing resource has been lost.
+    """
     arrives: bool = False
-    """whether this is the first that is heard of it, and its data was said to be there: what has its name may
-    be another's"""
+    """Whether the consumer is new here with moved data. A resource with its name may be someone else's."""
 
 
 class Credential(Struct, frozen=True):
@@ -143,90 +151,97 @@ class Credential(Struct, frozen=True):
 
 
 class EnsureResult(Struct, frozen=True):
-    """What came of `ensure`: what the backend answers, and whether it `made` the resource or found it."""
+    """The result of `ensure`: the backend's answers, and whether the resource was newly `made`."""
 
     answers: Answers = field(default_factory=dict)
     made: bool = False
 
 
 class Login(Struct, frozen=True):
-    """One of the two logins of the consumer that is called `as_`, `<as>_a` or `<as>_b`."""
+    """One of the two logins of the consumer `as_`: `<as>_a` or `<as>_b`."""
 
     as_: str
     slot: Slot
 
 
 class Inventory(Struct, frozen=True):
-    """What a backend has of the mesh's now, by its own facts and not by what was done to it: a restored
-    backup, a flush and a person's hand all show in it.
+    """The mesh's logins and resources, read from the backend so that restores and manual changes show.
 
-    `logins` may sign in. `lingering` ones may not any more, and are not done with: sessions that they opened
-    go on. `resources` are by the identity of the consumer that has or had them.
+    `logins` can sign in. `lingering` logins are disabled but still have open sessions. `resources` holds the
+    identities of their current or former consumers.
 
-    What is the mesh's is told by its structure, a comment or a membership, never by its name alone: nobody's
-    own account is among them.
+    An object is recognised by its structure, comment or membership, never by name alone, so unmanaged
+    accounts are not listed.
     """
 
     logins: frozenset[Login] = frozenset()
     lingering: frozenset[Login] = frozenset()
     resources: frozenset[str] = frozenset()
     remarks: tuple[str, ...] = ()
-    """what a person should see to in the backend as a whole, and that stops nobody"""
+    """Server-wide problems that need attention but block no consumer."""
     failures: tuple[str, ...] = ()
-    """why consumers can't work there, or not with their data, though each may sign in"""
+    """Problems that keep consumers from working or using their data although they can sign in."""
 
 
 class Adapter(Protocol):
-    """Makes consumers' resources at one kind of backend. Every verb may be repeated, after a kill too.
+    """Manages consumers' resources on one kind of backend. Methods are idempotent, even if interrupted.
 
-    Each raises `BackendDownError`, `BackendTimeoutError` or `RejectedError`, `confirm` also `NotReadyError`,
-    and nothing else for what a backend does. A frozen set of verbs: what a credential reached is touched by
-    `purge` alone (D5). The credential is None where the contract has none, such as a route's.
+    Backend failures raise only `BackendDownError`, `BackendTimeoutError` or `RejectedError`, and `confirm`
+    may raise `NotReadyError`. The set of methods is fixed, and only `purge` touches a consumer's data (D5).
+    The credential is None if the contract has none, as for a route.
     """
 
     rotation: Rotation
 
     def inventory(self, backend: Backend) -> Inventory | None:
-        """What stands there of the mesh's, with one look as the administrator; None where the backend can't
-        tell. Each pull begins with it, and whoever answers it is up."""
+        """Return the mesh's logins and resources, or None if the backend cannot list them.
+
+        Each pull calls this first, as the administrator. A response shows that the backend is up.
+        """
         ...
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """See that the resource is there as it is asked for, and that `credential` reaches it; the other
-        slot, live sessions and everything in the resource stay as they are. Where it is not there and the
-        consumer `begins` nothing, it is not made: `ResourceGoneError`. What holds no data is made anew all
-        the same."""
+        """Create or repair the resource, and give `credential` access to it.
+
+        The other slot, open sessions and the data are unchanged. If a resource that holds data is missing and
+        `consumer.begins` is False, raise `ResourceGoneError` instead of recreating it.
+        """
         ...
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """Authenticate with `credential`; `RejectedError` where it does not reach the resource as its owner,
-        or where the resource is not there. Where it does: `BrokenResourceError` if the owner, the rights or
-        anything else that `ensure` sees to is not as it is to be, and `SessionLimitError` if that can't be
-        looked at for want of room."""
+        """Sign in with `credential`, and raise `RejectedError` unless it reaches the resource as its owner.
+
+        Raise `BrokenResourceError` if the owner, privileges or anything else that `ensure` manages is wrong,
+        and `SessionLimitError` if no session is available for that check.
+        """
         ...
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Let nobody sign in with the login of `slot` any more, and leave everything that it reached or made
-        (D5). Its open sessions end `at_once`; else they go on where the backend can do so, and the login is
-        `lingering` as long as there are any."""
+        """Disable the login in `slot`, keeping all data that it used or created (D5).
+
+        `at_once` closes its sessions. Otherwise they continue if the backend allows it, and the login is
+        `lingering` until they end.
+        """
         ...
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
-        """Remove the consumer's logins; the resource is an orphan from then on, all in it kept (D5)."""
+        """Remove the consumer's logins, and keep the resource and its data as an orphan (D5)."""
         ...
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """Remove the consumer's logins and the resource with everything in it, for good (D5)."""
+        """Permanently delete the consumer's logins, resource and data (D5)."""
         ...
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """Change the administrator's own secret from `backend.admin` to `value`, and authenticate with it.
-        Done already counts as done, so that a kill in between does not lock the provisioner out (D4)."""
+        """Change the administrator's secret from `backend.admin` to `value`, and sign in with it.
+
+        This succeeds if the secret is already changed, so an interruption cannot cause a lockout (D4).
+        """
         ...
 
 
 class IssuedSecret(Struct, frozen=True):
-    """What a backend that issues its own secrets gave, and what came of seeing to the resource."""
+    """A secret that the backend issued, with the result of ensuring the resource."""
 
     secret: Secret
     answers: Answers
@@ -235,41 +250,45 @@ class IssuedSecret(Struct, frozen=True):
 
 @runtime_checkable
 class IssuingAdapter(Adapter, Protocol):
-    """An adapter whose backend issues the secret itself (C5); its `ensure` is given what was issued."""
+    """An adapter whose backend issues the secret itself (C5). `ensure` receives the issued secret."""
 
     def issue(self, backend: Backend, consumer: Consumer, slot: Slot, login: str) -> IssuedSecret:
-        """See that the resource is there, and have a new credential issued in `slot`. One that was issued
-        there before and has not come back to be confirmed is lost, and need not count any more."""
+        """Ensure that the resource exists, and issue a new credential in `slot`.
+
+        An earlier, unconfirmed credential in that slot is lost and may be invalidated.
+        """
         ...
 
 
 @runtime_checkable
 class OpaqueAdapter(Adapter, Protocol):
-    """An adapter that can't look into its backend. Its `inventory` never shows a login that a backup brought
-    back, and it may find a resource only by what was answered, which is therefore kept until the purge."""
+    """An adapter that cannot inspect its backend.
+
+    Its inventory misses logins restored from a backup. It may need the previous answers to find a resource,
+    so they are kept until the purge.
+    """
 
     def now_and_then(self) -> Adapter:
-        """The adapter by which each pull repeats `retire` and `remove`. It decides when a repeat is due, and
-        else does nothing."""
+        """Return a rate-limited adapter, on which each pull may repeat `retire` and `remove`."""
         ...
 
 
 @runtime_checkable
 class BatchAdapter(Adapter, Protocol):
-    """An adapter whose backend takes all that its consumers ask for as one change."""
+    """An adapter that applies the requests of all consumers as one change."""
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str]
     ) -> Collection[str]:
-        """See that these consumers have what they ask for, and that nobody else of the mesh has anything but
-        those `beside` them, which stays as it is. Returns the identities of the consumers that have it now;
-        of any other `ensure` and `confirm` say why not."""
+        """Ensure the resources of `consumers`, keep those of the identities `beside`, and remove the rest.
+
+        Return the identities that are now served. For the others, `ensure` and `confirm` raise the reason.
+        """
         ...
 
 
 class ServerAdapter(ABC):
-    """What the adapters of servers with two logins for each consumer have in common. `limit` is in seconds,
-    for each answer of the server."""
+    """The base of adapters with two logins per consumer. `limit` is the response timeout in seconds."""
 
     rotation: Rotation = "two"
 
@@ -278,16 +297,16 @@ class ServerAdapter(ABC):
 
     @abstractmethod
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`."""
+        """Disable the login in `slot`; see `Adapter.retire`."""
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.remove`."""
+        """Retire both of the consumer's logins, keeping its data."""
         self.retire(backend, consumer, "a")
         self.retire(backend, consumer, "b")
 
 
 def require_credential(consumer: Consumer, credential: Credential | None) -> Credential:
-    """The credential, for an adapter that gives nothing without one. Raises `RejectedError`."""
+    """Return `credential`, or raise `RejectedError` if the contract defines none."""
     if credential is None:
         raise RejectedError(
             f"{consumer.to}: the contract defines no credential, but this adapter requires one"
@@ -296,8 +315,7 @@ def require_credential(consumer: Consumer, credential: Credential | None) -> Cre
 
 
 def server_address(adapter: str, backend: Backend) -> tuple[str, int]:
-    """The address and the port of a server that an adapter reaches over the network. Raises `RejectedError`
-    and `BackendDownError`."""
+    """Return the backend's network address and port. Raises `RejectedError` and `BackendDownError`."""
     if backend.address is None or backend.port is None:
         raise RejectedError(f"the adapter {adapter} needs `at:` set to a port requirement")
     if not may_reach(backend.address):
@@ -306,14 +324,14 @@ def server_address(adapter: str, backend: Backend) -> tuple[str, int]:
 
 
 def administrator(adapter: str, backend: Backend) -> tuple[str, Secret]:
-    """The login and the password of a server's administrator. Raises `RejectedError`."""
+    """Return the administrator's login and password, or raise `RejectedError` if either is unset."""
     if backend.login is None or backend.admin is None:
         raise RejectedError(f"the adapter {adapter} needs `login:` and `admin:`")
     return backend.login, backend.admin
 
 
 def own_login(server: str, consumer: Consumer, credential: Credential) -> str:
-    """The login that `credential` is for. Raises `RejectedError` where its module puts text around it."""
+    """Return the credential's login, or raise `RejectedError` if the module adds a prefix or suffix."""
     login = login_of(consumer, credential.slot)
     if credential.login != login:
         raise RejectedError(
@@ -323,24 +341,24 @@ def own_login(server: str, consumer: Consumer, credential: Credential) -> str:
 
 
 def login_of(consumer: Consumer, slot: Slot) -> str:
-    """What the consumer logs in with in `slot`: `<as>_a` or `<as>_b`."""
+    """Return the consumer's login name for `slot`: `<as>_a` or `<as>_b`."""
     return dict(zip(("a", "b"), logins(consumer.as_), strict=True))[slot]
 
 
 def parse_login(name: str) -> Login | None:
-    """Whose login a user of that name would be; None where no login is called so."""
+    """Split a user name into identity and slot, or return None if it has no `_a` or `_b` suffix."""
     slot: Slot = "b" if name.endswith("_b") else "a"
     return Login(name[:-2], slot) if name.endswith(f"_{slot}") else None
 
 
 def foreign_user(consumer: Consumer, login: str, removal: str) -> RejectedError:
-    """That somebody else's user has the name of a consumer's `login`; `removal` is the command for that."""
+    """Return the error for an unmanaged user named `login`. `removal` is the command that deletes users."""
     there = f"the user {login} already exists and is not a login of {consumer.as_}"
     return RejectedError(f"{there}; if the user is no longer needed, run: {removal} {login}")
 
 
 def redact(secrets: tuple[Secret | None, ...], text: str) -> str:
-    """A backend's message with every one of `secrets` taken out (C10)."""
+    """Return `text` with each of `secrets` replaced by a placeholder (C10)."""
     for secret in secrets:
         if secret is not None and secret.reveal():
             text = text.replace(secret.reveal().decode(errors="replace"), "<secret>")

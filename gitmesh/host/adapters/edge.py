@@ -1,8 +1,8 @@
-"""Caddy: a route for each consumer, from its public name to its port, set by Caddy's admin API.
+"""The Caddy adapter: routes each consumer's public name to its port through Caddy's admin API.
 
-Caddy loads its whole configuration anew for any change of it, which each site there feels. So all changes
-are one request, and open streams outlive it. What is not the mesh's stays as it is. Caddy gets the name's
-certificate by itself. There is no secret.
+Any change reloads Caddy's whole configuration and affects every site, so changes are sent as one request and
+open streams survive it. Unmanaged configuration is kept. Caddy obtains certificates automatically, and routes
+have no secret.
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ from gitmesh.host.adapters.http_api import request_json
 from gitmesh.trust.secret import Secret
 
 LIMIT = 30.0
-"""Seconds that one answer may take: Caddy answers once its new configuration runs."""
+"""Caddy responds only once the new configuration is running."""
 
 _T = TypeVar("_T")
 _TRIES = 5
-"""So often somebody else may change Caddy's configuration while we do, and Caddy hang up."""
+"""The number of attempts after a concurrent configuration change or a dropped connection."""
 _CHANGED = 412
-"""HTTP's Precondition Failed: Caddy's configuration is no longer the one that was read."""
+"""The HTTP status for a configuration that changed since it was read."""
 _STREAMS_LAST = "24h"
 _UNREADABLE = re.compile(r"(\S+): caching certificate")
 _UPSTREAM = re.compile(r"([a-z0-9.-]+):([0-9]{1,5})", re.ASCII)
@@ -61,8 +61,8 @@ _NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", re.ASCII)
 
 _TRANSPORTS: dict[str, dict[str, Json]] = {
     "http": {},
-    # What listens on a private address has no certificate that anybody vouches for: encrypted, not verified.
-    # A Caddy from 2.11 on would call it by that address, and not by the name that its visitors ask for.
+    # A private address has no trusted certificate, so the connection is encrypted but not verified. Caddy
+    # 2.11 and later would send that address as Host instead of the requested name.
     "https": {
         "transport": {"protocol": "http", "tls": {"insecure_skip_verify": True}},
         "headers": {"request": {"set": {"Host": ["{http.request.hostport}"]}}},
@@ -72,7 +72,7 @@ _TRANSPORTS: dict[str, dict[str, Json]] = {
 
 
 class CaddyEdge:
-    """The adapter. `limit` is in seconds, for each answer of Caddy."""
+    """The `edge` adapter. `limit` is the response timeout in seconds."""
 
     rotation: Rotation = "two"
 
@@ -80,16 +80,16 @@ class CaddyEdge:
         self._limit = limit
 
     def inventory(self, backend: Backend) -> Inventory:
-        """As `Adapter.inventory`: whoever has a route."""
+        """Return the identities that have a route."""
         return Inventory(resources=owners(self._look(backend)[0]))
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
     ) -> Collection[str]:
-        """As `BatchAdapter.ensure_all`."""
+        """Update all routes in one request, and return the identities whose site has a certificate."""
         routes = {}
         for each in consumers:
-            with suppress(RejectedError):  # `ensure` says why
+            with suppress(RejectedError):  # `ensure` reports the reason
                 routes[each.as_] = route_of(backend, each)
         others = owners(self._look(backend)[0]) - {each.as_ for each in consumers}.union(beside)
         port = self._change(backend, routes, others)
@@ -102,39 +102,38 @@ class CaddyEdge:
         return done
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """As `Adapter.ensure`; nothing is answered, since the mesh derives every field."""
+        """Create or update the consumer's route. It has no answers: the mesh derives every field."""
         route = route_of(backend, consumer)
         is_new = consumer.as_ not in owners(self._look(backend)[0])
         self._change(backend, {consumer.as_: route}, ())
         return EnsureResult(made=is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """As `Adapter.confirm`: Caddy has this route, and answers to its name."""
+        """Check that Caddy has the consumer's route and serves a certificate for its name."""
         config, _ = self._look(backend)
         if with_routes(config, {consumer.as_: route_of(backend, consumer)}) != config:
             raise RejectedError(f"{consumer.to}: Caddy has no such route")
         self._visit(backend, https_port(config), consumer)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Nothing: a route has no credential."""
+        """Do nothing: a route has no credential."""
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.remove`: the route is gone, and nothing stays behind."""
+        """Delete the consumer's route, which leaves no orphan."""
         self._change(backend, {}, [consumer.as_])
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """As `remove`."""
+        """Delete the consumer's route."""
         self.remove(backend, consumer)
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """Caddy's admin API has no administrator: always `RejectedError`."""
+        """Raise `RejectedError`: Caddy's admin API has no administrator."""
         raise RejectedError("the adapter edge has no administrator; remove `admin` from the provisioner")
 
     # --- Caddy's configuration -------------------------------------------------------------------------
 
     def _change(self, backend: Backend, routes: Routes, gone: Collection[str]) -> int:
-        """See that Caddy has these routes, and none of those who are `gone`: by one request, or none. Returns
-        the port at which it takes HTTPS."""
+        """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
         for _ in range(_TRIES):
             config, mark = self._look(backend)
             if with_routes(config, routes, gone) == config:
@@ -157,15 +156,14 @@ class CaddyEdge:
         return config, mark
 
     def _load(self, backend: Backend, config: Json, mark: str) -> tuple[int, str]:
-        """Have Caddy run `config`, unless what it runs has another `mark` by now; returns the status, and why
-        not."""
+        """Load `config` if `etag` is still current, and return the HTTP status and error message."""
         status, body, _ = self._ask(backend, "POST", config, mark)
         return status, _why(body) or (str(status) if status >= 400 else "")
 
     def _ask(
         self, backend: Backend, method: str, config: Json = None, mark: str = ""
     ) -> tuple[int, Any, str]:
-        """The status, the answer and its mark."""
+        """Call Caddy's configuration API, and return (status, JSON body, ETag)."""
 
         def once() -> tuple[int, Any, str]:
             with _api_address(backend) as at:
@@ -176,7 +174,7 @@ class CaddyEdge:
         return _retry(once, BackendDownError)
 
     def _visit(self, backend: Backend, port: int, consumer: Consumer) -> None:
-        """Ask for the consumer's site as its visitors do, up to where Caddy would ask the consumer."""
+        """Check through a TLS handshake that Caddy serves a current certificate for the consumer."""
         name, port = canonical(str(consumer.asks["name"])), backend.ports.get(port, port)
 
         def certificate() -> x509.Certificate:
@@ -194,17 +192,17 @@ class CaddyEdge:
             raise RejectedError(
                 f"{consumer.to}: no server accepts HTTPS connections on port {port} of this machine"
             ) from None
-        # Caddy goes on handing out one that it could not renew.
+        # Caddy keeps serving a certificate that it failed to renew.
         if shown.not_valid_after_utc < datetime.now(UTC):
             ended = f"{shown.not_valid_after_utc:%Y-%m-%d}"
             raise NotReadyError(f"the certificate of {name} to be renewed (expired on {ended})")
-        # One from a file, of a person's own site for every name, is shown in the place of its own.
+        # A certificate file of an unmanaged catch-all site may be served instead.
         if not _is_for(shown, name):
             raise NotReadyError(f"the certificate of {name} (Caddy serves a certificate for another name)")
 
 
 def _is_for(certificate: x509.Certificate, name: str) -> bool:
-    """Whether a browser takes it for that name, by the name itself or by a wildcard."""
+    """Return whether the certificate covers `name`, exactly or through a wildcard."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, ValueError):
@@ -213,7 +211,7 @@ def _is_for(certificate: x509.Certificate, name: str) -> bool:
 
 
 def _retry(attempt: Callable[[], _T], hung_up: type[Exception]) -> _T:
-    """Caddy opens its API and its sites anew with each configuration, and hangs up on who comes just then."""
+    """Call `attempt`, retrying on `retry_on`, because Caddy drops connections during a reload."""
     for _ in range(_TRIES):
         with suppress(hung_up):
             return attempt()
@@ -222,8 +220,11 @@ def _retry(attempt: Callable[[], _T], hung_up: type[Exception]) -> _T:
 
 @contextmanager
 def _api_address(backend: Backend) -> Iterator[tuple[str, int] | str]:
-    """Where the admin API is: at a port, or at the socket in a directory. Caddy's container writes there, and
-    must not lead the node to another socket (S36). Raises `BackendDownError` and `RejectedError`."""
+    """Yield the admin API's address or socket path. Raises `BackendDownError` and `RejectedError`.
+
+    Caddy's container can write to the socket's directory and must not redirect the node to another socket
+    (S36).
+    """
     if backend.location is None:
         yield server_address("edge", backend)
         return
@@ -239,7 +240,7 @@ def _api_address(backend: Backend) -> Iterator[tuple[str, int] | str]:
 
 
 def _visitor() -> ssl.SSLContext:
-    """Who vouches for a site's certificate is its visitors' own matter."""
+    """Return a TLS context that accepts any issuer, because trust is the decision of a site's clients."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
@@ -249,13 +250,13 @@ _VISITOR = _visitor()
 
 
 def _why(body: Any) -> str:
-    """What Caddy says of a refusal; nothing where it is none."""
-    # The cause stands last, after all that Caddy was at, which may name every site.
+    """Return the error in a Caddy response, or "" if there is none."""
+    # The cause comes last, after context that may list every site.
     return str(body["error"])[-300:] if isinstance(body, dict) and "error" in body else ""
 
 
 def _way_out(why: str) -> str:
-    """What to do about a refusal, where Caddy does not say it."""
+    """Return a suffix with the fix for a known Caddy error, or ""."""
     if found := _UNREADABLE.search(why):
         return (
             f"; to get a new certificate, remove the folder {found[1]} under caddy/certificates in Caddy's "
@@ -265,10 +266,10 @@ def _way_out(why: str) -> str:
 
 
 def route_of(backend: Backend, consumer: Consumer) -> dict[str, Json]:
-    """The consumer's route, as Caddy keeps it, but for its id. Raises `RejectedError`.
+    """Return the consumer's route in Caddy's format, without an ID. Raises `RejectedError`.
 
-    It leads to the consumer's own machine, at its private address, and never elsewhere: what a module says of
-    its upstream would else open any port that Caddy can reach, its own admin API among them.
+    The route must point to the consumer's own node. Otherwise a module could expose any port that Caddy
+    reaches, including the admin API.
     """
     name, upstream = canonical(str(consumer.asks.get("name", ""))), consumer.asks.get("upstream")
     found = _UPSTREAM.fullmatch(upstream) if isinstance(upstream, str) else None

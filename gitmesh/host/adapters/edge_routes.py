@@ -1,8 +1,7 @@
-"""Routes in Caddy's configuration, as its admin API gives and takes it. Pure.
+"""Edits routes in Caddy's JSON configuration. Pure.
 
-A route has an `@id` made of its consumer's identity, by which it is found again. Visitors come to whatever
-address a router or a person's `bind` leads them to: so a route is in each server that takes HTTPS from
-elsewhere, and one of these listens at every address.
+A route's `@id` derives from its consumer's identity. A router or a custom `bind` can send clients to any
+address, so each route is added to every non-loopback HTTPS server, and one server listens on all addresses.
 """
 
 from __future__ import annotations
@@ -15,31 +14,30 @@ from typing import Any
 from gitmesh.core.model.mesh import Json
 
 Routes = Mapping[str, Mapping[str, Json]]
-"""Routes by whose they are, without ids."""
+"""Routes without IDs, by consumer identity."""
 
 _MARK = "gitmesh-"
 OWN = "gitmesh"
-"""The server that is made where none listens at every address."""
+"""The server that is added if no server listens on all addresses."""
 DELAY = "stream_close_delay"
-"""How long streams outlive a change of anything in Caddy, which knows it from version 2.7 on."""
+"""The setting for how long streams survive a reload, supported since Caddy 2.7."""
 
 
 def owners(config: Any) -> frozenset[str]:
-    """Who has a route of the mesh's."""
+    """Return the identities that have a managed route."""
     found = (_owner(each) for server in _servers(config).values() for each in server.get("routes") or ())
     return frozenset(each for each in found if each)
 
 
 def https_port(config: Any) -> int:
-    """The port at which Caddy takes HTTPS."""
+    """Return the port on which Caddy accepts HTTPS."""
     return int(_below(config, "apps", "http").get("https_port", 443))
 
 
 def with_routes(config: Any, routes: Routes, gone: Collection[str] = (), *, anew: bool = False) -> Any:
-    """The configuration with `routes`, and without any of those who are `gone`; all else stays as it is.
+    """Return a copy of `config` with `routes` and without the routes of the `removed` identities.
 
-    A route that is there counts as the same whatever it says of `DELAY`, and is left alone, unless each is to
-    be written `anew`.
+    An existing route that differs only in `STREAM_CLOSE_DELAY` is kept unless `rewrite` is set.
     """
     config = copy.deepcopy(config)
     port = https_port(config)
@@ -48,12 +46,12 @@ def with_routes(config: Any, routes: Routes, gone: Collection[str] = (), *, anew
     if whole is None and routes:
         server: dict[str, Json] = {"listen": [f":{port}"]}
         if any(hosts.values()):
-            # A Caddy older than 2.7 can't have HTTP/3 at every address and at one of them.
+            # Before 2.7, Caddy cannot serve HTTP/3 on both the wildcard and a specific address.
             server["protocols"] = ["h1", "h2"]
         whole, hosts[OWN] = OWN, [""]
         config = _with_server(config, server)
     for name, found in _servers(config).items():
-        beside = "" if name == whole else f".{name}"  # an id stands once
+        beside = "" if name == whole else f".{name}"  # IDs must be unique
         reached = not all(map(_is_loopback, hosts[name]))
         ids = {owner: f"{_MARK}{owner}{beside}" for owner in routes if reached}
         before = found.get("routes") or []
@@ -65,7 +63,7 @@ def with_routes(config: Any, routes: Routes, gone: Collection[str] = (), *, anew
 
 
 def without_delay(route: Mapping[str, Json]) -> dict[str, Any]:
-    """The same route for a Caddy that does not know `DELAY`."""
+    """Return a copy of `route` without `STREAM_CLOSE_DELAY`, for Caddy before 2.7."""
     bare: dict[str, Any] = copy.deepcopy(dict(route))
     for each in bare.get("handle") or ():
         each.pop(DELAY, None)
@@ -75,7 +73,7 @@ def without_delay(route: Mapping[str, Json]) -> dict[str, Any]:
 def _placed(
     before: list[Any], here: Mapping[str, Mapping[str, Json]], ours: Collection[str], *, anew: bool
 ) -> Iterator[Any]:
-    """A server's routes. New ones come first, where no site for every name hides them."""
+    """Yield a server's updated routes. New routes come first, so no catch-all site hides them."""
     there = {each.get("@id") for each in before}
     yield from (route for id_, route in here.items() if id_ not in there)
     for each in before:
@@ -87,7 +85,7 @@ def _placed(
 
 
 def _owner(route: Mapping[str, Any]) -> str:
-    """Whose route it is; nobody's of the mesh where it is a person's own."""
+    """Return the identity that owns a route, or "" for an unmanaged route."""
     id_ = str(route.get("@id", ""))
     return id_.removeprefix(_MARK).partition(".")[0] if id_.startswith(_MARK) else ""
 
@@ -96,7 +94,7 @@ def _owner(route: Mapping[str, Any]) -> str:
 
 
 def _hosts(server: Mapping[str, Any], port: int) -> Iterator[str]:
-    """The addresses at which it takes HTTPS."""
+    """Yield the addresses at which a server listens on `port`."""
     for each in server.get("listen") or ():
         network, _, address = str(each).rpartition("/")
         host, _, at = address.rpartition(":")
@@ -105,7 +103,7 @@ def _hosts(server: Mapping[str, Any], port: int) -> Iterator[str]:
 
 
 def _is_everywhere(host: str) -> bool:
-    return host in ("", "0.0.0.0", "::")  # noqa: S104 - what Caddy listens at is read, nothing is bound
+    return host in ("", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
 
 
 def _is_loopback(host: str) -> bool:
@@ -126,7 +124,7 @@ def _below(config: Any, *path: str) -> dict[str, Any]:
 
 
 def _with_server(config: Any, server: Mapping[str, Json]) -> Any:
-    """The configuration with a server of our own, and whatever above it is missing."""
+    """Add gitmesh's own server and any missing parent objects to `config`, and return it."""
     config = inner = config or {}
     for name in ("apps", "http", "servers"):
         inner[name] = inner = inner.get(name) or {}

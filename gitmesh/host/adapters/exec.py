@@ -1,8 +1,8 @@
-"""exec: a module's own program makes the resource, in its container, for software that no adapter knows.
+"""The `exec` adapter: a module's own program manages resources from inside its container.
 
-It is called with a verb and a folder, which has a file for each value. The folder lies in the container's own
-memory, is readable by whoever reads secrets there, and is gone afterwards: no secret is an argument, stands
-in an environment or reaches a disk (C10).
+The program receives a verb and a temporary directory with one file per value. The directory is in the
+container's memory and belongs to the user that reads secrets there, so no secret reaches an argument, an
+environment variable or a disk (C10).
 """
 
 from __future__ import annotations
@@ -43,39 +43,38 @@ from gitmesh.host.runtimes.container_exec import ContainerShell, NotRunningError
 from gitmesh.trust.secret import Secret
 
 LIMIT = 60.0
-"""Seconds that one call may take."""
 AFTER_A_HANG = 10.0
-"""The same in a pull in which another container's program hung. After a second one it calls none."""
+"""The timeout once another container's program hung in this pull. After two hangs, no program is called."""
 AGAIN = 900
-"""Seconds until a call that did not end is made again: until then it costs no pull its minute."""
+"""The delay before a hung call is retried, so that not every pull waits for the timeout."""
 REPEAT = 86400
-"""Seconds until a credential is taken back again: a database can be restored while its application runs."""
+"""The interval for revoking a credential again, as a database can be restored while its service runs."""
 NOT_READY = 75
-"""What the program ends with where its server can't answer yet: EX_TEMPFAIL of sysexits.h."""
+"""EX_TEMPFAIL from sysexits.h: the program's server cannot respond yet."""
 LOST = 66
-"""What it ends with where the consumer had something there that is gone: EX_NOINPUT."""
+"""EX_NOINPUT: the consumer's resource no longer exists."""
 LOCKED_OUT = 77
-"""What it ends with where its server refuses the administrator's secret: EX_NOPERM."""
+"""EX_NOPERM: the server rejects the administrator's secret."""
 
 _LONGEST = 1 << 16
-"""Of one answer, in bytes."""
 _HUNG = "the provisioner program timed out"
 _NO_TIME = "this pull has no time left to run the provisioner program"
 _SHOWN = 200
-"""Characters of the program's last line that go into a message."""
 _DEEPEST = 8
-"""Levels of folders that are cleared after a call: the container can nest them as deep as it likes."""
+"""A limit on cleanup after a call, because the container can nest directories arbitrarily."""
 _PODMANS_OWN = 125
-"""What `podman exec` ends with where it is podman that failed."""
 _ERRORS = {NOT_READY: BackendDownError, _PODMANS_OWN: BackendDownError, LOCKED_OUT: AdministratorError}
-"""By exit status, what is more than a refusal."""
+"""The error for each exit status that is not a plain rejection."""
 
 _Given = Mapping[str, str | Secret]
 
 
 class Exec:
-    """The adapter. `limit` is in seconds, for each call of the program. With `once`, one that went well is
-    not made again for `REPEAT` or until the container starts anew; that is for verbs that answer nothing."""
+    """The `exec` adapter. `limit` is the timeout per call in seconds.
+
+    With `once`, a successful call is skipped for `REPEAT_SECONDS` or until the container restarts. Use it
+    only for verbs without answers.
+    """
 
     rotation: Rotation = "two"
 
@@ -84,16 +83,18 @@ class Exec:
         self._once = once
 
     def now_and_then(self) -> Exec:
-        """As `OpaqueAdapter.now_and_then`."""
+        """Return an adapter that skips recently successful calls."""
         return Exec(self._limit, once=True)
 
     def inventory(self, backend: Backend) -> Inventory | None:
-        """As `Adapter.inventory`: None, no program is asked who may sign in."""
+        """Return None: programs do not list their logins."""
         return None
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """As `Adapter.ensure`. Where the module says the administrator's `first` secret, it is replaced.
-        The program is first told to make nothing, which shows whether the resource was there."""
+        """Run the program's `ensure` verb, after replacing the administrator's `first` secret if it is set.
+
+        The first call forbids creation, which reveals whether the resource already existed.
+        """
         first = backend.options.get("first")
         if isinstance(first, str) and backend.admin is not None:
             self._call(backend, "apply", _administrator(backend, backend.admin, Secret(first)))
@@ -106,11 +107,11 @@ class Exec:
         return EnsureResult(self._call(backend, "ensure", _given(backend, consumer, credential)), made=True)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """As `Adapter.confirm`."""
+        """Run the program's `confirm` verb."""
         self._call(backend, "confirm", _given(backend, consumer, credential))
 
     def issue(self, backend: Backend, consumer: Consumer, slot: Slot, login: str) -> IssuedSecret:
-        """As `IssuingAdapter.issue`: the program writes the secret among its answers."""
+        """Run the program's `ensure` verb, and take the issued secret from its answers."""
         ensured = self.ensure(backend, consumer, Credential(slot, login, Secret("")))
         answers = dict(ensured.answers)
         secret = answers.pop(consumer.issues, None)
@@ -119,23 +120,23 @@ class Exec:
         return IssuedSecret(Secret(secret), answers, ensured.made)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`."""
+        """Run the program's `retire` verb for the login in `slot`."""
         gone = Credential(slot, login_of(consumer, slot), Secret(""))
         self._call(backend, "retire", _given(backend, consumer, gone))
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.remove`."""
+        """Retire both logins, then run the program's `remove` verb."""
         self.retire(backend, consumer, "a")
         self.retire(backend, consumer, "b")
         self._call(backend, "remove", _given(backend, consumer, None))
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.purge`."""
+        """Remove the consumer, then run the program's `purge` verb."""
         self.remove(backend, consumer)
         self._call(backend, "purge", _given(backend, consumer, None))
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """As `Adapter.apply`."""
+        """Run the program's `apply` verb to change the administrator's secret to `value`."""
         self._call(backend, "apply", _administrator(backend, value, backend.admin or Secret("")))
 
     def _call(self, backend: Backend, verb: str, given: _Given) -> Answers:
@@ -163,9 +164,12 @@ class _Call(Struct, frozen=True):
     once: bool
 
     def run(self, command: list[str], given: _Given) -> Answers:
-        """What it answered. Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` and OSError."""
+        """Write `inputs` to files, run `command` on them and return its answers.
+
+        Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` and OSError.
+        """
         root, folder = self.inside.root, f"{self.inside.memory}/gitmesh-call"
-        # In the container, so that a restart of it or a mended program is tried at once.
+        # The hang is recorded in the container, so a restarted or fixed program is tried immediately.
         hung = f"{self.inside.memory}/gitmesh-hung.{given.get('as', '')}.{command[-1]}"
         call = repr((command, given.get("as"), given.get("slot")))
         done, hangs = f"{self.inside.memory}/gitmesh-done.{zlib.crc32(call.encode())}", hung_containers()
@@ -176,7 +180,7 @@ class _Call(Struct, frozen=True):
         if len(hangs) > 1:
             raise BackendDownError(_NO_TIME)
         limit = min(self.limit, AFTER_A_HANG) if hangs else self.limit
-        _clear(root, folder)  # of a call that was killed
+        _clear(root, folder)  # left by an interrupted call
         try:
             root.make_directory(folder, 0o700, self.owner)
             root.make_directory(f"{folder}/answer", 0o700, self.owner)
@@ -198,6 +202,7 @@ class _Call(Struct, frozen=True):
             _clear(root, folder)
 
     def _start(self, command: list[str], secrets: tuple[Secret, ...], limit: float) -> None:
+        """Run `command` in the container, and raise an adapter error for a timeout or failure."""
         verb = command[-2]
         try:
             done = subprocess.run(
@@ -225,7 +230,7 @@ def _is_younger(root: RootDir, path: str, seconds: int) -> bool:
 
 
 def _given(backend: Backend, consumer: Consumer, credential: Credential | None) -> _Given:
-    """The files of a call about a consumer; one that has nothing to say is empty."""
+    """Return the input files for a call about a consumer, by name. An unset value is an empty file."""
     given: dict[str, str | Secret] = {"as": consumer.as_, "slot": "", "login": "", "secret": ""}
     if credential is not None:
         given |= {"slot": credential.slot, "login": credential.login, "secret": credential.secret}
@@ -247,7 +252,7 @@ def _text(value: Json) -> str:
 
 
 def _answers(root: RootDir, folder: str) -> Answers:
-    """What stands in `answer/`: text by the field's name, anything else as JSON in `<field>.json`."""
+    """Return the fields in `answer/`: `<field>` holds text, and `<field>.json` any other value."""
     answers: dict[str, Json] = {}
     for name in root.entries(f"{folder}/answer"):
         try:
@@ -261,7 +266,7 @@ def _answers(root: RootDir, folder: str) -> Answers:
 
 
 def _clear(root: RootDir, path: str, depth: int = 0) -> None:
-    """Remove a folder with everything in it; what a program piled up deeper than this stays, and fails."""
+    """Remove a directory recursively, failing if it is nested deeper than `_MAX_CLEANUP_DEPTH`."""
     found = root.stat(path)
     if found is None:
         return
@@ -274,6 +279,6 @@ def _clear(root: RootDir, path: str, depth: int = 0) -> None:
 
 
 def _last_line(text: str) -> str:
-    """The last line that was printed, short, and with nothing that moves a terminal."""
+    """Return the last line of `text`, truncated and without control characters."""
     lines = text.strip().splitlines()
     return "".join(each for each in lines[-1] if each.isprintable())[:_SHOWN] if lines else ""

@@ -1,9 +1,8 @@
-"""git over ssh: an account for each node on the mesh's bare repository (C6, F7).
+"""Gives each node an SSH account on the mesh's bare repository (C6, F7).
 
-An account is a line of authorized_keys, whose command names the node for the hook and opens this one
-repository, whatever the client asks for. It brings the hook along, so that no setting of the repository
-lets a node past it. Every name and key is held against its grammar again before it is written: what stands
-in git becomes no command here.
+An account is an authorized_keys line whose forced command identifies the node to the hook and opens only this
+repository. The command sets the hook path itself, so no repository setting can bypass the hook. Names and
+keys are validated again before writing, so content from git cannot inject a command.
 """
 
 from __future__ import annotations
@@ -22,21 +21,20 @@ from gitmesh.trust.sshsig import PLAIN, SshKey
 
 FILE = "authorized_keys"
 HOOKS = "gitmesh-nodes"
-"""The folder in the repository that holds the hook of nodes' pushes, and no other hook."""
+"""The repository directory that contains only the hook for pushes by nodes."""
 PUSH_LIMIT, VAULT_LIMIT = "16m", "256m"
-"""The most that one push may bring, as `receive.maxInputSize` spells it: a node's, and the vault's."""
+"""The `receive.maxInputSize` of a node's push and of the vault's push."""
 
 _NODE = re.compile(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _PATH = re.compile(r"(/[A-Za-z0-9_+][A-Za-z0-9._+-]*)+", re.ASCII)
 _LIMIT = 16 << 20
-"""The longest file of authorized keys that is read, in bytes, with the lines that are not the mesh's."""
 
 
 def grant(root: RootDir, repo: str, accounts: AccountsSpec, hook: bytes) -> bool:
-    """See that just the nodes in `accounts` may reach `repo`; returns whether that changed anything.
+    """Give exactly the nodes in `accounts` access to `repo`, and return whether anything changed.
 
-    `hook` is the content of the pre-receive hook. Lines that gitmesh did not write stay as they are, after
-    its own, so that none of them makes more of a node's key. Raises `RejectedError`, and OSError.
+    `hook` is the content of the pre-receive hook. Unmanaged lines are kept after gitmesh's lines, so they
+    cannot give a node's key more access. Raises `RejectedError` and OSError.
     """
     lines = [account_line(repo, node, account) for node, account in sorted(accounts.nodes.items())]
     _check_keys(accounts)
@@ -50,7 +48,7 @@ def grant(root: RootDir, repo: str, accounts: AccountsSpec, hook: bytes) -> bool
 
 
 def account_line(repo: str, node: str, account: AccountSpec) -> str:
-    """The line of authorized_keys that is the node's account on `repo`. Raises `RejectedError`."""
+    """Return the authorized_keys line for a node's access to `repo`. Raises `RejectedError`."""
     if not _NODE.fullmatch(node):
         raise RejectedError(f"{node!a} is not a valid node name")
     if not _PATH.fullmatch(repo):
@@ -64,7 +62,7 @@ def account_line(repo: str, node: str, account: AccountSpec) -> str:
     settings += f" {AS_RECEIVER}"
     named = f"GITMESH_NODE={node}" + " GITMESH_VAULT=1" * account.vault
     command = (
-        # The newest protocol sends a node its own refs alone, also where sshd passes no GIT_PROTOCOL on.
+        # Protocol 2 sends a node only its own refs. Force it, because sshd may not pass GIT_PROTOCOL.
         f"case ${{SSH_ORIGINAL_COMMAND%% *}} in "
         f"git-upload-pack) exec env GIT_PROTOCOL=version=2 git upload-pack --strict {repo} ;; "
         f"git-receive-pack) test -x {hooks}/pre-receive && "
@@ -87,7 +85,7 @@ def _key(node: str, account: AccountSpec) -> SshKey:
 
 
 def _check_keys(accounts: AccountsSpec) -> None:
-    """One key for two nodes would let the one in as the other."""
+    """Raise `RejectedError` if two nodes share a key, which would let one impersonate the other."""
     owners: dict[bytes, str] = {}
     for node, account in sorted(accounts.nodes.items()):
         first = owners.setdefault(_key(node, account).raw, node)
@@ -96,6 +94,7 @@ def _check_keys(accounts: AccountsSpec) -> None:
 
 
 def _put_hook(root: RootDir, path: str, hook: bytes) -> bool:
+    """Write the executable hook if it differs, and return whether it changed."""
     found = root.stat(path)
     if found is not None and stat.S_IMODE(found.st_mode) == 0o755 and root.read(path) == hook:
         return False
@@ -104,6 +103,7 @@ def _put_hook(root: RootDir, path: str, hook: bytes) -> bool:
 
 
 def _put_lines(root: RootDir, folder: str, lines: list[str]) -> bool:
+    """Write `lines` as gitmesh's block of authorized_keys, and return whether the file changed."""
     file = str(PurePosixPath(folder) / FILE)
     above, found = root.stat(folder), root.stat(file)
     if above is None:
@@ -127,7 +127,7 @@ def _put_lines(root: RootDir, folder: str, lines: list[str]) -> bool:
 
 
 def _with_block(file: str, content: bytes, lines: list[str]) -> bytes:
-    """The file with gitmesh's block first, and after it everything that stood outside of one."""
+    """Return `content` with a new gitmesh block first, followed by all unmanaged lines."""
     kept: list[bytes] = []
     inside = False
     for line in content.splitlines(keepends=True):

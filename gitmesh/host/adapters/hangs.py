@@ -1,4 +1,4 @@
-"""The programs of modules that hung in this pull: it waits long for one of them, however many there are."""
+"""Tracks the module programs that hung in this pull, so that it waits for only one full timeout."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _HUNG: ContextVar[set[tuple[str, ...]]] = ContextVar("hung")
 
 @contextmanager
 def count_hangs() -> Iterator[None]:
-    """While one pull serves its consumers."""
+    """Track hung programs while one pull serves its consumers."""
     before = _HUNG.set(set())
     try:
         yield
@@ -20,5 +20,5 @@ def count_hangs() -> Iterator[None]:
 
 
 def hung_containers() -> set[tuple[str, ...]]:
-    """Where a program hung, each by the command that enters it; whoever sees one hang adds it."""
+    """Return the mutable set of containers whose program hung, identified by their exec commands."""
     return _HUNG.get(set())

@@ -1,4 +1,4 @@
-"""Asking a backend's own HTTP API, which speaks JSON, with a limit and the seam's errors."""
+"""Calls a backend's JSON API over HTTP, with a timeout and adapter errors."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, Re
 from gitmesh.trust.secret import Secret
 
 _LONGEST = 64 << 20
-"""Bytes that are read of one response, so that whatever answers at that port can't fill the memory."""
+"""The limit that keeps an untrusted server from exhausting memory."""
 
 
 class _UnixConnection(HTTPConnection):
-    """HTTP at a unix socket."""
+    """An HTTP connection over a Unix socket."""
 
     def __init__(self, address: str, limit: float) -> None:
         super().__init__("localhost", timeout=limit)
@@ -49,12 +49,13 @@ def request_json(
     unless_changed: str = "",
     limit: float,
 ) -> tuple[int, Any, str]:
-    """The status and the JSON that `server` answers, None where it says nothing, and the mark of what that is
-    now (`ETag`), if it has any. `at` is an address and a port, or a unix socket; `limit` is in seconds.
+    """Send a request to `server`, and return (status, JSON body or None, ETag or "").
 
-    `signed_in` are a login and its password; with `unless_changed`, a mark, the answer is 412 where it is
-    another by now. Raises `BackendDownError`, `BackendTimeoutError` and `RejectedError`, and does so outside
-    the handler: no error carries the client's frames, whose locals hold the password (S53).
+    `address` is (host, port) or a Unix socket path, and `limit` is the timeout in seconds. With `if_match`,
+    the status is 412 if the ETag has changed.
+
+    Raises `BackendDownError`, `BackendTimeoutError` and `RejectedError` outside the handler, so they carry no
+    client frames, whose locals contain the password (S53).
     """
     headers = {"Content-Type": "application/json"}
     if signed_in is not None:
@@ -63,7 +64,7 @@ def request_json(
     if unless_changed:
         headers["If-Match"] = unless_changed
     if isinstance(at, str):
-        # A socket has no host. Caddy 2.6 refuses every name there, and later ones take the empty one too.
+        # On a socket, Caddy 2.6 accepts only an empty Host, and later versions accept it too.
         headers["Host"] = ""
     connection = _UnixConnection(at, limit) if isinstance(at, str) else HTTPConnection(*at, timeout=limit)
     connection.response_class = _ResponseWithTrailers

@@ -1,9 +1,10 @@
-"""MariaDB: a database for each consumer, and two logins with all rights to it and to no other.
+"""The MariaDB adapter: one database per consumer, and two logins with full access to it alone.
 
-Nothing in MariaDB has an owner, so either login may change what the other made. But a view, a trigger or a
-procedure runs as whoever made it, and fails once that login is gone. A retired login therefore stays, locked,
-without a password and without a session, until its consumer's data are purged (D5).
-No password reaches the server, only what it stores of one, and its logs leave even that out (C10).
+MariaDB has no owners, so either login can change the other's objects. However, views, triggers and procedures
+run as their definer and fail if that login is dropped. A retired login is therefore kept, locked and without
+password or sessions, until the consumer's data is purged (D5).
+
+Only password hashes are sent to the server, and they are kept out of its logs (C10).
 """
 
 from __future__ import annotations
@@ -36,20 +37,19 @@ from gitmesh.host.adapters.mariadb_session import MariadbSession, PasswordExpire
 from gitmesh.trust.secret import Secret
 
 _LOCKED = 5.0
-"""Seconds to wait for a lock: who holds it is some consumer at work, and others are to be served."""
+"""A short timeout, so that one consumer's lock does not delay the other consumers."""
 _NO_LIMIT = 2**64 - 1
 _CLOSED = "IDENTIFIED VIA mysql_native_password USING 'invalid' ACCOUNT LOCK"
 _FOR_GOOD = "PASSWORD EXPIRE NEVER"
-"""A server may have passwords expire, for people to change theirs. The mesh rotates its own."""
+"""The exemption from the server's password expiry, because the mesh rotates its own passwords."""
 _OWN_DATABASES = frozenset({"information_schema", "mysql", "performance_schema", "sys"})
 
 
 class MariaDB(ServerAdapter):
-    """The adapter."""
+    """The `mariadb` adapter."""
 
     def inventory(self, backend: Backend) -> Inventory:
-        """As `Adapter.inventory`: a login of the mesh has the name of a database to which it has rights,
-        with `_a` or `_b`."""
+        """Return the managed logins and databases: users `<db>_a` and `<db>_b` with privileges on `<db>`."""
         with self._administration(backend) as session:
             rows = session.run(_LOGINS)
             databases = frozenset(str(row[0]) for row in session.run("SHOW DATABASES"))
@@ -71,9 +71,10 @@ class MariaDB(ServerAdapter):
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """As `Adapter.ensure`; nothing is answered, since the mesh derives every field. The consumer's other
-        login is there too, locked: a restored backup may have views, triggers and procedures that run as
-        it."""
+        """Create the consumer's database and login. There are no answers: the mesh derives every field.
+
+        The other slot's login is created too, locked, because a restored backup may use it as a definer.
+        """
         credential = require_credential(consumer, credential)
         _check(consumer)
         login = own_login("MariaDB", consumer, credential)
@@ -81,14 +82,14 @@ class MariaDB(ServerAdapter):
         with self._users(backend) as session:
             for each in (login, other):
                 _check_own(session, consumer, each)
-                # Locked until it has its rights: no kill leaves a login that can sign in and reaches nothing.
+                # Keep the login locked until it has privileges, in case this call is interrupted.
                 session.set_password(f"CREATE USER IF NOT EXISTS {each} {_CLOSED}")
                 session.run(f"GRANT ALL PRIVILEGES ON {_pattern(consumer)} TO {each}")
             stored = digest(credential.secret)
             session.set_password(
                 f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK {_FOR_GOOD}", stored
             )
-            # Asked first: while an `ALTER TABLE` waits in it, `IF NOT EXISTS` would wait too.
+            # Query first: `IF NOT EXISTS` would block behind a waiting `ALTER TABLE`.
             is_new = not session.run(
                 "SELECT 1 FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = %s", consumer.as_
             )
@@ -99,7 +100,7 @@ class MariaDB(ServerAdapter):
         return EnsureResult(made=is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """As `Adapter.confirm`."""
+        """Sign in as the consumer, and check its privileges, password expiry and definers."""
         credential = require_credential(consumer, credential)
         address, port = server_address("mariadb", backend)
         login, secret = credential.login, credential.secret
@@ -130,8 +131,11 @@ class MariaDB(ServerAdapter):
             self._check_definers(backend, consumer, others)
 
     def _check_barred(self, backend: Backend, login: str) -> None:
-        """`RejectedError` that names what a person set to keep `login` out, if the administrator is let in.
-        The server itself speaks of a wrong password or of too many sessions."""
+        """Raise `RejectedError` if a TLS requirement or connection limit blocks `login`.
+
+        The server's own error misleadingly blames the password or too many sessions. The check is skipped if
+        the administrator cannot sign in.
+        """
         try:
             with self._administration(backend) as session:
                 bars = session.run(_BARS, login)
@@ -144,8 +148,10 @@ class MariaDB(ServerAdapter):
                 raise RejectedError(f"{login} {why}; remove the restriction with: ALTER USER {login} {lift}")
 
     def _check_definers(self, backend: Backend, consumer: Consumer, definers: Collection[str]) -> None:
-        """`BrokenResourceError` where one of them is no user any more, if the administrator is let in. The
-        host is not compared: the server takes a user whose pattern fits it."""
+        """Raise `BrokenResourceError` if a definer no longer exists and the administrator can sign in.
+
+        Hosts are not compared, because the server accepts any user whose host pattern matches.
+        """
         try:
             with self._administration(backend) as session:
                 users = {str(row[0]) for row in session.run("SELECT User FROM mysql.global_priv")}
@@ -162,7 +168,7 @@ class MariaDB(ServerAdapter):
                 )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`."""
+        """Lock the login in `slot` and remove its password. `at_once` also closes its sessions."""
         _check(consumer)
         login = login_of(consumer, slot)
         with self._users(backend) as session:
@@ -172,13 +178,13 @@ class MariaDB(ServerAdapter):
                     session.run(f"KILL USER {login}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.purge`."""
+        """Drop the consumer's database, its logins and the databases left by restores."""
         self.remove(backend, consumer)
         with self._administration(backend) as session:
-            for end in ("", "_being_brought_over"):  # the second is left by a trial load that was killed
+            for end in ("", "_being_brought_over"):  # the second is left by an interrupted trial load
                 session.run(f"DROP DATABASE IF EXISTS `{consumer.as_}{end}`")
             for (name,) in session.run("SHOW DATABASES"):
-                # It has no table, and a dump of what made way for another (`host.restore.mariadb`).
+                # Such a database has no tables, only a dump of replaced data (`host.restore.mariadb`).
                 aside = re.fullmatch(rf"{consumer.as_}_until_[0-9]+", str(name))
                 if aside and not session.run(f"SHOW TABLES FROM `{name}`"):
                     session.run(f"DROP DATABASE `{name}`")
@@ -186,13 +192,13 @@ class MariaDB(ServerAdapter):
                 session.run(f"DROP USER IF EXISTS {login_of(consumer, slot)}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """As `Adapter.apply`."""
+        """Change the administrator's password to `value`, and verify it by signing in."""
         address, port = server_address("mariadb", backend)
         login, _ = administrator("mariadb", backend)
         try:
             session = self._administration(backend)
         except RejectedError:
-            pass  # `value` may be in force already, from before a kill; whether it is, the last line tells
+            pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
             with session:
                 _set_own_password(session, login, value)
@@ -200,9 +206,11 @@ class MariaDB(ServerAdapter):
             pass
 
     def _users(self, backend: Backend) -> MariadbSession:
-        """A session that changes users, as their tables have them. A restored backup may have written those
-        behind the server's back, which would read them at its next start: then the administrator's password
-        is that of the backup, and is given back before anybody is shut out."""
+        """Return an administrator session for changing users, after reloading the grant tables.
+
+        A restored backup may have rewritten those tables, which the server would otherwise read at its next
+        start. If that changed the administrator's password, it is reset here to prevent a lockout.
+        """
         session = self._administration(backend)
         session.run("FLUSH LOCAL PRIVILEGES")
         try:
@@ -212,7 +220,7 @@ class MariaDB(ServerAdapter):
         return session
 
     def _administration(self, backend: Backend) -> MariadbSession:
-        """A session of the administrator, of which the general and the slow log say nothing."""
+        """Return an administrator session that is excluded from the general and slow query logs."""
         login, secret = administrator("mariadb", backend)
         session = MariadbSession(*server_address("mariadb", backend), login, secret, limit=self._limit)
         session.run("SET sql_log_off = 1, slow_query_log = 0, old_passwords = 0")
@@ -221,7 +229,7 @@ class MariaDB(ServerAdapter):
         try:
             expires = _expires(session)
         except PasswordExpiredError:
-            session.run("SET PASSWORD = %s", digest(secret))  # the same one; nothing else is allowed before
+            session.run("SET PASSWORD = %s", digest(secret))  # unchanged, but required after expiry
             expires = True
         if expires:
             session.run(f"ALTER USER CURRENT_USER() {_FOR_GOOD}")
@@ -235,7 +243,7 @@ FROM mysql.global_priv u JOIN mysql.db d ON d.User = u.User AND d.Host = u.Host
 WHERE u.Host = '%'
   AND u.User IN (CONCAT(REPLACE(d.Db, '\_', '_'), '_a'), CONCAT(REPLACE(d.Db, '\_', '_'), '_b'))
 """
-"""The logins of the mesh, whether each is locked, and whether it has sessions."""
+"""A query for the managed logins: name, whether locked, and whether it has sessions."""
 
 _BARS = "SELECT ssl_type <> '', max_user_connections < 0 FROM mysql.user WHERE User = %s AND Host = '%%'"
 
@@ -251,11 +259,11 @@ SHOW GLOBAL VARIABLES
 WHERE Variable_name IN ('read_only', 'innodb_read_only', 'tx_read_only') AND Value <> 'OFF'
   OR Variable_name = 'innodb_force_recovery' AND Value IN ('5', '6')
 """
-"""The settings by which consumers can't write."""
+"""A query for the active settings that prevent writes."""
 
 
 def _everybodys(session: MariadbSession) -> tuple[str, ...]:
-    """Names the rights of PUBLIC, which the server lists among those of whoever asks."""
+    """Return a warning for each privilege of PUBLIC, which SHOW GRANTS lists for every user."""
     granted = (re.match("GRANT (.*) TO PUBLIC", str(row[0])) for row in session.run("SHOW GRANTS"))
     return tuple(
         f"all users of the server have an undeclared privilege; revoke it with: REVOKE {each[1]} FROM PUBLIC"
@@ -265,6 +273,7 @@ def _everybodys(session: MariadbSession) -> tuple[str, ...]:
 
 
 def _cuts_dumps(session: MariadbSession) -> tuple[str, ...]:
+    """Return a warning if the server's `sql_select_limit` would truncate dumps."""
     ((limit,),) = session.run("SELECT @@GLOBAL.sql_select_limit")
     if limit == _NO_LIMIT:
         return ()
@@ -276,7 +285,7 @@ def _cuts_dumps(session: MariadbSession) -> tuple[str, ...]:
 
 
 def _definers(session: MariadbSession, consumer: Consumer) -> set[str]:
-    """As whom something runs in its database. A server whose own tables await an upgrade does not tell."""
+    """Return the definers in the consumer's database, or none if the system tables need an upgrade."""
     try:
         return {str(row[0]) for row in session.run(_DEFINERS, *(consumer.as_,) * 4)}
     except RejectedError:
@@ -284,35 +293,36 @@ def _definers(session: MariadbSession, consumer: Consumer) -> set[str]:
 
 
 def _expires(session: MariadbSession) -> bool:
-    """Whether the server's rule for passwords ends that of this session some day."""
+    """Return whether the server's password policy will expire this session's password."""
     ((days,),) = session.run("SELECT @@default_password_lifetime")
     return bool(days) and _FOR_GOOD not in str(session.run("SHOW CREATE USER"))
 
 
 def _being_loaded(session: MariadbSession) -> set[str]:
-    """The databases of which a copy or a restore has brought a part so far."""
+    """Return the databases whose copy or restore is incomplete."""
     rows = session.run("SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_NAME = %s", HALF)
     return {str(row[0]) for row in rows}
 
 
 def _set_own_password(session: MariadbSession, login: str, value: Secret) -> None:
-    """Give the administrator of this session another password, and so whoever has the same name and password:
-    the server's image makes one for the network and another for its own machine."""
+    """Change the password of the session's account and of accounts with the same name and password.
+
+    The server's image creates one account for the network and another for localhost.
+    """
     ((host,),) = session.run("SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', -1)")
     alike = session.run(
         "SELECT Host FROM mysql.user WHERE User = %s AND Host <> %s AND authentication_string ="
         " (SELECT authentication_string FROM mysql.user WHERE User = %s AND Host = %s)",
         *(login, str(host)) * 2,
     )
-    for each in (*(str(row[0]) for row in alike), str(host)):  # its own last: a kill leaves a way in
+    for each in (*(str(row[0]) for row in alike), str(host)):  # own account last, to avoid a lockout
         session.set_password(
             f"ALTER USER %s@%s IDENTIFIED BY PASSWORD %s {_FOR_GOOD}", login, each, digest(value)
         )
 
 
 def _check_own(session: MariadbSession, consumer: Consumer, login: str) -> bool:
-    """Whether there is such a login; `RejectedError` for one that has rights, and none to the consumer's
-    database."""
+    """Return whether `login` exists. Raise `RejectedError` if it has privileges only elsewhere."""
     if not session.run("SELECT 1 FROM mysql.user WHERE User = %s AND Host = '%%'", login):
         return False
     reached = session.run(
@@ -326,16 +336,16 @@ def _check_own(session: MariadbSession, consumer: Consumer, login: str) -> bool:
 
 
 def _pattern(consumer: Consumer) -> str:
-    """The consumer's database as a right names it."""
+    """Return the consumer's database as the target of a GRANT statement."""
     return f"`{_escaped(consumer)}`.*"
 
 
 def _escaped(consumer: Consumer) -> str:
-    """Unescaped, `_` stands for any character, and `app_athens` would reach `app1athens`."""
+    """Return the database name with the wildcard `_` escaped, or `app_athens` would match `app1athens`."""
     return consumer.as_.replace("_", r"\_")
 
 
-# --- what is given -------------------------------------------------------------------------------------
+# --- input validation ----------------------------------------------------------------------------------
 
 
 def _check(consumer: Consumer) -> None:

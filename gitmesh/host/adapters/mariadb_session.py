@@ -1,4 +1,4 @@
-"""A session with MariaDB over PyMySQL: its limits, its errors as the seam's three, its passwords."""
+"""MariaDB sessions over PyMySQL, with timeouts, adapter errors and password hashing."""
 
 from __future__ import annotations
 
@@ -27,33 +27,33 @@ from gitmesh.trust.secret import Secret
 _NOT_READY = frozenset({1053, 1152, 1927})
 """Shutting down, aborted, killed."""
 _UNREACHED = frozenset({2003, 2006, 2013})
-"""What the driver says of a server that it can't reach or has lost."""
+"""The driver's codes for a failed or lost connection."""
 _ALL_TAKEN = 1040
-"""Too many connections at the whole server."""
+"""Too many connections to the whole server."""
 _NO_DATABASE = 1049
 """The server's ER_BAD_DB_ERROR."""
 _FULL = frozenset({1203, 1226})
-"""Too many connections of this user, which is told to nobody who can't sign in."""
+"""Too many connections for this user, which is reported only after authentication."""
 _NOT_LET_IN = frozenset({1045, 1698})
 """Access denied, with a password and without."""
 _EXPIRED = 1820
 """The server's ER_MUST_CHANGE_PASSWORD."""
 _TOOK_LONG = frozenset({1205, 1969})
-"""The limit of a lock or of a statement."""
+"""A lock or statement timeout."""
 
 
 class PasswordExpiredError(SignInError):
-    """The password was right and is too old: the session may do nothing but set another."""
+    """The password is correct but expired, so the session can only set a new password."""
 
 
 class _CleartextPlugin:
-    """A way to sign in that would show the password to whoever answers at the address."""
+    """A replacement for authentication methods that would reveal the password to an unverified server."""
 
     def __init__(self, connection: object) -> None:
         pass
 
     def authenticate(self, packet: object) -> NoReturn:
-        """Tell nothing."""
+        """Refuse to send the password."""
         raise pymysql.OperationalError(
             0, "the server requested the password in clear text, which is never sent"
         )
@@ -66,10 +66,10 @@ _NOT_TOLD: dict[str, Callable[[pymysql.Connection[Any]], Any]] = dict.fromkeys(
 
 
 class MariadbSession:
-    """Signed in as `login`, in `database` where one is named; use it in a `with` statement.
+    """A connection as `login`, optionally to `database`. Use it as a context manager.
 
-    Signing in and `run` raise `BackendDownError`, `BackendTimeoutError` and `RejectedError`, and do so
-    outside the handler: no error carries the driver's frames, whose locals hold the password (S53).
+    Connecting and `run` raise `BackendDownError`, `BackendTimeoutError` and `RejectedError` outside the
+    handler, so they carry no driver frames, whose locals contain the password (S53).
     """
 
     def __init__(
@@ -99,12 +99,12 @@ class MariadbSession:
                 read_timeout=limit,
                 write_timeout=limit,
                 program_name="gitmesh",
-                ssl_disabled=True,  # as its consumers have it; what verifies nobody would only cost time
+                ssl_disabled=True,  # like the consumers; unverified TLS would only cost time
                 auth_plugin_map=_NOT_TOLD,
-                client_flag=CLIENT.HANDLE_EXPIRED_PASSWORDS,  # else a server may let no such one in
-                sql_mode="",  # a server's own may quote otherwise, in statements and in answers
+                client_flag=CLIENT.HANDLE_EXPIRED_PASSWORDS,  # or the server may disconnect at once
+                sql_mode="",  # the server's mode may change quoting in statements and results
             )
-        except Exception as error:  # a server of another kind makes the driver fail in any way
+        except Exception as error:  # a non-MariaDB server can cause any exception
             failure = self._translate(error)
         else:
             return
@@ -117,12 +117,12 @@ class MariadbSession:
         self.close()
 
     def close(self) -> None:
-        """End the session."""
+        """Close the connection if it is open."""
         if self._connection.open:
             self._connection.close()
 
     def run(self, statement: str, *values: str) -> list[tuple[Json, ...]]:
-        """The rows that a statement answers; each `%s` in it stands for one of `values`."""
+        """Execute a statement with `values` bound to its `%s` placeholders, and return the rows."""
         failure: Exception
         try:
             with self._connection.cursor() as cursor:
@@ -133,17 +133,17 @@ class MariadbSession:
         raise failure
 
     def set_password(self, statement: str, *values: str) -> None:
-        """Run a statement that gives a user what the server stores of a password.
+        """Execute a statement that sets a password hash.
 
-        A plugin that checks passwords can't check that one, and `strict_password_validation` forbids it then:
-        the server leaves that out for this statement, and does so by itself, so that no kill leaves it off.
+        `strict_password_validation` forbids hashes, because plugins cannot validate them. A server-side block
+        disables it for this statement only, so an interruption cannot leave it off.
         """
         self.run(_UNCHECKED.format(statement) if self.run(_IS_STRICT) else statement, *values)
 
     def _translate(self, error: Exception) -> Exception:
-        """The driver's error as one of the seam's three."""
+        """Return the adapter error for a driver error."""
         if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
-            # The driver says 2003 of an address that takes no connection, and only of that.
+            # The driver uses code 2003 only if the connection could not be established.
             down = error.args[:1] == (2003,)
             return BackendDownError("the server is unreachable") if down else BackendTimeoutError(_SILENT)
         if not isinstance(error, pymysql.MySQLError) or len(error.args) != 2:
@@ -181,9 +181,12 @@ _SILENT = "the server did not respond in time"
 
 
 def digest(secret: Secret) -> str:
-    """What MariaDB stores for a password. It stays a secret: a weak password could be guessed from it, and
-    who listened to somebody signing in could do so too."""
+    """Return MariaDB's stored hash of a password.
+
+    Treat the hash as a secret: it allows guessing a weak password, and signing in after observing a
+    handshake.
+    """
     if not secret.reveal():
         raise RejectedError("the password is empty")
-    once = hashlib.sha1(secret.reveal()).digest()  # noqa: S324 - the server's own way
-    return f"*{hashlib.sha1(once).hexdigest().upper()}"  # noqa: S324 - the same
+    once = hashlib.sha1(secret.reveal()).digest()  # noqa: S324 - required by MariaDB
+    return f"*{hashlib.sha1(once).hexdigest().upper()}"  # noqa: S324 - required by MariaDB

@@ -1,10 +1,10 @@
-"""PostgreSQL: a database and its owner for each consumer, and two logins that act as that owner.
+"""The PostgreSQL adapter: a database and owner role per consumer, and two logins that act as the owner.
 
-The database `<as>` belongs to the role `<as>`, which can't log in. The logins `<as>_a` and `<as>_b` are
-members of it and become it as they sign in, so that whatever they make belongs to it and outlives them (D5).
-Some releases ignore that setting (17.1, 16.5, 15.9, 14.14 and 13.17): there it is the login's until the next
-pull. No password reaches the server: it is given the SCRAM-SHA-256 verifier, computed here, and even that in
-a transaction of which the server logs and tracks nothing (C10).
+The database `<as>` belongs to the NOLOGIN role `<as>`. The logins `<as>_a` and `<as>_b` switch to that role
+at sign-in, so their objects belong to it and outlive them (D5). Releases 17.1, 16.5, 15.9, 14.14 and 13.17
+ignore that setting, so objects belong to the login until the next pull.
+
+The server receives only SCRAM-SHA-256 verifiers, in a transaction that it neither logs nor tracks (C10).
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from gitmesh.trust.secret import Secret
 _EXTENSION = re.compile(r"[A-Za-z0-9_-]{1,63}", re.ASCII)
 _OWN_DATABASES = frozenset({"postgres", "template0", "template1"})
 _LOCKED = 5.0
-"""Seconds to wait for a lock: who holds it is some consumer at work, and others are to be served."""
+"""A short timeout, so that one consumer's lock does not delay the other consumers."""
 
 _UNRECORDED = (
     "SET LOCAL log_statement = 'none'",
@@ -60,15 +60,18 @@ _UNRECORDED = (
     "SET LOCAL pg_stat_statements.track = 'none'",
     "SET LOCAL pgaudit.log = 'none'",
 )
-"""What keeps a transaction out of every log, view and audit; only a superuser may say it."""
+"""Statements that hide a transaction from all logs, views and audits. They need a superuser."""
 
 
 class Postgres(ServerAdapter):
-    """The adapter."""
+    """The `postgres` adapter."""
 
     def inventory(self, backend: Backend) -> Inventory:
-        """As `Adapter.inventory`: a login of the mesh is a member of another role, has its name with `_a` or
-        `_b`, and is set to become it at signing in; no person's own is all of that."""
+        """Return the managed logins and databases, and server-wide problems.
+
+        A login is managed if it is named `<role>_a` or `<role>_b`, is a member of that role and switches to
+        it at sign-in.
+        """
         with self._administration(backend, "postgres") as session:
             rows = session.run(_LOGINS)
             databases = session.run(_DATABASES)
@@ -84,8 +87,11 @@ class Postgres(ServerAdapter):
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """As `Adapter.ensure`; nothing is answered, since the mesh derives every field. The roles are
-        made also where the database is gone: whoever restores it needs them."""
+        """Create or repair the consumer's roles, database and extensions.
+
+        Roles are created even if the database is lost, because a restore needs them. There are no answers:
+        the mesh derives every field.
+        """
         credential = require_credential(consumer, credential)
         _check_identity(consumer)
         login = own_login("PostgreSQL", consumer, credential)
@@ -104,8 +110,10 @@ class Postgres(ServerAdapter):
         return EnsureResult(made=is_new)
 
     def _update(self, backend: Backend, consumer: Consumer, extension: str) -> RejectedError | None:
-        """Bring an extension of the consumer's database to the server's version; returns why not. It is the
-        first statement of its session: TimescaleDB takes it as no other."""
+        """Update an extension to the server's version, and return the error if that is rejected.
+
+        This uses a new session, because TimescaleDB accepts the update only as the first statement.
+        """
         admin = administrator("postgres", backend)
         try:
             with self._signed_in(backend, *admin, consumer.as_) as session:
@@ -115,7 +123,7 @@ class Postgres(ServerAdapter):
         return None
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """As `Adapter.confirm`, from the consumer's own session alone where it gets one."""
+        """Sign in as the consumer, and check ownership and privileges from that session."""
         credential = require_credential(consumer, credential)
         address, port = server_address("postgres", backend)
         tls, login = consumer.serves.get("tls", "disable"), credential.login
@@ -131,8 +139,10 @@ class Postgres(ServerAdapter):
             inspect_database(session, login, consumer.as_)
 
     def _check_room(self, backend: Backend, login: str, database: str) -> None:
-        """`RejectedError` where a limit of 0 lets nobody in, as after a restore that was killed. The
-        server refuses in the same words as where all sessions are taken: the administrator alone can tell."""
+        """Raise `RejectedError` if a connection limit is 0, for example after an interrupted restore.
+
+        The server reports that like an exhausted limit, so the check needs the administrator.
+        """
         try:
             with self._administration(backend, "postgres") as session:
                 closed = session.one(_WITHOUT_ROOM, login=login, database=database)
@@ -144,7 +154,7 @@ class Postgres(ServerAdapter):
             )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`. The role itself goes once it has no sessions; what it made is the owner's."""
+        """Disable the login in `slot`. Once it has no sessions, reassign its objects and drop it."""
         _check_identity(consumer)
         login = login_of(consumer, slot)
         with self._administration(backend, "postgres") as session:
@@ -156,13 +166,15 @@ class Postgres(ServerAdapter):
                 session.run(
                     f"REASSIGN OWNED BY {quote_identifier(login)} TO {quote_identifier(consumer.as_)}"
                 )
-                session.run(f"DROP OWNED BY {quote_identifier(login)}")  # only rights are left to it by now
+                session.run(f"DROP OWNED BY {quote_identifier(login)}")  # only privileges remain
         with self._administration(backend, "postgres") as session:
             session.run(f"DROP ROLE IF EXISTS {quote_identifier(login)}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.purge`, with what the consumer made in databases that are open to everybody; a
-        database of that name which belongs to another role is `RejectedError`."""
+        """Drop the consumer's database and roles, and its objects in shared databases.
+
+        Raises `RejectedError` if the database belongs to another role.
+        """
         self.remove(backend, consumer)
         name = quote_identifier(consumer.as_)
         with self._administration(backend, "postgres") as session:
@@ -181,12 +193,12 @@ class Postgres(ServerAdapter):
             session.run(f"DROP ROLE IF EXISTS {name}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """As `Adapter.apply`."""
+        """Change the administrator's password to `value`, and verify it by signing in."""
         login, current = administrator("postgres", backend)
         try:
             session = self._signed_in(backend, login, current, "postgres")
         except RejectedError:
-            pass  # `value` may be in force already, from before a kill; whether it is, the last line tells
+            pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
             with session:
                 session.run("BEGIN")
@@ -196,7 +208,7 @@ class Postgres(ServerAdapter):
             pass
 
     def _administration(self, backend: Backend, database: str) -> PostgresSession:
-        """A session of the administrator, in which no function that a consumer made is found by mistake."""
+        """Return an administrator session whose search path excludes consumers' functions."""
         session = self._signed_in(backend, *administrator("postgres", backend), database)
         session.run("SET search_path = pg_catalog")
         session.run(f"SET statement_timeout = {int(self._limit * 1000)}")
@@ -204,7 +216,7 @@ class Postgres(ServerAdapter):
         return session
 
     def _signed_in(self, backend: Backend, login: str, secret: Secret, database: str) -> PostgresSession:
-        """A session of the administrator, encrypted where the server takes no other."""
+        """Return a session as `login`, using TLS if it is configured or the server requires it."""
         address, port = server_address("postgres", backend)
         tls = backend.serves.get("tls", "disable")
         try:
@@ -212,7 +224,7 @@ class Postgres(ServerAdapter):
         except NeedsTlsError:
             if "tls" in backend.serves:
                 raise
-        # While it has no consumers, nothing says what it takes.
+        # Without consumers, no `tls` setting is known.
         return PostgresSession(address, port, login, secret, database, tls="require", limit=self._limit)
 
 
@@ -224,13 +236,16 @@ SELECT current_setting('hba_file'), min(line_number) FILTER (WHERE error IS NOT 
   (pg_stat_file(current_setting('hba_file'))).modification BETWEEN pg_conf_load_time() AND now()
 FROM pg_hba_file_rules
 """
-"""The file of who may sign in, its first wrong line, the first that lets somebody in from outside the
-server's container without a password, and whether the file is newer than what the server goes by."""
+"""A query for the path of pg_hba.conf, its first invalid line, its first line that trusts remote clients, and
+whether the file changed since the last reload."""
 
 
 def _without_password(session: PostgresSession) -> tuple[str, ...]:
-    """An image that once began with `POSTGRES_HOST_AUTH_METHOD=trust` left that in its data. The server shows
-    the file, and not the rules in force: until it has read a mended one, it trusts as before."""
+    """Return a warning if pg_hba.conf allows passwordless access, is invalid or was not reloaded.
+
+    `POSTGRES_HOST_AUTH_METHOD=trust` persists in the data directory. The server shows the file, not the
+    active rules, so a fix counts only after a reload.
+    """
     if session.one("SHOW is_superuser") != "on":
         return ()
     ((file, wrong, trusts, unread),) = session.run(_RULES)
@@ -260,7 +275,7 @@ SELECT current_setting('synchronous_standby_names') <> ''
 
 
 def _read_only(session: PostgresSession) -> tuple[str, ...]:
-    """Why it takes no writes, if so."""
+    """Return the reason why the server rejects or blocks writes, or an empty tuple."""
     if session.one("SELECT pg_is_in_recovery()"):
         return (
             "the server rejects writes because it is a standby or in recovery; to promote it permanently, "
@@ -285,10 +300,11 @@ FROM pg_auth_members m JOIN pg_roles owner ON owner.oid = m.roleid JOIN pg_roles
 WHERE login.rolname IN (owner.rolname || '_a', owner.rolname || '_b')
   AND 'role=' || owner.rolname = ANY (login.rolconfig)
 """
-"""The logins of the mesh: whose each is, its slot, and whether it may sign in."""
+"""A query for the managed logins: owner role, slot, and whether the login is enabled."""
 
 
 def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
+    """Create the consumer's owner role, or raise `RejectedError` if an existing role is unsafe to adopt."""
     owner = consumer.as_
     found = _role(session, owner)
     if found is None:
@@ -298,7 +314,7 @@ def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
         )
         return
     if not (consumer.begins or consumer.arrives):
-        return  # whatever it may do by now, it is this consumer's; `confirm` names what is too much
+        return  # the role is already this consumer's; `confirm` reports excess privileges
     if found.powerful:
         raise RejectedError(f"the role {owner} has server-wide privileges and cannot be given to a consumer")
     if found.signs_in and found.member_of:
@@ -308,7 +324,7 @@ def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
 
 
 def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secret: Secret) -> None:
-    """The login, its membership and what it becomes appear in one transaction: no kill leaves half of it."""
+    """Create or update a login, its membership and its default role in one transaction."""
     owner, found = consumer.as_, _role(session, login)
     other = login_of(consumer, "a" if login == login_of(consumer, "b") else "b")
     if found is not None and not _is_login_of(found, owner):
@@ -322,7 +338,7 @@ def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secr
         session.run(f"GRANT {quote_identifier(owner)} TO {quote_identifier(login)}")
     beside = _role(session, other)
     if beside is not None and _is_login_of(beside, owner) and (found is None or not found.signs_in):
-        # Where the server ignores the setting below, the newer login has what the older one makes meanwhile.
+        # If the server ignores `SET role`, the new login still needs the objects that the old login creates.
         session.run(f"REVOKE {quote_identifier(login)} FROM {quote_identifier(other)}")
         session.run(f"GRANT {quote_identifier(other)} TO {quote_identifier(login)}")
         if beside.signs_in:
@@ -334,8 +350,10 @@ def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secr
 
 
 def _copy_settings(session: PostgresSession, old: str, new: str) -> None:
-    """Give a login what `ALTER ROLE … SET` gave the one before it, such as the search path to its tables. By
-    the catalog, which takes a superuser: no statement takes a list back as it is stored."""
+    """Copy the `ALTER ROLE … SET` settings, such as the search path, from login `old` to `new`.
+
+    This writes the catalog, which needs a superuser, because no statement accepts a list in its stored form.
+    """
     if session.one("SHOW is_superuser") == "on":
         session.run(
             "DELETE FROM pg_db_role_setting USING pg_roles r WHERE r.oid = setrole AND r.rolname = :new",
@@ -352,8 +370,10 @@ def _copy_settings(session: PostgresSession, old: str, new: str) -> None:
 
 
 def _set_password(session: PostgresSession, login: str, secret: Secret) -> None:
-    """Give `login` its password where it has another, inside a transaction. An administrator who is no
-    superuser can't see which it has, nor keep the verifier out of a log of all statements."""
+    """Set the password of `login` unless it already matches. Call this inside a transaction.
+
+    Only a superuser can read the current verifier and keep the new verifier out of the statement log.
+    """
     if session.one("SHOW is_superuser") == "on":
         stored = session.one("SELECT rolpassword FROM pg_authid WHERE rolname = :login", login=login)
         if verifier_matches(stored, secret):
@@ -364,7 +384,7 @@ def _set_password(session: PostgresSession, login: str, secret: Secret) -> None:
 
 
 def _close_login(session: PostgresSession, owner: str, login: str, at_once: bool) -> bool:
-    """Let `login` in no more, and end its sessions or leave them; whether it is there and has none."""
+    """Disable `login`, closing sessions if `at_once`. Return whether it exists and has no sessions."""
     found = _role(session, login)
     if found is None:
         return False
@@ -382,8 +402,7 @@ def _close_login(session: PostgresSession, owner: str, login: str, at_once: bool
 
 
 class _Role(Struct, frozen=True):
-    """A role: whether it has rights over the whole server, whether it may log in, what it becomes as it does
-    so, and the roles it is a member of."""
+    """A role's attributes. `is_privileged` means any server-wide privilege, such as CREATEDB."""
 
     powerful: bool
     signs_in: bool
@@ -392,12 +411,12 @@ class _Role(Struct, frozen=True):
 
 
 def _is_login_of(found: _Role, owner: str) -> bool:
-    """An identity may itself end in `_a`: another consumer's owner could be called like this login."""
+    """Return whether a role is a login of `owner`. The name is no proof: identities may end in `_a`."""
     return found.becomes == owner or (owner in found.member_of and not found.powerful)
 
 
 def _claim(login: str, owner: str) -> str:
-    """How a person says that a role which somebody changed is that consumer's login after all."""
+    """Return the hint for marking a manually changed role as the consumer's login again."""
     return (
         f"if it does belong to this consumer, run: ALTER ROLE {quote_identifier(login)} SET role = "
         f"{quote_identifier(owner)}"
@@ -431,7 +450,7 @@ OR EXISTS (SELECT FROM pg_auth_members m
   JOIN pg_roles login ON login.oid = m.member AND 'role=' || owner.rolname = ANY (login.rolconfig)
   WHERE m.roleid = owner.oid AND login.rolname IN (owner.rolname || '_a', owner.rolname || '_b'))
 """  # noqa: S608 - only a constant is interpolated
-"""The databases of the mesh, also where nobody has a login any more or somebody else made them anew."""
+"""A query for the managed databases, including those without logins and those recreated manually."""
 
 
 _WITHOUT_ROOM = """
@@ -446,7 +465,7 @@ _SET_ASIDE = r"""
 SELECT d.datname FROM pg_database d JOIN pg_roles owner ON owner.oid = d.datdba
 WHERE owner.rolname = :name AND regexp_replace(d.datname, '_(until_\d+|being_brought_over)$', '') = :name
 """
-"""What a consumer had there before its data came from another server, and what of that came by half."""
+"""A query for a consumer's replaced and partly loaded databases."""
 
 
 _SORTED = """
@@ -455,12 +474,14 @@ FROM pg_database
 WHERE datallowconn AND datcollversion IS DISTINCT FROM pg_database_collation_actual_version(oid)
 ORDER BY datname LIKE 'template_', datname
 """
-"""The databases whose indexes are in the order of another C library or ICU than the server has now, and
-whether both tell their version: that of Alpine has none."""
+"""A query for databases indexed with another libc or ICU collation version than the server's.
+
+The second column is whether both versions are known; Alpine's libc reports none.
+"""
 
 
 def _sorted_otherwise(session: PostgresSession) -> tuple[str, ...]:
-    """What mends indexes that another base system wrote. The server itself tells its own sessions alone."""
+    """Return a warning and fix for indexes built with another collation. The server warns only clients."""
     if session.one("SELECT current_setting('server_version_num')::int < 150000"):
         return ()
     found = session.run(_SORTED)
@@ -470,7 +491,7 @@ def _sorted_otherwise(session: PostgresSession) -> tuple[str, ...]:
     others = ", ".join(str(row[0]) for row in found[1:4]) + (", …" if found[4:] else "")
     refresh = (
         f"ALTER DATABASE {quote_identifier(name)} REFRESH COLLATION VERSION"
-        if both  # else the server refuses that
+        if both  # the server rejects it otherwise
         else "UPDATE pg_database SET datcollversion = pg_database_collation_actual_version(oid)"
         " WHERE datname = current_database()"
     )
@@ -484,8 +505,10 @@ def _sorted_otherwise(session: PostgresSession) -> tuple[str, ...]:
 
 
 def _ensure_database(session: PostgresSession, consumer: Consumer) -> bool:
-    """The database, which only its owner may enter; until the public's right is taken away, nobody can.
-    Returns whether it was made."""
+    """Create or repair the consumer's private database, and return whether it was created.
+
+    A new database accepts no connections until the privileges of PUBLIC are revoked.
+    """
     owner = consumer.as_
     current = _owner_of_database(session, owner)
     if current is None:
@@ -500,7 +523,7 @@ def _ensure_database(session: PostgresSession, consumer: Consumer) -> bool:
         if consumer.begins or consumer.arrives:
             before = f"the database {owner} already exists and belongs to {current}"
             raise RejectedError(f"{before}; to give it and all its contents to this consumer, run: {mend}")
-        session.run(mend)  # whoever restored it
+        session.run(mend)  # a restore changed the owner
     session.run(f"REVOKE ALL ON DATABASE {quote_identifier(owner)} FROM PUBLIC")
     session.run(f"GRANT ALL ON DATABASE {quote_identifier(owner)} TO {quote_identifier(owner)}")
     if session.one("SELECT datconnlimit FROM pg_database WHERE datname = :name", name=owner) == 0:
@@ -512,14 +535,13 @@ def _ensure_extensions(session: PostgresSession, extensions: Sequence[str]) -> N
     there = {row[0] for row in session.run("SELECT extname FROM pg_extension")}
     for extension in extensions:
         if extension not in there:
-            session.run("SET search_path = public")  # where an extension that names no schema goes
+            session.run("SET search_path = public")  # the default schema for extensions
             session.run(f"CREATE EXTENSION IF NOT EXISTS {quote_identifier(extension)} CASCADE")
             session.run("SET search_path = pg_catalog")
 
 
 def _places(session: PostgresSession, role: str) -> list[str]:
-    """The databases in which something belongs to `role`, or it has rights to something; of what is the whole
-    server's any will do."""
+    """Return the databases in which `role` has objects or privileges; `postgres` for shared objects."""
     rows = session.run(
         "SELECT DISTINCT coalesce(d.datname, 'postgres') FROM pg_shdepend s"
         " JOIN pg_roles r ON r.oid = s.refobjid AND s.refclassid = 'pg_authid'::regclass"
@@ -536,7 +558,7 @@ def _owner_of_database(session: PostgresSession, name: str) -> Json:
     )
 
 
-# --- what is given -------------------------------------------------------------------------------------
+# --- input validation ----------------------------------------------------------------------------------
 
 
 def _check_identity(consumer: Consumer) -> None:
@@ -557,5 +579,5 @@ def _extensions(consumer: Consumer) -> list[str]:
 
 
 def _plain(text: str) -> str:
-    """Text without what would end a quoted one."""
+    """Remove all characters that could end an SQL string literal."""
     return re.sub(r"[^A-Za-z0-9_.@-]", "", text)

@@ -1,9 +1,8 @@
-"""What a consumer's own PostgreSQL database is like inside: all of it is the consumer's, and up to date.
+"""Checks and repairs ownership and extension versions inside a consumer's PostgreSQL database.
 
-A backup that a superuser loads leaves what it makes to the superuser, or to whoever had it on another server.
-A newer image brings newer extensions, which only who made them may update. `inspect_database` sees it from
-the consumer's own session, so that a pull needs no other, and `repair_ownership` mends it as the
-administrator.
+A backup loaded by a superuser leaves objects owned by that superuser or by their former owner. A newer image
+brings newer extensions, which only their creator may update. `inspect_database` detects both from the
+consumer's session, so a pull needs no other session. `repair_ownership` runs as the administrator.
 """
 
 from __future__ import annotations
@@ -49,11 +48,13 @@ WITH relation AS (
   AND (t.class = 'pg_class'::regclass OR NOT EXISTS (SELECT FROM pg_depend d
     WHERE d.classid = t.class AND d.objid = t.id AND d.deptype IN ('e', 'i')))
 )"""
-"""What is to be given to the :owner: what belongs to a superuser, who loses nothing by it, or to a login that
-did not act as the owner; and everything, where no table is the consumer's own, since it can only be meant for
-it. Left out is what an extension has, what goes with something else, as a column's sequence does, and what
-runs with the rights of a superuser and is not for the consumer to call, such as an event trigger. What every
-database has is below 16384."""
+"""A CTE for the objects to reassign to :owner.
+
+They belong to a superuser, who loses nothing, or to a login that did not act as the owner. If the consumer
+owns no table, all objects qualify. Excluded are extension members, dependent objects such as a column's
+sequence, and superuser functions that the consumer may not call, such as event triggers. Built-in objects
+have OIDs below 16384.
+"""
 
 _LOOK = f"""{_STRANGE}, guest AS (
   SELECT datname, grantee FROM pg_database, aclexplode(datacl) WHERE pg_get_userbyid(datdba) <> :owner
@@ -82,23 +83,26 @@ SELECT
   (SELECT source FROM pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on')
 FROM pg_database WHERE datname = current_database()
 """  # noqa: S608 - made of constants of this file; values are bound
-"""Who this session acts as, and whether it is set to act as the :owner; who of both has rights over the
-whole server, or reaches the data of others, and by what; whose the database is; whether everybody may
-connect to it; whether anything in it is to be given to the :owner; which extension is old; and what makes
-the session read-only."""
+"""A query for the one row that `inspect_database` checks.
+
+Its columns are: the current role; whether the login switches to :owner; a role with server-wide privileges; a
+grant on other data; the database owner; whether PUBLIC can connect; whether any object is misowned; an
+outdated extension; and the source of a read-only setting.
+"""
 
 _SET_FOR = {
     "database": "DATABASE {owner}",
     "user": "ROLE {login}",
     "database user": "ROLE {login} IN DATABASE {owner}",
 }
-"""By the source of a setting, what it was set for. What is the whole server's is said once, by the
-inventory."""
+"""The ALTER target for each source of a setting. The inventory reports server-wide settings once."""
 
 
 def inspect_database(session: PostgresSession, login: str, owner: str) -> None:
-    """See, from the session of `login` in the database of `owner`, that it acts as the owner, and that nobody
-    has other rights than are meant. Raises `RejectedError` and `BrokenResourceError`."""
+    """Check from the consumer's session that `login` acts as `owner` and that access is as intended.
+
+    Raises `RejectedError` and `BrokenResourceError`.
+    """
     (row,) = session.run(_LOOK, owner=owner)
     acts_as, is_set, powerful, reaches, its_owner, is_open, strange, old, read_only = row
     if acts_as != owner and not is_set:
@@ -130,28 +134,31 @@ def inspect_database(session: PostgresSession, login: str, owner: str) -> None:
 NOT_ITS_OWN = f"""{_STRANGE}
 SELECT found.type, found.identity FROM strange, LATERAL pg_identify_object(class, id, 0) found
 """  # noqa: S608 - made of constants of this file; values are bound
-"""What is to be given to the :owner, as a statement names it."""
+"""A query for the type and SQL name of each object to reassign to :owner."""
 
 _SPELT = {"statistics object": "STATISTICS"}
 _AT_ONCE = 200
-"""So many changes of an owner in one transaction, since each holds a lock until its end."""
+"""The number of ownership changes per transaction. Each holds a lock until the commit."""
 
 
 def repair_ownership(session: PostgresSession, owner: str) -> list[RejectedError]:
-    """Give everything in the database to its owner, as far as it is to be; returns what was refused, which
-    holds up nothing else. `session` is the administrator's in that database."""
+    """Reassign misowned objects to `owner`, continuing past failures, and return the errors.
+
+    `session` is the administrator's session in the consumer's database.
+    """
     refused = []
     things = [giving(str(kind), str(name), owner) for kind, name in session.run(NOT_ITS_OWN, owner=owner)]
     for first in range(0, len(things), _AT_ONCE):
         some = things[first : first + _AT_ONCE]
         try:
             session.run(";".join(some))
-        except RejectedError:  # then none of them was done
+        except RejectedError:  # the whole batch was rolled back
             refused += [each for each in map(partial(_refusal, session), some) if each is not None]
     return refused
 
 
 def _refusal(session: PostgresSession, statement: str) -> RejectedError | None:
+    """Execute a statement, and return the error if it is rejected."""
     try:
         session.run(statement)
     except RejectedError as refusal:
@@ -160,15 +167,14 @@ def _refusal(session: PostgresSession, statement: str) -> RejectedError | None:
 
 
 def giving(kind: str, name: str, owner: str) -> str:
-    """The statement that gives a row of `NOT_ITS_OWN` to its owner."""
+    """Return the statement that reassigns a row of `MISOWNED_OBJECTS` to `owner`."""
     if kind == "aggregate":
-        name = re.sub(r"\(\)$", "(*)", name)  # as a statement spells that it has no arguments
+        name = re.sub(r"\(\)$", "(*)", name)  # the SQL syntax for an aggregate without arguments
     return f"ALTER {_SPELT.get(kind, kind.upper())} {name} OWNER TO {quote_identifier(owner)}"
 
 
 def old_extensions(session: PostgresSession) -> list[str]:
-    """The extensions of the database that are older than the server has them, and that a superuser made:
-    nobody else may update them."""
+    """Return the outdated extensions that a superuser created, which no other role can update."""
     return [str(row[0]) for row in session.run(_OLD)]
 
 

@@ -1,4 +1,4 @@
-"""A session with PostgreSQL over pg8000: its limits, its errors as the seam's three, its passwords."""
+"""PostgreSQL sessions over pg8000, with timeouts, adapter errors and SCRAM verifiers."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from gitmesh.host.adapters.base import (
 from gitmesh.trust.secret import Secret
 
 ITERATIONS = 4096
-"""As PostgreSQL's own default; a made value has 256 bits, so that more would buy nothing."""
+"""PostgreSQL's default. Generated passwords have 256 bits, so more iterations would add nothing."""
 
 _VERIFIER = re.compile(
     r"SCRAM-SHA-256\$(\d{1,7}):([A-Za-z0-9+/=]+)\$[A-Za-z0-9+/=]+:[A-Za-z0-9+/=]+", re.ASCII
@@ -43,23 +43,25 @@ _NOT_READY = frozenset({"57P01", "57P02", "57P03"})
 """Shutting down, crashed, starting up."""
 _NOT_LET_IN = "28P01"
 _AFTER_SIGNING_IN = frozenset({"CheckMyDatabase", "InitializeSessionUserId"})
-"""Where in the server it is that a database or a role has too many connections; others are the server's."""
+"""The server routines that enforce database and role connection limits. Other limits are server-wide."""
 _REFUSED_UNSEEN = ("28000", "ClientAuthentication")
-"""No rule lets this session in, whoever it is."""
+"""The state and routine of the error for a connection that no pg_hba.conf rule allows."""
 _TOOK_LONG = frozenset({"57014", "55P03"})
-"""The statement's or the lock's time limit."""
+"""A statement or lock timeout."""
 
 
 class NeedsTlsError(RejectedError):
-    """The server lets nobody in without encryption, or not from here."""
+    """The server requires encryption, or rejects connections from this address."""
 
 
 class PostgresSession:
-    """Signed in as `login` in `database`; use it in a `with` statement. Each answer may take `limit` seconds.
+    """A connection to `database` as `login`. Use it as a context manager.
 
-    `tls` is `disable`, or `require`: encrypted, the certificate not verified, as libpq means that word.
-    Signing in and `run` raise `BackendDownError`, `BackendTimeoutError` and `RejectedError`, and do so
-    outside the handler: no error carries the driver's frames, whose locals hold the password (S53).
+    `limit` is the response timeout in seconds. `tls` is `disable` or `require`, which encrypts without
+    verifying the certificate, as in libpq.
+
+    Connecting and `run` raise `BackendDownError`, `BackendTimeoutError` and `RejectedError` outside the
+    handler, so they carry no driver frames, whose locals contain the password (S53).
     """
 
     def __init__(
@@ -87,7 +89,7 @@ class PostgresSession:
                 ssl_context=context,
                 timeout=limit,
                 application_name="gitmesh",
-                # Else it is the database's own, and the driver reads SQL_ASCII as seven bits.
+                # The default is the database's encoding, and the driver reads SQL_ASCII as 7-bit.
                 startup_params={"client_encoding": "UTF8"},
             )
         except (pg8000.native.Error, ScramException, OSError) as error:
@@ -104,8 +106,10 @@ class PostgresSession:
             self._connection.close()
 
     def run(self, statement: str | Secret, **values: Json) -> list[list[Json]]:
-        """The rows of `statement`, in which `:name` stands for a value. One that holds a password's
-        verifier is given as a `Secret`."""
+        """Execute `statement` with `values` bound to its `:name` placeholders, and return the rows.
+
+        Pass a statement that contains a password verifier as a `Secret`.
+        """
         failure: Exception
         try:
             rows = self._connection.run(
@@ -118,13 +122,13 @@ class PostgresSession:
         raise failure
 
     def one(self, query: str, **values: Json) -> Json:
-        """The first column of the first row, or None."""
+        """Return the first column of the query's first row, or None if there are no rows."""
         rows = self.run(query, **values)
         return rows[0][0] if rows else None
 
 
 def quote_identifier(identifier: str) -> str:
-    """An identifier as it stands in a statement."""
+    """Quote an identifier for use in an SQL statement."""
     return '"' + identifier.replace('"', '""') + '"'
 
 
@@ -142,11 +146,11 @@ def _tls(wanted: str) -> ssl.SSLContext | Literal[False]:
 
 
 def _translate(error: Exception, secret: Secret) -> Exception:
-    """The driver's error as one of the seam's three."""
+    """Return the adapter error for a driver error, with `secret` redacted."""
     fields = error.args[0] if error.args else None
     if isinstance(error, pg8000.native.DatabaseError) and isinstance(fields, dict):
         text = str(fields.get("M", "no reason given"))
-        if fields.get("D"):  # such as what still depends on a role
+        if fields.get("D"):  # details, such as the objects that depend on a role
             text += f" ({fields['D'].splitlines()[0]})"
         text, state = redact((secret,), text), fields.get("C")
         if state == _TOO_MANY:
@@ -173,7 +177,7 @@ def _translate(error: Exception, secret: Secret) -> Exception:
 
 
 def _causes(error: BaseException) -> list[BaseException]:
-    """The error and what led to it."""
+    """Return `error` followed by its chained causes."""
     found: list[BaseException] = []
     each: BaseException | None = error
     while each is not None and each not in found:
@@ -183,8 +187,10 @@ def _causes(error: BaseException) -> list[BaseException]:
 
 
 def _prepared(secret: Secret) -> Secret:
-    """The password as both sides of SCRAM see it: plain ASCII is itself, other text is normalised, so that a
-    client which types `é` as two code points gets in too. `RejectedError` for what SASLprep forbids."""
+    """Normalise a password with SASLprep, as both sides of SCRAM do, or raise `RejectedError`.
+
+    ASCII is unchanged. A client that sends `é` as two code points can then sign in too.
+    """
     prepared = Secret("")
     with suppress(ScramException, ValueError):
         prepared = Secret(saslprep(secret.text()))
@@ -194,8 +200,10 @@ def _prepared(secret: Secret) -> Secret:
 
 
 def verifier(secret: Secret, salt: bytes | None = None, iterations: int = ITERATIONS) -> Secret:
-    """What PostgreSQL stores for a password (RFC 5803): good for checking it, not for signing in with.
-    It stays a secret all the same, since a weak password could be guessed from it."""
+    """Return the SCRAM verifier that PostgreSQL stores for a password (RFC 5803).
+
+    It cannot be used to sign in, but is still secret because it allows guessing a weak password.
+    """
     salt = os.urandom(16) if salt is None else salt
     salted = hashlib.pbkdf2_hmac("sha256", _prepared(secret).reveal(), salt, iterations)
     stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
@@ -205,7 +213,7 @@ def verifier(secret: Secret, salt: bytes | None = None, iterations: int = ITERAT
 
 
 def verifier_matches(stored: Json, secret: Secret) -> bool:
-    """Whether what the server stored is the verifier of `secret`."""
+    """Return whether `stored` is a SCRAM verifier of `secret`."""
     match = _VERIFIER.fullmatch(stored) if isinstance(stored, str) else None
     if match is None:
         return False

@@ -1,8 +1,7 @@
-"""RabbitMQ: a virtual host for each consumer, and two users who may do everything in it alone.
+"""The RabbitMQ adapter: one virtual host per consumer, and two users with full access to it alone.
 
-They are made over the management API, and tried over AMQP where the module serves it. No queue or exchange
-belongs to a user, so that all outlives those who made it (D5). No password of a consumer reaches the server,
-only its salted SHA-256 (C10).
+Users are created through the management API and tested over AMQP. Queues and exchanges have no owner, so they
+outlive their creators (D5). Only the salted SHA-256 of a consumer's password is stored through the API (C10).
 """
 
 from __future__ import annotations
@@ -46,10 +45,10 @@ _ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
 class RabbitMQ(ServerAdapter):
-    """The adapter."""
+    """The `rabbitmq` adapter."""
 
     def inventory(self, backend: Backend) -> Inventory:
-        """As `Adapter.inventory`: a login is who may do something in the virtual host of its name."""
+        """Return the managed virtual hosts, and the users with access to the virtual host in their name."""
         reached_by: dict[str, set[str]] = {}
         for each in self._all(backend, "permissions"):
             reached_by.setdefault(each["user"], set()).add(each["vhost"])
@@ -71,7 +70,7 @@ class RabbitMQ(ServerAdapter):
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """As `Adapter.ensure`; nothing is answered, since the mesh derives every field."""
+        """Create the virtual host and user. There are no answers: the mesh derives every field."""
         credential = require_credential(consumer, credential)
         login = own_login("RabbitMQ", consumer, credential)
         self._check_own(backend, consumer, login)
@@ -85,7 +84,7 @@ class RabbitMQ(ServerAdapter):
         return EnsureResult(made=is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """As `Adapter.confirm`; its rights are looked at where the administrator is let in."""
+        """Sign in over AMQP, and check the user's permissions if the administrator can sign in."""
         credential = require_credential(consumer, credential)
         login, serves = credential.login, consumer.serves
         try:
@@ -108,9 +107,11 @@ class RabbitMQ(ServerAdapter):
             raise BrokenResourceError(f"the consumer has access beyond its own data; revoke it with: {taken}")
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`; the server ends the sessions of a user that is gone, and so one whose sessions
-        may go on loses its password first. The server tells of a new session a little later, so that nobody
-        is asked for before the next time."""
+        """Delete the user in `slot`, which closes its sessions.
+
+        Without `at_once`, remove only the password, and delete the user in a later call that finds no
+        sessions. The first call cannot check, because the server lists new sessions with a delay.
+        """
         login = login_of(consumer, slot)
         if not self._check_own(backend, consumer, login):
             return
@@ -123,24 +124,23 @@ class RabbitMQ(ServerAdapter):
         self._ask(backend, "DELETE", f"users/{login}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.purge`."""
+        """Delete the consumer's users and virtual host."""
         self.remove(backend, consumer)
         self._ask(backend, "DELETE", f"vhosts/{consumer.as_}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """As `Adapter.apply`."""
+        """Change the administrator's password to `value`, and verify it with a request."""
         login, _ = administrator("rabbitmq", backend)
         try:
             user = self._ask(backend, "GET", f"users/{login}")
         except RejectedError:
-            pass  # `value` may be in force already, from before a kill; whether it is, the last line tells
+            pass  # an interrupted call may have set `value` already; the request below checks that
         else:
             self._ask(backend, "PUT", f"users/{login}", {**hashed(value), "tags": user["tags"]})
         self._ask(backend, "GET", "whoami", secret=value)
 
     def _check_own(self, backend: Backend, consumer: Consumer, login: str) -> bool:
-        """Whether there is such a user; `RejectedError` for one that has rights, and none in the consumer's
-        virtual host."""
+        """Return whether `login` exists. Raise `RejectedError` if it has permissions only elsewhere."""
         if not IDENTITY.fullmatch(consumer.as_):
             raise RejectedError(f"{consumer.to}: the identity is invalid as a RabbitMQ virtual host name")
         rights = self._rights(backend, login)
@@ -152,7 +152,7 @@ class RabbitMQ(ServerAdapter):
         return True
 
     def _rights(self, backend: Backend, login: str) -> tuple[list[str], dict[str, dict[str, str]]] | None:
-        """A user's tags, and its permissions by virtual host; None where there is no such user."""
+        """Return a user's tags and its permissions by virtual host, or None if it does not exist."""
         user = self._ask(backend, "GET", f"users/{login}")
         if user is None:
             return None
@@ -160,7 +160,7 @@ class RabbitMQ(ServerAdapter):
         return user["tags"], {each["vhost"]: {name: each[name] for name in _ALL} for each in permissions}
 
     def _all(self, backend: Backend, what: str) -> list[Any]:
-        """One of the lists that every management API has."""
+        """Return all objects of a kind, such as `users`, from the management API."""
         reply = self._ask(backend, "GET", what)
         if not isinstance(reply, list):
             raise RejectedError("the port named by `at` does not serve the RabbitMQ management API")
@@ -169,7 +169,7 @@ class RabbitMQ(ServerAdapter):
     def _ask(
         self, backend: Backend, method: str, path: str, value: Json = None, secret: Secret | None = None
     ) -> Any:
-        """What the management API answers to the administrator; None where there is no such thing."""
+        """Call the management API as the administrator, and return the JSON body, or None for a 404."""
         login, current = administrator("rabbitmq", backend)
         status, reply, _ = request_json(
             "RabbitMQ", server_address("rabbitmq", backend), method, f"/api/{path}", value,
@@ -178,24 +178,24 @@ class RabbitMQ(ServerAdapter):
         if status == 404:
             return None
         if status == 503:
-            if isinstance(reply, dict) and "alarms" in reply:  # so a check of its health answers
+            if isinstance(reply, dict) and "alarms" in reply:  # a failing health check returns 503
                 return reply
             raise BackendDownError("RabbitMQ is not ready")
         if status >= 400:
             why = reply.get("reason") if isinstance(reply, dict) else None
-            # It says 401 also to a user who is no administrator, whose password is right.
+            # The API also returns 401 for a correct password if the user is not an administrator.
             error = SignInError if status == 401 and not str(why).endswith(" user") else RejectedError
             raise error(f"RabbitMQ rejected a request from {login}: {str(why or status)[:300]}")
         return reply
 
 
 def _has_password(user: dict[str, Json]) -> bool:
-    """From 4.4 on the server tells this, and no longer the hash."""
+    """Return whether a user has a password. From 4.4, the API returns a flag instead of the hash."""
     return bool(user.get("has_password", user.get("password_hash")))
 
 
 def hashed(secret: Secret) -> dict[str, Json]:
-    """A password as RabbitMQ keeps it."""
+    """Return the API fields that set a user's password as a salted hash."""
     if not secret.reveal():
         raise RejectedError("the password is empty")
     salt = os.urandom(4)

@@ -1,9 +1,8 @@
-"""Redis and Valkey: two users for each consumer, which reach its own keys and no others.
+"""The Redis and Valkey adapter: two users per consumer, restricted to the consumer's keys.
 
-The keys of a consumer begin with `<as>:`, and the rules of its users say so. It has a database number of its
-own besides, the only one that its users may select, so that it can't list the names of others' keys. Which
-it is stands in these rules, and beside the data for when its users are gone. No password reaches the server,
-only its SHA-256 (C10).
+ACL rules limit the users to keys that start with `<as>:` and to one database number, so they cannot list
+other consumers' key names. The number is stored in the rules, and with the data in case the users are lost.
+Passwords are set only as SHA-256 hashes (C10).
 """
 
 from __future__ import annotations
@@ -42,12 +41,12 @@ NUMBERS = "gitmesh:databases"
 """The key, in database 0, that holds each consumer's database number."""
 
 _EVERYBODYS = ("SCRIPT FLUSH", "SCRIPT KILL", "SCRIPT DEBUG NO", "MEMORY PURGE")
-"""Calls that concern the whole server, and that it counts neither as dangerous nor as its administrator's."""
+"""Commands that affect the whole server but are in neither `@dangerous` nor `@admin`."""
 _COMMANDS = (
     *("+@all", "-@admin", "-@dangerous", "+info", "+keys", "+sort", "+sort_ro", "-function", "-select"),
     *("-" + "|".join(each.lower().split()[:2]) for each in _EVERYBODYS),
 )
-"""All that touches only one's own keys. `function` is left out, since functions are the whole server's."""
+"""The rules that allow only commands on a user's own keys. Functions are server-wide and excluded."""
 _FORBIDDEN = (
     *_EVERYBODYS,
     "FLUSHALL",
@@ -57,17 +56,17 @@ _FORBIDDEN = (
     "SHUTDOWN",
     "MONITOR",
 )
-"""Calls by which a user's commands are tested: each version of the server spells the same rules otherwise."""
+"""Commands that are dry-run to test a user, because each server version prints rules differently."""
 _SELECT = "+select|"
 _RESTORED = "after a restore, see docs/how-to/restore-database.md"
 _NO_FILE = "not configured to use an ACL file"
 
 
 class Redis(ServerAdapter):
-    """The adapter."""
+    """The `redis` adapter."""
 
     def inventory(self, backend: Backend) -> Inventory:
-        """As `Adapter.inventory`: by the rules of the server's users."""
+        """Return the managed logins and key spaces, recognised by their ACL rules."""
         try:
             session = self._administration(backend)
         except RejectedError as rejected:
@@ -88,7 +87,7 @@ class Redis(ServerAdapter):
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
-        """As `Adapter.ensure`; answers `db`, the database number."""
+        """Create or reset the consumer's user, and answer `db` with its database number."""
         credential = require_credential(consumer, credential)
         _check(consumer)
         login = own_login("Redis", consumer, credential)
@@ -97,7 +96,7 @@ class Redis(ServerAdapter):
                 _check_keys(consumer, login, _rules(session, login) or [])
             kept, users = _numbers(session), _users(session).values()
             numbers = kept | {each.as_: each.number for each in users if each.number is not None}
-            # It stays missed until a person has said that it is meant: `inventory` tells by the number.
+            # Leave a lost number unrecorded, so `inventory` reports it until an operator confirms the loss.
             is_missed = consumer.as_ in numbers.keys() - kept and not consumer.begins and _persists(session)
             if consumer.as_ not in numbers and not consumer.begins:
                 numbers |= _found(session, consumer)
@@ -105,12 +104,12 @@ class Redis(ServerAdapter):
             if is_new and not consumer.begins and _persists(session):
                 raise ResourceGoneError(f"the keys of {consumer.as_}")
             number = _free(session, consumer, numbers) if is_new else numbers[consumer.as_]
-            # A server that is full or can't save takes no write.
+            # Avoid needless writes, which fail if the server is full or cannot save.
             if kept.get(consumer.as_) != number and not is_missed:
                 session.run("HSET", NUMBERS, consumer.as_, number)
             keys = (f"~{consumer.as_}:*", f"&{consumer.as_}:*")
             session.run(
-                # A server's own settings may give whoever is new all channels.
+                # The server's defaults may give a new user all channels.
                 "ACL", "SETUSER", login, "reset", "resetchannels", "on", _digest(credential.secret), *keys,
                 *_COMMANDS, f"+select|{number}",
             )  # fmt: skip
@@ -118,7 +117,7 @@ class Redis(ServerAdapter):
         return EnsureResult({"db": number}, is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
-        """As `Adapter.confirm`; its rules are looked at where the administrator is let in."""
+        """Sign in as the consumer, and check its ACL rules if the administrator can sign in."""
         credential = require_credential(consumer, credential)
         with self._session(backend, credential.login, credential.secret) as session:
             session.run("EXISTS", f"{consumer.as_}:")
@@ -130,20 +129,20 @@ class Redis(ServerAdapter):
             _check_rules(session, consumer, credential)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`."""
+        """Delete the user in `slot`. Without `at_once`, only disable it while it has sessions."""
         _check(consumer)
         login = login_of(consumer, slot)
         with self._administration(backend) as session:
             clients = () if at_once else str(session.run("CLIENT", "LIST")).splitlines()
             if _check_own(session, consumer, login):
                 if any(f"user={login}" in each.split() for each in clients):
-                    session.run("ACL", "SETUSER", login, "off", "resetpass")  # whoever is in stays
+                    session.run("ACL", "SETUSER", login, "off", "resetpass")  # keeps open sessions
                 else:
-                    session.run("ACL", "DELUSER", login)  # which ends its sessions
+                    session.run("ACL", "DELUSER", login)  # closes its sessions
             _save(session)
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
-        """As `Adapter.purge`: its keys go from every database, wherever its clients wrote."""
+        """Delete the consumer's users, and its keys in every database."""
         self.remove(backend, consumer)
         with self._administration(backend) as session:
             for each in _with_keys(session):
@@ -154,24 +153,24 @@ class Redis(ServerAdapter):
             session.run("HDEL", NUMBERS, consumer.as_)
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """As `Adapter.apply`."""
+        """Change and save the administrator's password, and verify it by signing in."""
         address, port = server_address("redis", backend)
         login, current = administrator("redis", backend)
         try:
             session = RedisSession(address, port, login, current, limit=self._limit)
         except RejectedError:
-            pass  # `value` may be in force already, from before a kill; whether it is, the last session tells
+            pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
             with session:
                 session.run("ACL", "SETUSER", login, "resetpass", _digest(value))
                 try:
                     _save(session)
                 except RejectedError:
-                    # The node goes on with the one before, and a restart would bring that back.
+                    # Roll back: the node keeps using the old password, and a restart would restore it.
                     session.run("ACL", "SETUSER", login, "resetpass", _digest(current))
                     raise
         with RedisSession(address, port, login, value, limit=self._limit) as session:
-            _save(session)  # a kill may have come before that
+            _save(session)  # an earlier call may have been interrupted before saving
 
     def _administration(self, backend: Backend) -> RedisSession:
         return self._session(backend, *administrator("redis", backend))
@@ -185,7 +184,7 @@ class Redis(ServerAdapter):
 
 
 class _User(Struct, frozen=True):
-    """What the server's rule says of a consumer's login."""
+    """A consumer's login as described by its ACL rules."""
 
     as_: str
     slot: Slot
@@ -194,7 +193,7 @@ class _User(Struct, frozen=True):
 
 
 def _users(session: RedisSession) -> dict[str, _User]:
-    """The consumers' logins by name."""
+    """Return the consumers' logins, by name."""
     found = {}
     for line in session.run("ACL", "LIST"):
         _, name, *rules = str(line).split()
@@ -206,7 +205,7 @@ def _users(session: RedisSession) -> dict[str, _User]:
 
 
 def _without_password(session: RedisSession, consumers: Collection[str]) -> tuple[str, ...]:
-    """Names the users as whom anybody reaches keys. Those of `consumers` are put right."""
+    """Return a warning for each passwordless user with key access. `consumers` are repaired instead."""
     users = (str(line).split()[1:] for line in session.run("ACL", "LIST"))
     return tuple(
         f"the user {login} needs no password; set one (the administrator's is in the vault) with this "
@@ -217,19 +216,21 @@ def _without_password(session: RedisSession, consumers: Collection[str]) -> tupl
 
 
 def _is_login_of(as_: str, rules: list[str]) -> bool:
-    """Told by its keys or its channels: whoever gives it all of either replaces that rule."""
+    """Return whether `rules` has the key or channel pattern of `as_`. A broad grant may replace either."""
     return f"~{as_}:*" in rules or f"&{as_}:*" in rules
 
 
 def _number(rules: list[str]) -> int | None:
-    """The one database that a user may select; None where somebody let it select others."""
+    """Return the only database that `rules` allows selecting, or None if there is not exactly one."""
     numbers = [each.removeprefix(_SELECT) for each in rules if each.startswith(_SELECT)]
     return int(numbers[0]) if len(numbers) == 1 and numbers[0].isdecimal() else None
 
 
 def _check_keys(consumer: Consumer, login: str, rules: list[str]) -> None:
-    """`BrokenResourceError` where it reaches other keys. A person takes that back: the application may have
-    data there."""
+    """Raise `BrokenResourceError` if `login` can access other keys.
+
+    An operator must revoke that access, because the application may have data there.
+    """
     own = f"~{consumer.as_}:*"
     if any(each[0] in "~%(" and each != own for each in rules):
         taken = f"ACL SETUSER {login} clearselectors resetkeys {own}"
@@ -237,7 +238,7 @@ def _check_keys(consumer: Consumer, login: str, rules: list[str]) -> None:
 
 
 def _check_rules(session: RedisSession, consumer: Consumer, credential: Credential) -> None:
-    """`BrokenResourceError` where the user has other passwords or rights than it was given."""
+    """Raise `BrokenResourceError` if the user's passwords or permissions were changed."""
     login = credential.login
     rules = _rules(session, login) or []
     _check_keys(consumer, login, rules)
@@ -260,18 +261,18 @@ def _check_rules(session: RedisSession, consumer: Consumer, credential: Credenti
 def _may(session: RedisSession, login: str, call: str) -> bool:
     try:
         return bool(session.run("ACL", "DRYRUN", login, *call.split()) == "OK")
-    except RejectedError:  # the server's settings took that command away from everybody
+    except RejectedError:  # the command is disabled on this server
         return False
 
 
 def _rules(session: RedisSession, login: str) -> list[str] | None:
-    """What the server says of a user, word by word; None where there is none."""
+    """Return a user's ACL rules, or None if the user does not exist."""
     users = (str(line).split() for line in session.run("ACL", "LIST"))
     return next((words[2:] for words in users if words[1:2] == [login]), None)
 
 
 def _check_own(session: RedisSession, consumer: Consumer, login: str) -> bool:
-    """Whether there is such a user; `RejectedError` for one that is not this consumer's."""
+    """Return whether `login` exists. Raise `RejectedError` if it does not belong to the consumer."""
     rules = _rules(session, login)
     if rules is not None and not _is_login_of(consumer.as_, rules):
         raise foreign_user(consumer, login, "ACL DELUSER")
@@ -279,7 +280,7 @@ def _check_own(session: RedisSession, consumer: Consumer, login: str) -> bool:
 
 
 def _save(session: RedisSession) -> None:
-    """Have the users outlive a restart. A server without a file for them gets them again by a later pull."""
+    """Save the users to the ACL file. Without such a file, a pull recreates them after a restart."""
     try:
         session.run("ACL", "SAVE")
     except RejectedError as rejected:
@@ -295,14 +296,16 @@ def _digest(secret: Secret) -> str:
 
 
 def _numbers(session: RedisSession) -> dict[str, int]:
-    """By consumer the database that it has or had, as it stands beside the data."""
+    """Return the recorded database number of each current or former consumer."""
     reply = session.run("HGETALL", NUMBERS)
     return {str(as_): int(number) for as_, number in reply.items()}
 
 
 def _emptied(lost: Mapping[str, int]) -> str:
-    """The numbers of these consumers went with their keys, and their users stayed. They go on with what they
-    find, so nothing is gained by holding back their logins."""
+    """Return the message for consumers whose users exist but whose database numbers were deleted.
+
+    The consumers keep running on the remaining data, so withholding their logins would not help.
+    """
     pairs = " ".join(f"{as_} {number}" for as_, number in lost.items())
     return (
         f"the server has lost the keys of {', '.join(lost)} (as after FLUSHALL), or only their database "
@@ -312,17 +315,19 @@ def _emptied(lost: Mapping[str, int]) -> str:
 
 
 def _refuses_writes(session: RedisSession) -> tuple[str, ...]:
-    """Why it takes none, if so: it is full, could not save, or is a replica."""
+    """Return the reason, if any, why the server rejects writes: full, unable to save, or a replica."""
     try:
-        session.run("SET", f"{NUMBERS}:none", "", "XX")  # only if there is that key, so nothing changes
+        session.run("SET", f"{NUMBERS}:none", "", "XX")  # XX on a missing key changes nothing
     except RejectedError as rejected:
         return (f"the server rejects writes: {str(rejected).partition(': ')[2]}",)
     return ()
 
 
 def _free(session: RedisSession, consumer: Consumer, numbers: Mapping[str, int]) -> int:
-    """A database for who has none: the one it had before the server was rebuilt, else the least used one. The
-    first is nobody's, since every session begins there."""
+    """Return the consumer's database number from before a rebuild, or else the least used number.
+
+    Database 0 is a last resort, because every session starts there.
+    """
     before = consumer.answered.get("db")
     if isinstance(before, int) and _has_database(session, before):
         return before
@@ -332,7 +337,7 @@ def _free(session: RedisSession, consumer: Consumer, numbers: Mapping[str, int])
 
 
 def _has_database(session: RedisSession, number: int) -> bool:
-    """It is tried, since a server's settings may take CONFIG away."""
+    """Return whether database `number` exists, by selecting it, because CONFIG may be disabled."""
     try:
         session.run("SELECT", number)
     except RejectedError:
@@ -342,25 +347,25 @@ def _has_database(session: RedisSession, number: int) -> bool:
 
 
 def _with_keys(session: RedisSession) -> list[int]:
-    """The databases that have any."""
     return [int(each.removeprefix("db")) for each in session.run("INFO", "keyspace")]
 
 
 def _persists(session: RedisSession) -> bool:
-    """Whether what it held is to outlive a restart. What a mere cache held is expected to go, and one that
-    may evict any key is a cache."""
+    """Return whether data should survive a restart. A server that may evict any key is a cache."""
     told = session.run("INFO")
     if told["maxmemory_policy"].startswith("allkeys") and told["maxmemory"]:
         return False
     try:
         return bool(told["aof_enabled"] or session.run("CONFIG", "GET", "save")[1])
-    except RejectedError:  # its settings took CONFIG away; unless told otherwise, it makes snapshots
+    except RejectedError:  # CONFIG is disabled; snapshots are on by default
         return True
 
 
 def _found(session: RedisSession, consumer: Consumer) -> dict[str, int]:
-    """As `_numbers`, of this consumer alone and by its keys: a copy of them brings no number along. The one
-    that it had is looked in first, and the one in which every session begins last."""
+    """Return {identity: number} for the database that has the consumer's keys, or an empty dict.
+
+    Copied keys come without a recorded number. The previous database is searched first, and database 0 last.
+    """
     before, found = consumer.answered.get("db"), {}
     for number in sorted(_with_keys(session), key=lambda each: (each != before, each == 0)):
         session.run("SELECT", number)
@@ -372,7 +377,7 @@ def _found(session: RedisSession, consumer: Consumer) -> dict[str, int]:
 
 
 def _scan(session: RedisSession, consumer: Consumer) -> Iterator[list[bytes]]:
-    """The consumer's keys in the session's database, some at a time."""
+    """Yield the consumer's keys in the selected database, in batches."""
     cursor = "0"
     while True:
         cursor, keys = session.run("SCAN", cursor, "MATCH", f"{consumer.as_}:*", "COUNT", 1000, raw=True)
@@ -382,10 +387,11 @@ def _scan(session: RedisSession, consumer: Consumer) -> Iterator[list[bytes]]:
             return
 
 
-# --- what is given -------------------------------------------------------------------------------------
+# --- input validation ----------------------------------------------------------------------------------
 
 
 def _check(consumer: Consumer) -> None:
+    """Raise `RejectedError` if the consumer's identity or key prefix is invalid."""
     if not IDENTITY.fullmatch(consumer.as_):
         raise RejectedError(f"{consumer.to}: the identity is invalid as a Redis user name")
     prefix = consumer.serves.get("prefix")

@@ -1,4 +1,4 @@
-"""A session with Redis over its own client: its limits, and its errors as the seam's three."""
+"""Redis sessions over redis-py, with timeouts and adapter errors."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from gitmesh.trust.secret import Secret
 
 
 class RedisSession:
-    """Signed in as `login`, in the database `number`; use it in a `with` statement.
+    """A connection to database `number` as `login`. Use it as a context manager.
 
-    Signing in and `run` raise `BackendDownError`, `BackendTimeoutError` and `RejectedError`, and do so
-    outside the handler: no error carries the client's frames, whose locals hold the password (S53).
+    Connecting and `run` raise `BackendDownError`, `BackendTimeoutError` and `RejectedError` outside the
+    handler, so they carry no client frames, whose locals contain the password (S53).
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class RedisSession:
             encoding_errors="replace",
         )
         del password
-        # The answer to the login is enough: a server that can't save refuses PING as it does a write.
+        # Only authenticate: a server that cannot save rejects PING like a write.
         pool = self._client.connection_pool
         self._tried(lambda: pool.release(pool.get_connection()))
 
@@ -63,7 +63,7 @@ class RedisSession:
         self._client.close()
 
     def run(self, *command: str | bytes | int, raw: bool = False) -> Any:
-        """What the server answers; `raw`: as bytes, which need be no text."""
+        """Execute a command and return the reply, as undecoded bytes if `raw`."""
         execute: Callable[..., Any] = self._client.execute_command
         return self._tried(lambda: execute(*command, **({NEVER_DECODE: True} if raw else {})))
 
@@ -76,7 +76,7 @@ class RedisSession:
         raise failure
 
     def _translate(self, error: Exception) -> Exception:
-        """The client's error as one of the seam's three."""
+        """Return the adapter error for a client error."""
         text = redact((self._secret,), str(error))
         match error:
             case redis.TimeoutError() | TimeoutError():
