@@ -1,5 +1,5 @@
-"""`gitmesh restore`: a dump takes the place of one consumer's database, whole or not at all (G8).
+"""`gitmesh restore`: replaces one consumer's database with a dump, completely or not at all (G8).
 
-`database.py` finds the database, and `backup_file.py` opens the backup. For each server one module reads its
-dumps, and one loads what that lets through. `watch.py` stops a load that should not go on.
+`database` finds the database and `backup_file` opens the backup. Each server type has one module that filters
+dumps and one that loads the result. `watch` aborts a load that must not continue.
 """

@@ -1,4 +1,4 @@
-"""A backup as people keep it: compressed or not, from a file or a pipe, written through a terminal or not."""
+"""Opens a backup from a file or pipe. It may be compressed or have passed through a terminal."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
 
 _HEAD = 4096
-"""So many bytes tell what a file is: a client's warnings may stand before a dump's first line."""
+"""The amount read to detect the format. Client warnings may precede a dump's first line."""
 _CHUNK = 1 << 20
 _COMPRESSED: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"\x1f\x8b": gzip.open,
@@ -30,12 +30,14 @@ _UNPACKED_BY = {
     b"\x04\x22\x4d\x18": "lz4 -dc",
     codecs.BOM_UTF16_LE: "iconv -f UTF-16 -t UTF-8",
 }
-"""What Python's own library does not read from a pipe."""
+"""The command for each format that Python's standard library cannot read from a pipe."""
 
 
 def open_backup(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes, IO[bytes]]:
-    """The first bytes of what `file` has, unpacked, and all of it. `on_read` is told how many bytes of the
-    file were read so far. Reading raises `RestoreError`."""
+    """Return the first decompressed bytes of `file`, and a stream of all its decompressed content.
+
+    `on_read` receives the number of bytes read from `file` so far. Reading raises `RestoreError`.
+    """
     head, whole = _with_head(file, on_read)
     for magic, program in _UNPACKED_BY.items():
         if head.startswith(magic):
@@ -51,7 +53,7 @@ def open_backup(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes,
 
 
 def lines_of(dump: Iterable[bytes]) -> Iterator[bytes]:
-    """The lines of a dump as its program wrote them: `exec --tty` puts a carriage return before each end."""
+    """Yield a dump's lines without a byte order mark or the carriage returns that `exec --tty` adds."""
     lines = iter(dump)
     first = next(lines, b"").removeprefix(codecs.BOM_UTF8)
     if not first.endswith(b"\r\n"):
@@ -63,6 +65,7 @@ def lines_of(dump: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _with_head(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes, IO[bytes]]:
+    """Return the first bytes of `file`, and a stream that still includes them."""
     head = _read(file, _HEAD)
     return head, io.BufferedReader(_Rewound(head, file, on_read), _CHUNK)
 
@@ -77,7 +80,7 @@ def _read(file: IO[bytes], size: int) -> bytes:
 
 
 class _Rewound(io.RawIOBase):
-    """A file from its beginning again, though it may be a pipe."""
+    """A reader that replays the consumed `head` before the `rest`, because pipes cannot seek."""
 
     def __init__(self, head: bytes, rest: IO[bytes], on_read: Callable[[int], None]) -> None:
         self._head, self._rest, self._on_read, self._count = io.BytesIO(head), rest, on_read, 0

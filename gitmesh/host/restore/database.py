@@ -1,4 +1,4 @@
-"""A database that a node serves, and the server's own programs, which run in its container."""
+"""Finds the databases that a node serves, and runs client programs in their server's container."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from gitmesh.core.model.data_copy import DatabaseServer, server_of
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 
 BESIDE = "_being_brought_over"
-"""How the name of a database ends into which a dump is loaded first. No identity is long enough for it."""
+"""The suffix of the database into which a dump is loaded first. It is longer than any identity."""
 _USUAL_PLACES = ("/var/lib/postgresql", "/var/lib/mysql")
 
 
 class RestoreError(Exception):
-    """Why a dump is not loaded, and the `command` that may help."""
+    """A restore failed. `command` is an optional suggested fix."""
 
     def __init__(self, why: str, command: str | None = None) -> None:
         super().__init__(why)
@@ -31,8 +31,10 @@ class RestoreError(Exception):
 
 
 class Database(Struct, frozen=True, kw_only=True):
-    """The database `name` that the requirement `to` has at a `provider`, beside those of its `neighbours`.
-    `folder` is the directory with the provider's data, if it has one."""
+    """The database `name` of the requirement `to` at `provider`.
+
+    `neighbours` are the other consumers' databases, and `folder` is the provider's data directory, if any.
+    """
 
     to: str
     name: str
@@ -43,7 +45,7 @@ class Database(Struct, frozen=True, kw_only=True):
 
 
 def databases_of(declaration: Declaration) -> Iterator[Database]:
-    """All on a node that a dump can be loaded into."""
+    """Yield the node's databases into which a dump can be restored."""
     for id_, spec in declaration.assignments.items():
         folder = _data_of(spec)
         for contract, provision in spec.provides.items():
@@ -58,7 +60,7 @@ def databases_of(declaration: Declaration) -> Iterator[Database]:
 
 
 def _data_of(spec: AssignmentSpec) -> str | None:
-    """Of a server's directories, the one at the place where its image has the data; else any."""
+    """Return the directory at the image's default data path, or else the first directory, if any."""
     mounts = (each for container in spec.containers.values() for each in container.mounts.items())
     usual = {mount.location for path, mount in mounts if path.startswith(_USUAL_PLACES)}
     places = (each.location for each in spec.directories.values())
@@ -66,9 +68,11 @@ def _data_of(spec: AssignmentSpec) -> str | None:
 
 
 class Restore(Struct, frozen=True, kw_only=True):
-    """What is asked for: that `database` becomes what a dump has under the name `source`. `scratch` is a
-    folder with room for the dump. While `without_pulls` lasts no pull looks at the server. Until
-    `end_watch` it may be stopped at any moment. `doing` is told each step."""
+    """A request to replace `database` with the database named `source` in a dump.
+
+    `scratch` is a directory with space for the dump. The context `without_pulls` blocks pulls. The restore
+    may be aborted at any time until `end_watch` is called. `doing` receives progress messages.
+    """
 
     database: Database
     source: str
@@ -80,16 +84,16 @@ class Restore(Struct, frozen=True, kw_only=True):
 
     @property
     def is_foreign(self) -> bool:
-        """Whether the dump is of another database, and not of this one or what an earlier restore kept."""
+        """Return whether the source is neither this database nor a backup from an earlier restore."""
         return self.source.partition("_until_")[0] != self.database.name
 
     def name_to_keep(self, taken: Collection[str]) -> str:
-        """What the database that makes way is called. A purge knows it by that."""
+        """Return an unused name for the replaced database, in the form that a purge recognises."""
         names = (f"{self.database.name}_until_{self.now + later}" for later in range(len(taken) + 1))
         return next(each for each in names if each not in taken)
 
     def other_database(self, found: Collection[str]) -> RestoreError:
-        """That the dump has only the databases `found`."""
+        """Return the error for a dump that contains only the databases `found`."""
         names = sorted(found)
         meant = names[0] if len(names) == 1 and names[0].isidentifier() else "NAME"
         return RestoreError(
@@ -101,8 +105,10 @@ class Restore(Struct, frozen=True, kw_only=True):
 
 
 class Restored(Struct, frozen=True):
-    """How many `tables` came, and what a person should know. What made way is `kept` in the database of that
-    name, and the command `way_back` restores it, on the node."""
+    """The result of a restore: the number of `tables` loaded, and warnings.
+
+    `kept` names the backup of the replaced database, and `way_back` is the rollback command for the node.
+    """
 
     tables: int
     remarks: tuple[str, ...]
@@ -111,23 +117,27 @@ class Restored(Struct, frozen=True):
 
 
 def lacking_tables(had: Collection[str], has: Collection[str]) -> tuple[str, ...]:
-    """The remark on the tables that a database `had`, and the dump lacks. Raises `RestoreError` where it
-    `has` none: that is a dump of another database, such as the administrator's own."""
+    """Return a warning if the dump lacks tables that existed `before`.
+
+    Raises `RestoreError` if no table is left, which indicates a dump of the wrong database.
+    """
     if had and not has:
         raise RestoreError("the file contains no tables")
     return lacking("tables", had, has)
 
 
 def lacking(things: str, had: Collection[str], has: Collection[str]) -> tuple[str, ...]:
-    """The remark on the `things` that a database `had`, and the dump lacks."""
+    """Return a warning that lists the objects of `kind` that existed `before` but not `after`, if any."""
     gone = sorted(set(had) - set(has))
     named = ", ".join(gone[:5]) + (", …" if gone[5:] else "")
     return (f"the dump lacks {len(gone)} of the previous {things}: {named}",) if gone else ()
 
 
 def run_sql(server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes], end: str) -> list[str]:
-    """The fields that a `client` prints for statements, each before an `end`. One more shows that it came to
-    the last: `podman exec` ends well also when it is stopped. Raises `RestoreError`."""
+    """Run `sql` through `client`, and return the output split at `terminator`. Raises `RestoreError`.
+
+    A final query proves completion, because `podman exec` exits with 0 even if it is interrupted.
+    """
     printed = os.fsdecode(run_inside(server, *client, feed=chain(sql, [b"SELECT 'all done';\n"]))).split(end)
     if printed[-2:] != ["all done", ""]:
         raise RestoreError("the database client was stopped")
@@ -135,8 +145,10 @@ def run_sql(server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes],
 
 
 def run_inside(server: DatabaseServer, *words: str, feed: Iterable[bytes] = ()) -> bytes:
-    """What a program in the server's container prints, which reads `feed`. Raises `RestoreError` with the
-    program's own words."""
+    """Run a program in the server's container on the input `feed`, and return its output.
+
+    Raises `RestoreError` with the program's error message.
+    """
     with _memory() as printed:
         with _started(server, words, printed) as process:
             assert process.stdin is not None
@@ -148,8 +160,10 @@ def run_inside(server: DatabaseServer, *words: str, feed: Iterable[bytes] = ()) 
 
 @contextmanager
 def filter_inside(server: DatabaseServer, *words: str, source: IO[bytes]) -> Iterator[IO[bytes]]:
-    """What such a program prints while it reads `source`. Where it fails, that is raised in the place of what
-    its reader made of it."""
+    """Pipe `source` through a program in the server's container, and yield its output stream.
+
+    If the program fails, its error replaces any error that the reader raised as a result.
+    """
     unread: list[RestoreError] = []
 
     def feed(into: IO[bytes]) -> None:
@@ -161,7 +175,7 @@ def filter_inside(server: DatabaseServer, *words: str, source: IO[bytes]) -> Ite
 
     with _started(server, words, subprocess.PIPE) as process:
         assert process.stdout is not None
-        # A daemon, since it may wait for a pipe that never ends.
+        # A daemon thread, because it may block on a pipe forever.
         threading.Thread(target=feed, args=(process.stdin,), daemon=True).start()
         with process.stdout:
             try:
@@ -179,6 +193,7 @@ def filter_inside(server: DatabaseServer, *words: str, source: IO[bytes]) -> Ite
 def _started(
     server: DatabaseServer, words: Iterable[str], printed: IO[bytes] | int
 ) -> Iterator[subprocess.Popen[bytes]]:
+    """Yield a process running in the server's container, then raise `RestoreError` if it failed."""
     command = ["podman", "exec", "--interactive", server.container, *words]
     with _memory() as said:
         try:
@@ -198,7 +213,7 @@ def _started(
 
 
 def _complaint(said: str) -> str:
-    """A client's words from its error on: MariaDB's prints the statement before, which may be a megabyte."""
+    """Return the error lines of a client's output, without the possibly huge statement before them."""
     lines = said.strip().splitlines() or ["the program in the server's container was killed"]
     first = next((number for number, each in enumerate(lines) if "error" in each[:40].lower()), 0)
     where = [each for each in lines[first + 6 :] if each.startswith("CONTEXT: ")]
@@ -206,5 +221,5 @@ def _complaint(said: str) -> str:
 
 
 def _memory() -> IO[bytes]:
-    """A file on no disk: what the programs print may quote rows."""
+    """Return an in-memory file, because client output may quote rows."""
     return os.fdopen(os.memfd_create("printed"), "w+b")

@@ -1,7 +1,7 @@
-"""Loads a dump into MariaDB, which can't rename a database, nor make one in a transaction.
+"""Restores a dump into MariaDB, which can neither rename a database nor create one in a transaction.
 
-So the dump is read to its end first. A database that is there is dropped only after a trial load beside it,
-and stays as a dump in the folder of an empty one, with which a purge drops it.
+The dump is therefore read completely first, and an existing database is dropped only after a trial load. Its
+contents are saved as a dump in the directory of an empty database, so that a purge deletes them too.
 """
 
 from __future__ import annotations
@@ -40,23 +40,23 @@ _OWN_SETTINGS = (
     "autocommit = 1, completion_type = 0, max_statement_time = 0, sql_safe_updates = 0, "
     "sql_select_limit = 18446744073709551615"
 )
-"""Whatever the server has for its applications. Without `autocommit` the last rows of a dump would be rolled
-back as the client ends well."""
+"""Overrides of the server's defaults. Without `autocommit`, a dump's last rows are silently rolled back."""
 _FOR_A_DUMP = (
     "foreign_key_checks = 0, sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00' "
     "/*M!101000 , explicit_defaults_for_timestamp = 1 */"
 )
-"""What a dump sets in its first lines, unless it was made with `--compact`; and that no timestamp gets an
-`ON UPDATE` which the dump does not say."""
+"""The settings that a `--compact` dump omits, and a setting that prevents implicit `ON UPDATE` clauses."""
 
 
 class DroppedError(RestoreError):
-    """A load failed after the database that was there had made way."""
+    """A load failed after the existing database had been dropped."""
 
 
 def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restored:
-    """`head` is the beginning of the `backup`. Raises `RestoreError`, and has changed nothing then, unless it
-    is a `DroppedError`."""
+    """Replace a MariaDB database with `backup`, whose first bytes are `head`.
+
+    Raises `RestoreError`. The database is then unchanged unless the error is a `DroppedError`.
+    """
     server, name = restore.database.server, restore.database.name
     if b"\0" in head or b"-- PostgreSQL database " in head:
         raise RestoreError("the file was not recognised as mariadb-dump or mysqldump output")
@@ -88,15 +88,17 @@ def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restore
 
 
 def _replace(restore: Restore, kept: str, options: str, contents: Iterable[bytes], growth: int) -> str:
-    """Load in the place of the database, which is `kept` and grows by `growth` bytes; returns the command
-    that brings it back."""
+    """Back up the database, load `contents` in its place and return the rollback command.
+
+    `growth` is the expected increase in size, in bytes.
+    """
     database = restore.database
     with _locked_out(restore):
         restore.end_watch()
         file = shlex.quote(_keep(restore, kept, growth))
         way_back = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
         try:
-            # At a full disk the server would wait for room, and all its consumers with it.
+            # On a full disk the server waits for space, which blocks all its consumers.
             with watched(restore.scratch, disk_alone=True) as end_watch:
                 _load(replace(restore, end_watch=end_watch), database.name, options, contents)
         except (RestoreError, StoppedError, KeyboardInterrupt) as wrong:
@@ -108,7 +110,7 @@ def _replace(restore: Restore, kept: str, options: str, contents: Iterable[bytes
 
 @contextmanager
 def _spooled(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]:
-    """In a file without a name, of which a kill leaves nothing."""
+    """Yield `contents` as an unnamed temporary file, which disappears even if the process is killed."""
     try:
         with tempfile.TemporaryFile(dir=restore.scratch) as file:
             file.writelines(contents)
@@ -121,23 +123,23 @@ def _spooled(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]
 
 
 def _collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
-    """For a dump that says none: tables that are made later have to go with those that came."""
+    """Return a default collation for a dump that has none, so that later tables match the loaded tables."""
     asked = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = "
     usual = (each for each, _ in dump.collations.most_common(1))
     return next(iter((*_ask(server, f"{asked}'{name}'"), *usual)), "utf8mb4_general_ci")
 
 
 def _load(restore: Restore, database: str, options: str, contents: Iterable[bytes]) -> None:
-    """Make `database` anew. Until it is whole it has the table `HALF`; of a load that fails nothing stays."""
+    """Recreate `database` from `contents`, dropping it on failure. A marker table exists until it is done."""
     server = restore.database.server
     restore.doing(f"loading the dump into {database}")
     try:
         (usual,) = _ask(
             server,
-            f"DROP DATABASE IF EXISTS `{database}`",  # `OR REPLACE` ends halfway at a foreign key
+            f"DROP DATABASE IF EXISTS `{database}`",  # `OR REPLACE` fails halfway on a foreign key
             f"CREATE DATABASE `{database}` {options}",
             f"CREATE TABLE `{database}`.{HALF} (n int)",
-            # A row is up to twice as long in a dump. A session keeps the limit that it began with.
+            # A dumped row can be twice as long. A session keeps the limit with which it started.
             "SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824",
         )
         client = _client(server, _FOR_A_DUMP, f"@@GLOBAL.max_allowed_packet = {usual}")
@@ -152,14 +154,16 @@ def _load(restore: Restore, database: str, options: str, contents: Iterable[byte
 
 
 def _keep(restore: Restore, kept: str, growth: int) -> str:
-    """Dump the database into the folder of a new one that is called `kept`, and leave room for its `growth`;
-    returns the file."""
+    """Dump the database into the directory of the new database `backup_name`, and return the file path.
+
+    `growth` bytes of disk space are left free for the load.
+    """
     server, name = restore.database.server, restore.database.name
     restore.doing(f"backing up the current contents of {name}")
     (folder,) = _ask(server, f"CREATE DATABASE `{kept}`", "SELECT @@datadir")
-    file = f"{folder}{kept}/dump.BAK"  # the server removes a file with that ending as it drops the database
+    file = f"{folder}{kept}/dump.BAK"  # the server deletes .BAK files when it drops the database
     options = (*shlex.split(WHOLE_MARIADB), f"--result-file={file}", "--databases", name)
-    # It would write on after `podman exec` was stopped, so it gets a limit: a fifth of the room is spared.
+    # The dump would keep writing after `podman exec` stops, so limit it to four fifths of the free space.
     blocks = max(1, (shutil.disk_usage(restore.scratch).free - growth) * 4 // 5 // 512)
     limited = ("sh", "-c", f'trap "" XFSZ; ulimit -f {blocks}; exec "$@"', "sh")
     try:
@@ -181,8 +185,10 @@ def _keep(restore: Restore, kept: str, growth: int) -> str:
 
 @contextmanager
 def _locked_out(restore: Restore) -> Iterator[None]:
-    """The consumer writes nothing that is not kept, and reads no half. A pull would let it in again, and does
-    after a kill."""
+    """Lock the consumer's logins, so that it loses no writes and reads no partial data.
+
+    Pulls are blocked because they unlock logins, which also recovers from a killed restore.
+    """
     server, name = restore.database.server, restore.database.name
     with restore.without_pulls():
         logins = {f"{name}_a", f"{name}_b"}.intersection(_ask(server, _UNLOCKED))
@@ -195,9 +201,9 @@ def _locked_out(restore: Restore) -> Iterator[None]:
 
 
 def _size(server: DatabaseServer, name: str) -> int:
-    """The bytes of a database's files. What the server says of its tables lags behind a load."""
+    """Return the size of a database's files. The server's statistics lag behind a load."""
     (folder,) = _ask(server, "SELECT @@datadir")
-    # `du` fails at a file that goes meanwhile, and has the sum of the others.
+    # `du` fails if a file disappears, but still prints the total.
     return int(run_inside(server, "sh", "-c", 'du -sk "$0" || echo 0', f"{folder}{name}").split()[0]) * 1024
 
 
@@ -207,23 +213,23 @@ def _tables(server: DatabaseServer, name: str) -> list[str]:
 
 
 def _programs(server: DatabaseServer, name: str) -> list[str]:
-    """A dump has none of them unless it was asked."""
+    """Return the names of a database's routines and events, which dumps omit by default."""
     asked = "SELECT name FROM mysql.{} WHERE db = '{}'"
     return _ask(server, asked.format("proc", name), asked.format("event", name))
 
 
 def _ask(server: DatabaseServer, *statements: str) -> list[str]:
-    """The rows of all answers."""
+    """Run statements as the administrator, and return all result rows."""
     return run_sql(server, _client(server), (os.fsencode(f"{each};\n") for each in statements), "\n")
 
 
 def _client(server: DatabaseServer, *settings: str) -> tuple[str, ...]:
-    """In binary mode it obeys none of its own commands but the delimiter's."""
+    """Return the client command. Binary mode disables all client commands except DELIMITER."""
     options = ("--binary-mode", "--comments", "--skip-column-names", "--default-character-set=utf8mb4")
     first = f"--init-command=SET {', '.join((_OWN_SETTINGS, *settings))}"
     return (*_as_root(server, "mariadb"), *options, first)
 
 
 def _as_root(server: DatabaseServer, program: str) -> tuple[str, ...]:
-    """The password goes from where the container has it to the program, and is in no argument."""
+    """Return a command that runs `program` as the administrator, with the password in no argument."""
     return ("sh", "-c", f'MYSQL_PWD={server.password} exec "$@"', "sh", program, f"--user={server.login}")

@@ -1,8 +1,7 @@
-"""Reads what mariadb-dump or mysqldump wrote, and lets through what is inside one database, without its name.
+"""Filters mariadb-dump or mysqldump output down to one database's contents, without its name.
 
-A dump is a script that drops, makes and enters databases by their names, and names the users of its server.
-None of that is obeyed: what it says of the database itself is noted, for whoever makes it. Its bytes
-come out as they came in, whatever their encoding.
+A dump drops, creates and selects databases by name and refers to its server's users. Those statements are not
+run; database options are recorded for the loader. Bytes pass through unchanged in any encoding.
 """
 
 from __future__ import annotations
@@ -15,20 +14,20 @@ from os import fsdecode, fsencode
 from gitmesh.host.restore.database import Restore, RestoreError
 
 _NAME = r"""(?:`(?:[^`]|``)+`|"(?:[^"]|"")+"|[\w$]+)"""
-"""Double quotes are those of `--compatible=ansi`, and of what was made in that mode."""
+"""An identifier. Double quotes come from `--compatible=ansi` and from objects created in ANSI mode."""
 _ROWS = ("INSERT ", "REPLACE ")
 _NO_OPEN_TEXT = re.compile(
     r"""(?s)(?>(?:[^'"`]++|'(?>(?:[^'\\]++|\\.)*)'|"(?>(?:[^"\\]++|\\.)*)"|`[^`]*+`)*)"""
 )
-"""With atomic groups: Debian 12's Python gets `*+` after a group wrong."""
+"""Text without an open quote. It uses atomic groups, as Debian 12's Python mishandles `*+` after a group."""
 _BETWEEN = re.compile(
     r"--(?:\s|$)|#|\s*$|/\* .*\*/\s*$|DELIMITER |/\*M?!999999|\S*(?:mysql|mariadb-)dump: |Enter password:"
     r"|Warning: |In order to ensure "
 )
-"""A line that is no part of a statement; a terminal mixes the program's warnings in."""
+"""A line outside any statement, including warnings that a terminal mixed into the dump."""
 _HEADER = re.compile(r"-- Host: .*?\sDatabase: (.+)")
 _FOOTER = re.compile(r"-- Dump completed|/\*!40101 SET COLLATION_CONNECTION=@OLD_COLLATION_CONNECTION")
-"""The second is among the last lines of one that was made without comments."""
+"""The end of a dump. The second alternative covers dumps without comments."""
 _USE = re.compile(rf"(?i)\s*USE\s+({_NAME})\s*;")
 _CREATE = re.compile(
     rf"(?is)\s*CREATE (?:OR REPLACE )?(?:DATABASE|SCHEMA)\s+(?:\S*\s?IF NOT EXISTS\S*\s+)?({_NAME})(.*);"
@@ -41,35 +40,36 @@ _OF_THE_SERVER = re.compile(
     r"|(?:CREATE|ALTER|DROP) (?:/\*.*?\*/ |OR REPLACE )?(?:USER|ROLE|SERVER) |GRANT |REVOKE |(?:UN)?INSTALL "
     r"|SET (?:DEFAULT )?ROLE |IF current_user|EXECUTE IMMEDIATE CONCAT\('SET ROLE|CREATE .* SONAME '[^']*';)"
 )
-"""From the accounts on, it is what `--system` writes behind the last database."""
+"""A server-level statement, including the accounts and plugins that `--system` appends."""
 _ELSEWHERE = re.compile(
     r"(?i)(?:/\*M?!\d+)?\s*(?:INSERT|REPLACE|CREATE|DROP|ALTER|TRUNCATE|UPDATE|DELETE)\s+"
     rf"(?:(?:OR|REPLACE|IGNORE|INTO|FROM|TABLE|VIEW|SEQUENCE|IF|NOT|EXISTS)\s+)*{_NAME}\.{_NAME}"
 )
-"""A statement that names its table with a database would reach that one, also from a trial."""
+"""A statement with a qualified table name, which would reach the live database even in a trial."""
 _DEFINER = re.compile(rf"DEFINER ?= ?({_NAME})(?:@(`[^`]*`|[^\s*]+))?")
 _COLLATION = re.compile(r"^\) ENGINE=.*? COLLATE=(\w+)", re.MULTILINE)
 _TRIGGER = re.compile(r"(?i)[^(]*\sTRIGGER\s")
 _FLOAT = re.compile(rf"^\s+({_NAME}) float(?![\w(])", re.MULTILINE)
-"""A column whose numbers the server writes with six digits, though it keeps seven or eight."""
+"""A FLOAT column, which is dumped with six digits although it stores seven or eight."""
 _LAST_MOMENT = "'2038-01-19 03:14:07.999999'"
-"""In a table with history a row is current if it ends at the last moment that its server knows: this one
-before MariaDB 11.5, in 2106 since. Loaded as it was dumped, every row would be past, and the table look
-empty. The dump's own `--update-history` is not in the versions that need it."""
+"""The end time of current rows in system-versioned tables before MariaDB 11.5, which moved it to 2106.
+
+If loaded unchanged, every row would be historical and the table would look empty. The affected versions lack
+the dump option `--update-history`.
+"""
 _STILL_CURRENT = f"IFNULL(FROM_UNIXTIME(4294967295.999999),{_LAST_MOMENT})"
 _ENDS_IN_2038 = re.compile(r"-- Server version\s+(?:10|11\.[0-4])\.")
 
 
 class MariadbDump:
-    """What is known of a dump so far. `users` are the accounts of the server that it is loaded at, as
-    `user@host`."""
+    """A streaming filter for one dump. `users` are the target server's accounts, as `user@host`."""
 
     def __init__(self, restore: Restore, users: Collection[str]) -> None:
         self._restore, self._users = restore, users
         self.options: str | None = None
-        """the end of the database's `CREATE DATABASE`, with its collation"""
+        """The options of the dump's `CREATE DATABASE`, including the collation."""
         self.collations: Counter[str] = Counter()
-        """those of its tables"""
+        """The number of tables that use each collation."""
         self.tables: set[str] = set()
         self._floats: list[str] = []
         self._names: set[str] = set()
@@ -79,8 +79,10 @@ class MariadbDump:
         self._spells_its_name = False
 
     def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
-        """The statements of the database, each at the line that it has in the dump, by which the server names
-        one. Raises `RestoreError` after the last."""
+        """Yield the source database's statements, preserving line numbers for the server's errors.
+
+        Raises `RestoreError` for an unusable dump, at the latest after the last statement.
+        """
         for statement in statements(dump):
             kept = self._take(statement)
             if _ELSEWHERE.match(kept):
@@ -104,9 +106,9 @@ class MariadbDump:
             raise RestoreError("the file was created without data, for example with --no-data")
 
     def _take(self, statement: str) -> str:
-        """What is run of a statement."""
+        """Return the statement as it should run, or "" to skip it."""
         if statement.startswith((*_ROWS, "CREATE TABLE ")):
-            self._is_whole = False  # the end of one dump says nothing of the next
+            self._is_whole = False  # another dump may follow a complete dump
         if statement.startswith(_ROWS):
             self._has_rows = self._has_rows or self._is_inside
             rows = statement.replace(_LAST_MOMENT, _STILL_CURRENT) if self._has_history else statement
@@ -121,7 +123,7 @@ class MariadbDump:
         elif found := _CREATE.match(statement):
             self.options = found[2] if _plain(found[1]) == self._restore.source else self.options
         elif statement.startswith("LOCK TABLES "):
-            # It locks a table and not the sequence of its `DEFAULT nextval(…)`, and no row would load.
+            # Skip the lock: it omits the sequence of a `DEFAULT nextval(…)`, so no row would load.
             self._has_rows = self._has_rows or self._is_inside
         elif not _OF_THE_SERVER.match(statement) and (
             self._is_inside or (self._is_preamble and _SESSION.match(statement))
@@ -130,12 +132,13 @@ class MariadbDump:
         return ""
 
     def _note(self, line: str) -> None:
+        """Record the database, server version or presence of data that a comment line announces."""
         if found := _HEADER.match(line):
             if self._has_header and not self._is_whole:
                 raise RestoreError("the file contains a truncated dump followed by another dump")
             self._has_header, self._is_whole, self._is_preamble = True, False, True
             self._enter(found[1])
-        elif re.match(r"-- Server version\s", line):  # other programs write a colon, and end otherwise
+        elif re.match(r"-- Server version\s", line):  # other tools add a colon and use another footer
             self._has_header, self._ends_in_2038 = True, bool(_ENDS_IN_2038.match(line))
         elif line.startswith("-- Dumping data for table"):
             self._has_rows = self._has_rows or self._is_inside
@@ -145,6 +148,7 @@ class MariadbDump:
         self._name, self._is_inside = name, name == self._restore.source
 
     def _for_this_server(self, statement: str) -> str:
+        """Adapt a statement's database name and definer to the target, and record any table it creates."""
         if found := re.match(rf"CREATE TABLE (?:IF NOT EXISTS )?({_NAME})", statement):
             self.tables.add(_plain(found[1]))
             self._floats += (f"{_plain(found[1])}.{_plain(each)}" for each in _FLOAT.findall(statement))
@@ -155,12 +159,12 @@ class MariadbDump:
         return _DEFINER.sub(self._definer, self._without_name(statement), count=1)
 
     def _without_name(self, statement: str) -> str:
-        """Where the server has to understand it as it makes a thing: the body of a routine is only text."""
+        """Remove the database name wherever it is resolved at creation. Routine bodies are only text."""
         name = r"(?<![\w$`.])(?:`{0}`|\"{0}\"|{0})\.".format(re.escape(self._name))
         head, each_row, body = re.split(r"(?i)(\bFOR\s+EACH\s+ROW\b|\Z)", statement, maxsplit=1)
         if each_row and not _TRIGGER.match(head):
             head, each_row, body = statement, "", ""
-        # The server writes a view with the database's name throughout, or only before its functions.
+        # The server qualifies either all names in a view or only its functions.
         if view := re.match(rf"(?s)/\*!50001 .* VIEW .* (?:from|join) \(*({name})", head):
             head = re.sub(rf"(?<![\w$`.]){re.escape(view[1])}", "", head)
         head = re.sub(name if each_row else rf'(?<=val\(){name}|{name}(?=[`"][^`"]+[`"]\()', "", head)
@@ -169,12 +173,12 @@ class MariadbDump:
         return _ALTER.sub("ALTER DATABASE ", head) + each_row + body
 
     def _definer(self, found: re.Match[str]) -> str:
-        """Views, triggers and routines run as whoever made them, who may not be known here."""
+        """Return the DEFINER clause, using the consumer's login for an unknown user or a foreign dump."""
         name, account = self._restore.database.name, f"{_plain(found[1])}@{_plain(found[2] or '')}"
         return f"DEFINER=`{name}_a`" if self._restore.is_foreign or account not in self._users else found[0]
 
     def remarks(self) -> tuple[str, ...]:
-        """What will not work as it did."""
+        """Return warnings about objects and data that differ after the restore."""
         source, remarks = self._restore.source, []
         if self._spells_its_name and self._restore.is_foreign:
             remarks.append(
@@ -190,9 +194,11 @@ class MariadbDump:
 
 
 def for_a_trial(dump: Iterable[bytes], name: str, trial: str) -> Iterator[bytes]:
-    """What `MariadbDump` let through, for the database `trial` beside the one that has its `name`. Views and
-    functions are the administrator's there: their definer has no rights, and a view that calls a function
-    would be refused. No event reaches over to the other."""
+    """Yield a filtered dump of database `name`, rewritten for loading into the database `trial`.
+
+    Views and functions lose their definer, which has no privileges there, so a view that calls a function
+    would fail. Events are redirected so that they cannot reach the live database.
+    """
     for statement in statements(dump):
         if not statement.startswith(_ROWS) and "DEFINER" in statement:
             is_event = " EVENT " in statement
@@ -203,8 +209,10 @@ def for_a_trial(dump: Iterable[bytes], name: str, trial: str) -> Iterator[bytes]
 
 
 def statements(dump: Iterable[bytes]) -> Iterator[str]:
-    """Each statement, and each line between two. Around the body of a routine a dump sets another delimiter,
-    and some programs leave the ends of lines in rows as they are. One that is cut short is not given."""
+    """Yield each statement and each line between statements, omitting a truncated statement.
+
+    This handles the DELIMITER changes around routines, and unescaped newlines in rows.
+    """
     pieces: list[str] = []
     delimiter = ";"
     for line in map(fsdecode, dump):

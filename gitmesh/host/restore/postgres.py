@@ -1,4 +1,4 @@
-"""Loads a dump into PostgreSQL beside the consumer's database, and then gives it that one's name."""
+"""Restores a PostgreSQL dump into a staging database, then renames that to the consumer's database."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
 _ALLOWS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = '{}'"
-"""No row where the database is gone."""
+"""A query that returns no row if the database does not exist."""
 _UNDESCRIBED = (
     "the database uses the server's default locale and settings (such as the search path), because they "
     "could not be read from the dump or the previous database; psql's `\\l` and `\\drds` show those of the "
@@ -43,7 +43,10 @@ _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE da
 
 
 def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restored:
-    """`head` is the beginning of the `backup`. Raises `RestoreError`, and has changed nothing then."""
+    """Replace a PostgreSQL database with `backup`, whose first bytes are `head`.
+
+    Raises `RestoreError`, in which case the database is unchanged.
+    """
     server, name = restore.database.server, restore.database.name
     is_archive = head.startswith((b"PGDMP", b"toc.dat"))
     if not is_archive and b"-- PostgreSQL database " not in head:
@@ -62,7 +65,7 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
             f"podman exec {server.container} psql --username={server.login} postgres -c {opens}",
         )
     dump = PostgresDump(restore, roles)
-    _drop(server, name + BESIDE)  # of a try that was killed
+    _drop(server, name + BESIDE)  # left by an interrupted restore
     try:
         with ExitStack() as stack:
             if is_archive:
@@ -85,12 +88,14 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
 
 
 def _compare(restore: Restore, has: Collection[str]) -> tuple[str, ...]:
-    """The remarks on what the database that is there has, and the load with the tables that it `has` lacks.
-    Raises `RestoreError` where those are none."""
+    """Return warnings about current tables and extensions that the staging database lacks.
+
+    Raises `RestoreError` if no table would be left.
+    """
     server, name = restore.database.server, restore.database.name
     try:
         had, extensions = _ask(server, name, _TABLES), _ask(server, name, _EXTENSIONS)
-    except RestoreError as wrong:  # that may be why a backup is needed
+    except RestoreError as wrong:  # this may be the reason for the restore
         if not has:
             raise RestoreError("the file contains no tables") from None
         return (f"the previous database cannot be read, so it was not compared with the dump: {wrong}",)
@@ -99,8 +104,10 @@ def _compare(restore: Restore, has: Collection[str]) -> tuple[str, ...]:
 
 
 def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
-    """Returns whether the database's locale and settings were known. Not in one transaction: that would hold
-    a lock for each large object, and run out of them."""
+    """Create and fill the staging database, and return whether its locale and settings were known.
+
+    A single transaction would hold one lock per large object and run out of locks.
+    """
     server, name = restore.database.server, restore.database.name
     new = name + BESIDE
     contents = dump.contents(lines)
@@ -113,7 +120,7 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
         f'ALTER DATABASE "{new}" OWNER TO "{name}"',
         f'REVOKE ALL ON DATABASE "{new}" FROM PUBLIC',
     )
-    # The rename waits for the disk, and so for all before it.
+    # The final rename waits for the disk, which also flushes all earlier commits.
     before = [*_confined(server), b"SET synchronous_commit = off;\n"]
     try:
         run_sql(server, _psql(server, new), chain(before, [first], contents), "\0")
@@ -124,17 +131,19 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
     restore.doing(f"transferring ownership to {restore.database.to}")
     found = iter(_ask(server, new, NOT_ITS_OWN.replace(":owner", f"'{name}'")))
     given = (giving(kind, thing, name) for kind, thing in zip(found, found, strict=True))
-    with suppress(RestoreError):  # a pull goes on past what is refused, and says it
+    with suppress(RestoreError):  # the next pull reassigns the rest and reports failures
         _ask(server, new, "SET synchronous_commit = off", *given)
-    with suppress(RestoreError):  # it calls the functions of indexes, and the server catches up by itself
+    with suppress(RestoreError):  # index functions may fail, and autovacuum analyses later
         _ask(server, new, "SET search_path = public", "ANALYZE")
     _ask(server, new, described.settings(new))
     return described.options is not None
 
 
 def _with_a_search_path(restore: Restore, complaint: str) -> str | None:
-    """The way out where the body of a function misses something. The load looks in `public` alone, and from
-    17 on an index or a materialized view not even there."""
+    """Return a fix command if `message` shows that a function body could not find an object.
+
+    The load searches only `public`. From version 17, indexes and materialized views do not even search that.
+    """
     found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function (?:[^\s(]+\.)?"?([\w -]+)', complaint)
     source = f" --database={shlex.quote(restore.source)}" * (restore.source != restore.database.name)
     return found and (
@@ -145,8 +154,10 @@ def _with_a_search_path(restore: Restore, complaint: str) -> str | None:
 
 
 def _as_it_is(restore: Restore) -> PostgresDump | None:
-    """A dump of the database that is there, without what is in it. One that was made without `--create` does
-    not say encoding, locale and settings."""
+    """Return an object-free dump of the current database, or None if it cannot be dumped.
+
+    It supplies the encoding, locale and settings that a dump without `--create` lacks.
+    """
     server, name = restore.database.server, restore.database.name
     options = (f"--username={server.login}", "--create", "--schema-only", "--exclude-schema=*", name)
     dump = PostgresDump(replace(restore, source=name), _ask(server, "postgres", _ROLES))
@@ -158,7 +169,7 @@ def _as_it_is(restore: Restore) -> PostgresDump | None:
 
 
 def _confined(server: DatabaseServer) -> Iterator[bytes]:
-    """What has psql obey none of its own commands from then on, if it is one that can (17.6, 16.10)."""
+    """Yield the line that disables psql's meta-commands, if psql supports it (17.6, 16.10)."""
     line = f"\\restrict {uuid.uuid4().hex}\n".encode()
     with suppress(RestoreError):
         run_inside(server, *_psql(server, "postgres"), feed=[line])
@@ -166,7 +177,10 @@ def _confined(server: DatabaseServer) -> Iterator[bytes]:
 
 
 def _put_in_place(restore: Restore) -> str | None:
-    """Returns the new name of the database that was there, which only the superuser can enter."""
+    """Rename the staging database into place, and return the replaced database's new name, if any.
+
+    Only a superuser can connect to the replaced database.
+    """
     server, name = restore.database.server, restore.database.name
     there = _ask(server, "postgres", "SELECT datname FROM pg_database")
     arrive = f'ALTER DATABASE "{name}{BESIDE}" RENAME TO "{name}"'
@@ -179,20 +193,23 @@ def _put_in_place(restore: Restore) -> str | None:
         closed = f'ALTER DATABASE "{name}" CONNECTION LIMIT 0'
         _ask(server, "postgres", closed, _END_SESSIONS.format(name), "BEGIN", leave, arrive, "COMMIT")
     except BaseException:
-        with suppress(RestoreError):  # else the next pull does it
+        with suppress(RestoreError):  # otherwise the next pull removes the limit
             _ask(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT -1')
         raise
     return kept
 
 
 def _drop(server: DatabaseServer, database: str) -> None:
-    """The psql of a load that was stopped runs on in the container, and may only now connect. `FORCE` ends
-    sessions under the lock that keeps new ones out."""
+    """Drop a database, closing its sessions.
+
+    The psql of an aborted load keeps running in the container and may connect late. `FORCE` closes sessions
+    under the lock that blocks new sessions.
+    """
     _ask(server, "postgres", f'DROP DATABASE IF EXISTS "{database}" WITH (FORCE)')
 
 
 def _ask(server: DatabaseServer, database: str, *statements: str) -> list[str]:
-    """The fields of all answers. Nothing that the consumer made is taken for the server's own."""
+    """Run statements with a search path that excludes consumer objects, and return all result fields."""
     script = ";\n".join(("SET search_path = pg_catalog", *statements, ""))
     return run_sql(server, _psql(server, database), [os.fsencode(script)], "\0")
 

@@ -1,8 +1,7 @@
-"""Reads what pg_dump or pg_dumpall wrote as SQL, and lets through what is inside one database.
+"""Filters the SQL output of pg_dump or pg_dumpall down to one database's contents.
 
-A dump is a script that drops, makes and enters databases by their names, and names the roles of its server.
-None of that is obeyed: what it says of the database itself is noted, for whoever makes it. Its bytes
-come out as they came in, whatever their encoding.
+A dump drops, creates and selects databases by name and refers to its server's roles. Those statements are not
+run; database options are recorded for the loader. Bytes pass through unchanged in any encoding.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from gitmesh.host.restore.database import Restore, RestoreError
 
 _NAME = r'(?:"(?:[^"]|"")+"|[\w$]+)'
 _OPENS = re.compile(r"""--|/\*|'|"|(?<![\w$])\$(?:[^\W\d]\w*)?\$""")
-"""What begins a comment or a quoted text. A dump doubles each quote in one, also after an `E`."""
+"""The start of a comment or quoted text. Dumps double embedded quotes, even in `E` strings."""
 _CONNECT = re.compile(rf"""\\connect (?:-reuse-previous=on "dbname='(.*)'"|({_NAME}))""")
 _OF_DATABASE = re.compile(
     rf"(?P<verb>(?:CREATE|DROP|ALTER|ALTER ROLE (?P<role>{_NAME}) IN|(?:COMMENT|SECURITY LABEL FOR \S+|"
@@ -33,29 +32,29 @@ _RIGHTS = ("GRANT ", "REVOKE ", "ALTER DEFAULT PRIVILEGES ")
 _GRANTEE = re.compile(rf"(?:FOR ROLE|TO|FROM) ({_NAME})")
 _SESSION = ("SET ", "SELECT pg_catalog.set_config(")
 _LEFT_OUT = re.compile(r"SET (?:SESSION AUTHORIZATION|transaction_timeout|row_security) ")
-"""Owners are set by their own statements, a server before 17 lacks that limit, and a materialized view is
-filled under the policies for its owner."""
+"""Settings to skip: owners have their own statements, servers before 17 lack `transaction_timeout`, and a
+materialized view must be filled under its owner's policies."""
 _PUBLIC = re.compile(r'CREATE SCHEMA "?public"?;')
-"""Each database has that schema, and only a dump that was asked for it by name makes it."""
+"""The creation of `public`, which every database already has. Only a `--schema` dump contains it."""
 NO_EXTENSIONS = (
     "the dump was created with --schema, which omits extensions; for each required extension, pipe the SQL "
     "through sed '/^CREATE SCHEMA /a CREATE EXTENSION IF NOT EXISTS \"NAME\";'"
 )
 _BETWEEN = ("--", "\\", "pg_dump: ", "pg_dumpall: ", "WARNING: ", "DETAIL: ", "HINT: ")
-"""A line that is no part of a statement; a terminal mixes the program's warnings in."""
+"""Prefixes of lines outside any statement, including warnings that a terminal mixed into the dump."""
 _CLEANS = re.compile(r"DROP |ALTER .*\bDROP |SELECT .*lo_unlink|CREATE OR REPLACE VIEW ", re.DOTALL)
-"""What `--clean` begins with, and a new database refuses."""
+"""The statements at the start of a `--clean` dump, which fail in a new database."""
 _COPY = re.compile(r"COPY .* FROM stdin;\s*", re.DOTALL)
 _USERS_SCHEMA = re.compile(r"""(['"])\$user\1""")
 
 
 class PostgresDump:
-    """What is known of a dump so far. `roles` are those of the server that it is loaded at."""
+    """A streaming filter for one dump. `roles` are the target server's roles."""
 
     def __init__(self, restore: Restore, roles: Collection[str]) -> None:
         self._restore, self._roles = restore, {*roles, "PUBLIC"}
         self.options: str | None = None
-        """the end of the database's `CREATE DATABASE`, with its encoding and locale"""
+        """The options of the dump's `CREATE DATABASE`, including encoding and locale."""
         self.lacks_extensions = False
         self._properties: list[re.Match[str]] = []
         self._paths: dict[str, str] = {}
@@ -68,8 +67,10 @@ class PostgresDump:
         self._has_begun = self._has_tables = self._has_rows = self._is_whole = self._has_row_security = False
 
     def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
-        """The statements and rows of the database. By the first one, `options` are known. Raises
-        `RestoreError`, at the latest after the last one."""
+        """Yield the source database's statements and rows. `options` is set before the first item.
+
+        Raises `RestoreError` for an unusable dump, at the latest after the last item.
+        """
         lines, held = iter(dump), []
         for statement in _statements(lines):
             kept = self._take(statement)
@@ -87,7 +88,7 @@ class PostgresDump:
         self._check()
 
     def _take(self, statement: str) -> str:
-        """What is run of a statement."""
+        """Return the statement as it should run, or "" to skip it."""
         if statement.startswith(_BETWEEN) or statement.isspace():
             self._note(statement.rstrip())
         elif found := _OF_DATABASE.match(statement):
@@ -98,13 +99,14 @@ class PostgresDump:
             self.lacks_extensions = True
         elif self._is_inside and not _LEFT_OUT.match(statement):
             if statement.startswith(_SESSION):
-                # The body of a function that a column or an index calls need not name its schemas.
+                # A function that a column or index calls may use unqualified names.
                 return statement.replace("('search_path', '',", "('search_path', 'public',")
             self._has_begun = self._has_begun or not _CLEANS.match(statement)
             return self._for_this_server(statement) if self._has_begun else ""
         return ""
 
     def _note(self, line: str) -> None:
+        """Track the current database and the dump's boundaries from a comment or psql command."""
         if found := _CONNECT.fullmatch(line):
             self._names.add(name := _plain(found[1] or found[2]))
             self._is_inside = name == self._restore.source
@@ -127,7 +129,7 @@ class PostgresDump:
                 self._properties.append(found)
 
     def _for_this_server(self, statement: str) -> str:
-        """What belonged to a role that is not here, or to anybody in another database, is the consumer's."""
+        """Return the statement with replaced roles mapped to the consumer, or "" if it cannot apply here."""
         ours = f'"{self._restore.database.name}"'
         self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
         if statement.startswith("CREATE SCHEMA "):
@@ -149,14 +151,17 @@ class PostgresDump:
         return statement
 
     def _makes_way(self, owner: str) -> bool:
+        """Return whether the consumer replaces `owner`: the role is unknown, or the dump is foreign."""
         return owner not in self._roles or self._restore.is_foreign
 
     def _are_here(self, roles: Iterable[str]) -> bool:
+        """Return whether all `roles` exist on the target server, and record the missing roles."""
         unknown = set(map(_plain, roles)) - self._roles
         self._unknown |= unknown
         return not unknown
 
     def _check(self) -> None:
+        """Raise `RestoreError` if the dump is of another database, is truncated or has no data."""
         if not self._is_alone or self._names:
             if self._restore.source not in self._names:
                 raise self._restore.other_database(self._names - {"template1"})
@@ -169,12 +174,14 @@ class PostgresDump:
 
     @property
     def _application(self) -> str:
-        """The role that had most of the tables."""
+        """Return the role that owns most of the dump's tables, or ""."""
         return next((name for name, tables in self._owners.most_common(1) if tables), "")
 
     def settings(self, database: str) -> str:
-        """The statements that give `database` the settings, the comment and the grants of the dump's. Those
-        of the application's role become the database's: the consumer signs in as another."""
+        """Return the statements that apply the dump's settings, comment and grants to `database`.
+
+        Settings of the application's role move to the database, because the consumer uses another role.
+        """
         app, ours = self._application, f'ALTER DATABASE "{database}"'
         is_other = app not in ("", self._restore.database.name)
         has_schema = is_other and app in self._schemas
@@ -190,13 +197,13 @@ class PostgresDump:
                 general.append(f'{verb}"{database}"{rest}')
         quoted = '"' + app.replace('"', '""') + '"'
         return "".join(
-            # Else the consumer would look in a schema of its own name, and find an empty database.
+            # Otherwise the consumer would search the schema with its own name and find no tables.
             _USERS_SCHEMA.sub(lambda _: quoted, each) if has_schema and " search_path " in each else each
             for each in (*general, *its_own)
         )
 
     def remarks(self) -> tuple[str, ...]:
-        """What did not come along, or may not work as it did."""
+        """Return warnings about objects that were skipped or may behave differently."""
         remarks = [NO_EXTENSIONS] if self.lacks_extensions else []
         if roles := ", ".join(sorted(self._unknown - set(self._owners))):
             remarks.append(f"skipped grants and settings for roles that do not exist on this server: {roles}")
@@ -209,7 +216,7 @@ class PostgresDump:
 
 
 def _comes_along(verb: str, rest: str) -> bool:
-    """Not who owns the database, nor whether everybody or nobody may enter it."""
+    """Return whether to restore a database property. Ownership, public access and lockouts are skipped."""
     if verb.startswith("ALTER"):
         return bool(re.match(" SET | CONNECTION LIMIT = [1-9]", rest))
     return not verb.startswith(("DROP", "REVOKE")) and not rest.startswith(" TO PUBLIC")
@@ -220,8 +227,10 @@ def _plain(name: str) -> str:
 
 
 def _statements(lines: Iterator[bytes]) -> Iterator[str]:
-    """Each statement, and each line between two. It reads no further than the end of the one that it gives,
-    so that its caller can take the rows that follow. One that is cut short is not given."""
+    """Yield each statement and each line between statements, omitting a truncated statement.
+
+    This never reads ahead, so the caller can consume the rows after a COPY.
+    """
     pieces: list[str] = []
     closing = ""
     for line in map(fsdecode, lines):
@@ -236,8 +245,10 @@ def _statements(lines: Iterator[bytes]) -> Iterator[str]:
 
 
 def _still_open(line: str, closing: str) -> str:
-    """What has to come to end the quoted text or comment that `line` ends in; `closing` is that of the line
-    before."""
+    """Return the delimiter that closes the quote or comment still open after `line`, or "".
+
+    `closing` is the result for the previous line.
+    """
     at = 0
     while (end := line.find(closing, at)) >= 0:
         found = _OPENS.search(line, end + len(closing))
