@@ -1,1 +1,1 @@
-"""The faces of a refusal, a plan and status: terminal, JSON, Markdown and the formats of forges."""
+"""Renders refusals, plans and status as terminal text, JSON, Markdown and forge annotations."""

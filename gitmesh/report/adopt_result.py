@@ -1,4 +1,4 @@
-"""What `node adopt` found, in words. It is given as `schemas/edited.json` has it for programs."""
+"""Renders the result of `node adopt`, given in the format of `schemas/edited.json`, as text."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from gitmesh.report.safe import safe
 
 
 def adopt_lines(found: Mapping[str, Json]) -> Iterator[str]:
-    """Of the modules that were drafted, the assignments, and the containers that are left alone."""
+    """Yield lines that list the drafted modules, the adoptions and the containers not adopted."""
     for each in found["drafted"]:
         yield safe(f"drafted module `{each['module']}` from {', '.join(each['containers'])}")
         yield from _under("note: ", each["notes"])

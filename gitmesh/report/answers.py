@@ -1,4 +1,4 @@
-"""An answer for a program: its edits as stretches of text, its placeholders, and its cost."""
+"""Converts a refusal's fix to JSON, with text edits, placeholders and cost."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _PLACEHOLDERS: Mapping[str, Schema] = {
     "REMOTE": {"type": "string", "description": "The URL of a git repository."},
     "COMMIT": {"type": "string", "pattern": "^([0-9a-f]{40}|[0-9a-f]{64})$"},
 }
-"""With the type that each has at least. No command takes one of them as it stands."""
+"""The base schema of each placeholder. No command accepts a placeholder literally."""
 
 _COSTS = (
     (r" --fresh ", Cost.LOSES_DATA),
@@ -32,16 +32,16 @@ _COSTS = (
     (r" --grant |^gitmesh reveal ", Cost.WIDENS_ACCESS),
     (r" --unset$| --pinned$|^(git rm|rm|git checkout) ", Cost.DISCARDS_TEXT),
 )
-"""What a command costs, whichever answer names it."""
+"""The cost of a command, by pattern, regardless of the fix that suggests it."""
 
 _NOT_BY_HAND = ("catalogue/", "handed/", "trust/")
 
 Splice = tuple[int, int, str]
-"""From where to where a text is replaced, and by what."""
+"""A text replacement: start offset, end offset and new text."""
 
 
 def fix_as_json(answer: Fix, at: At, files: Mapping[str, bytes]) -> dict[str, Json]:
-    """An answer to the refusal at `at` of `files`, as `schemas/refusals.json` has it."""
+    """Return a fix for the refusal at `at`, in the format of `schemas/refusals.json`."""
     try:
         edits = list(_text_edits(answer, at, files))
     except UneditableError:
@@ -56,9 +56,10 @@ def fix_as_json(answer: Fix, at: At, files: Mapping[str, bytes]) -> dict[str, Js
 
 
 def _placeholders(answer: Fix) -> dict[str, Schema]:
+    """Return the schema of each placeholder in the fix's command."""
     words = re.split("[ @]", answer.command or "")
     if words[0] != "gitmesh" or "--unset" in words:
-        return {}  # capitals are then those of a file or a key that somebody wrote
+        return {}  # uppercase words are then the user's own file names or keys
     return {
         word: {**schema, **answer.types.get(word, {})}
         for word, schema in _PLACEHOLDERS.items()
@@ -67,14 +68,17 @@ def _placeholders(answer: Fix) -> dict[str, Schema]:
 
 
 def _cost(answer: Fix) -> Cost | None:
+    """Return the fix's declared or inferred cost, such as data loss, or None."""
     of_command = (cost for pattern, cost in _COSTS if re.search(pattern, answer.command or ""))
     drops = any(isinstance(each, Drop) for each in answer.edits)
     return answer.cost or next(of_command, Cost.DISCARDS_TEXT if drops else None)
 
 
 def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterator[Json]:
-    """Each in the text that those before it leave. Raises UneditableError where one can't be told for
-    sure."""
+    """Yield the fix's edits, each relative to the result of the previous edits.
+
+    Raises `UneditableError` if an edit cannot be determined reliably.
+    """
     edited: dict[str, bytes] = {}
     for edit in answer.edits:
         at = (edit.at or refused) if isinstance(edit, Put | Drop) else refused
@@ -91,11 +95,12 @@ def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterato
 
 
 def _splices(edit: Edit, at: At, text: str, words: Collection[str]) -> list[Splice]:
+    """Return the replacements that apply `edit` to `text`, last first. `words` are placeholders."""
     match edit:
         case Respell():
             return [_respelt(edit, at, text)]
         case Quote():
-            # Two insertions, so that the value itself is not repeated: it may be a secret (C10).
+            # Insert two quotes instead of repeating the value, which may be a secret (C10).
             start, end = _stretch(text, at)
             return [(end, end, "'"), (start, start, "'")]
         case Overwrite():
@@ -104,7 +109,7 @@ def _splices(edit: Edit, at: At, text: str, words: Collection[str]) -> list[Spli
             word = next((each for each in words if each == edit.value), "")
             new = put(text.encode(), _names(at.keys), edit.value).decode()
             if word == TEXT and TEXT not in text:
-                # `put` keeps the style that was there, and not every text can stand bare or in double quotes.
+                # `put` keeps the existing style, but arbitrary text needs single quotes.
                 new = re.sub(rf"""['"]?{re.escape(TEXT)}['"]?""", f"'{TEXT}'", new)
             return [_difference(text, new, word)]
         case Drop():
@@ -114,7 +119,7 @@ def _splices(edit: Edit, at: At, text: str, words: Collection[str]) -> list[Spli
 
 
 def _respelt(edit: Respell, at: At, text: str) -> Splice:
-    """A name in the key or else the value at `at`; one that stands there twice is left to a person."""
+    """Return the splice that corrects a name in the key or value at `at`, unless it is ambiguous."""
     of_reference = ":" in edit.old
     pattern = re.escape(edit.old) if of_reference else rf"(?<![\w-]){re.escape(edit.old)}(?![\w-])"
     for place in (at, at.of_value()):
@@ -125,6 +130,7 @@ def _respelt(edit: Respell, at: At, text: str) -> Splice:
 
 
 def _dropped(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
+    """Return the YAML without the key or list item at `keys`. An emptied list is removed too."""
     if not keys or isinstance(keys[-1], str):
         return drop(blob, _names(keys))
     items, above = read("", blob)[0], _names(keys[:-1])
@@ -137,6 +143,7 @@ def _dropped(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
 
 
 def _names(keys: tuple[str | int, ...]) -> list[str]:
+    """Return `keys` as strings, or raise `UneditableError` if they include a list index."""
     if any(isinstance(each, int) for each in keys):
         raise UneditableError("the key is inside a list")
     return list(map(str, keys))
@@ -149,7 +156,7 @@ def _stretch(text: str, at: At) -> tuple[int, int]:
 
 
 def _difference(old: str, new: str, word: str = "") -> Splice:
-    """The placeholder `word` stays whole, also where what it replaces begins or ends alike."""
+    """Return the smallest splice from `old` to `new` that contains the whole placeholder `word`."""
     if old == new:
         raise UneditableError("it would change nothing")
     head = _alike(old, new)
@@ -161,6 +168,5 @@ def _difference(old: str, new: str, word: str = "") -> Splice:
 
 
 def _alike(one: str, other: str) -> int:
-    """For how many characters both begin alike."""
     shorter = min(len(one), len(other))
     return next((index for index in range(shorter) if one[index] != other[index]), shorter)

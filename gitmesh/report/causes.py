@@ -1,7 +1,7 @@
-"""The conditions of a whole mesh, each under the one that it follows from (G10). Pure.
+"""Groups the conditions of a mesh by root cause (G10). Pure.
 
-A database that is down makes its own condition, one at each consumer, and one at the edge for each site.
-People are told of the database.
+A stopped database produces its own condition, one per consumer, and one per site at the edge. Status reports
+only the database as the cause.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from gitmesh.report.uses import Use, describe_losses
 from gitmesh.report.wording import join_with_and, short_time
 
 _ABSENT = (Reason.NODE_REVOKED, Reason.NODE_SILENT, Reason.NODE_PAUSED, Reason.NODE_UNREPORTED)
-"""Nothing can be expected of such a node."""
+"""Reasons why a node cannot be expected to act."""
 _UNREACHED = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
 _CUT = (Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT)
 _SILENT_BACKEND = (Reason.BACKEND_DOWN, Reason.AWAITS_BACKEND)
 _WAITS = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
 _UNWELL = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
-"""What software does without its database, and on a full disk."""
+"""The symptoms of a service whose database is down or whose disk is full."""
 _DOWN = (
     *(Reason.VAULT_FAILED, Reason.DATA_MISSING, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
     *(Reason.VALUE_WITHHELD, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.PORT_BLOCKED),
@@ -41,43 +41,45 @@ _DOWN = (
     *_UNWELL,
     *_WAITS,
 )
-"""Why an assignment may serve nobody."""
+"""Reasons why an assignment may be unable to serve its consumers."""
 _OF_A_FULL_DISK = (
     *(Reason.DEPLOY_REFUSED, Reason.PULL_FAILED, Reason.VAULT_FAILED, Reason.APPLY_FAILED),
     *(Reason.AWAITS_PULL, Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.BACKEND_DOWN),
 )
 _NEXT_LOOK = 120
-"""Within so many seconds every node has pulled once more and reported it."""
+"""The time within which every node pulls and reports again."""
 _NEXT_RUN = 600
-"""Within so many the controller's job has run once more, and that is reported."""
+"""The time within which the controller's job runs again and is reported."""
 _RANK = {reason: rank for rank, reason in enumerate(Reason)}
 
 
 class Cause(Struct, frozen=True):
-    """A condition that follows from no other, those that `follow` from it, and what others lack for it, a
-    clause each. `alike` are other nodes on which the same module has the same."""
+    """A root `condition`, the conditions that `follow` from it, and a clause for each of its `effects`.
+
+    `alike` lists the subjects on other nodes that have the same problem.
+    """
 
     condition: Condition
     follow: tuple[Condition, ...] = ()
     effects: tuple[str, ...] = ()
     affects: tuple[str, ...] = ()
-    """the assignments that those clauses name"""
+    """The assignments named in `effects`."""
     alike: tuple[str, ...] = ()
 
     @property
     def concerns(self) -> set[str]:
-        """The nodes and assignments that are not well for it. An edge that can't reach one site is."""
+        """Return the affected nodes and assignments, excluding those that only fail to reach another."""
         followers = (each.subject for each in self.follow if each.reason not in _UNREACHED)
         return {self.condition.subject, *self.alike, *self.affects, *followers}
 
 
 def subject_node(subject: str) -> str:
-    """The node of an assignment; a node itself."""
+    """Return the node of an assignment ID. A node name is returned unchanged."""
     return subject.rpartition("@")[2]
 
 
 def causes_of(status: MeshStatus) -> list[Cause]:
-    """What is wrong first, then what waits."""
+    """Return the mesh's root causes, with failures before waits."""
     found = list(dict.fromkeys(_conditions(status)))
     links = _Links(found, status)
     follow: dict[Condition, list[Condition]] = {}
@@ -96,7 +98,7 @@ def causes_of(status: MeshStatus) -> list[Cause]:
 
 
 def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
-    """The same, with those as one that differ in their node alone, unless each has its own command."""
+    """Merge causes that differ only in their node, unless each has a node-specific command."""
     groups: dict[object, list[Cause]] = {}
     for each in causes:
         condition = each.condition
@@ -122,19 +124,20 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
     ]
 
 
-# --- what there is -------------------------------------------------------------------------------------
+# --- collecting conditions -----------------------------------------------------------------------------
 
 
 def _conditions(status: MeshStatus) -> Iterator[Condition]:
+    """Yield the mesh's and nodes' current conditions, plus one for each unreachable target."""
     yield from status.conditions
     states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
     reported = [each for node in status.nodes for each in node.conditions]
-    # What a provider says of a consumer that has not got this deploy may only be on its way there.
+    # A provider's complaint may be transient if the consumer has not applied this deployment yet.
     heard = (APPLIED, STARTING, WAITING, FAILED)
     reported = [
         e for e in reported if e.reason is not Reason.PROVIDER_REFUSED or states.get(e.subject) in heard
     ]
-    # The controller's job stays failed until it runs again, though a hook or a person has deployed since.
+    # The controller's job stays failed until its next run, even after a hook or an operator deployed.
     job = (status.controller, Reason.JOB_FAILED)
     lately = status.now - status.issued < _NEXT_RUN
     reported = [
@@ -155,11 +158,11 @@ def _conditions(status: MeshStatus) -> Iterator[Condition]:
 def _unreached(
     whom: str, witnesses: Sequence[Condition], nodes: Mapping[str, NodeStatus], now: int
 ) -> Condition:
-    """That others can't reach an assignment, or a node which had reported in time."""
+    """Return the condition for an assignment or reporting node that `witnesses` cannot reach."""
     first = min(witnesses, key=lambda each: each.since)
     theirs = [subject_node(each.subject) for each in witnesses]
     age = nodes[subject_node(whom)].age or 0
-    # It has just reported something, maybe that it is back, and they have not looked since.
+    # The target reported after all witnesses did, so it may have recovered.
     back = age < _NEXT_LOOK and all(age < (nodes[each].age or 0) for each in theirs)
     failed = any(each.severity.wrong for each in witnesses) and not back
     message = f"cannot be reached from {join_with_and(theirs)}: {parse_unreachable(first.message)}"
@@ -169,7 +172,7 @@ def _unreached(
 
 
 def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, Condition]]:
-    """The nodes that others can't reach and that have said nothing since, each with its condition."""
+    """Yield (node, condition) for each node that has not reported since it became unreachable."""
     witnesses: dict[str, list[Condition]] = {}
     for each in (one for node in nodes for one in node.conditions if one.reason is Reason.NODE_UNREACHABLE):
         witnesses.setdefault(subject_node(each.on), []).append(each)
@@ -178,7 +181,7 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
         if theirs is None or node.age is None or node.paused:
             continue
         since, others = min(each.since for each in theirs), [subject_node(each.subject) for each in theirs]
-        # Where the network between two is cut, each says so of the other, and one of them did so first.
+        # In a network partition both nodes report each other, and one report is necessarily older.
         cut = any(each.reason in _CUT and subject_node(each.on) in others for each in node.conditions)
         if now - node.age < since and not cut:
             late = any(each.severity.wrong for each in theirs) or node.age > SILENT
@@ -190,11 +193,11 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
             yield node.node, Condition(node.node, Reason.NODE_SILENT, message, severity, since)
 
 
-# --- what follows from what ----------------------------------------------------------------------------
+# --- finding root causes -------------------------------------------------------------------------------
 
 
 class _Links:
-    """From each condition to the one that explains it."""
+    """The links from each condition to the condition that explains it."""
 
     def __init__(self, conditions: Iterable[Condition], status: MeshStatus) -> None:
         self._of: dict[str, list[Condition]] = {}
@@ -211,7 +214,7 @@ class _Links:
         self._expired = next((each for each in status.conditions if each.reason is Reason.EXPIRED), None)
 
     def root(self, condition: Condition) -> Condition:
-        """The last of the chain. Where two explain each other, the more telling one."""
+        """Return the root cause of `condition`. In a cycle, the highest-ranked reason wins."""
         chain = [condition]
         while (following := next(filter(None, self._before(chain[-1])), None)) is not None:
             if following in chain:
@@ -222,10 +225,11 @@ class _Links:
         return chain[-1]
 
     def _find(self, subject: str, *reasons: Reason) -> Condition | None:
+        """Return the subject's highest-ranked condition with one of `reasons`, or None."""
         return next((each for each in self._of.get(subject, ()) if each.reason in reasons), None)
 
     def _before(self, condition: Condition) -> Iterator[Condition | None]:
-        """What may explain it, the likeliest first."""
+        """Yield the conditions that may explain `condition`, likeliest first, with None for absent ones."""
         subject, reason, node = condition.subject, condition.reason, subject_node(condition.subject)
         if reason in _OF_A_FULL_DISK:
             yield self._find(node, Reason.DISK_FULL)
@@ -253,10 +257,10 @@ class _Links:
         elif reason in _UNWELL:
             yield from self._lacked(subject)
             yield self._find(node, Reason.NAMES_UNRESOLVED)
-            if subject not in self._providers:  # what a provider is refused may as well follow from its end
+            if subject not in self._providers:  # a provider's refusal could equally be a result of its exit
                 yield self._find(subject, Reason.PROVIDER_REFUSED)
             back = self._find(subject, Reason.ROLLED_BACK)
-            # What ends after that is the one that was put back, and a cause of its own.
+            # An exit after the rollback concerns the restored version and is a separate cause.
             if back and (reason is Reason.STARTING or condition.since <= back.since):
                 yield back
             if reason is Reason.STARTING:
@@ -286,13 +290,13 @@ class _Links:
             )
 
     def _down(self, assignment: str) -> Iterator[Condition | None]:
-        """Why it may serve nobody."""
+        """Yield the conditions that may explain why an assignment is not serving."""
         yield self._find(subject_node(assignment), *_ABSENT)
         yield self._find(assignment, *_DOWN, *_SILENT_BACKEND)
         yield self._find(subject_node(assignment), Reason.AWAITS_PULL)
 
     def _lacked(self, consumer: str) -> Iterator[Condition | None]:
-        """That a provider which it can't run without does not answer."""
+        """Yield the conditions that show a required provider of `consumer` to be unavailable."""
         for provider in self._needs.get(consumer, ()):
             yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING, Reason.ASSIGNMENT_PAUSED)
             mine = self._of.get(consumer, ())
@@ -300,7 +304,7 @@ class _Links:
 
 
 def _cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) -> Cause:
-    """Only that is said to lack which somebody found lacking: a node may be silent while its services run."""
+    """Return a cause with only its observed effects, because a silent node's services may still run."""
     conditions = (root, *follow)
     down = {each.subject for each in conditions if each.reason is Reason.BACKEND_DOWN}
     cut = {(each.subject, each.on) for each in conditions if each.reason in _UNREACHED}
@@ -325,7 +329,7 @@ def _cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) 
 
 
 def _is_lost(use: Use) -> bool:
-    """Whether a consumer elsewhere feels it that its provider's machine is dead."""
+    """Return whether losing the provider's node breaks a consumer on another node."""
     return (use.needed or use.route) and subject_node(use.consumer) != subject_node(use.provider)
 
 

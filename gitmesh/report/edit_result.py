@@ -1,6 +1,6 @@
-"""What an editing command did, for programs: version 1, frozen as `schemas/edited.json` says.
+"""The JSON result of an editing command: version 1 of `schemas/edited.json`.
 
-A key may join it; none changes its meaning or goes away while `v` is 1.
+While `v` is 1, keys may be added but never changed or removed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.report.json import refused
 
 ACTIONS = ("added", "changed", "removed", "unchanged")
-"""What became of a file; `unchanged` where it said so already."""
+"""The possible outcomes for a file. `unchanged` means that it already had the requested content."""
 
 
 def edit_result_json(
@@ -21,10 +21,10 @@ def edit_result_json(
     files: Mapping[str, bytes],
     notes: Sequence[str] = (),
 ) -> dict[str, Json]:
-    """The files that were written, each with what became of it, and what a check says now.
+    """Return the (path, action) `changes` of an edit and the result of the check that followed.
 
-    `files` are the bytes after the edit, which `refusals` speak of; `notes` say what is left to do. Raises
-    `ValueError` for an action that is none of `ACTIONS`.
+    `files` holds the edited content to which `refusals` refer, and `notes` lists remaining steps. Raises
+    `ValueError` for an action that is not in `ACTIONS`.
     """
     for _, action in changes:
         if action not in ACTIONS:

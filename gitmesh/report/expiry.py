@@ -1,4 +1,4 @@
-"""What of a mesh expires when, and how long before that people are told."""
+"""Expiry dates in a mesh, and the stages at which operators are warned."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from gitmesh.report.wording import day_of
 
 DAY = 86400
 STAGES = (365 * DAY, 30 * DAY, 7 * DAY)
-"""So many seconds before something expires it is told: a year, a month and a week."""
+"""The seconds before expiry at which to warn: a year, a month and a week."""
 
 
 class Expiry(Struct, frozen=True):
-    """`what` expires `at` a time, in seconds; `command` makes the next one. It is told from `stages` on, each
-    in seconds before that. `renewed` is when that was done last, where it should happen by itself."""
+    """An item, described by `what`, that expires at the Unix time `at` and is renewed with `command`.
+
+    `stages` are the warning times in seconds before expiry. `renewed` is the last renewal of an item that
+    should renew automatically.
+    """
 
     what: str
     at: int
@@ -24,7 +27,7 @@ class Expiry(Struct, frozen=True):
     renewed: int = 0
 
     def reached(self, now: int) -> tuple[int, ...]:
-        """The stages that have begun."""
+        """Return the warning stages that have started by `now`."""
         return tuple(each for each in self.stages if self.at - each <= now)
 
     def __str__(self) -> str:
@@ -33,15 +36,15 @@ class Expiry(Struct, frozen=True):
 
 
 def stages_within(life: int) -> tuple[int, ...]:
-    """The stages of something that lives for `life` seconds: not those that begin with it."""
+    """Return the warning stages shorter than `lifetime` seconds, so that none starts at creation."""
     return tuple(each for each in STAGES if each < life)
 
 
 def expiring_soon(expiries: Sequence[Expiry], now: int) -> Iterator[Expiry]:
-    """What has to be renewed before it expires."""
+    """Return the items that have reached a warning stage but not yet expired."""
     return (each for each in expiries if each.at > now and each.reached(now))
 
 
 def expired(expiries: Sequence[Expiry], now: int) -> Expiry | None:
-    """What has expired, and is to be renewed first."""
+    """Return the expired item that must be renewed first, or None."""
     return next((each for each in expiries if each.at <= now), None)

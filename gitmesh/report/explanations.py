@@ -1,4 +1,4 @@
-"""Why requirements have their answers, for a person and for a program; no secret is in either."""
+"""Renders how requirements were resolved, as text or JSON. Neither contains secrets."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gitmesh.report.safe import safe
 
 
 def as_text(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: str) -> str:
-    """A block for each requirement, then what is refused of them, and the record they were answered with."""
+    """Render one block per requirement, then the refusals and the record that was used."""
     blocks = ["\n".join(map(safe, _block(each))) for each in rows]
     refused = [safe(f"refused[{each.code.value}]: {each.subject}: {each.message}") for each in refusals]
     return "\n\n".join([*blocks, *refused, safe(f"record: {record}")]) + "\n"
@@ -41,7 +41,7 @@ def _value(part: FieldExplanation) -> str:
 
 
 def as_json(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: str) -> dict[str, Json]:
-    """Version 1 of `gitmesh explain ASSIGNMENT --format json`, frozen as `schemas/explained.json` says."""
+    """Return the output of `gitmesh explain ASSIGNMENT` as version 1 of `schemas/explained.json`."""
     return {
         "v": 1,
         "requirements": [_row(each) for each in rows],

@@ -1,7 +1,8 @@
-"""What the lists of format 1 say, `waiting`, `failed`, `stands` and `drift`, in the words of `status`. Pure.
+"""Translates the format 1 report lists `waiting`, `failed`, `stands` and `drift` for status. Pure.
 
-A node of release 0.1.0 sends nothing else. A later one sends conditions too, and `host.pull.to_format1` makes
-its lists; an assignment's state is read from them either way.
+Nodes of release 0.1.0 send only these lists. Later nodes also send conditions, and `host.pull.to_format1`
+derives their lists. An assignment's state is always read from the lists.
+
 See docs/development/decisions/0030-status-by-cause.md.
 """
 
@@ -22,14 +23,14 @@ _SHOWN = {RunState.STARTING: STARTING, RunState.HELD: HELD}
 
 
 def conditions_of(report: Report, vault: str) -> Iterator[Condition]:
-    """All that a report of any release says is the matter. `vault` is the assignment that holds that seat."""
+    """Yield the conditions in a report of any release. `vault` is the vault's assignment."""
     yield from _of_lists(report, vault) if report.conditions is None else report.conditions
     for each in _stands(report, RunState.HELD):
         yield Condition(each.assignment, Reason.AWAITS_ROLLOUT, f"is held {each.why}")
 
 
 def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
-    """The lists tell no reason of a failure."""
+    """Yield conditions derived from format 1 lists, which carry no specific failure reasons."""
     back = {each.assignment for each in _stands(report, RunState.ROLLED_BACK)}
     for failed in report.failed:
         subject, _, requirement = failed.subject.partition(".")
@@ -56,7 +57,10 @@ def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
 def states_of(
     report: Report, assignments: Collection[str], vault: str, *, runs: bool
 ) -> Iterator[tuple[str, str, str]]:
-    """Assignment, state and why, the most telling state first. `runs`: the node runs what is approved."""
+    """Yield (assignment, state, explanation), most significant state first.
+
+    `is_current` is whether the node runs the approved declaration.
+    """
     yield from ((id_, PAUSED, why) for id_, why in _pauses(report))
     back = {each.assignment for each in _stands(report, RunState.ROLLED_BACK)}
     for failed in report.failed:
@@ -76,12 +80,12 @@ def describe_reported_wait(wait: ReportedWait) -> str:
 
 
 def describe_wait(assignment: str, on: str, requirement: str) -> str:
-    """On whom an assignment waits, and for what, in words."""
+    """Return a phrase such as `on postgres@sparta for database`."""
     return f"on {on} for {requirement.removeprefix(f'{assignment}.')}"
 
 
 def failures_of(report: Report, assignments: Collection[str], vault: str) -> list[NodeFailure]:
-    """What failed that is none of the node's `assignments`. A provider begins its message with its id."""
+    """Return the failures outside the node's `assignments`. A provider's message starts with its ID."""
     return [
         NodeFailure(each.subject, each.message, parse_failed_provider(each.message) in assignments)
         for each in dict.fromkeys(report.failed)
@@ -90,7 +94,7 @@ def failures_of(report: Report, assignments: Collection[str], vault: str) -> lis
 
 
 def remarks_of(report: Report) -> Iterator[str]:
-    """The node's remarks without those that repeat a pause, and what has drifted."""
+    """Yield the node's remarks, except those that repeat a pause, and then its repaired drift."""
     pauses = {f"{id_}: {why}" for id_, why in _pauses(report)}
     yield from (each for each in report.remarks or () if each not in pauses)
     drifted = _stands(report, RunState.DRIFTED)
@@ -102,11 +106,12 @@ def remarks_of(report: Report) -> Iterator[str]:
 
 
 def _whose(failed: ApplyFailure, assignments: Collection[str], vault: str) -> str:
-    """That the vault did not run is said of the assignment `vault`."""
+    """Return the assignment that a failure belongs to, mapping the subject "vault" to `vault`."""
     return vault if failed.subject == "vault" and vault in assignments else assignment_of(failed.subject)
 
 
 def _pauses(report: Report) -> Iterator[tuple[str, str]]:
+    """Return (assignment, explanation) for each paused assignment."""
     paused = (each for each in report.conditions or () if each.reason is Reason.ASSIGNMENT_PAUSED)
     return ((each.subject, parse_pause(each.message)) for each in paused)
 

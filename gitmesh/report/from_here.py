@@ -1,7 +1,7 @@
-"""Commands for a node as they are typed where status is read, by the reader's own ssh (G8). Pure.
+"""Rewrites a node's suggested commands to run from the operator's machine over SSH (G8). Pure.
 
-A node words them for itself and names machines as the mesh does, since it can't know how a person reaches
-them. What it means for its own shell is quoted, so that the reader's shell only passes it on.
+A node writes commands for itself and uses mesh names, because it cannot know how the operator connects. Parts
+meant for the node's shell are quoted, so the local shell only passes them on.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from gitmesh.core.model.guarded_command import GUARDED, UNTIL
 from gitmesh.report.hint import Hint
 
 Ssh = Callable[[str], str]
-"""For a node, the command that has root there run its one argument: ssh, or a shell on the node itself."""
+"""A function from a node to the prefix that runs one argument there as root: ssh, or a local shell."""
 _BY_NAME = re.compile(r"\bssh root@([a-z0-9-]+)(?= )")
-# ACLs are among these attributes, with users by number, which --acls has by name.
+# Extended attributes include ACLs with numeric user IDs, whereas --acls uses names.
 _KEEPING = '--numeric-owner --xattrs "--xattrs-include=*"'
 
 
 def with_ssh(text: str, node: str, ssh: Ssh | None) -> str:
-    """What `node` says, with each of its guarded commands as it is typed here; without `ssh`, as it is."""
+    """Return a message from `node` with its guarded commands wrapped in `ssh`, if that is given."""
     return text if ssh is None else GUARDED.sub(lambda found: _guarded(found, node, ssh), text)
 
 
@@ -36,10 +36,11 @@ def hint_with_ssh(hint: Hint, ssh: Ssh | None) -> str:
 
 
 def _guarded(found: re.Match[str], node: str, ssh: Ssh) -> str:
+    """Return a guarded command wrapped in SSH. An rsync between nodes becomes a tar pipeline."""
     whole = found[0]
     if _BY_NAME.match(whole, len("if ")):
         return _BY_NAME.sub(lambda each: ssh(each[1]), whole)
-    # In single quotes, double ones are easier to read.
+    # Double quotes are easier to read inside single quotes.
     whole = whole.replace(f"'{NOT_DONE}'", f'"{NOT_DONE}"')
     copy = _copy_in(found["command"])
     if copy is None:
@@ -50,7 +51,7 @@ def _guarded(found: re.Match[str], node: str, ssh: Ssh) -> str:
 
 
 def _copy_in(command: str) -> tuple[str, str, str] | None:
-    """Of an rsync from another node: that node, the directory there, and the one that it is copied to."""
+    """Return (source node, source path, target path) of an rsync from another node, or None."""
     try:
         *_, source, location = shlex.split(command)
     except ValueError:
@@ -60,18 +61,23 @@ def _copy_in(command: str) -> tuple[str, str, str] | None:
 
 
 def _pack(source: str) -> str:
-    """The reader's shell may have no pipefail, so the stream tells whether it is whole: gzip refuses one that
-    was cut off, which tar alone would take between two files, and one with a word after its end. The copy of
-    mere folders, as of a disk that is not mounted, would put a good one aside."""
+    """Return a shell command that streams the directory `source` as a gzipped tar.
+
+    The local shell may lack pipefail, so the stream itself signals failure: gzip rejects trailing text and
+    truncation, which tar would miss between two files. A source without files, such as an unmounted disk,
+    fails because its copy would displace good data.
+    """
     folder, says = shlex.quote(source), 'echo "not done: the source has no files" >&2'
     has_any = f"find {folder} ! -type d -print -quit | grep -q . || ! {says}"
     return f"({has_any}) && tar -czS {_KEEPING} -C {folder} . || echo failed"
 
 
 def _unpack(location: str) -> str:
-    """Beside its place until it is whole. It can be renamed only onto nothing or an empty folder: into an
-    older copy, or a disk's own folder, rsync brings it, and keeps what it replaces. `-@-1` has it
-    compare times to the nanosecond."""
+    """Return a shell command that unpacks a tar stream next to `location` and moves it in once complete.
+
+    Renaming works only onto a missing or empty directory. For an older copy or a mount point, rsync transfers
+    the files and backs up those it replaces. `-@-1` compares times to the nanosecond.
+    """
     return (
         f'd={shlex.quote(location)} && mkdir -p "${{d%/*}}/" && t=$(mktemp -d "$d.coming-XXXXXX") && '
         f'trap "rm -rf \\"\\$t\\"" EXIT && trap "exit 1" HUP INT TERM && '

@@ -1,4 +1,4 @@
-"""Refusals as GitHub's workflow commands, which a forge shows beside the lines of a pull request."""
+"""Renders refusals as GitHub workflow commands, which annotate the lines of a pull request."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.report.locations import LocatedRefusal, locate_refusals, plain_text
 
 MOST = 10
-"""How many annotations of one level the runner keeps of a step; what comes after is dropped silently."""
+"""The runner's limit per level and step. It silently drops further annotations."""
 _THE_REST = {
     "error": "refusals; see the job summary or run `gitmesh check`",
     "warning": "warnings; run `gitmesh catalogue lint` to see them",
@@ -16,9 +16,9 @@ _THE_REST = {
 
 
 def render(refusals: Iterable[Refusal], files: Mapping[str, bytes], level: str = "error") -> str:
-    """An `::error` or `::warning` line for each refusal, in order; `files` are the bytes that were checked.
+    """Return an `::error` or `::warning` line per refusal. `files` is the checked content.
 
-    Where there are more than the runner keeps, the tenth says how many are not among them.
+    If the runner's limit is exceeded, the last line counts the omitted refusals.
     """
     found = locate_refusals(refusals, files)
     kept = found if len(found) <= MOST else found[: MOST - 1]
@@ -43,17 +43,17 @@ def _columns(found: LocatedRefusal) -> dict[str, str]:
     if span is None:
         return {}
     lines = {"line": str(span.line), "endLine": str(span.end_line)}
-    # A forge takes columns only where they are of one line.
+    # Forges accept columns only for a single line.
     if span.line == span.end_line:
         lines |= {"col": str(span.column), "endColumn": str(span.end_column)}
     return lines
 
 
 def escape_message(text: str) -> str:
-    """As GitHub's runner reads it back: a line end would begin a command of its own."""
+    """Escape a workflow command's message, in which a newline would start another command."""
     return text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A")
 
 
 def escape_property(text: str) -> str:
-    """A property of a command, which ends at a comma or at two colons."""
+    """Escape a workflow command's property, which ends at a comma or two colons."""
     return escape_message(text).replace(":", "%3A").replace(",", "%2C")

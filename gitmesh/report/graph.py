@@ -15,13 +15,15 @@ from gitmesh.core.resolve.bindings import waits_on_provider
 from gitmesh.core.resolve.resolver import Resolution
 
 MERMAID_DRAWS = 500
-"""So many edges at most; of a larger graph it shows an error."""
+"""Mermaid shows an error instead of a larger graph."""
 _READABLE = 100
 
 
 class Edge(Struct, frozen=True):
-    """`consumer` requires `requirement` of `provider`; `waits` where that comes with a credential or an
-    answer of the running backend."""
+    """A `requirement` of `consumer` that `provider` satisfies.
+
+    `waits` is True if the consumer needs a credential or an answer from the running backend.
+    """
 
     consumer: str
     requirement: str
@@ -30,7 +32,7 @@ class Edge(Struct, frozen=True):
 
 
 class Graph(Struct, frozen=True):
-    """Assignments by node, the seats that each holds, and the edges; all in order."""
+    """The assignments of each node, the seats of each assignment, and the edges, all sorted."""
 
     nodes: dict[str, list[str]]
     seats: dict[str, list[str]]
@@ -38,7 +40,7 @@ class Graph(Struct, frozen=True):
 
 
 def graph(resolution: Resolution, focus: str | None = None) -> Graph:
-    """The whole mesh, or one assignment with its providers and its consumers."""
+    """Return the graph of the mesh, or of the assignment `focus` with its providers and consumers."""
     edges = tuple(
         Edge(
             consumer,
@@ -61,7 +63,7 @@ def graph(resolution: Resolution, focus: str | None = None) -> Graph:
 
 
 def simplify_graph(whole: Graph) -> Graph:
-    """The same where a picture can hold it. Else a module that runs on many nodes is one box."""
+    """Return the graph, merging modules that run on many nodes if it is too large to read."""
     if len(whole.edges) <= _READABLE:
         return whole
     counts = Counter(module_of(each) for each in _assignments(whole) if each not in whole.seats)
@@ -81,7 +83,7 @@ def simplify_graph(whole: Graph) -> Graph:
 
 
 def as_mermaid(shown: Graph) -> str:
-    """A flowchart, as forges show it in Markdown. An edge that waits is dashed."""
+    """Render a Mermaid flowchart, which forges display in Markdown. Waiting edges are dashed."""
     numbers = _numbers(shown)
     lines = ["flowchart LR"]
     for number, (node, assignments) in enumerate(sorted(shown.nodes.items())):
@@ -96,7 +98,7 @@ def as_mermaid(shown: Graph) -> str:
 
 
 def as_dot(shown: Graph) -> str:
-    """A digraph for Graphviz: `gitmesh graph --format dot | dot -Tsvg`. An edge that waits is dashed."""
+    """Render a Graphviz digraph, for example for `dot -Tsvg`. Waiting edges are dashed."""
     numbers = _numbers(shown)
     lines = ["digraph mesh {", "  rankdir=LR;", "  node [shape=box];"]
     for number, (node, assignments) in enumerate(sorted(shown.nodes.items())):
@@ -111,7 +113,7 @@ def as_dot(shown: Graph) -> str:
 
 
 def as_json(shown: Graph) -> dict[str, Json]:
-    """Version 1 of `gitmesh graph --format json`; keys may join it, none goes away."""
+    """Return version 1 of `gitmesh graph --format json`. Keys may be added but not removed."""
     return {
         "v": 1,
         "nodes": [{"name": node, "assignments": ids} for node, ids in sorted(shown.nodes.items())],
@@ -124,7 +126,7 @@ def as_json(shown: Graph) -> dict[str, Json]:
 
 
 def _numbers(shown: Graph) -> dict[str, str]:
-    """A name for each assignment that is no word of either language."""
+    """Return an ID for each assignment that is not a Mermaid or DOT keyword."""
     ids = sorted(_assignments(shown))
     return {each: f"a{number}" for number, each in enumerate(ids)}
 
@@ -139,6 +141,6 @@ def _label(shown: Graph, assignment: str) -> str:
 
 
 def _quoted(text: str) -> str:
-    """A name of the mesh has no quote and no backslash; a mesh that is refused is not drawn."""
+    """Quote a name without escaping. Only valid meshes are drawn, and their names need none."""
     assert text.isprintable() and not set(text) & set('"\\<>'), text
     return f'"{text}"'

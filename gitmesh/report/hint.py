@@ -14,7 +14,7 @@ class Hint(Struct, frozen=True):
     remark: str = ""
     as_root: bool = True
     needs_key_file: bool = False
-    """whether the operator must first copy a key file to the node"""
+    """Whether the operator must first copy a key file to the node."""
 
     def fill(self, **names: str) -> Hint:
         """Return a copy with the placeholders in `command` and `node` replaced."""

@@ -1,6 +1,6 @@
-"""The outcome of a check for programs: version 1, frozen as `schemas/refusals.json` says.
+"""The JSON result of a check: version 1 of `schemas/refusals.json`.
 
-A key may join it; none changes its meaning or goes away while `v` is 1.
+While `v` is 1, keys may be added but never changed or removed.
 """
 
 from __future__ import annotations
@@ -22,15 +22,17 @@ def refused(
     commit: str | None = None,
     record: str | None = None,
 ) -> dict[str, Json]:
-    """What a commit (None: a working tree) is refused for; `files` are the bytes that were checked,
-    `record` says what it was resolved with, where it was."""
+    """Return the result of a refused check. `commit` is None for a working tree.
+
+    `files` is the checked content, and `record` describes the record used, if resolution ran.
+    """
     found = [_refusal(each, files) for each in locate_refusals(refusals, files)]
     result: dict[str, Json] = {"v": 1, "result": "refused", "commit": commit, "refusals": found}
     return result if record is None else {**result, "record": record}
 
 
 def resolved(counts: Mapping[str, int], record: str, commit: str | None = None) -> dict[str, Json]:
-    """A commit that resolves: how much of what it has, and the record it was resolved with."""
+    """Return the result of a successful check, with object counts and the record used."""
     return {
         "v": 1,
         "result": "resolved",
@@ -44,12 +46,12 @@ def resolved(counts: Mapping[str, int], record: str, commit: str | None = None) 
 def with_warnings(
     result: Mapping[str, Json], warnings: Iterable[Refusal], files: Mapping[str, bytes]
 ) -> dict[str, Json]:
-    """`result` with what looks wrong and may work, in the form of refusals."""
+    """Return `result` with `warnings` added in the format of refusals."""
     return {**result, "warnings": [_refusal(each, files) for each in locate_refusals(warnings, files)]}
 
 
 def failed(message: str, command: str | None = None) -> dict[str, Json]:
-    """A check that could not be made, and the command that may mend it."""
+    """Return the result of a check that could not run, with an optional fix command."""
     return {
         "v": 1,
         "result": "failed",
@@ -60,12 +62,12 @@ def failed(message: str, command: str | None = None) -> dict[str, Json]:
 
 
 def dump(value: Mapping[str, Json]) -> str:
-    """One line of ASCII per outcome: what a terminal would obey is escaped by JSON itself."""
+    """Serialise a result as one line of ASCII JSON, which also escapes terminal control characters."""
     return json.dumps(value, ensure_ascii=True, separators=(", ", ": "))
 
 
 def _refusal(found: LocatedRefusal, files: Mapping[str, bytes]) -> dict[str, Json]:
-    from gitmesh.report.answers import fix_as_json  # the slow reader, which only a mistake needs
+    from gitmesh.report.answers import fix_as_json  # lazy: it loads the slow YAML parser
 
     refusal = found.refusal
     return {

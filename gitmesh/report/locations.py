@@ -1,7 +1,7 @@
-"""Refusals with their lines and columns, and the source lines to show beside them.
+"""Finds the line, column and source excerpt of each refusal.
 
-What comes from the mesh repo is hostile: nothing of it reaches a terminal that the terminal would obey
-(F6), and files where a secret may stand by mistake are named by place only.
+Repository content is untrusted, so terminal control characters are escaped (F6). Files that may accidentally
+contain a secret are cited by location only.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from gitmesh.repo.yaml.document import locate
 from gitmesh.report.safe import columns, safe
 
 WIDEST = 100
-"""Terminal columns of a source line that are shown; a longer one is cut around its mark."""
+"""The width of an excerpt. A longer line is cropped around the marked text."""
 
 _MARGIN = 20
 _TAB = "    "
 _ELLIPSIS = "…"
 _PASSWORD = re.compile(r"(?<=://)[^/@\s:]*:[^/@\s]*(?=@)")
-"""Who logs in to a URL, with the password: shown as long as it is, in stars."""
+"""The user and password in a URL, which are masked with the same number of asterisks."""
 _NAMED = re.compile(
     r"(?i)(pass(?:phrase)?|p[as]{1,4}[word]{2,5}|pwd?|s[ecr]{3,5}t|t[oke]{2,4}n"
     r"|(?:api|secret|access)[-_]?key)(['\"]?\s*[:=]\s*)(\S.*)"
 )
-"""What follows a name that says password, also misspelt, in the files of an operator's values: in stars."""
+"""A value after a possibly misspelt password-like name, which is masked in operators' value files."""
 _WITH_VALUES = ("assignments/", "spreads/", "values/")
 _UNQUOTED = ("handed/", "trust/")
 
 
 class SourceLine(Struct, frozen=True):
-    """A source line fit for a terminal; `before` columns precede the mark, which is `width` wide."""
+    """A terminal-safe source line. The marked text starts after `before` columns and spans `width`."""
 
     number: int
     text: str
@@ -42,7 +42,7 @@ class SourceLine(Struct, frozen=True):
 
 
 class SourceLocation(Struct, frozen=True):
-    """A place of a refusal. `span` is None where the file is not there, `line` where none may be shown."""
+    """A refusal's location. `span` is None for a missing file, and `line` if it must not be quoted."""
 
     file: str
     label: str
@@ -56,7 +56,7 @@ class SourceLocation(Struct, frozen=True):
 
 
 class LocatedRefusal(Struct, frozen=True):
-    """A refusal, where it stands (None: nowhere in the repo), and the other places it speaks of."""
+    """A refusal with its location, or None if it has none in the repository, and related locations."""
 
     refusal: Refusal
     place: SourceLocation | None
@@ -64,7 +64,7 @@ class LocatedRefusal(Struct, frozen=True):
 
 
 def locate_refusals(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> tuple[LocatedRefusal, ...]:
-    """Each refusal with its places, in the order given; `files` are the bytes that were checked."""
+    """Return the refusals with their locations, in order. `files` is the checked content."""
     return tuple(
         LocatedRefusal(
             refusal,
@@ -78,7 +78,7 @@ def locate_refusals(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> 
 
 
 def plain_text(refusal: Refusal) -> str:
-    """A refusal and its answers, a line each, for a face that shows the place by itself."""
+    """Render a refusal and its fixes, one per line, for formats that show the location separately."""
     ways = [each.text if each.command is None else f"{each.text}: {each.command}" for each in refusal.answers]
     return "\n".join(safe(each) for each in (f"{refusal.subject}: {refusal.message}", *ways))
 
@@ -95,6 +95,7 @@ def _place(at: At, label: str, files: Mapping[str, bytes]) -> SourceLocation | N
 
 
 def _source_line(file: str, blob: bytes, span: Span) -> SourceLine | None:
+    """Return the line at `span` with passwords masked, or None if the file must not be quoted."""
     if file.startswith(_UNQUOTED) or not file.endswith(".yaml"):
         return None
     lines = blob.decode("utf-8", "replace").removeprefix("\ufeff").split("\n")
@@ -109,9 +110,9 @@ def _source_line(file: str, blob: bytes, span: Span) -> SourceLine | None:
 
 
 def _cut(number: int, line: str, start: int, end: int) -> SourceLine:
-    """The part of `line` around the mark from `start` to `end` that fits in `WIDEST` columns.
+    """Crop `line` to `MAX_LINE_COLUMNS` around the marked text from `start` to `end`.
 
-    Characters far away are not even looked at: a line may be a quarter of a megabyte.
+    Distant characters are never examined, because a line may be a quarter of a megabyte long.
     """
     first = 0
     nearby = line[: start + WIDEST]
@@ -132,7 +133,7 @@ def _display(character: str) -> str:
 
 
 def _clip(text: str) -> tuple[str, bool]:
-    """As much of `text` as fits, and whether that is all of it."""
+    """Return the prefix of `text` that fits in `MAX_LINE_COLUMNS`, and whether nothing was cut."""
     taken = 0
     for index, character in enumerate(text):
         taken += columns(character)

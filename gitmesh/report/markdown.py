@@ -1,4 +1,4 @@
-"""Refusals for a pull request's comment or a job's summary."""
+"""Renders refusals for a pull request comment or a job summary."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from gitmesh.report.terminal import render as as_text
 from gitmesh.report.terminal import summary
 
 LONGEST = 60_000
-"""Characters of refusals or of a plan in one comment; GitHub refuses a comment of more than 65,536."""
+"""The limit for refusals or a plan. GitHub rejects comments over 65,536 characters."""
 
 
 def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
-    """The terminal's text in one block that nothing in it can close; empty for no refusals.
+    """Return the terminal rendering in a code block, or "" if there are no refusals.
 
-    `files` are the bytes that were checked. Within the block neither links nor mentions of the repo's
-    content come alive (F6). What is too long for a comment is counted instead.
+    `files` is the checked content. Repository text cannot close the block, so its links and mentions stay
+    inert (F6). Refusals that do not fit are counted.
     """
     refusals = tuple(refusals)
     if not refusals:
@@ -35,16 +35,16 @@ def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
 
 
 def code(text: str) -> str:
-    """`text` on one line, as code: no link, no mention and no HTML of it comes alive (F6)."""
+    """Return `text` as inline code, in which links, mentions and HTML are inert (F6)."""
     line = safe(text)
     fence = "`" * (_longest_run(line) + 1)
-    # Next to a backtick a blank keeps the two apart; it is not shown.
+    # A space separates a backtick from the fence and is not rendered.
     pad = " " if "`" in line else ""
     return f"{fence}{pad}{line}{pad}{fence}"
 
 
 def fence_for(text: str) -> str:
-    """The fence of a block that nothing in `text` can close."""
+    """Return a code fence that `text` cannot close."""
     return "`" * max(3, _longest_run(text) + 1)
 
 
@@ -53,7 +53,7 @@ def _longest_run(text: str) -> int:
 
 
 def _cut(text: str) -> tuple[str, int]:
-    """The refusals that fit, and how many do not; the first is cut short where it alone is too long."""
+    """Return the refusals that fit and the number omitted. An oversized first refusal is cut short."""
     if len(text) <= LONGEST:
         return text, 0
     blocks = text.split("\n\n")

@@ -1,6 +1,6 @@
-"""What people are told of without asking: causes from the nodes' own reports, and the message that says them.
+"""Selects the problems in node reports that operators are notified of, and builds the message.
 
-One cause is one message, however many wait for it: waiting is none, unless it is overdue.
+Each cause is reported once, however many services it blocks. A wait is reported only if it is overdue.
 """
 
 from __future__ import annotations
@@ -20,18 +20,17 @@ from gitmesh.report.wording import in_utc
 
 _EXPIRES = "expires: "
 PACE = NoticeTiming(again=86400, over=600, once=_EXPIRES)
-"""Over only after ten minutes, so that what comes and goes is one message."""
+"""A problem counts as resolved only after ten minutes, so a flapping problem sends one message."""
 _MOST = 30
-"""So many lines of one message; the others are counted."""
 _LONGEST = 300
 _CALL = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 
 
 class OpenProblems(Struct, frozen=True):
-    """What stands that somebody has to look into, by a key that stays the same while it does.
+    """The ongoing problems that need attention, by a key that is stable while the problem lasts.
 
-    Each key begins with its node's name, or with a word and a colon. Of what begins with one of `unknown`
-    nothing is known now: what was told of it stands.
+    A key starts with a node name, or with a word and a colon. Problems whose key starts with an entry of
+    `unknown` cannot be assessed now and keep their previous state.
     """
 
     causes: Mapping[str, str]
@@ -39,12 +38,12 @@ class OpenProblems(Struct, frozen=True):
 
 
 def unreadable(why: str) -> OpenProblems:
-    """Where the mesh's status can't be had at all."""
+    """Return the problem to report if the mesh's status cannot be read at all."""
     return OpenProblems({"status": why}, unknown=("",))
 
 
 def problems_in(overview: Overview) -> OpenProblems:
-    """The causes in a status. A revoked node is none: whoever revoked it knows."""
+    """Return the failures and upcoming expiries. Revoked nodes are skipped as intentional."""
     status = overview.status
     found = {
         f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
@@ -55,7 +54,7 @@ def problems_in(overview: Overview) -> OpenProblems:
         if cause.condition.severity.wrong and cause.condition.reason is not Reason.NODE_REVOKED:
             key = _key(cause.condition)
             found[key] = "; ".join(filter(None, (found.get(key), sentence(cause))))
-    # What only waits now, follows from another cause, or stands on a node that says nothing, is not over.
+    # A problem is not resolved if it became a wait, now has another cause, or its node is not reporting.
     hidden = [_key(each) for cause in overview.causes for each in (cause.condition, *cause.follow)]
     return OpenProblems(
         found, (*hidden, *(f"{node.node} " for node in status.nodes if node.note or node.silent))
@@ -63,7 +62,7 @@ def problems_in(overview: Overview) -> OpenProblems:
 
 
 def _key(condition: Condition) -> str:
-    """One for an assignment, whose reason may change while it does not work."""
+    """Return a condition's key. An assignment has one key, as its reason may change during an outage."""
     subject = condition.subject
     if condition.reason is Reason.EXPIRED:
         return "expired: "
@@ -73,17 +72,17 @@ def _key(condition: Condition) -> str:
 
 
 _WORDS = {Reason.NODE_SILENT: "silent", Reason.AWAITS_PULL: "silent", Reason.DEPLOY_REFUSED: "alarm"}
-"""A node that has not pulled is found silent later, and is told of once."""
+"""A node that has not pulled is later found silent. The shared key prevents a second notification."""
 
 
 def message(mesh: str, news: DueNotices) -> dict[str, Json]:
-    """What a webhook is sent: `text` for a chat, and the same for programs."""
+    """Return the webhook body: `text` for chat tools, and the notices as structured data."""
     lines = [
         *(each.text for each in news.new.values()),
         *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
         *(f"resolved: {each.text}" for each in news.over.values()),
     ]
-    lines = list(dict.fromkeys(lines))  # all that is told of one thing that expires says the same
+    lines = list(dict.fromkeys(lines))  # all stages of one expiry have the same text
     more = [f"and {len(lines) - _MOST} more: gitmesh status"] if len(lines) > _MOST else []
     text = "\n".join([f"{mesh}:", *map(_quiet, lines[:_MOST]), *more])
     return {
@@ -97,7 +96,7 @@ def message(mesh: str, news: DueNotices) -> dict[str, Json]:
 
 
 def _quiet(line: str) -> str:
-    """What a node says calls nobody and links nowhere: its words end in a chat that people trust."""
+    """Truncate a line and disable mentions and links, because node output reaches a trusted chat."""
     return _CALL.sub("@\u2060", safe(line[:_LONGEST]).replace("<", "‹").replace(">", "›"))
 
 

@@ -1,4 +1,4 @@
-"""A status as people read it: whether anything is wrong, then that by cause, and last what is well."""
+"""Renders `gitmesh status`: a headline, then problems by cause, then the healthy services."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ _HELPS: Mapping[Reason, Sequence[Hint]] = {
     ),
     Reason.AWAITS_APPROVAL: (Hint("gitmesh approve"),),
 }
-"""What to type. The other reasons have that in their own words, or need nothing."""
+"""The suggested commands by reason. Other reasons have a command in their message, or need none."""
 _MISSING = {
     Reason.AWAITS_TAKE_OVER: "the command has not been run on the node",
     Reason.AWAITS_IMAGE: "the connection to the registry is slow or stalled",
@@ -86,17 +86,16 @@ _MISSING = {
     Reason.AWAITS_APPROVAL: "signatures have been missing for days",
     Reason.AWAITS_DEPLOY: "the controller has not run, has failed, or is holding the deploy back",
 }
-"""What an overdue wait lacks."""
 _AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
 _BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
 _NOTES = 20
-"""So many notes are shown of a whole mesh; a node's own status has all of its."""
+"""The limit for a whole mesh. The status of a single node shows all its notes."""
 _INDENT = " " * 9
 _TO_TYPE = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
 
 
 class Overview(Struct, frozen=True):
-    """A status with its causes. `narrowed`: of some nodes or assignments alone."""
+    """A status with its causes. `narrowed` is True if it covers only some nodes or assignments."""
 
     status: MeshStatus
     causes: Sequence[Cause]
@@ -104,11 +103,11 @@ class Overview(Struct, frozen=True):
 
     @classmethod
     def of(cls, status: MeshStatus) -> Overview:
-        """Of the whole mesh."""
+        """Return the overview of the whole mesh."""
         return cls(status, causes_of(status))
 
     def about(self, names: Collection[str]) -> Overview:
-        """The same of these nodes, modules and assignments, with whatever keeps them from being well."""
+        """Return an overview of only the named nodes, modules and assignments, and causes affecting them."""
         nodes = [_only(node, names) for node in self.status.nodes]
         nodes = [node for node in nodes if node.assignments or node.node in names]
         chosen = {name for node in nodes for name in (node.node, *node.assignments)}
@@ -131,17 +130,17 @@ class Overview(Struct, frozen=True):
 
     @property
     def wrong(self) -> bool:
-        """Whether somebody has to look into something."""
+        """Return whether any cause is failed or overdue, and so needs an operator."""
         return bool(self._of(Severity.FAILED, Severity.OVERDUE))
 
     @property
     def under_way(self) -> bool:
-        """Whether something goes on by itself, after which things may stand otherwise."""
+        """Return whether any cause is a wait that should end automatically."""
         return bool(self._of(Severity.WAITING))
 
     @property
     def down(self) -> list[str]:
-        """The services that are unavailable as a result of another condition, such as a stopped database."""
+        """Return the services that are down because of another condition, such as a stopped database."""
         found = set()
         for cause in self.causes:
             waiting = {each.subject for each in cause.follow if each.reason in _AWAITS_SECRET}
@@ -151,7 +150,7 @@ class Overview(Struct, frozen=True):
 
     @property
     def summary(self) -> str:
-        """One sentence on whether anything is wrong."""
+        """Return the one-sentence headline."""
         wrong = [each.condition.subject for each in self._of(Severity.FAILED, Severity.OVERDUE)]
         waiting = [each.condition.subject for each in self._of(Severity.WAITING)]
         paused = [each.condition.subject for each in self._of(Severity.PAUSED)]
@@ -178,8 +177,10 @@ def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
 
 
 def sentence(cause: Cause, then: str = "; ") -> str:
-    """What is the matter, and what follows from it. `then` stands between these where the first has parts of
-    its own, the last of which may be a command to be copied."""
+    """Return a sentence that states a cause and its effects.
+
+    `separator` precedes the effects if the message has several parts, as it may end in a command to copy.
+    """
     condition = cause.condition
     text = f"{condition.subject} {condition.message}"
     if condition.reason is Reason.CONTAINER_ENDED and condition.lines:
@@ -192,7 +193,7 @@ def sentence(cause: Cause, then: str = "; ") -> str:
 
 
 def commands(condition: Condition, status: MeshStatus) -> list[Hint]:
-    """What helps, the likeliest first. A wait needs nobody, unless it is for a person."""
+    """Return the commands that may fix a condition, likeliest first. Ordinary waits have none."""
     subject = condition.subject
     if condition.reason is Reason.ROTATING:
         return [way for each in status.rotations if each.secret == subject for way in each.ways]
@@ -206,20 +207,20 @@ def commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
         return [Hint("gitmesh deploy", node_of(status.controller), remark="to see why the deploy is blocked")]
     if condition.reason is Reason.PROVIDER_REFUSED and is_data_lost(condition.message):
-        # Its data is gone, of which no log tells more. Not every kind of server has a command for a dump.
+        # Logs do not help with lost data, and not every server type has a restore command.
         restore = find_restore_command(condition.message, subject)
         return [Hint(restore)] if restore else []
     return [each.fill(subject=subject, **names) for each in _HELPS.get(condition.reason, ())]
 
 
 def _plain(condition: Condition) -> Condition:
-    """Without a line break, or anything else, that a node could have put into its words."""
+    """Return the condition with the line breaks and control characters that a node sent escaped."""
     subject, message, *lines = map(safe, (condition.subject, condition.message, *condition.lines))
     return replace(condition, subject=subject, message=message, lines=tuple(lines))
 
 
 def _commands_apart(text: str) -> Iterator[str]:
-    """A message with long commands as lines, with each command on one of its own, indented."""
+    """Yield a message as lines, with each long command indented on its own line."""
     at = 0
     for found in _TO_TYPE.finditer(text) if GUARDED.search(text) else ():
         if words := text[at : found.start()].strip(";, "):
@@ -249,11 +250,11 @@ def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[
     yield from (f"{_INDENT}{word}: {hint_with_ssh(each, ssh)}" for each in commands(condition, status))
 
 
-# --- the whole -----------------------------------------------------------------------------------------
+# --- the whole mesh ------------------------------------------------------------------------------------
 
 
 def render(overview: Overview, ssh: Ssh | None = None) -> str:
-    """As plain text, with commands that reach nodes by `ssh`; nothing that a terminal would obey (F6)."""
+    """Render the overview as terminal-safe text (F6), wrapping commands for nodes in `ssh`."""
     status = overview.status
     causes = [line for each in fold_causes(overview.causes) for line in _cause_lines(each, status, ssh)]
     notes = [f"warning  {each}" for each in status.warnings if each not in status.redundant_warnings]
@@ -264,7 +265,7 @@ def render(overview: Overview, ssh: Ssh | None = None) -> str:
 
 
 def _notes(nodes: Sequence[NodeStatus]) -> list[str]:
-    """Remarks of nodes and assignments, each once for all nodes that make it."""
+    """Return the remarks of nodes and assignments, merging those that several nodes share."""
     alike: dict[str, list[tuple[str, str]]] = {}
     for node in nodes:
         notes = [
@@ -286,7 +287,7 @@ def _troubled(overview: Overview) -> set[str]:
 
 
 def progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:
-    """The nodes that the deploy is for, those that have taken it, and those on which all of it runs."""
+    """Return the nodes that the deployment targets, that accepted it, and that run all of it."""
     nodes = [each for each in overview.status.nodes if each.approved]
     taken, troubled = [each for each in nodes if each.has(overview.status.seq)], _troubled(overview)
     running = [
@@ -298,7 +299,7 @@ def progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:
 
 
 def _change(overview: Overview) -> str:
-    """Where the newest change is: approved, taken, running."""
+    """Return the line that shows when the deployment was approved and where it is accepted and running."""
     status = overview.status
     nodes, taken, running = progress(overview)
     return (
@@ -309,7 +310,7 @@ def _change(overview: Overview) -> str:
 
 
 def _among(some: Sequence[str], nodes: Sequence[str]) -> str:
-    """By the names of whichever are fewer."""
+    """Describe a subset of `nodes` by listing its members or the exceptions, whichever is shorter."""
     others = [each for each in nodes if each not in set(some)]
     if not some:
         return "no node"
@@ -332,7 +333,7 @@ def _well(overview: Overview) -> list[str]:
 
 
 def as_json(overview: Overview) -> Json:
-    """The same for programs, and whole: version 1 of schemas/status.json."""
+    """Return the complete overview as version 1 of schemas/status.json."""
     status = overview.status
     _, taken, running = progress(overview)
     return by_node.as_json(status) | {

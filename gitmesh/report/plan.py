@@ -1,4 +1,4 @@
-"""A plan for a terminal, for a pull request's comment, and for programs (G2, G4)."""
+"""Renders a plan for a terminal, a pull request comment or JSON output (G2, G4)."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
 def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
-    """The plan as lines: nodes, what every node does, secrets, what caused it, what is dropped, and what only
-    holds if nothing merges before."""
+    """Return the plan as sections: nodes, secrets, data, causes, and dropped and tentative entries."""
     found = fold_across_nodes([OutlineItem(node, tuple(_planned(plan, node))) for node in plan.nodes])
     found += _section("every node", (OutlineItem(_step(each)) for each in plan.everywhere))
     found += _section("secrets", (OutlineItem(_secret(each)) for each in plan.secrets))
@@ -99,17 +98,17 @@ def _causes(plan: MeshPlan) -> Iterator[OutlineItem]:
         yield OutlineItem(f"{cause.file} {count}", tuple(below))
 
 
-# --- faces ---------------------------------------------------------------------------------------------
+# --- output formats ------------------------------------------------------------------------------------
 
 
 def as_text(plan: MeshPlan, record: str) -> str:
-    """The plan as indented lines, and the record it was made with."""
+    """Render the plan as indented lines, followed by the record that it is based on."""
     lines = [line for each in outline(plan) for line in _indented(each, 0)]
     return "\n".join([*lines, f"record: {safe(record)}"]) + "\n"
 
 
 def as_summary(plan: MeshPlan) -> str:
-    """The plan of an addition: what each assignment that it touches does, without what every new one has."""
+    """Render a short plan for an addition, without the steps that every new assignment has."""
     lines = []
     for each in (each for planned in plan.nodes.values() for each in planned):
         details = (
@@ -143,12 +142,13 @@ def _indented(branch: OutlineItem, depth: int) -> Iterator[str]:
 
 
 def as_tree(plan: MeshPlan, record: str, width: int) -> str:
-    """The same as a coloured tree for a terminal of so many columns."""
-    from rich.console import Console  # here, since a pipe needs none of it
+    """Render the plan as a coloured tree for a terminal of `width` columns."""
+    from rich.console import Console  # lazy: not needed for a pipe
     from rich.text import Text
     from rich.tree import Tree
 
     def grow(tree: Tree, branch: OutlineItem, style: str) -> None:
+        """Add `branch` and its descendants to `tree`."""
         below = tree.add(Text(safe(branch.line), style))
         for each in branch.below:
             grow(below, each, _style(each.line))
@@ -177,7 +177,7 @@ def _style(line: str) -> str:
 
 
 def as_markdown(plan: MeshPlan, record: str) -> str:
-    """The text in a block that nothing in it can close, cut at a line to what GitHub takes (F6)."""
+    """Render the plan in a code block that it cannot close (F6), truncated to GitHub's limit."""
     text = as_text(plan, record)
     kept = text
     if len(text) > LONGEST:
@@ -191,7 +191,10 @@ def as_markdown(plan: MeshPlan, record: str) -> str:
 
 
 def _weighty(plan: MeshPlan) -> Iterator[str]:
-    """What a reviewer must not miss in a long plan, whose end may be cut off. What is new is always empty."""
+    """Yield the risky changes that a reviewer must see even if the plan is truncated.
+
+    New assignments always start empty, so that is not highlighted.
+    """
     new = {each.assignment for planned in plan.nodes.values() for each in planned if each.change == "new"}
     new -= set(plan.moved.values())
     for each in (each for planned in plan.nodes.values() for each in planned):
@@ -211,7 +214,7 @@ def _short(text: str) -> str:
 
 
 def heading(plan: MeshPlan) -> str:
-    """How much changes, in a line."""
+    """Return a one-line count of the plan's changes."""
     changes = sum(map(len, plan.nodes.values()))
     if not changes:
         return "nothing changes" if outline(plan) is _NO_CHANGES else "no container changes"
@@ -220,7 +223,7 @@ def heading(plan: MeshPlan) -> str:
 
 
 def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> Json:
-    """Version 1 of schemas/plan.json, for a plan between two commits (None: a working tree)."""
+    """Return the plan as version 1 of schemas/plan.json. A commit is None for a working tree."""
     changed = plan.changed
     return {
         "v": 1,
@@ -279,5 +282,5 @@ def _step_json(step: Step) -> dict[str, Json]:
 
 
 def not_planned(outcome: Mapping[str, Json], side: str | None) -> Json:
-    """The outcome of a check, which says why there is no plan; `side` is base or head, where one was."""
+    """Return the check result that prevented a plan. `side` is "base", "head" or None."""
     return {**outcome, "side": side}

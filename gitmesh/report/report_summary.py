@@ -1,4 +1,4 @@
-"""What one node's report says of each assignment, in the words of `status` (G10). Pure."""
+"""Turns a node's report into the status of its assignments (G10). Pure."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ from gitmesh.trust.documents import NodeState, Report, ReportedPause, Slice, wit
 from gitmesh.trust.moved_away import may_run
 
 _APART = 86_400
-"""So many seconds two clocks may be apart."""
 
 
 def read_report(
@@ -47,8 +46,10 @@ def read_report(
     now: int,
     notes: Iterable[str] = (),
 ) -> NodeStatus:
-    """What `report` says at `now` of these assignments of its node, whose `approved` slice stands. `notes`
-    are what is known of the node from elsewhere."""
+    """Return a node's status at `now`, from its report and its currently `approved` slice.
+
+    `notes` are additional remarks about the node from other sources.
+    """
     runs = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
     vault = record.holders.get("mesh-vault", "")
     states: dict[str, str] = {}
@@ -68,7 +69,7 @@ def read_report(
         remarks=remarks,
         notes=notes,
         failures=failures_of(report, assignments, vault),
-        # A wait that the node has no more to say of grows overdue by this clock, a failure only by its own.
+        # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
         conditions=[_overdue(escalate_overdue(each, report.issued), now) for each in conditions],
     )
     if pause := pause_of(report.paused, approved, now):
@@ -83,7 +84,7 @@ def read_report(
 
 
 def _stranded(report: Report, assignments: Collection[str], record: Record) -> Iterator[Condition]:
-    """What has left another machine for this paused one. Whoever paused it did not mean that outage."""
+    """Yield a failure for each assignment moved to this paused node, which is an unintended outage."""
     for id_ in assignments:
         entry = record.of(id_)
         origins = (*entry.moving.values(), *(each for some in entry.unconfirmed.values() for each in some))
@@ -100,7 +101,7 @@ def _stranded(report: Report, assignments: Collection[str], record: Record) -> I
 
 
 def _all(node: NodeStatus, state: str, *why: str) -> NodeStatus:
-    """The same with all its assignments in one state, whatever it said of each."""
+    """Return `node` with every assignment in `state`, regardless of its report."""
     ids = node.assignments
     return replace(node, assignments=dict.fromkeys(ids, state), why={id_: list(why) for id_ in ids})
 
@@ -111,28 +112,29 @@ def _overdue(condition: Condition, now: int) -> Condition:
 
 
 def paused(node: str, pause: ReportedPause) -> Condition:
-    """That a node is left as it is, whatever it reported before."""
+    """Return the condition for a paused node, which replaces its earlier conditions."""
     return Condition(node, Reason.NODE_PAUSED, f"is {describe_pause(pause)}", Severity.PAUSED)
 
 
 def _believed(
     conditions: Iterable[Condition], node: str, assignments: Collection[str], record: Record, *, runs: bool
 ) -> Iterator[Condition]:
-    """What a node may say: of itself, of its assignments, and of the consumers that these serve."""
+    """Yield the conditions that a node may report: about itself, its assignments and their consumers."""
     for each in conditions:
         providers = record.of(each.subject).providers.values()
         serves = each.reason is Reason.PROVIDER_REFUSED and any(one in assignments for one in providers)
         if each.subject in assignments or each.subject == node or serves:
             yield each
         elif each.severity is Severity.FAILED and runs:
-            # Of what could not be taken away, or is nothing of its own: a node blames nobody else. One
-            # that is behind may speak of what the deploy has removed.
+            # A node cannot blame others, so attribute this failure, such as a failed removal, to the node.
+            # Ignore it if the node is behind, because it may concern an assignment that the deployment
+            # removed.
             message = f"reports that {each.subject} {each.message}"
             yield Condition(node, Reason.PULL_FAILED, message, each.severity, each.since)
 
 
 def with_neighbour_reports(nodes: Sequence[NodeStatus], now: int) -> list[NodeStatus]:
-    """The same, where nothing counts any more that a node said before it fell silent and out of reach."""
+    """Return `nodes`, marking as stale those that have not reported since becoming unreachable."""
     silent = dict(silent_nodes(nodes, now))
     return [
         node
@@ -143,21 +145,21 @@ def with_neighbour_reports(nodes: Sequence[NodeStatus], now: int) -> list[NodeSt
 
 
 def pause_of(reported: ReportedPause | None, approved: Slice, now: int) -> ReportedPause | None:
-    """The pause that stands: what the node says, or what it will find approved."""
+    """Return the unexpired pause that the node reported, or else an approved pause, or None."""
     said_ = approved.pause if approved.state is NodeState.PAUSED else None
     return next((each for each in (reported, said_) if each is not None and each.until > now), None)
 
 
 def describe_pause(pause: ReportedPause) -> str:
-    """A pause in words."""
+    """Return a phrase with a pause's origin, end and reason."""
     where = " on the machine" if pause.here else ""
     return f"paused{where} until {in_utc(pause.until)}" + (f": {pause.reason}" if pause.reason else "")
 
 
 def with_provider_reports(nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
-    """The same, with what a provider could not do for a consumer under that consumer, wherever it runs.
+    """Return `nodes` with each provider's failure moved to the affected consumer, on any node.
 
-    Nobody but the node of the provider that is named says so of another's assignment.
+    Only the named provider's node can report a failure for another node's assignment.
     """
     found = {node.node: node for node in nodes}
     for node in nodes:
@@ -177,7 +179,7 @@ def with_provider_reports(nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
 
 
 def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
-    """What is to be known of a node, each beginning with its assignment where it has one."""
+    """Yield a node's remarks, each prefixed with its assignment if it has one."""
     yield from map(with_purge_command, remarks_of(report))
     if report.issued > now + _APART:
         yield f"the report is dated {in_utc(report.issued)}, so the node's clock or the local clock is wrong"
@@ -185,7 +187,7 @@ def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
 
 
 def _orphans(report: Report, record: Record) -> Iterator[str]:
-    """Data that nobody has any more."""
+    """Yield a remark for each directory or resource on the node that no assignment owns."""
     orphans = {id_: each for id_, each in record.orphans.items() if each.node == report.node}
     writes = {
         entry.as_: old

@@ -1,4 +1,4 @@
-"""The rotations that run, as the vault's indexes say to everybody: whom each waits on, and why (D3)."""
+"""Reads running rotations, and the nodes that they wait for, from the vault's public indexes (D3)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def running_rotations(
     nodes: Sequence[NodeStatus],
     now: int,
 ) -> Iterator[RotationProgress]:
-    """The rotations in `indexes`, which are by node; `roles` say what each node does with each secret."""
+    """Yield the progress of each running rotation. `indexes` and `roles` are by node, then secret."""
     entries = {secret: entry for of in indexes.values() for secret, entry in of.items()}
     by_name = {each.node: each for each in nodes}
     for secret, entry in sorted(entries.items()):
@@ -41,16 +41,16 @@ def running_rotations(
 
 
 def rotation_condition(rotation: RotationProgress) -> Condition:
-    """A rotation as a condition of its secret."""
+    """Return a condition that reports the rotation, with its secret as the subject."""
     return Condition(rotation.secret, Reason.ROTATING, f"is being rotated: {rotation}", since=rotation.since)
 
 
 def _why(node: NodeStatus | None, secret: str, now: int) -> str:
-    """What its node reports about the secret, or that it is silent."""
+    """Return why a node is delaying the secret's rotation, or "" if that is unknown."""
     if node is None or node.age is None:
         return "it has not reported" if node is None else node.note or "it has not reported"
     if node.silent:
         return f"no report since {in_utc(now - node.age)}"
-    # The command that copies a database names its requirement, which is called as the login is.
+    # Ignore copy commands: they mention the requirement, which has the same name as the secret.
     reasons = (why for texts in node.why.values() for why in texts if secret in GUARDED.sub("", why))
     return next(reasons, "")

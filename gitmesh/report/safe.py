@@ -1,4 +1,4 @@
-"""Text as a terminal may have it. What others wrote is hostile: nothing of it is obeyed there (F6)."""
+"""Escapes untrusted text for terminals (F6), and measures its width."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import unicodedata
 
 
 def safe(text: str) -> str:
-    """`text` with every character written out that a terminal would obey, hide or turn around."""
+    """Return `text` with control, invisible and bidirectional characters escaped."""
     if text.isascii() and text.isprintable():
         return text
     return "".join(map(_shown, text))
@@ -17,7 +17,7 @@ def _shown(character: str) -> str:
 
 
 def columns(text: str) -> int:
-    """How many columns of a terminal `text` takes."""
+    """Return the number of terminal columns that `text` occupies."""
     return len(text) if text.isascii() else sum(map(_columns, text))
 
 

@@ -1,4 +1,4 @@
-"""Refusals as SARIF 2.1.0, which code scanning and editors read (OASIS, sarif-v2.1.0)."""
+"""Renders refusals as SARIF 2.1.0 (OASIS), for code scanning and editors."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ SCHEMA = "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sar
 
 
 def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
-    """One log with one run, as a line of ASCII; a run without results is a commit that resolves."""
+    """Return a SARIF log as one line of ASCII. Its single run has no results if the commit resolves."""
     return dump(log(refusals, files)) + "\n"
 
 
 def log(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> dict[str, Json]:
-    """The log as a value; `files` are the bytes that were checked, of which none is quoted."""
+    """Return the SARIF log as a JSON value. `files` is the checked content, which is never quoted."""
     found = locate_refusals(refusals, files)
     codes = sorted({each.refusal.code.value for each in found})
     driver = {"name": "gitmesh", "semanticVersion": __version__, "rules": [_rule(code) for code in codes]}
     run = {
         "tool": {"driver": driver},
-        # Columns are counted in characters, as a refusal has them; SARIF's own default is UTF-16 units.
+        # Refusals count columns in characters, but SARIF defaults to UTF-16 units.
         "columnKind": "unicodeCodePoints",
         "results": _results(found, codes),
     }
@@ -47,7 +47,7 @@ def _rule(code: str) -> dict[str, Json]:
 
 
 def _results(found: Iterable[LocatedRefusal], codes: list[str]) -> list[Json]:
-    """A result for each refusal. Two that are alike but for their lines are told apart by their number."""
+    """Return one result per refusal, numbering refusals that share a fingerprint."""
     seen: dict[str, int] = {}
     results = []
     for each in found:
@@ -77,7 +77,7 @@ def _result(found: LocatedRefusal, codes: list[str], fingerprint: str) -> dict[s
 
 
 def _fingerprint(found: LocatedRefusal) -> str:
-    """What stays while lines are added above: the code, the subject, the file and the keys."""
+    """Return a hash of the code, subject, file and keys, which is stable if lines move."""
     refusal = found.refusal
     parts = [refusal.code.value, refusal.subject, refusal.at.file, *map(str, refusal.at.keys)]
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:32]
@@ -97,5 +97,5 @@ def _location(place: SourceLocation) -> dict[str, Json]:
 
 
 def _plain(text: str) -> str:
-    """`text` so that no part of it is read as a placeholder or as a link (SARIF 3.11.5, 3.11.6)."""
+    """Escape text that SARIF would read as a placeholder or link (sections 3.11.5 and 3.11.6)."""
     return text.replace("{", "{{").replace("}", "}}").replace("](", "\\](")

@@ -1,4 +1,4 @@
-"""Who runs, who waits on whom, and what failed, from the nodes' own reports (G10)."""
+"""The status of a mesh, its nodes and their assignments, based on node reports (G10)."""
 
 from __future__ import annotations
 
@@ -28,19 +28,24 @@ STALE = "stale"
 BEHIND = "behind"
 UNKNOWN = "unknown"
 STATES = (APPLIED, STARTING, HELD, WAITING, FAILED, ROLLED_BACK, PAUSED, STALE, BEHIND, UNKNOWN)
-"""Starting: it does not work yet, and has time left. Held: a rollout has it wait for other nodes.
-Rolled-back: the newest does not work, and what did runs in its place. Paused: its node is left as it is.
-Stale: newer documents do not count on its node, or that has been silent for too long. Behind: the node runs
-an older declaration. Unknown: it has not reported yet."""
+"""The states of an assignment.
+
+- starting: not healthy yet, but within its timeout.
+- held: waiting for other nodes in a rollout.
+- rolled-back: the newest version failed, and the previous version is running.
+- paused: gitmesh makes no changes on its node.
+- stale: newer documents fail verification on its node, or the node has stopped reporting.
+- behind: its node runs an older declaration.
+- unknown: its node has not reported yet.
+"""
 
 
 REVOKED = "revoked"
-"""The note of a node that is: what it had runs nowhere."""
+"""The `note` of a revoked node, whose assignments count as not running."""
 
 
 class NodeFailure(Struct, frozen=True):
-    """What failed on a node and is none of its assignments. `of_provider`: one of those says it of a
-    consumer."""
+    """A failure outside a node's assignments. `of_provider` marks a provider's report on a consumer."""
 
     subject: str
     message: str
@@ -48,52 +53,54 @@ class NodeFailure(Struct, frozen=True):
 
 
 class NodeStatus(Struct, frozen=True):
-    """What is known of one node. `note` says why there is no report; `alarm` what someone has to look into.
+    """The status of a node. `note` explains a missing report, and `alarm` a problem that needs attention.
 
-    `assignments` by id: one of `STATES`; `why` and `remarks` beside it. `notes` are the node's other remarks.
+    `assignments` maps IDs to `STATES`, with details in `why` and `remarks`. `notes` are the other remarks.
     """
 
     node: str
     seq: int | None = None
     age: int | None = None
-    """seconds since the report was made"""
+    """The age of the report in seconds."""
     note: str = ""
     alarm: str = ""
     paused: str = ""
-    """until when, why and where, in words"""
+    """A description of the active pause, or empty."""
     assignments: Mapping[str, str] = field(default_factory=dict)
     why: Mapping[str, Sequence[str]] = field(default_factory=dict)
     remarks: Mapping[str, Sequence[str]] = field(default_factory=dict)
     notes: Sequence[str] = ()
     failures: Sequence[NodeFailure] = ()
     conditions: Sequence[Condition] = ()
-    """those that it reports, and those of it that its report does not know"""
+    """The conditions that the node reported, and those derived about it."""
     approved: bool = True
-    """whether the deploy has anything for it"""
+    """Whether the deployment includes this node."""
     unchanged: bool = False
-    """whether the deploy changes nothing for it, which in a large mesh it reports only within the hour"""
+    """Whether the deployment changes nothing here. In a large mesh, such a node may report an hour later."""
     waits_on: Mapping[str, str] = field(default_factory=dict)
-    """the awaited provider for each entry of `why` that describes a wait"""
+    """The awaited provider for each entry of `why` that describes a wait."""
 
     @property
     def silent(self) -> bool:
-        """Whether its last report is too old to go by."""
+        """Return whether the node's last report is too old to rely on."""
         return (self.age or 0) > SILENT or any(each.reason is Reason.NODE_SILENT for each in self.conditions)
 
     @property
     def all_notes(self) -> list[str]:
-        """Its notes, and its failures in words."""
+        """Return the node's notes, followed by its failures as text."""
         return [*self.notes, *(f"{each.subject}: failed: {each.message}" for each in self.failures)]
 
     def has(self, seq: int) -> bool:
-        """Whether it has taken what the deploy of that number says."""
+        """Return whether the node has accepted deployment `seq` or is unaffected by it."""
         return self.seq == seq or self.unchanged
 
 
 class RotationProgress(Struct, frozen=True):
-    """A rotation of a secret: its phase `since` when in seconds, and the nodes it may wait on, each with why
-    that takes time, empty where nothing is known of it; and whether one of them is `silent`. `leaves` is the
-    provider that it comes from, where its consumer moves to another: giving up brings nobody back."""
+    """A secret's rotation, in `phase` since the Unix time `since`.
+
+    `waits_on` maps awaited nodes to the reason for the delay, or "". `silent` is whether any of them is not
+    reporting. `leaves` is the old provider if the consumer is moving, which abandoning does not undo.
+    """
 
     secret: str
     phase: Phase
@@ -102,7 +109,7 @@ class RotationProgress(Struct, frozen=True):
     silent: bool = False
     leaves: str = ""
     exposed: bool = False
-    """whether the old value is revoked, so that the rotation cannot be abandoned"""
+    """Whether the old value is revoked, so that the rotation cannot be abandoned."""
 
     def __str__(self) -> str:
         nodes = [f"{node} ({why})" if why else node for node, why in self.waits_on.items()]
@@ -110,7 +117,7 @@ class RotationProgress(Struct, frozen=True):
 
     @property
     def ways(self) -> Sequence[Hint]:
-        """What a person can do who does not want to wait, each with its command."""
+        """Return the commands with which an operator can force or cancel the rotation."""
         if self.exposed and not self.leaves:
             return []
         without = Hint(
@@ -130,9 +137,10 @@ class RotationProgress(Struct, frozen=True):
 
 
 class MeshStatus(Struct, frozen=True):
-    """The mesh as its nodes report it `now`, in seconds; `seq` is the deploy that stands on origin,
-    `expiries` what people have to renew, `rotations` those that run, and `unpublished`
-    what main has and no deploy. `signed` is when the newest deploy, approval or root was, in seconds.
+    """The mesh's status at the Unix time `now`. `seq` is the current deployment on the origin.
+
+    `unpublished` describes changes on main that are not deployed. `signed` is the time of the newest
+    deployment, approval or trust root.
     """
 
     mesh: str
@@ -145,21 +153,21 @@ class MeshStatus(Struct, frozen=True):
     unpublished: Sequence[str] = ()
     signed: int = 0
     approved: int = 0
-    """when the deploy's approval was made"""
+    """The time of the deployment's approval."""
     conditions: Sequence[Condition] = ()
-    """those of no node: of main, of rotations, of what has expired"""
+    """Mesh-wide conditions, about main, rotations and expiry."""
     uses: Sequence[Use] = ()
     vault: str = ""
     controller: str = ""
-    """the assignments that hold `mesh-vault` and `mesh-controller`"""
+    """The assignments that hold `mesh-vault` and `mesh-controller`."""
     issued: int = 0
-    """when the deploy was made"""
+    """The time of the deployment."""
     redundant_warnings: Collection[str] = ()
-    """the entries of `unpublished` that a condition also reports, and that only the JSON output lists"""
+    """The entries of `unpublished` that a condition also reports. Only the JSON output lists them."""
 
     @property
     def warnings(self) -> list[str]:
-        """What operators have to do before something expires, or before main is published."""
+        """Return warnings about upcoming expiries, the local clock and undeployed changes."""
         clock = "" if self.stale else self.clock
         return list(
             filter(None, [*map(str, expiring_soon(self.expiries, self.now)), clock, *self.unpublished])
@@ -167,8 +175,10 @@ class MeshStatus(Struct, frozen=True):
 
     @property
     def clock(self) -> str:
-        """Why this machine's clock may be wrong: it is before what was signed, or long after all that was
-        signed by anybody, and something has expired by it."""
+        """Return a warning if the local clock seems wrong, or "".
+
+        It seems wrong if it precedes a signature, or is long after all signatures and makes something expire.
+        """
         heard = max([self.signed, *(self.now - each.age for each in self.nodes if each.age is not None)])
         says = f"this machine's clock shows {in_utc(self.now)}"
         if self.now < self.signed - DAY:
@@ -186,7 +196,7 @@ class MeshStatus(Struct, frozen=True):
 
     @property
     def stale(self) -> str:
-        """What has expired, so that no node takes anything new; empty where nothing has."""
+        """Return a message if an expiry keeps nodes from accepting deployments, or ""."""
         found = expired(self.expiries, self.now)
         return (
             f"stale: {found.what} has expired; nodes keep running their last accepted deploy" if found else ""
@@ -194,8 +204,7 @@ class MeshStatus(Struct, frozen=True):
 
     @property
     def settled(self) -> bool:
-        """Whether every node runs this deploy, with nothing waiting and nothing failed. One that is revoked
-        is to run nothing."""
+        """Return whether all nodes fully run this deployment, and revoked nodes have no assignments."""
         return all(
             node.has(self.seq)
             and not node.note
@@ -209,7 +218,7 @@ class MeshStatus(Struct, frozen=True):
 def by_assignment(
     remarks: Sequence[str], assignments: Collection[str]
 ) -> tuple[dict[str, list[str]], list[str]]:
-    """Remarks under the assignment that each begins with, said once; and those of no assignment."""
+    """Return the distinct remarks by the assignment in their prefix, and the remaining remarks."""
     found: dict[str, list[str]] = {}
     rest: list[str] = []
     for remark in dict.fromkeys(remarks):
@@ -222,7 +231,7 @@ def by_assignment(
 
 
 def _once(texts: Sequence[str]) -> list[str]:
-    """Without what another one says at its end: `skipped: a job` and `a job` are one remark."""
+    """Drop remarks that end another remark: `a job` duplicates `skipped: a job`."""
     return [
         text
         for text in dict.fromkeys(texts)
@@ -231,7 +240,7 @@ def _once(texts: Sequence[str]) -> list[str]:
 
 
 def lines(status: MeshStatus, ssh: Ssh | None = None) -> Iterator[str]:
-    """Each node with all that it says of each assignment."""
+    """Yield a heading for each node, followed by its assignments' states and its notes."""
     for node in status.nodes:
         yield f"{node.node}: {_heading(status, node)}"
         if node.alarm:
@@ -250,7 +259,7 @@ def _assignments(node: NodeStatus) -> Iterator[str]:
 
 
 def _together(why: Sequence[str], waits_on: Mapping[str, str]) -> list[str]:
-    """Waits on one provider (`on postgres@sparta for …`) as one line; the JSON has them all."""
+    """Merge the waits on each provider into one line. The JSON output lists all of them."""
     by: dict[str, list[str]] = {}
     for each in why:
         by.setdefault(waits_on.get(each, each), []).append(each)
@@ -258,7 +267,7 @@ def _together(why: Sequence[str], waits_on: Mapping[str, str]) -> list[str]:
 
 
 def collapse_remarks(remarks: Sequence[str]) -> list[str]:
-    """Remarks of one kind (`owner not set: …`) as one line from the third on; the JSON has them all."""
+    """Merge three or more remarks with the same prefix into one line. The JSON output lists all."""
     kinds: dict[str, list[str]] = {}
     for remark in remarks:
         kinds.setdefault(split_remark(remark)[0], []).append(remark)
@@ -284,7 +293,7 @@ def _ago(seconds: int) -> str:
 
 
 def as_json(status: MeshStatus) -> Json:
-    """The same for programs: version 1 of schemas/status.json."""
+    """Return the per-node part of version 1 of schemas/status.json."""
     return {
         "v": 1,
         "mesh": status.mesh,

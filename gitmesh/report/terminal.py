@@ -1,4 +1,4 @@
-"""Refusals for a person at a terminal, or for a log."""
+"""Renders refusals for a terminal or a log."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from gitmesh.report.safe import safe
 from gitmesh.report.wording import pluralize
 
 DEPLOYS = "nothing is deployed"
-"""What does not go on where a commit is refused."""
+"""The consequence of a refused commit, shown in the summary line."""
 
 
 def render(
     refusals: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool, effect: str = DEPLOYS
 ) -> str:
-    """Every refusal with its places and answers, and one line that counts them; empty for none.
+    """Render each refusal with its locations and fixes, then a summary. Return "" if there are none.
 
-    `files` are the bytes that were checked; `effect` says what does not go on until they are answered. The
-    same refusals give the same text (B10, B22).
+    `files` is the checked content, and `effect` states what the refusals block. The output is deterministic
+    (B10, B22).
     """
     found = locate_refusals(refusals, files)
     if not found:
@@ -31,7 +31,7 @@ def render(
 
 
 def render_warnings(warnings: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool) -> str:
-    """The same of what holds nothing up: each after an empty line, and no count."""
+    """Render warnings like refusals, each after a blank line and without a summary."""
     blocks = (
         "\n".join(_block(each, colour, "warning", "yellow")) for each in locate_refusals(warnings, files)
     )
@@ -39,7 +39,7 @@ def render_warnings(warnings: Iterable[Refusal], files: Mapping[str, bytes], *, 
 
 
 def summary(found: tuple[LocatedRefusal, ...], effect: str = DEPLOYS) -> str:
-    """How many refusals in how many files."""
+    """Return the line that counts the refusals and their files, and states their `effect`."""
     files = {each.place.file for each in found if each.place is not None}
     where = f" in {pluralize(len(files), 'file')}" if files else ""
     answered = "it is fixed" if len(found) == 1 else "they are fixed"

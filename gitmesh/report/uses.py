@@ -1,4 +1,4 @@
-"""Who uses whom in what is deployed, and what they lack without it. Pure."""
+"""The dependencies between deployed assignments, and the effects of losing them. Pure."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from gitmesh.report.wording import join_with_and
 
 
 class Use(Struct, frozen=True):
-    """`provider` answers a `requirement` of `consumer`. A `route` leads to its consumer, which runs on
-    without it; what is neither that nor `needed` to start only tells an address."""
+    """A `requirement` of `consumer` that `provider` satisfies.
+
+    `needed` means that the consumer cannot start without it. A `route` forwards traffic to the consumer,
+    which keeps running without it. Any other use only supplies an address.
+    """
 
     consumer: str
     requirement: str
@@ -23,7 +26,7 @@ class Use(Struct, frozen=True):
 
 
 def uses_of(declarations: Iterable[Declaration], record: Record) -> tuple[Use, ...]:
-    """Every use but of the vault, without which all that runs goes on."""
+    """Return all dependencies except those on the vault, which running services do not need."""
     specs = {id_: spec for each in declarations for id_, spec in each.assignments.items()}
     routes = {
         consumer.to
@@ -41,7 +44,7 @@ def uses_of(declarations: Iterable[Declaration], record: Record) -> tuple[Use, .
 
 
 def describe_losses(uses: Iterable[Use]) -> Iterator[str]:
-    """What their consumers are without, a clause for each kind: `gitea and umami have no database`."""
+    """Yield one clause per kind of lost requirement, such as `gitea and umami have no database`."""
     kinds: dict[str, dict[str, None]] = {}
     for each in uses:
         kinds.setdefault("" if each.route else each.requirement, {})[each.consumer] = None

@@ -1,4 +1,4 @@
-"""What became of a vendored catalogue: for a person, a pull request, a program (`schemas/vendored.json`)."""
+"""Renders a catalogue update as text, Markdown or JSON (`schemas/vendored.json`)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gitmesh.report.safe import safe
 
 
 class VendorResult(Struct, frozen=True):
-    """A catalogue's move from the commit `was` (None: it is new) to `commit`; `diff` lacks `left` lines."""
+    """A catalogue's update from commit `was` (None if new) to `commit`. `diff` omits `left` lines."""
 
     name: str
     remote: str
@@ -22,28 +22,28 @@ class VendorResult(Struct, frozen=True):
     commit: str
     sha256: str
     changes: Sequence[tuple[str, str]]
-    """Each path of the mesh repo that differs, and what becomes of it."""
+    """The path and action of each changed file in the mesh repository."""
     diff: Sequence[str]
     left: int
     planned: MeshPlan | None = None
-    """What this move alone does to the nodes; None where the mesh is refused before or after it."""
+    """The plan of this update alone, or None if the mesh is refused before or after it."""
     record: str = ""
 
 
 def heading(moved: VendorResult) -> str:
-    """From where to where, in one line."""
+    """Return a line with the catalogue's name, old and new commits, and remote."""
     was = f"{moved.was[:12]} -> " if moved.was else ""
     return f"catalogue {moved.name}: {was}{moved.commit[:12]} of {moved.remote}"
 
 
 def as_text(moved: VendorResult) -> str:
-    """The diff, from where to where, and the plan."""
+    """Render the diff, the heading and the plan."""
     planned = "" if moved.planned is None else f"\n{plan.as_text(moved.planned, moved.record)}"
     return "\n".join((*map(safe, moved.diff), *_left(moved), safe(heading(moved)))) + "\n" + planned
 
 
 def as_markdown(moved: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
-    """What a bot says in its pull request; `files` are those after the move, which `refusals` speak of."""
+    """Render a pull request description. `files` is the updated content to which `refusals` refer."""
     body = "\n".join(map(safe, moved.diff))
     fence = markdown.fence_for(body)
     lines = [
@@ -64,7 +64,7 @@ def _left(moved: VendorResult) -> list[str]:
 
 
 def as_json(moved: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
-    """The same for programs, as one line: version 1."""
+    """Return the update as one line of JSON, in version 1 of the schema."""
     result: dict[str, Json] = {
         "v": 1,
         "result": "refused" if refusals else "resolved",

@@ -1,4 +1,4 @@
-"""What the loss of a node would mean, by the record and who uses whom. Pure."""
+"""Computes the effects of losing a node, from the record and the dependencies. Pure."""
 
 from __future__ import annotations
 
@@ -18,17 +18,16 @@ _SEATS = {
     _GIT: "deploys and reports need the git host; nodes keep running their last accepted deploy",
     _CONTROLLER: "renewals need the controller, as do deploys that no hook or workflow runs",
 }
-"""What waits without the holder of a seat."""
+"""The operations that are blocked without each seat's holder."""
 _FIRST = {
     _GIT: "# first restore the repository from a backup: a clone lacks the vault's secrets",
     _CONTROLLER: "# the controller needs a new key: docs/how-to/lost-keys.md",
 }
-"""What no command of a clone does."""
+"""The recovery steps that no command in a clone can perform, by seat."""
 
 
 class UnreplicatedData(Struct, frozen=True):
-    """Data of an assignment's requirement that the mesh has no copy of: a directory, or what a provider
-    made."""
+    """A requirement's directory or provider resource, of which the mesh has no copy."""
 
     assignment: str
     requirement: str
@@ -37,8 +36,11 @@ class UnreplicatedData(Struct, frozen=True):
 
 
 class Loss(Struct, frozen=True):
-    """Without `node`: the assignments that `stop`, the uses that others `lack` then, the `seats` that nobody
-    serves, and what is `kept` there alone. `to` is a node that could take its assignments."""
+    """The effects of losing `node`.
+
+    `stop` lists its assignments, `lack` the broken dependencies of other assignments, `seats` its seats, and
+    `kept` the data stored only there. `to` is a node that could take over its assignments.
+    """
 
     node: str
     stop: Sequence[str]
@@ -49,11 +51,11 @@ class Loss(Struct, frozen=True):
 
 
 def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]) -> Loss:
-    """What the loss of one of `nodes` means."""
+    """Return the effects of losing `node`, which is one of `nodes`."""
     stop = sorted(id_ for id_ in record.assignments if node_of(id_) == node)
     seats = {seat: holder for seat, holder in record.holders.items() if holder in stop and seat in _SEATS}
     modules = {module_of(id_) for id_ in stop}
-    # A node has one assignment of a module at most.
+    # A node has at most one assignment per module.
     free = [each for each in nodes if not any(f"{module}@{each}" in record.assignments for module in modules)]
     kept = [each for each in _kept(node, record) if each.assignment != seats.get(_VAULT)]
     if _GIT in seats:
@@ -64,7 +66,7 @@ def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]
 
 
 def _lack(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
-    """Who lacks a provider that it needs serves nobody either."""
+    """Return the uses that break, directly or transitively, if the assignments in `stop` are lost."""
     served: dict[str, list[Use]] = {}
     for each in uses:
         served.setdefault(each.provider, []).append(each)
@@ -82,7 +84,7 @@ def _lack(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
 def _kept(node: str, record: Record) -> Iterator[UnreplicatedData]:
     for id_, entry in sorted(record.assignments.items()):
         for name, location in sorted(entry.places.items()):
-            # Until a commit says that it has moved, data is where it was.
+            # Data stays at its old location until a commit confirms the move.
             origin = entry.moving.get(name)
             if (origin.node if origin else node_of(id_)) == node:
                 yield UnreplicatedData(id_, name, origin.location if origin else location, directory=True)
@@ -98,12 +100,12 @@ def _kept(node: str, record: Record) -> Iterator[UnreplicatedData]:
 
 
 def elsewhere(loss: Loss) -> list[str]:
-    """The lines that bring its assignments to another node; one that begins with `#` is for a person."""
+    """Return the commands that move the lost node's assignments. `#` lines are manual steps."""
     moves = [each for each in loss.stop if each != loss.seats.get(_GIT)]
     if not moves:
         return []
     steps = [_FIRST[each] for each in _FIRST if each in loss.seats]
-    # Nothing that moves starts before its old node has said that it stopped, or is revoked.
+    # A moved service starts only after its old node reports that it stopped, or is revoked.
     steps.append(f"gitmesh node revoke {loss.node}")
     steps += [f"gitmesh move {each} {loss.to}" for each in moves]
     if _VAULT in loss.seats:
@@ -130,7 +132,7 @@ def elsewhere(loss: Loss) -> list[str]:
 
 
 def in_its_place(loss: Loss) -> list[str]:
-    """The same for another machine under its name."""
+    """Return the commands that replace the lost node under the same name. `#` lines are manual steps."""
     page = "docs/how-to/disaster-recovery.md#replace-a-node"
     if _VAULT in loss.seats:
         page = "docs/how-to/disaster-recovery.md#replace-the-genesis-node"
@@ -147,7 +149,7 @@ def in_its_place(loss: Loss) -> list[str]:
 
 
 def render(loss: Loss) -> str:
-    """As plain text."""
+    """Render the effects and recovery steps as plain text."""
     parts = {
         "services that stop": list(loss.stop),
         "affected services on other nodes": list(describe_losses(loss.lack)),
@@ -167,7 +169,7 @@ def render(loss: Loss) -> str:
 
 
 def as_json(loss: Loss) -> Json:
-    """The same for programs: version 1 of schemas/what-if.json."""
+    """Return the effects and recovery steps as version 1 of schemas/what-if.json."""
     return {
         "v": 1,
         "node": loss.node,

@@ -1,4 +1,4 @@
-"""Names and times as a sentence has them. Pure."""
+"""Formats times, lists and counts for messages. Pure."""
 
 from __future__ import annotations
 
@@ -6,28 +6,27 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 _LAST = 253402300799
-"""The last second that a date can say; a node may have signed any number."""
+"""The last second that `datetime` can represent. A node may have signed any number."""
 _MOST = 5
-"""So many are named, and the others counted."""
 
 
 def in_utc(seconds: int) -> str:
-    """A time as people read it."""
+    """Format a Unix time as `YYYY-MM-DD HH:MM UTC`."""
     return f"{datetime.fromtimestamp(min(max(seconds, 0), _LAST), UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def day_of(seconds: int) -> str:
-    """The day alone, in UTC."""
+    """Format a Unix time as its UTC date."""
     return in_utc(seconds).partition(" ")[0]
 
 
 def short_time(seconds: int, now: int) -> str:
-    """The same without the day, where that is today."""
+    """Format a Unix time in UTC, omitting the date if it is today."""
     return in_utc(seconds).removeprefix(day_of(now)).lstrip()
 
 
 def join_with_and(names: Iterable[str], most: int = _MOST) -> str:
-    """`a, b and c`, each once."""
+    """Join distinct names as `a, b and c`. A long list shows `most` names and counts the rest."""
     items = list(dict.fromkeys(names))
     if len(items) > most + 1:
         items[most:] = [f"{len(items) - most} more"]
@@ -35,5 +34,5 @@ def join_with_and(names: Iterable[str], most: int = _MOST) -> str:
 
 
 def pluralize(number: int, noun: str) -> str:
-    """`1 commit`, `2 commits`."""
+    """Return a count with its noun, such as `1 commit` or `2 commits`."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
