@@ -12,7 +12,6 @@ import time
 
 from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck
-from gitmesh.host.runtimes.podman_state import ProbeResult
 
 LIMIT = 5.0
 _LINE = 4096
@@ -42,12 +41,6 @@ def probe(check: HttpCheck | TcpCheck, address: str, limit: float = LIMIT) -> He
         return _unhealthy(f"port {check.port} did not respond within {limit:g} s")
     except OSError as wrong:
         return _unhealthy(f"port {check.port}: {wrong.strerror or 'the TLS connection failed'}")
-
-
-def still_responds(tried: ProbeResult) -> bool:
-    """Whether a port that answered before does so now."""
-    check = HttpCheck(tried.port, tried.path, tried.https) if tried.path else TcpCheck(tried.port)
-    return probe(check, tried.address).works
 
 
 def _ask(check: HttpCheck, connection: socket.socket, deadline: float) -> Health:

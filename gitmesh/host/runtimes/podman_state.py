@@ -114,7 +114,14 @@ class PodmanSnapshot(Struct, frozen=True):
         # Lazy, because a node without port checks does not need these modules.
         from concurrent.futures import ThreadPoolExecutor
 
-        from gitmesh.host.runtimes.container_probe import still_responds
+        from gitmesh.core.model.health import HttpCheck, TcpCheck
+        from gitmesh.host.runtimes.container_probe import probe
+
+        def still_responds(target: ProbeResult) -> bool:
+            check = (
+                HttpCheck(target.port, target.path, target.https) if target.path else TcpCheck(target.port)
+            )
+            return probe(check, target.address).works
 
         with ThreadPoolExecutor(AT_ONCE) as several:
             return all(several.map(still_responds, self.answered))
