@@ -45,7 +45,15 @@ from gitmesh.host.node.programs import (
     systemctl,
 )
 from gitmesh.host.runtimes import manual_changes, mounts, podman_state, subnets
-from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime, RuntimeFile
+from gitmesh.host.runtimes.base import (
+    APPLIED_SINCE_BOOT,
+    Runtime,
+    RuntimeFile,
+    file_path,
+    hosts_path,
+    text_file,
+    unit_of_job,
+)
 from gitmesh.host.runtimes.boot_secrets import keep_out_of_swap
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener, enter_container
 from gitmesh.host.runtimes.container_probe import listening_address, probe
@@ -57,13 +65,15 @@ from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_s
 from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_ended import TIMEOUT, failure_result
+from gitmesh.host.runtimes.jobs import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds
 from gitmesh.host.runtimes.nat_rules import NatClient, without_rules
+from gitmesh.host.runtimes.options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
-from gitmesh.host.runtimes.podman_files import file_sources, podman_files
 from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeResult
 from gitmesh.host.runtimes.port_forwarding import blocked_ports, firewall_drops, forwarded_ports
 from gitmesh.host.runtimes.units import (
+    BOOTED,
     MeshOwner,
     Printer,
     first_jobs,
@@ -71,6 +81,7 @@ from gitmesh.host.runtimes.units import (
     quadlet,
     started_before,
     systemd,
+    units_of,
 )
 
 _RELOADED = "run/gitmesh/reloaded"
@@ -122,8 +133,28 @@ class PodmanRuntime:
     # --- files -----------------------------------------------------------------------------------------
 
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
-        """As `Runtime.items`."""
-        return podman_files(self._owner, self._printer, self._declaration.addresses, filled)
+        """Return the assignment's units, its boot drop-in and each container's /etc/hosts, by path."""
+        items = {}
+        head = self._owner.head(filled.id)
+        units = list(units_of(self._owner, filled))
+        for unit in units:
+            path, text = self._printer(unit)
+            items[path] = text_file(head + text, unit.whose, mode=0o600 if unit.closed else 0o644)
+        root_only = {unit_of_job(name) for name, job in filled.jobs.items() if job.container.holds_login}
+        for path, text, job_name in job_files(self._owner, filled):
+            items[path] = text_file(head + text, job_name, mode=0o600 if job_name in root_only else 0o644)
+        started = [each.started for each in units if each.whose]
+        started += [path.rpartition("/")[2] for path in items if path.endswith(".timer")]
+        if started:
+            path = f"{BOOTED}/{self._owner.unit(filled.id)}.conf"
+            items[path] = text_file(f"{head}[Unit]\nWants={' '.join(started)}\n", "")
+        jobs = {
+            unit_of_job(name): job.container for name, job in filled.jobs.items() if job.spec.where == "like"
+        }
+        for name, container in (dict(filled.containers) | jobs).items():
+            hosts = _hosts_text(self._declaration.addresses, container.spec.in_host_network)
+            items[hosts_path(filled.id, name)] = text_file(hosts, name, applied=True)
+        return items
 
     def prepare(self) -> list[str]:
         """Mount unswappable memory for secrets, and return a warning if that fails."""
@@ -385,7 +416,8 @@ class PodmanRuntime:
             return
         try:
             outdated = mounts.stale_mounts(there.pid)
-            for path, source in file_sources(filled.id, container, filled.containers[container]).items():
+            sources = _file_mount_sources(filled.id, container, filled.containers[container])
+            for path, source in sources.items():
                 if path in outdated:
                     mounts.remount_file(there.pid, self._root.path / source, path)
         except OSError:
@@ -612,6 +644,22 @@ class PodmanRuntime:
             found = failed_lookups(lookups.values())
             self._nameless = {id_: found[each] for id_, each in lookups.items() if each in found}
         return self._nameless
+
+
+def _hosts_text(hosts: Mapping[str, str], in_host_network: bool) -> str:
+    """Return an /etc/hosts that lists the mesh's nodes.
+
+    Container names are resolved by podman's DNS. In the host network, a container has the node's hostname.
+    """
+    lines = ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback"]
+    lines += [f"127.0.1.1 {os.uname().nodename}"] if in_host_network else []
+    return "".join(f"{each}\n" for each in (*lines, *(f"{hosts[name]} {name}" for name in sorted(hosts))))
+
+
+def _file_mount_sources(assignment: str, unit: str, container: FilledContainer) -> dict[str, str]:
+    """Return the root-relative source of each individually mounted file, by container path."""
+    files = {path: file_path(assignment, unit, container, path) for path in single_files(container)}
+    return {"/etc/hosts": hosts_path(assignment, unit), **files} if has_mesh_hosts(container) else files
 
 
 def with_quadlet(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
