@@ -1,4 +1,4 @@
-"""A mesh whose operators approve, two of three, with the world's controller publishing."""
+"""Helpers for meshes in which two of three operators approve each change."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ADA, BOB, EVE = (SigningKey(bytes([number]) * 32) for number in (1, 2, 3))
 
 
 def appoint(world: World, operators: Iterable[Signer] = (ADA, BOB, EVE), threshold: int = 2) -> None:
-    """Merge a root in which these operators approve, signed by genesis's root key."""
+    """Push a root that makes `operators` the approvers, signed by the genesis root key."""
     root = world.trusted_root()
     role = Role(tuple(each.public_text for each in operators), threshold)
     following = replace(
@@ -42,7 +42,7 @@ def appoint(world: World, operators: Iterable[Signer] = (ADA, BOB, EVE), thresho
 
 
 def renew_root(world: World) -> None:
-    """Merge the next root, which says the same for longer."""
+    """Push a new root that only extends the expiry."""
     current = newest_root(open_tree(world.bare, "main").files)
     key = read_key(world.root("delphi") / ROOT_KEY, SigningKey)
     waits = with_signature(current, propose(current, successor_root(current, world.now)), key)
@@ -51,13 +51,13 @@ def renew_root(world: World) -> None:
 
 
 def operator(world: World, key: Signer, *, renew: bool = False, anew: bool = False) -> Operator:
-    """An operator on their own machine."""
+    """Return an operator with a separate cache."""
     cache = world.folder / f"operators/{key.public_text[8:16].replace('/', '_')}.git"
     return Operator(Origin(cache, world.origin, world.now), key, renew, anew)
 
 
 def approve(world: World, *keys: Signer, renew: bool = False, anew: bool = False) -> PendingApproval:
-    """Each signs in turn; the newest of what waits then."""
+    """Sign with each key in turn, and return the newest pending approval."""
     found: tuple[PendingApproval, ...] = ()
     for number, key in enumerate(keys):
         found = operator(world, key, renew=renew, anew=anew and not number).approve(yes)
@@ -65,27 +65,24 @@ def approve(world: World, *keys: Signer, renew: bool = False, anew: bool = False
 
 
 def yes(_: Proposal) -> bool:
-    """Whoever is asked agrees."""
     return True
 
 
 def waiting(world: World) -> Approval:
-    """The approval that waits on origin."""
     return read_approval(world.files(APPROVAL)["approval.json"])
 
 
 def standing(world: World) -> Approval:
-    """The approval that was published last."""
     return read_approval(world.deployed()["approval.json"])
 
 
 def read_approval(blob: bytes) -> Approval:
-    """What an approval says."""
+    """Decode an approval without verifying it."""
     return from_payload(Approval, read_unverified(blob, DocumentKind.APPROVAL).payload)
 
 
 def governed(folder: Path) -> World:
-    """A mesh that was deployed by a merge, handed to its operators, approved by two of them and deployed."""
+    """Deploy a new mesh, switch it to operator approval, and approve and deploy it again."""
     world = World.begin(folder)
     world.deploy()
     appoint(world)
@@ -95,7 +92,7 @@ def governed(folder: Path) -> World:
 
 
 def rebound(files: dict[str, bytes]) -> dict[str, str]:
-    """Bind athens' declaration anew in its slice and shard, among `files`; answers the digests of shards."""
+    """Update the digests above athens' declaration in `files`, and return the shard digests."""
     slice_ = json.loads(files["nodes/athens/slice.json"])
     slice_["declaration_sha256"] = canonical.digest(files["nodes/athens/declaration.json"])
     files["nodes/athens/slice.json"] = canonical.encode(slice_)
@@ -106,13 +103,13 @@ def rebound(files: dict[str, bytes]) -> dict[str, str]:
 
 
 def rename(world: World, name: str = "code.example.org") -> str:
-    """A merge that gives gitea another public name."""
+    """Change gitea's public name on main, and return the commit."""
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
     return world.commit_push(name)
 
 
 def publish(world: World, files: Mapping[str, bytes]) -> None:
-    """Publish these files as whoever holds the controller's place can."""
+    """Write `files` to every deploy ref, bypassing the controller."""
     for ref in ("refs/heads/deploy", WHOLE_REF):
         world.send(ref, files)
     for ref, held in small_refs(files).items():

@@ -1,4 +1,4 @@
-"""`gitmesh audit`: any kept deploy can be made again from its commit, and what can't is named."""
+"""`gitmesh audit` reproduces deploys from their commits and lists the files that differ."""
 
 from __future__ import annotations
 
@@ -24,18 +24,17 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 
 def audited(world: World, number: int = 0) -> AuditResult:
-    """An audit on somebody's own machine."""
     return audit(Origin(world.folder / "auditor.git", world.origin, world.now), number)
 
 
 def rename(world: World, name: str) -> str:
-    """A merge that gives gitea another public name."""
+    """Change gitea's public name on main, and return the commit."""
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
     return world.commit_push(name)
 
 
 def forge(world: World, changed: dict[str, bytes]) -> None:
-    """Sign other files as whoever holds the controller's key, where a merge approves: all digests fit."""
+    """Publish changed files with matching digests, signed by the controller key."""
     files = {**world.deployed(), **changed}
     shards = rebound(files)
     before = standing(world)
@@ -56,7 +55,6 @@ def forge(world: World, changed: dict[str, bytes]) -> None:
 
 
 def send(world: World, files: dict[str, bytes], *parents: str) -> None:
-    """Put the deploy branch to these files upon these commits."""
     cache = world.folder / "forger.git"
     init_bare(cache)
     git(cache, "fetch", "-q", world.origin, f"+{WHOLE_REF}:{WHOLE_REF}")
@@ -151,7 +149,7 @@ def test_row_33_a_rewritten_main_changes_no_approval_and_an_audit_says_so(tmp_pa
 
 
 def test_where_history_is_cut_its_own_record_is_used_and_it_is_said(tmp_path: Path) -> None:
-    """As an earlier release left it, which kept the last deploys alone."""
+    """Earlier releases kept only the most recent deploys."""
     world = World.begin(tmp_path)
     for _ in range(4):
         world.deploy(world.pass_time(DAY))

@@ -1,4 +1,4 @@
-"""A controller whose clock was wrong once: its mesh goes on as soon as the clock is right (S6, S7)."""
+"""A mesh recovers as soon as the controller's clock is corrected (S6, S7)."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def said(world: World) -> Deploy:
 
 
 def stale(world: World) -> set[str]:
-    """What the nodes refuse."""
+    """Pull on every node, and return the reasons for rejecting the deploy ("" if accepted)."""
     return {each.stale for each in world.round().values()}
 
 
 def older(_: object, __: object, counters: Any, ___: int) -> Any:
-    """How gitmesh 0.1.0 goes by the newest time that it saw."""
+    """Keep the newest time seen even if it is in the future, as 0.1.0 does."""
     return counters
 
 
@@ -57,7 +57,7 @@ def test_a_deploy_that_was_signed_in_a_year_to_come_is_taken_back(world: World) 
     rename(world, "a.example.org")
     world.deploy(world.now + YEAR)
     assert stale(world) == {""}
-    # With nothing new too: nobody has to notice.
+    # The controller corrects this even without a new commit.
     assert world.deploy().seq == 3
     assert (said(world).issued, said(world).expires) == (world.now, world.now + DEPLOY_LIFE)
     assert stale(world) == {""}
@@ -69,7 +69,7 @@ def test_a_deploy_that_was_signed_in_a_year_to_come_is_taken_back(world: World) 
 
 @pytest.mark.rule("S6")
 def test_nodes_of_an_older_release_go_on_too(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What they saw last is the least time for them, so that nothing newer may say less."""
+    """Nodes of 0.1.0 never accept a time before the newest that they have seen."""
     monkeypatch.setattr(verify, "discard_future_times", older)
     monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.1.0")
     rename(world, "a.example.org")
@@ -84,7 +84,7 @@ def test_nodes_of_an_older_release_go_on_too(world: World, monkeypatch: pytest.M
 
 @pytest.mark.rule("S6")
 def test_a_mesh_that_is_stuck_already_gets_out(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """gitmesh 0.1.0 signed by its clock alone, and kept what it had seen."""
+    """The 0.1.0 controller signed with its own clock but remembered the newest time seen."""
     monkeypatch.setattr(verify, "discard_future_times", older)
     monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.1.0")
     rename(world, "a.example.org")

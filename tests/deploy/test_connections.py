@@ -1,4 +1,4 @@
-"""What a deploy and the vault's pull have already, they do not connect for: each time is a login over ssh."""
+"""Deploys and vault pulls avoid redundant connections, because each costs an SSH login."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def connections(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The commands of git that reached a remote."""
+    """The git commands that contacted a remote."""
     seen: list[str] = []
 
     def run_git(arguments: Sequence[str], url: str, *more: Any) -> subprocess.CompletedProcess[str]:

@@ -1,4 +1,4 @@
-"""`gitmesh deploy` on a real origin: what it publishes, when it changes nothing, and what it never signs."""
+"""`gitmesh deploy` against a real origin: publishing, renewals, tampering and races."""
 
 from __future__ import annotations
 
@@ -59,29 +59,27 @@ def world(begun: World, tmp_path: Path) -> World:
 
 
 def payload(blob: bytes, kind: DocumentKind) -> dict[str, Json]:
-    """What a signed document says."""
     return read_unverified(blob, kind).payload
 
 
 def content(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """A deploy's files but the signed ones."""
     return {path: blob for path, blob in files.items() if path not in ("approval.json", "deploy.json")}
 
 
 def break_main(world: World) -> str:
-    """A merge that does not resolve: gitea loses its public name."""
+    """Push a commit that does not resolve, because gitea has no public name."""
     world.write("assignments/athens/gitea.yaml", "pins: {database: postgres@sparta}\n")
     return world.commit_push("gitea without a name")
 
 
 def mend_main(world: World) -> str:
-    """The merge after it."""
+    """Undo `break_main`."""
     said = "pins: {database: postgres@sparta}\nvalues: {web.name: git.example.org}\n"
     world.write("assignments/athens/gitea.yaml", said)
     return world.commit_push("gitea has its name again")
 
 
-# --- what is published ---------------------------------------------------------------------------------
+# --- Published files ---
 
 
 @pytest.mark.rule("B22")
@@ -160,7 +158,6 @@ def test_what_is_published_fits_its_schemas(world: World) -> None:
 
 
 def json_of(blob: bytes, kind: DocumentKind) -> bytes:
-    """The canonical payload of a signed document."""
     return canonical.encode(payload(blob, kind))
 
 
@@ -175,7 +172,7 @@ def test_a_node_that_has_not_enrolled_is_named_and_gets_no_ref(tmp_path: Path) -
     assert "refs/gitmesh/node/athens" in world.refs("refs/gitmesh/node")
 
 
-# --- what changes, and what does not -------------------------------------------------------------------
+# --- Ref updates ---
 
 
 @pytest.mark.smoke
@@ -233,13 +230,13 @@ def test_c100_a_removed_node_loses_its_ref_and_the_approval_names_it_no_more(wor
 
 
 def deeper(world: World, ref: str = BRANCH) -> list[str]:
-    """The deploys on the branch, newest first."""
+    """Return the subjects of the branch's commits, newest first."""
     return git(world.bare, "log", "--first-parent", "--format=%s", ref).splitlines()
 
 
 @pytest.mark.smoke
 def test_the_branch_is_only_ever_added_to(world: World) -> None:
-    """`keep` cuts nothing, so that a server that refuses what is no step forward takes every deploy."""
+    """`keep` does not truncate history, so servers that require fast-forwards accept every deploy."""
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
     world.edit("mesh.yaml", ["deploy"], {"branch": "deploy", "keep": 1})
     world.commit_push()
@@ -249,7 +246,7 @@ def test_the_branch_is_only_ever_added_to(world: World) -> None:
 
 
 def test_a_branch_that_an_earlier_release_cut_goes_on(world: World) -> None:
-    """What gitmesh 0.1.0 left of the history: a first commit that is no first deploy."""
+    """0.1.0 truncated the history, so the first commit need not be the first deploy."""
     world.deploy()
     world.deploy(world.pass_time(DAY))
     for ref in (BRANCH, WHOLE_REF):
@@ -285,7 +282,7 @@ def test_the_branch_can_be_renamed(world: World) -> None:
     assert world.pull("delphi").seq == 2, "the vault finds it too"
 
 
-# --- a main that does not resolve ----------------------------------------------------------------------
+# --- Invalid main ---
 
 
 @pytest.mark.smoke
@@ -332,35 +329,34 @@ def test_before_the_first_deploy_a_refused_main_publishes_nothing(world: World) 
     assert set(world.refs()) == {"refs/heads/main"}
 
 
-# --- what stands on origin is hostile ------------------------------------------------------------------
+# --- Tampered origin ---
 
 
 Change = Callable[[Mapping[str, bytes]], dict[str, bytes]]
 
 
 def with_another_key(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """A deploy's files with athens's secrets to be sealed to sparta's key."""
+    """Replace athens' sealing key with sparta's."""
     slices = {node: canonical.decode(files[f"nodes/{node}/slice.json"]) for node in ("athens", "sparta")}
     slices["athens"]["seal"] = slices["sparta"]["seal"]
     return {**files, "nodes/athens/slice.json": canonical.encode(slices["athens"])}
 
 
 def with_another_declaration(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """A deploy's files with another declaration for athens."""
+    """Empty athens' declaration."""
     declaration = canonical.decode(files["nodes/athens/declaration.json"])
     declaration["assignments"] = {}
     return {**files, "nodes/athens/declaration.json": canonical.encode(declaration)}
 
 
 def with_another_record(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """A deploy's files with gitea's identity changed in the record."""
+    """Change gitea's identity in the record."""
     record = canonical.decode(files["record.json"])
     record["assignments"]["gitea@athens"]["as"] = "someone_else"
     return {**files, "record.json": canonical.encode(record)}
 
 
 def without_a_record(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """A deploy's files without the record."""
     return {path: blob for path, blob in files.items() if path != "record.json"}
 
 
@@ -425,7 +421,7 @@ def test_where_the_record_was_removed_nothing_is_given_out_anew(world: World) ->
     assert world.refs() == before
 
 
-# --- killed and racing deploys -------------------------------------------------------------------------
+# --- Interrupted and concurrent deploys ---
 
 
 @pytest.mark.rule("S34")
@@ -455,7 +451,7 @@ def test_a_broken_cache_is_made_anew(world: World) -> None:
     objects = [each for each in (world.folder / "controller.git/objects").rglob("*") if each.is_file()]
     assert objects
     for each in objects:
-        # A new file, since this process may still have the old one mapped, and cut short it would end it.
+        # Replace the file: truncating a pack that is still mapped would crash this process.
         each.unlink()
         each.write_bytes(b"")
     assert (world.deploy().seq, world.deploy(world.pass_time(DAY)).seq) == (1, 2)
@@ -481,7 +477,7 @@ def test_c71_the_second_of_two_deploys_resolves_anew_upon_the_first(
         raise raised.value
 
     monkeypatch.setattr(publishing, "push", too_late)
-    # A clock that runs ahead, so that its documents are not the very same.
+    # A different time makes the two controllers sign different documents.
     late = world.deploy(world.now + 5)
     assert len(lost) == 1, "it did lose, and nothing was forced"
     assert (late.seq, late.pushed) == (2, ())
@@ -495,7 +491,7 @@ def test_c71_the_second_of_two_deploys_resolves_anew_upon_the_first(
 def test_c71_the_end_is_that_of_one_after_the_other(
     world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """The loser saw an older main: what it publishes then is what a deploy after the winner would."""
+    """The loser started from an older main and must not publish it."""
     world.deploy()
     push = transport.push
 

@@ -1,4 +1,4 @@
-"""A mesh that names a newer release: nodes are updated first, and none is left with what it can't read."""
+"""New formats are published only after every node runs a release that reads them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ REPORT = "refs/gitmesh/report/athens"
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh in the first formats, whose nodes have learnt of 0.2.0; athens still runs 0.1.0."""
+    """A mesh in the 0.1.0 formats that now specifies 0.2.0, while athens still runs 0.1.0."""
     world = World.begin(tmp_path)
     world.name_first_release()
     world.commit_push()
@@ -55,7 +55,7 @@ def world(tmp_path: Path) -> World:
 
 
 def report_old_release(world: World) -> None:
-    """athens says now that it runs 0.1.0."""
+    """Publish a current report in which athens runs 0.1.0."""
     report = from_payload(
         Report, read_unverified(world.files(REPORT)["report.json"], DocumentKind.REPORT).payload
     )
@@ -141,13 +141,13 @@ def test_what_stands_is_renewed_where_nobody_can_tell_what_nodes_run(world: Worl
     assert (done.seq, world.deployed()["record.json"]) == (3, before)
 
 
-# --- a mesh that stays in the first formats ------------------------------------------------------------
+# --- Meshes that keep the 0.1.0 formats ---
 
 MODULE = "modules/gitea/module.yaml"
 
 
 def begun(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) -> World:
-    """A deployed mesh with these files, whose mesh.yaml says that of its release."""
+    """Deploy a mesh with extra `files`, using `gitmesh` as the release line of mesh.yaml."""
     world = World.begin(folder)
     said = (world.mesh / "mesh.yaml").read_text()
     world.write("mesh.yaml", said.replace(f"gitmesh: '{__version__}'\n", gitmesh))
@@ -162,7 +162,7 @@ def begun(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) ->
 
 
 def refused(world: World) -> Refusal:
-    """What `gitmesh check` refuses main for, and a deploy with it."""
+    """Return the only refusal of main, asserting that check and deploy agree."""
     (refusal,) = open_mesh(world.mesh).resolve()[1]
     assert world.deploy().refusals == (refusal,)
     return refusal
@@ -170,7 +170,6 @@ def refused(world: World) -> Refusal:
 
 @pytest.mark.rule("G8")
 def test_a_database_that_is_gone_begins_anew_once_nodes_can_hear_it(tmp_path: Path) -> None:
-    """What status says to do tells what has to be done first."""
     world = begun(tmp_path, "gitmesh: '0.1.0'\n")
     anew = ["assign", "gitea", "athens", "--fresh", "database", "--repo", str(world.mesh)]
     done = CliRunner().invoke(cli, anew)
@@ -193,7 +192,7 @@ def test_a_database_that_is_gone_begins_anew_once_nodes_can_hear_it(tmp_path: Pa
 def test_another_major_version_of_a_database_is_refused_before_the_merge(
     tmp_path: Path, upgrade: str
 ) -> None:
-    """What ran before is in the declarations, and which data its makers' image reads is known."""
+    """The previous version comes from the declarations, and the official image's policy is built in."""
     path = "modules/postgres/module.yaml"
     module = (PROJECT / "mesh-repo-template" / path).read_text()
     old = module.replace("    upgrade: {major: manual}\n", "")
@@ -215,7 +214,7 @@ def test_another_major_version_of_a_database_is_refused_before_the_merge(
 
 
 def run(world: World, answer: str) -> None:
-    """Do in the mesh's repository what an answer of a refusal says."""
+    """Run a shell command in the clone."""
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     subprocess.run(["bash", "-c", answer], cwd=world.mesh, check=True, env={**os.environ, "PATH": path})
 
@@ -229,7 +228,7 @@ def all_are_made_again(world: World) -> None:
 @pytest.mark.rule("G8", "D7")
 @pytest.mark.parametrize("named", ["", "gitmesh: '0.1.0'  # as the nodes\n"], ids=["no release", "0.1.0"])
 def test_the_key_of_an_applications_data_is_lost_by_no_rename(tmp_path: Path, named: str) -> None:
-    """The record has no key of it there, and what stands tells all the same."""
+    """The old record lists no secrets, so the check relies on the current deploy."""
     world = begun(tmp_path, named)
     world.round()
     value = opened(world, "athens", "gitea@athens.key")
@@ -259,7 +258,7 @@ def test_the_key_of_an_applications_data_is_lost_by_no_rename(tmp_path: Path, na
 
 
 def test_a_mesh_that_names_the_first_release_gets_no_key_that_it_lacked(tmp_path: Path) -> None:
-    """By that release's own schema, which takes no unknown key."""
+    """The 0.1.0 schema rejects unknown keys."""
     schema = json.loads(Path(__file__).with_name("declaration-0.1.0.json").read_text())
     world = World.begin(tmp_path)
     world.name_first_release()

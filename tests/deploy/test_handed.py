@@ -1,4 +1,4 @@
-"""Handed values on the deploy branch: as they stand on main, named by an approved slice, and nowhere else."""
+"""Supplied secrets are copied unchanged to the deploy branch if an approved slice names them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PLACE = f"handed/{TOKEN}.yaml"
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh whose gitea has a token that an operator handed over, deployed."""
+    """A deployed mesh in which an operator supplied gitea's token."""
     world = World.begin(tmp_path)
     said = {"module": "secret", "source": "operator"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
@@ -31,7 +31,7 @@ def world(tmp_path: Path) -> World:
 
 
 def break_main(world: World) -> None:
-    """A merge that does not resolve."""
+    """Push a commit that does not resolve."""
     world.write("assignments/athens/gitea.yaml", "values: {}\n")
     world.commit_push("broken")
 

@@ -1,4 +1,4 @@
-"""A consumer that works with its new provider has left the old one: its node says so, all resolve by it."""
+"""A consumer leaves its old provider once its node reports that the new one works."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def pinned(world: World, provider: str, more: str = "") -> None:
 
 
 def reports(world: World, node: str, works: bool = True) -> None:
-    """A pull of the node, which then says that all it runs does what it is to do."""
+    """Pull on `node`. If `works`, rewrite its report so that gitea is running."""
     world.pull(node)
     ref = f"refs/gitmesh/report/{node}"
     said = from_payload(Report, read_unverified(world.files(ref)["report.json"], DocumentKind.REPORT).payload)
@@ -53,7 +53,6 @@ def confirmed(world: World) -> tuple[str, ...] | None:
 
 
 def all_are_made_again(world: World) -> None:
-    """Every deploy, by somebody who asks no node."""
     for seq in range(1, world.deploy().seq + 1):
         found = audit(Origin(world.folder / "auditor.git", world.origin, world.now), seq)
         assert (found.differs, found.own_record) == ((), False), seq
@@ -61,7 +60,7 @@ def all_are_made_again(world: World) -> None:
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """gitea has moved from PostgreSQL on sparta to the one on delphi, and its data with it."""
+    """A mesh in which gitea's database moved from sparta to delphi."""
     world = World.begin(tmp_path)
     world.write("assignments/delphi/postgres.yaml", "")
     world.commit_push()
@@ -79,7 +78,7 @@ def test_one_that_works_with_its_new_provider_has_left_the_old_one(world: World)
 
     reports(world, "athens")
     assert (world.deploy().seq, confirmed(world)) == (3, (DATABASE,))
-    # What a person checks with, as soon as it is fetched.
+    # An operator's clone sees the confirmation after a fetch.
     git(world.mesh, "fetch", "-q")
     assert last_record(world.mesh)[0].orphans == {"o1": OLD}
 
@@ -144,7 +143,7 @@ def test_operators_and_the_controller_come_to_the_same_bytes(world: World) -> No
     approve(world, ADA, BOB)
     assert world.deploy().held is None
     reports(world, "athens")
-    # Nothing is learnt while somebody's signature waits, or the next one would see another content.
+    # No confirmation is added while an approval is pending, or signers would see different content.
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "git.example.net")
     world.commit_push()
     approve(world, ADA)

@@ -1,4 +1,4 @@
-"""MariaDB migrates its data by itself, with no way back: a commit has to say that this is meant (G8)."""
+"""MariaDB migrates data irreversibly, so a commit must confirm a new release series (G8)."""
 
 from __future__ import annotations
 

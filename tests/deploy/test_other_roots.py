@@ -1,4 +1,4 @@
-"""A git host that shows people another history of roots, under which everything else there fits."""
+"""A git host that replaces the whole chain of trust roots is detected."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def world(approved: World, tmp_path: Path) -> World:
 
 
 def forge(world: World) -> None:
-    """Put roots on main that the git host signed: first its own, then one that names the operators too."""
+    """Push two roots signed by the git host. The second also lists the operators."""
     root = world.trusted_root()
     own = Role((HOST.public_text,), 1)
     roles = replace(root.roles, root=own, approver=own, deployer=DeployerRole((HOST.public_text,)))
@@ -70,7 +70,7 @@ def test_a_clone_that_saw_the_first_root_goes_on_from_it(world: World, command: 
         done = CliRunner().invoke(cli, [*arguments, "--repo", str(world.mesh)], input="GMCANARY value")
         return done.exit_code, done.output + done.stderr
 
-    assert run("trust", "roots", "--threshold", "1")[0] == 0  # the first that is asked of the root here
+    assert run("trust", "roots", "--threshold", "1")[0] == 0  # pins the root in this clone
     forge(world)
     code, said = run(*command)
     assert code == 1 and "differs from the one seen earlier" in said, said

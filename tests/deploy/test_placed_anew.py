@@ -1,4 +1,4 @@
-"""A directory that was moved on its own machine has arrived once its assignment works there (G8)."""
+"""A directory move within a node is confirmed once the assignment runs there (G8)."""
 
 import re
 
@@ -38,7 +38,7 @@ def test_its_next_move_names_where_it_really_lies(tmp_path, lies_at):
     deploy(world)
     entry = last_record(world.mesh)[0].of("notes@sparta")
     assert entry.moving == {"data": DataOrigin("athens", f"/{SECOND}")}
-    # Until athens says that it arrived, no deploy knows whether it still lies where it began.
+    # Until athens confirms the move, the data may still be in its first location.
     doubted = {"data": (DataOrigin("athens", f"/{FIRST}"),)} if lies_at == FIRST else {}
     assert entry.unconfirmed == doubted
     world.pull("athens")

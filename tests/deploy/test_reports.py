@@ -1,4 +1,4 @@
-"""Which nodes have said that they were shown a deploy: what `gitmesh approve --wait` waits for."""
+"""The node acknowledgements that `gitmesh approve --wait` waits for."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ REPORT = "refs/gitmesh/report/athens"
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh of operators whose every node reported deploy 2, and whose deploy 3 nobody has seen."""
+    """A mesh whose nodes reported deploy 2, with an approved but unpublished change."""
     world = governed(tmp_path)
     world.round()
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
@@ -33,14 +33,13 @@ def world(tmp_path: Path) -> World:
 
 
 def listen(world: World, since: int = 0) -> Acknowledgements:
-    """Who has seen the approval that waits, from an operator's machine."""
     return fetch_acknowledgements(
         Origin(world.folder / "listener.git", world.origin, world.now), waiting(world), since
     )
 
 
 def rewrite(world: World, **said: Any) -> None:
-    """A report that athens signed, saying something else."""
+    """Change fields of athens' report and sign it again."""
     blob = world.files(REPORT)["report.json"]
     report = from_payload(Report, read_unverified(blob, DocumentKind.REPORT).payload)
     changed = replace(report, **said)

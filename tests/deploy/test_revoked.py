@@ -1,4 +1,4 @@
-"""A node that is revoked: no deploy is blocked, nothing moves, and what it says counts no more (G14)."""
+"""Revoking a node blocks no deploy, moves nothing, and invalidates its messages (G14)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gitmesh.trust.declaration_bytes import declaration_blob
 
 
 def deployed(files: Mapping[str, bytes], record: Record) -> tuple[Record, dict[str, bytes], dict[str, Json]]:
-    """The record, the declarations' bytes and the slices that a commit gives; it is not refused."""
+    """Resolve valid files, and return the record, encoded declarations and slices."""
     mesh, refusals = load(files)
     resolution = resolve(mesh, record)
     assert sort_refusals([*refusals, *resolution.refusals]) == ()
@@ -28,7 +28,7 @@ def deployed(files: Mapping[str, bytes], record: Record) -> tuple[Record, dict[s
 
 
 def files_of(folder: Path) -> dict[str, bytes]:
-    """The example mesh, with an application on sparta that umami on athens answers."""
+    """Return the example mesh with a second gitea on delphi."""
     files = {
         str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*.*") if each.is_file()
     }

@@ -1,4 +1,4 @@
-"""A module's change reaches the nodes with the rollout's label, and the rest by their signed word (G16)."""
+"""A module change reaches the canary nodes first, and the rest after their signed reports (G16)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ containers:
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """web on athens, which comes first, and on sparta; both run it."""
+    """A mesh that runs `web` on the canary athens and on sparta."""
     world = World.begin(tmp_path)
     greet(world, "hello")
     for node in ("athens", "sparta"):
@@ -66,7 +66,7 @@ def test_the_rest_follows_once_it_has_worked_for_long_enough(world: World) -> No
     world.pass_time(599)
     world.round()
     assert world.deploy().rollout == begun, "not long enough yet"
-    # A main that does not resolve releases nobody, and stops no release.
+    # An invalid main neither ends the rollout early nor blocks it.
     world.write("assignments/athens/nothing.yaml", "")
     world.commit_push()
     again = world.deploy()
@@ -98,7 +98,7 @@ def test_a_newer_change_begins_anew_and_another_nodes_word_does_not_count(world:
     report = world.files("refs/gitmesh/report/sparta")
     world.send("refs/gitmesh/report/athens", report)
     assert world.deploy().rollout == done.rollout
-    # Without a rollout in mesh.yaml everybody goes on at once.
+    # Without `rollout` in mesh.yaml, all nodes update immediately.
     mesh = world.mesh / "mesh.yaml"
     mesh.write_bytes(drop(mesh.read_bytes(), ["rollout"]))
     greet(world, "good night")

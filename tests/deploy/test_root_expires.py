@@ -1,4 +1,4 @@
-"""A root that expires: nothing is published under it, and the next one mends everything (S14)."""
+"""An expired root blocks publishing until it is renewed (S14)."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 
 def settled(world: World) -> bool:
-    """Whether every node takes what stands."""
+    """Pull on every node, and return whether all accept the current deploy."""
     return {each.stale for each in world.round().values()} == {""}
 
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh that was deployed, and whose root expired since."""
+    """A deployed mesh whose root has expired."""
     world = World.begin(tmp_path)
     world.deploy()
     world.round()

@@ -1,6 +1,6 @@
-"""Two controllers race for the deploy branch, again and again, each a program of its own (S34).
+"""Two controller processes repeatedly race for the deploy branch (S34).
 
-`GITMESH_RACES=2000` lets them race so often, as `./dev soak` does.
+`GITMESH_RACES` sets the number of rounds. `./dev soak` uses 2000.
 """
 
 from __future__ import annotations
@@ -24,13 +24,12 @@ from gitmesh.trust.documents import WHOLE_REF
 from tests.world import DAY, World
 
 RACES = int(os.environ.get("GITMESH_RACES", "48"))
-"""Rounds; in each, both controllers begin at once."""
 CHANGES, KILLS = 4, 6
-"""In every so-manieth round main has changed, and in every so-manieth one of them is killed on its way."""
+"""The intervals, in rounds, at which main changes and a controller is killed."""
 
 
 class Contender:
-    """A controller in a program of its own, with a cache of its own; it deploys each time it is told to."""
+    """A controller with its own process and cache, which deploys on request."""
 
     def __init__(self, world: World, number: int) -> None:
         self._told, tell = os.pipe()
@@ -42,7 +41,7 @@ class Contender:
             try:
                 self._work(world, world.folder / f"contender{number}.git")
             except BaseException:
-                # Where the test fails, its output says what this one died of.
+                # Show the cause of the crash in the test's output.
                 os.write(2, traceback.format_exc().encode())
             finally:
                 os._exit(1)
@@ -59,17 +58,17 @@ class Contender:
             os.write(self._say, f"{said}\n".encode())
 
     def begin(self, now: int) -> None:
-        """Let it deploy."""
+        """Start a deploy."""
         self._tell.write(f"{now}\n")
         self._tell.flush()
 
     def ended(self) -> int | None:
-        """The number of the deploy that it says stands; -1 where it lost each time, None where killed."""
+        """Wait for the deploy and return its number, -1 if it lost every attempt, or None if killed."""
         line = self._hear.readline()
         return int(line) if line else None
 
     def end(self) -> None:
-        """Let it go, or bury it."""
+        """Kill and reap the process."""
         self._tell.close()
         self._hear.close()
         os.kill(self.pid, signal.SIGKILL)
@@ -77,14 +76,13 @@ class Contender:
 
 
 def head(world: World) -> tuple[int, str, str]:
-    """The number of the deploy that stands, the digest it names before it, and its own."""
+    """Return the current deploy's number, its predecessor's digest and its own digest."""
     payload = b64decode(json.loads(world.files("refs/gitmesh/fresh")["deploy.json"])["payload"])
     said = json.loads(payload)
     return said["seq"], said["prev"], canonical.digest(payload)
 
 
 def whole(world: World) -> bool:
-    """Whether every ref has what the branch has, whoever wrote it."""
     branch = world.deployed()
     refs = {ref: world.files(ref) for ref in world.refs("refs/gitmesh") if ref != WHOLE_REF}
     return branch == world.files(WHOLE_REF) and refs == small_refs(branch)
@@ -120,13 +118,13 @@ def race(
     kill: Callable[[Contender, random.Random], None] | None,
     chance: random.Random,
 ) -> int:
-    """One round: a renewal is due, and main may have changed. The number of the deploy that stands then."""
+    """Race both controllers for a due renewal, and return the resulting deploy number."""
     seq, _, digest = head(world)
     world.pass_time(DAY + 1)
     if number % CHANGES == 0:
         world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"git{number}.example.org")
         world.commit_push()
-    # Their clocks differ, so that no two of their documents are the very same.
+    # Different times make the controllers sign different documents.
     for late, each in enumerate(both):
         each.begin(world.now + late)
     if kill is not None:

@@ -1,4 +1,4 @@
-"""What a controller has seen of its origin: nothing older is built upon, unless an operator says why."""
+"""A controller rejects a rolled-back origin unless it runs with `--restored`."""
 
 from __future__ import annotations
 
@@ -52,19 +52,17 @@ def world(deployed: World, tmp_path: Path) -> World:
 
 
 def everything(world: World) -> dict[str, dict[str, bytes]]:
-    """Every ref of the controller's, with its files."""
+    """Return the files of every ref that the controller writes."""
     refs = [BRANCH, *(ref for ref in world.refs("refs/gitmesh") if "/sealed/" not in ref)]
     return {ref: world.files(ref) for ref in refs}
 
 
 def put_back(world: World, refs: Mapping[str, Mapping[str, bytes]]) -> None:
-    """Show the state of before, as a hostile host would, and a backup does."""
     for ref, files in refs.items():
         world.send(ref, files)
 
 
 def number(world: World, kind: DocumentKind) -> int:
-    """The number of the approval or the deploy that stands."""
     seq = read_unverified(world.deployed()[f"{kind}.json"], kind).payload["seq"]
     assert isinstance(seq, int)
     return seq
@@ -218,7 +216,7 @@ def test_counters_that_are_damaged_are_named(world: World) -> None:
 
 
 class Killed(BaseException):
-    """The machine stops."""
+    """A simulated power failure."""
 
 
 @pytest.mark.rule("S41")
@@ -249,7 +247,7 @@ def test_row_41_killed_at_any_write_of_what_was_seen_it_is_newer_or_as_it_was(
 
 
 def run_up(world: World) -> None:
-    """A thief with the controller's key publishes the last numbers there are, and every node takes them."""
+    """Use the controller key to make every node accept the largest sequence number."""
     stolen, root = world.controller().key, world.trusted_root()
     files, keys = world.deployed(), verifying_keys([stolen.public_text])
     approval, _ = read_signed(Approval, files["approval.json"], root.mesh, keys)
@@ -306,7 +304,7 @@ def test_a_merge_that_breaks_a_root_renews_what_stands_and_is_refused(world: Wor
 @pytest.mark.rule("G5")
 @pytest.mark.parametrize("kept", [True, False])
 def test_so_does_a_revert_of_the_newest_root(world: World, kept: bool) -> None:
-    """Also where the controller keeps nothing, as a hosted runner does."""
+    """This includes stateless controllers, such as hosted runners."""
     root, key = world.trusted_root(), read_key(world.root("delphi") / ROOT_KEY, SigningKey)
     second = sign_root(replace(root, version=2, issued=world.now), [key])
     (world.mesh / "trust/2.root.json").write_bytes(second)

@@ -1,4 +1,4 @@
-"""Two pull requests that resolve alone and not together: both are merged, and nothing that runs changes."""
+"""Merging two pull requests that are valid only separately leaves services unchanged."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NAMED = "pins: {database: postgres@sparta}\nvalues: {web.name: two.example.org}\
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh that runs."""
+    """A deployed mesh whose nodes have pulled."""
     world = World.begin(tmp_path)
     world.deploy()
     world.round()
@@ -29,12 +29,12 @@ def world(tmp_path: Path) -> World:
 
 
 def run(world: World, *arguments: str) -> Result:
-    """A command in the operator's clone."""
+    """Run gitmesh in the operator's clone."""
     return CliRunner().invoke(cli, [*arguments, "--repo", str(world.mesh)])
 
 
 def propose(world: World, branch: str, node: str) -> None:
-    """A pull request: a feed reader on `node`, under a name that nobody has on main."""
+    """Create a branch that assigns miniflux to `node`, always with the same public name."""
     git(world.mesh, "checkout", "-q", "-b", branch, "main")
     world.write(f"assignments/{node}/miniflux.yaml", NAMED)
     git(world.mesh, "add", "-A")
@@ -43,7 +43,7 @@ def propose(world: World, branch: str, node: str) -> None:
 
 
 def trees(world: World) -> dict[str, dict[str, bytes]]:
-    """By node every file of what it runs."""
+    """Return the generated files and secrets of each node."""
     return {
         node: {
             str(each.relative_to(world.root(node))): each.read_bytes()

@@ -1,7 +1,6 @@
-"""A mesh whose provider is a real server, and whose machines die at any moment and come back.
+"""A mesh with a real database server, whose nodes crash and reboot at random.
 
-An application on athens has a login at the server, which is what sparta runs. What no folder can do is to run
-containers: `Started` stands for them. All else is as it is on machines.
+An application on athens logs in to the server of sparta. Only containers are simulated.
 """
 
 from __future__ import annotations
@@ -33,19 +32,19 @@ from tests.host.test_served_modules import with_a_wiki
 from tests.world import NODES, World
 
 PULLS = 200
-"""So many a rotation may take, of which many are killed."""
+"""The limit per rotation, including killed pulls."""
 OPERATIONS = 60
-"""A pull dies at one of so many, if it has as many."""
+"""The range of file operations in which a pull may be killed."""
 APP = "ledger@athens"
 LOGIN = f"{APP}.store"
 RUNS = "srv/runs"
-"""What runs on a node, whoever started it."""
+"""The folder that records a node's running containers."""
 _FILE = f"{SECRETS}/{APP}/ledger/run/secrets/store"
 
 
 @dataclass(frozen=True)
 class Kind:
-    """A provider as the mesh has it: its module, what it gives, its administrator's secret and its ports."""
+    """A provider's module, contract, fields, administrator secret and ports."""
 
     module: str
     contract: str
@@ -60,32 +59,31 @@ KINDS = {
     "redis": Kind("redis", "redis", ("prefix", "db"), "admin", ("tcp",)),
     "amqp": Kind("rabbitmq", "amqp-vhost", ("vhost",), "admin", ("amqp", "api")),
 }
-"""By the check of their contracts."""
+"""The providers, by their contract's credential check."""
 
 
 class Dying(Protocol):
-    """What runs on sparta."""
+    """The server on sparta."""
 
     def start(self) -> None:
-        """Go on with what there is, and return when it is ready."""
+        """Start on the existing data and wait until ready."""
 
     def die(self) -> None:
-        """End at once."""
+        """Stop immediately."""
 
 
 class Killed(BaseException):
-    """The machine lost its power; nothing catches it."""
+    """A simulated power failure, which gitmesh does not catch."""
 
 
 def _begins(root: RootDir, consumer: Path) -> None:
-    """Start the application's container: it reads its file, and has that in memory until it starts again."""
+    """Copy the credential to `consumer`, like a container that reads it only at startup."""
     said = json.loads(root.read(_FILE))
     hand_over(Credential("a", said["user"], Secret(said["password"])), consumer)
 
 
 class Started(OutsideRuntime):
-    """The containers of a node, which go on when a pull is killed. The application's own memory is the file
-    `consumer`."""
+    """Containers that outlive a killed pull. The file `consumer` is the application's memory."""
 
     def __init__(self, root: RootDir, consumer: Path) -> None:
         (root.path / RUNS).mkdir(parents=True, exist_ok=True)
@@ -100,9 +98,9 @@ class Started(OutsideRuntime):
 
 @dataclass
 class Mortal:
-    """The mesh, its `server` of a `kind`, and what the application has in memory: `consumer`.
+    """A mesh, its server, and the `consumer` file with the credential that the application uses.
 
-    `killed` and `rebooted` count by node the pulls that died, and those after which the machine began anew.
+    `killed` and `rebooted` count killed pulls and power failures by node.
     """
 
     world: World
@@ -132,7 +130,7 @@ class Mortal:
         self.deploys("an application and its store")
 
     def _application(self) -> str:
-        """A module whose container reads everything of its store in one file."""
+        """Return a module whose container reads all connection details from one file."""
         names = ("host", "port", *self.kind.fields, "user", "password")
         file = json.dumps({name: f"${{store:{name}}}" for name in names})
         return json.dumps({
@@ -145,7 +143,7 @@ class Mortal:
             }},
         })  # fmt: skip
 
-    # --- what happens ----------------------------------------------------------------------------------
+    # --- Events ---
 
     def deploys(self, why: str) -> None:
         """Commit everything, and deploy it."""
@@ -154,12 +152,12 @@ class Mortal:
         assert not done.refusals, done.refusals
 
     def pull(self, node: str) -> None:
-        """A pull of the node, which boots first where it was off."""
+        """Pull on the node, booting it first if it is off."""
         self._wake(node)
         self.world.pull(node, self.world.pass_time(60))
 
     def dies(self, node: str) -> None:
-        """Its pull is killed at some operation, if that comes so far; at times with all of the machine."""
+        """Kill a pull at a random operation, sometimes together with the whole machine."""
         left = self.chance.randrange(1, OPERATIONS)
         with_it = self.chance.randrange(4) == 0
         self._wake(node)
@@ -178,7 +176,7 @@ class Mortal:
                 self._ends(node)
 
     def _ends(self, node: str) -> None:
-        """The machine loses its power, and with it all that it runs and has in memory."""
+        """Cut the node's power, which stops its processes and clears /run."""
         self.rebooted[node] += 1
         self.off.add(node)
         if node == "sparta":
@@ -188,7 +186,7 @@ class Mortal:
         shutil.rmtree(self.world.root(node) / "run", ignore_errors=True)
 
     def _wake(self, node: str) -> None:
-        """Boot, where it was off: secrets are put back, then its containers start as they were."""
+        """Boot the node if it is off: restore its secrets, then start its containers."""
         if node not in self.off:
             return
         self.off.remove(node)
@@ -201,9 +199,9 @@ class Mortal:
                 _begins(its, self.consumer)
 
     def rotates(self, generation: int) -> None:
-        """A rotation of the login, and each second time of its provider's administrator.
+        """Rotate the login and, in odd generations, the administrator password.
 
-        Any node may die; the reader's and the provider's in turn pull so seldom that the others go on alone.
+        Any node may crash. Reader and provider take turns pulling rarely, so that the others run ahead.
         """
         asked = [LOGIN, *([f"{self._provider}.{self.kind.admin}"] if generation % 2 else [])]
         before = {secret: self.version(secret) for secret in asked}
@@ -220,7 +218,7 @@ class Mortal:
         raise AssertionError(f"generation {generation} does not end: {self._why()}")
 
     def settles(self) -> None:
-        """Pulls without a fault, until every secret is at rest and the application runs."""
+        """Pull without faults until all rotations finish and the application runs."""
         for _ in range(PULLS // len(NODES)):
             for node in NODES:
                 self.pull(node)
@@ -232,30 +230,30 @@ class Mortal:
         said = {node: self.world.pull(node).conditions for node in NODES if node not in self.off}
         return f"the vault has {self.states()}, and the nodes say {said}"
 
-    # --- how it stands ---------------------------------------------------------------------------------
+    # --- State ---
 
     def states(self) -> dict[str, SecretState]:
-        """How the vault has each secret."""
+        """Return the vault's state of each secret."""
         return dict(VaultState.from_json(Store(self.world.store(), Path(), ()).read_state()).secrets)
 
     def is_settled(self) -> bool:
-        """Whether no secret is on its way, and every machine and the application run."""
+        """Return whether all rotations are finished and all nodes and the application run."""
         at_rest = all(each.phase is Phase.CURRENT for each in self.states().values())
         return at_rest and not self.off and self.consumer.exists()
 
     def version(self, secret: str) -> int:
-        """The version in force."""
+        """Return the current version, or 0 if there is none."""
         current = self.states()[secret].stands.current
         return 0 if current is None else current.version
 
     def admin(self) -> Secret:
-        """The administrator's secret, which ends the one secret file of the provider's container."""
+        """Return the administrator password, the last word of the provider's only secret file."""
         folder = self.world.root("sparta") / SECRETS / self._provider
         (file,) = (each for each in folder.rglob("*") if each.is_file())
         return Secret(file.read_text().split()[-1])
 
     def fields(self) -> dict[str, str]:
-        """What the application is told of its store but its password, with the address for the name."""
+        """Return the application's connection details, with an IP address and no password."""
         told = json.loads((self.world.root("athens") / _FILE).read_text())
         return {**told, "host": ADDRESS, "password": ""}
 

@@ -1,4 +1,4 @@
-"""A mesh whose provider and reader use one small backend, so that a rotation runs through real pulls."""
+"""A mesh with fake PostgreSQL servers, for running rotations through real pulls."""
 
 from __future__ import annotations
 
@@ -35,11 +35,10 @@ DELPHI = "127.0.0.13"
 
 
 class Servers(dict[str, FakeServer]):
-    """The mesh's PostgreSQL servers by address. One that is asked for the first time has just been started,
-    with the superuser's password that its adapter has."""
+    """Fake servers by address, created on first use with the adapter's administrator password."""
 
     def of(self, address: str | None, admin: Secret | None = None) -> FakeServer:
-        """The server at an address."""
+        """Return the server at `address`, creating it if necessary."""
         assert address is not None
         if address not in self:
             assert admin is not None, "nobody has started that server"
@@ -47,7 +46,7 @@ class Servers(dict[str, FakeServer]):
         return self[address]
 
     def copied(self) -> Servers:
-        """The same servers with the same content, on their own."""
+        """Return an independent copy."""
         return Servers(
             {
                 address: dataclasses.replace(
@@ -95,14 +94,14 @@ class ManyServers:
 
 @dataclass
 class Rotated:
-    """`world`, and the `servers` that its PostgreSQL modules stand for."""
+    """A mesh and its fake PostgreSQL servers."""
 
     world: World
     servers: Servers
 
     @property
     def server(self) -> FakeServer:
-        """The one on sparta."""
+        """The server on sparta."""
         return self.servers[SPARTA]
 
     def ask(self, generation: int, **other: object) -> None:
@@ -114,12 +113,12 @@ class Rotated:
         self.deploy()
 
     def deploy(self) -> None:
-        """One deploy of what main says."""
+        """Deploy main, which must resolve."""
         done = self.world.deploy(self.world.pass_time(60))
         assert not done.refusals, done.refusals
 
     def pull(self, *nodes: str) -> None:
-        """A pull of each, in order; the reader works after each of them."""
+        """Pull on each node in order, checking gitea's login after every pull."""
         for node in nodes:
             pulled = self.world.pull(node, self.world.pass_time(60))
             assert not [
@@ -128,20 +127,20 @@ class Rotated:
             self.held()
 
     def phase(self) -> Phase:
-        """Where the vault says that the login's rotation stands."""
+        """Return the rotation phase of gitea's login."""
         return self.state().phase
 
     def state(self, secret: str = DATABASE) -> SecretState:
-        """What the vault keeps of a secret that is none."""
+        """Return the vault's metadata for the secret."""
         store = Store(self.world.store(), Path(), ())
         return VaultState.from_json(store.read_state()).secrets[secret]
 
     def copied(self, world: World) -> Rotated:
-        """The same with `world` in its place, and a server of its own."""
+        """Return `world` with copies of these servers."""
         return Rotated(world, self.servers.copied())
 
     def held(self, node: str = "athens") -> str:
-        """The login that works with the password that gitea's container has at this moment; it has one."""
+        """Return the login that gitea's current password opens, asserting that exactly one does."""
         folder = self.world.root(node) / f"run/gitmesh/secrets/gitea@{node}/gitea/run/secrets"
         password = Secret((folder / "gitea__database__passwd__file").read_bytes())
         found = [
@@ -156,7 +155,7 @@ class Rotated:
 
 @contextmanager
 def backend(servers: Servers) -> Iterator[None]:
-    """Let every pull of this process reach `servers` as its PostgreSQL."""
+    """Route PostgreSQL access in this process to `servers`."""
 
     def authenticate(
         check: str,
@@ -181,7 +180,7 @@ def _adapter(servers: Servers, name: str) -> Adapter:
 
 
 def begun(folder: Path) -> Rotated:
-    """A mesh in which gitea signs in with its first login."""
+    """Create a mesh in which gitea's first login works."""
     found = Rotated(World.begin(folder), Servers())
     found.world.deploy()
     with backend(found.servers):

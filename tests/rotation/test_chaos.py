@@ -1,10 +1,8 @@
-"""A whole mesh while everything goes wrong at once: the host lies, machines die, controllers race, clocks
-jump, logins rotate (S70).
+"""Rotations combined with replayed refs, crashes, competing controllers and clock jumps (S70).
 
-Each seed is one history of real deploys and pulls, the same each time; one that ever failed stays in `SEEDS`.
-After each event hold: what runs on a node was declared whole by some deploy, no counter went back,
-gitea has a login that works, and no data is gone. When the faults end, a few rounds bring
-everything to rest. That no secret is where it should not be is looked for after every test.
+Each seed gives a reproducible history of real deploys and pulls. Add failing seeds to `SEEDS`. After every
+event, each node has a declaration that was deployed, no counter has decreased, gitea can log in, and no data
+is lost. The mesh must converge once faults stop. The canary search checks for leaked secrets.
 """
 
 from __future__ import annotations
@@ -31,36 +29,36 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 SEEDS = (1, 2, 3)
 MORE = int(os.environ.get("GITMESH_HISTORIES", "0"))
-"""So many other seeds a long run tries."""
+"""The number of additional seeds in a long run."""
 EVENTS = 30
 ROUNDS = 12
-"""So many rounds of pulls after the last fault a mesh may take to come to rest."""
+"""The maximum number of pull rounds for converging after the last fault."""
 NODES = ("delphi", "sparta", "athens")
 HOUR = 3600
 
 
 class Killed(BaseException):
-    """The machine lost its power; nothing catches it."""
+    """A simulated power failure, which gitmesh does not catch."""
 
 
 class History:
-    """One mesh and what happens to it."""
+    """A mesh and the random events applied to it."""
 
     def __init__(self, rotated: Rotated, seed: int) -> None:
         self.rotated, self.world = rotated, rotated.world
         self.chance = random.Random(seed)
         self.generation = 0
         self.shown = [self.world.refs("refs/gitmesh")]
-        """what origin and mailbox have shown, the oldest first"""
+        """Snapshots of origin's refs, oldest first."""
         self.counters: dict[str, tuple[int, ...]] = {}
         self.declared = {""}
         rotated.server.resources[OWNER].append("a row")
         (self.world.root("athens") / "var/lib/mesh/gitea/data/a-file").write_text("kept")
 
-    # --- what happens ----------------------------------------------------------------------------------
+    # --- Events ---
 
     def deploys(self) -> None:
-        """Some change, and its deploy; sometimes by another controller, with a clock of its own."""
+        """Deploy a change, sometimes from another controller or with a skewed clock."""
         name = f"git{self.chance.randrange(100)}.example.org"
         self.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
         self.world.commit_push(name)
@@ -69,12 +67,12 @@ class History:
             self.world.deploy(self.world.now + self.chance.choice((0, 0, 30)), cache)
 
     def asks(self) -> None:
-        """Another login is asked for."""
+        """Request a rotation."""
         self.generation += 1
         self._rotations("")
 
     def abandons(self) -> None:
-        """The rotation is given up."""
+        """Abandon the rotation."""
         self._rotations(f"abandon: [{DATABASE}]\n")
 
     def _rotations(self, more: str) -> None:
@@ -84,11 +82,11 @@ class History:
             self.world.deploy()
 
     def pulls(self) -> None:
-        """A node pulls, as it should."""
+        """Pull on a random node without faults."""
         self._pull(self.chance.choice(NODES))
 
     def dies(self) -> None:
-        """A node loses its power at some write of its pull."""
+        """Kill a pull at a random file operation."""
         left = self.chance.randrange(1, 60)
 
         def fault(operation: str, path: str) -> None:
@@ -101,7 +99,7 @@ class History:
             self._pull(self.chance.choice(NODES))
 
     def is_lied_to(self) -> None:
-        """Origin shows a node what it showed before."""
+        """Pull while origin replays older refs."""
         now, before = self.world.refs("refs/gitmesh"), self.chance.choice(self.shown)
         old = {
             ref: commit
@@ -112,7 +110,7 @@ class History:
             self._pull(self.chance.choice(NODES))
 
     def is_out_of_time(self) -> None:
-        """A node's clock jumps for one pull."""
+        """Pull with a wrong clock."""
         self._pull(self.chance.choice(NODES), self.chance.choice((-5, -1, 1, 2)) * HOUR)
 
     @contextmanager
@@ -123,7 +121,7 @@ class History:
             yield
         finally:
             for ref in refs:
-                # What the node itself pushed meanwhile stays.
+                # Keep refs that the node pushed in the meantime.
                 if self.world.refs(ref).get(ref) == refs[ref]:
                     git(self.world.bare, "update-ref", ref, then[ref])
 
@@ -132,10 +130,10 @@ class History:
         with suppress(RepoError, VerificationError, BusyError):
             self.world.pull(node, self.world.now + ahead)
 
-    # --- what holds ------------------------------------------------------------------------------------
+    # --- Invariants ---
 
     def holds(self) -> None:
-        """What has to hold after each event, as the module's docstring lists it."""
+        """Assert the invariants listed in the module docstring."""
         self.shown.append(self.world.refs("refs/gitmesh"))
         self.declared |= {blob.decode() for blob in self._declarations()}
         for node in NODES:
@@ -161,7 +159,7 @@ class History:
         self.counters[node] = now
 
     def comes_to_rest(self) -> None:
-        """Without faults nothing is left to do after a while."""
+        """Assert that the mesh converges without further faults."""
         self._rotations("")
         for _ in range(ROUNDS):
             pulled = self.world.round(self.world.pass_time(60))

@@ -1,8 +1,8 @@
-"""Everything that can go wrong around one login, in any order, against the machine that the vault runs.
+"""A model test of the vault's rotation state machine.
 
-The model has a vault that keeps and publishes and may be killed between, a provider and readers that see new
-or old indexes, die before they confirm, join, leave and stay away. The rule: whoever has a login has one that
-works (S44). Each known mistake, made on purpose, is found.
+The vault may crash between saving and publishing. Provider and readers may see old indexes, crash before
+confirming, join, leave or stay offline. Every reader's login must always work (S44). Deliberate bugs confirm
+that the model detects violations.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 READERS = ("r0", "r1", "r2")
 PROVIDER = "p"
 EXAMPLES = int(os.environ.get("GITMESH_ROTATIONS", "2000"))
-"""So many histories; `./dev soak` asks for more."""
+"""The number of histories. `./dev soak` raises it."""
 
 Event = tuple[str, *tuple[Any, ...]]
-"""What happens, and how: whether it is killed before it publishes, and how old an index it is shown."""
+"""A method name and its arguments, such as the age of the index and whether to crash."""
 EVENTS: tuple[Event, ...] = (
     *[("vault_runs", killed) for killed in (False, False, False, True)],
     ("asked_for",),
@@ -54,12 +54,12 @@ _ALL_PULL: tuple[Event, ...] = (
     ("reader_pulls", "r1", 0, False),
 )
 BEGUN = ((), _ALL_PULL, (*_ALL_PULL, ("asked_for",), *_ALL_PULL[:3]))
-"""What was before: nothing, a login that everybody has, or readers that are about to move to another."""
+"""Starting points: no login, a delivered login, or a rotation in progress."""
 
 
 @dataclass(frozen=True)
 class Index:
-    """What the vault published: its number, and where the login stands."""
+    """A published sequence number and rotation state."""
 
     seq: int
     stands: RotationState
@@ -67,7 +67,7 @@ class Index:
 
 @dataclass
 class Reader:
-    """A node that reads the login: the newest index that it took, and the value that its consumer has."""
+    """A reading node's newest accepted index and the version that its consumer uses."""
 
     seen: int = 0
     has: SecretVersion | None = None
@@ -75,8 +75,7 @@ class Reader:
 
 @dataclass
 class Vault:
-    """What the vault keeps: where the login stands, its greatest version, what was asked for, and by version
-    the password, which stays when a value only gets another number."""
+    """The vault's saved state. `passwords` maps versions to values, which survive renumbering."""
 
     stands: RotationState
     version: int = 1
@@ -86,8 +85,7 @@ class Vault:
 
 @dataclass
 class World:
-    """All of it. `approved` are the readers of the newest approval, `confirmed` the last word of each
-    node."""
+    """The model's state. `approved` lists current readers, `confirmed` each node's last confirmation."""
 
     vault: Vault
     asked: int = 0
@@ -101,12 +99,14 @@ class World:
 
 
 class Rotations:
-    """The machine of the vault between a provider and its readers. `checks_numbers`: no node takes an older
-    index than it has seen, as `Counters` see to."""
+    """The state machine with a provider and readers.
+
+    With `checks_numbers`, nodes reject older indexes, as `Counters` enforces in production.
+    """
 
     checks_numbers = True
     alone: tuple[Phase, ...] = (Phase.RETIRE, Phase.CURRENT)
-    """the phases in which a provider lets go of the other login"""
+    """The phases in which the provider removes the other login."""
 
     def __init__(self) -> None:
         first = SecretVersion("a", 1)
@@ -123,16 +123,16 @@ class Rotations:
             self.world.published.append(Index(last + 1, self.world.vault.stands))
 
     def _seen(self, older: int) -> Index:
-        """The newest index or, from a host that lies, any before it."""
+        """Return the index published `older` steps before the newest."""
         return self.world.published[max(0, len(self.world.published) - 1 - older)]
 
     def happens(self, event: Event) -> None:
-        """One event, after which every login has to work."""
+        """Apply an event, and assert that every login still works."""
         name, *given_ = event
         getattr(self, name)(*given_)
         self.every_reader_has_a_login_that_works()
 
-    # --- what happens ----------------------------------------------------------------------------------
+    # --- Events ---
 
     def vault_runs(self, killed: bool) -> None:
         world, vault = self.world, self.world.vault
@@ -150,7 +150,7 @@ class Rotations:
             if before is not None and stands.current is not None and stands.current.version == fresh:
                 vault.version = fresh
                 vault.passwords[fresh] = vault.passwords[before.version]
-        if not killed:  # what is kept is published by the next run
+        if not killed:  # otherwise the next run publishes the saved state
             self._publish()
 
     def asked_for(self) -> None:
@@ -198,7 +198,7 @@ class Rotations:
     def leaves(self, node: str) -> None:
         self.world.approved.discard(node)
 
-    # --- what holds ------------------------------------------------------------------------------------
+    # --- Invariants ---
 
     def _works(self, value: SecretVersion) -> bool:
         set_, passwords = self.world.backend.get(value.slot), self.world.vault.passwords
@@ -211,7 +211,7 @@ class Rotations:
 
 
 def run(machine: type[Rotations], examples: int) -> None:
-    """Many histories, the same ones each time; the first that breaks the rule is made short."""
+    """Run reproducible random histories, shrinking the first failure."""
 
     @settings(
         max_examples=examples,
@@ -235,24 +235,24 @@ def test_row_44_through_every_rotation_each_reader_has_a_login_that_works() -> N
     run(Rotations, EXAMPLES)
 
 
-# --- mistakes that are found ---------------------------------------------------------------------------
+# --- Deliberate bugs ---
 
 
 class Frozen(Rotations):
-    """Who has to confirm is told when the rotation begins, and not again."""
+    """A bug that ignores readers who join during a rotation."""
 
     def _parties(self) -> Parties:
         return Parties(frozenset({PROVIDER}), frozenset({"r0", "r1"}))
 
 
 class Replayed(Rotations):
-    """Nodes take an older index."""
+    """A bug that lets nodes accept an older index."""
 
     checks_numbers = False
 
 
 class Hasty(Rotations):
-    """The provider lets go of the login before while readers still move."""
+    """A bug that removes the old login while readers are still switching."""
 
     alone = (Phase.MOVE, Phase.RETIRE, Phase.CURRENT)
 
@@ -260,30 +260,30 @@ class Hasty(Rotations):
 def _impatient(
     stands: RotationState, parties: Parties, confirmed: Mapping[str, Confirmation]
 ) -> tuple[str, ...]:
-    """Readers are not waited for."""
+    """Do not wait for readers."""
     return () if stands.phase is Phase.MOVE else _WAITS_ON(stands, parties, confirmed)
 
 
 def _readers_first(
     stands: RotationState, parties: Parties, confirmed: Mapping[str, Confirmation]
 ) -> tuple[str, ...]:
-    """Readers move before the provider has confirmed."""
+    """Switch readers before the provider confirms."""
     return () if stands.phase is Phase.ENSURE else _WAITS_ON(stands, parties, confirmed)
 
 
 def _abandon_at_once(stands: RotationState, version: int) -> RotationState:
-    """Readers that moved are not moved back first."""
+    """Abandon without switching readers back first."""
     return RotationState(Phase.RETIRE, stands.current) if stands.next and stands.current else stands
 
 
 def _abandon_with_the_old_number(stands: RotationState, version: int) -> RotationState:
-    """What a reader confirmed before it moved counts as moved back."""
+    """Treat a confirmation from before the switch as proof of switching back."""
     found = _ABANDON(stands, version)
     return RotationState(found.phase, stands.current, found.next) if found.phase is Phase.BACK else found
 
 
 def _same_login(current: SecretVersion, version: int, parties: Parties) -> RotationState:
-    """The login that is in use gets the new password."""
+    """Change the password of the login in use."""
     return RotationState(Phase.ENSURE, current, SecretVersion(current.slot, version))
 
 

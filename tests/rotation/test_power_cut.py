@@ -1,4 +1,4 @@
-"""A reader loses its power while it takes a new login: the name is on its disk, the password in memory."""
+"""Power fails while a reader switches logins. The user name is on disk, the password in memory."""
 
 import shutil
 import subprocess
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 
 def login_on(root, server):
-    """The login with which the container would start, which works; None where it lacks its password."""
+    """Check and return the login that the container would start with, or None without a password."""
     password = root / "run/gitmesh/secrets/gitea@athens/gitea/run/secrets/gitea__database__passwd__file"
     if not password.exists():
         return None

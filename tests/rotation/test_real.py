@@ -1,4 +1,4 @@
-"""Rotations at real servers while machines die: whoever signs in anew all the time is never refused."""
+"""A reconnecting client is never rejected while real servers rotate logins and nodes crash."""
 
 from __future__ import annotations
 
@@ -26,37 +26,36 @@ from tests.world import NODES, World
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.real]
 
 ROTATIONS = int(os.environ.get("GITMESH_ROTATIONS_REAL", "3"))
-"""How many each server goes through; a long run has 30."""
+"""Rotations per server. A long run uses 30."""
 
 
 @dataclass
 class DyingPostgres:
-    """A PostgreSQL that can end as if its machine did."""
+    """A PostgreSQL server that can simulate a power failure."""
 
     server: PostgresServer
 
     def start(self) -> None:
-        """Go on after what the log has."""
+        """Start and recover from the write-ahead log."""
         self.server.start()
 
     def die(self) -> None:
-        """Its own way to end at once, without a checkpoint; killed, it would leave processes behind."""
+        """Stop without a checkpoint. SIGKILL would leave child processes behind."""
         os.kill(int((self.server.log.parent / "data/postmaster.pid").read_text().split()[0]), signal.SIGQUIT)
         self.server.stop()
 
 
 def dying(bench: Real) -> Dying:
-    """Its server."""
     if isinstance(bench, PostgresBench):
         return DyingPostgres(bench.server)
     if isinstance(bench, RabbitMQBench):
-        # Its image, too, makes an administrator at the first start only.
+        # Like the image, create the administrator only at the first start.
         (bench.server.folder / "definitions.json").write_text("{}")
     return bench.server
 
 
 def ports_of(bench: Real) -> tuple[int, ...]:
-    """Where the server listens, as `Kind.ports` has them; a broker is administered at another port."""
+    """Return the server's ports in module order. RabbitMQ also has a management port."""
     assert bench.backend.port is not None
     return (
         (bench.server.port, bench.backend.port) if isinstance(bench, RabbitMQBench) else (bench.backend.port,)
@@ -65,14 +64,13 @@ def ports_of(bench: Real) -> tuple[int, ...]:
 
 @pytest.fixture(scope="module")
 def servers() -> Iterator[Servers]:
-    """What the benches run on."""
     with Servers() as running:
         yield running
 
 
 @pytest.fixture
 def consumer() -> Iterator[Path]:
-    """What the application's process has in its memory."""
+    """A file that represents the application's memory."""
     with TemporaryDirectory(dir="/dev/shm") as folder:
         yield Path(folder) / "credential"
 
@@ -93,7 +91,7 @@ def test_nobody_is_refused_and_no_row_is_lost_whoever_dies(
     for node in NODES:
         mesh.pull(node)
     assert bench.backend.admin is not None
-    # The server runs already; a container would have begun with this one.
+    # A container would have started with this password, but the server is already running.
     bench.adapter.apply(bench.backend, mesh.admin())
     mesh.settles()
     with Steady(check, mesh.fields(), consumer) as steady:

@@ -41,7 +41,7 @@ def rotated(settled: Rotated, tmp_path: Path) -> Iterator[Rotated]:
 
 
 def phases(rotated: Rotated, rounds: int) -> list[Phase]:
-    """Where the login stands after each round of pulls."""
+    """Run rounds of pulls, and return the rotation phase after each."""
     seen = []
     for _ in range(rounds):
         rotated.pull(*NODES)
@@ -87,7 +87,7 @@ def test_a_rotation_is_abandoned_until_the_old_login_is_retired(
     assert phases(rotated, len(then)) == then
     assert rotated.held() == f"{OWNER}_{'a' if rounds < 3 else 'b'}"
     assert len(rotated.server.logins) == 1
-    # Given up is not asked for again, also where the line is taken out.
+    # Removing the `abandon` line does not restart the rotation.
     rotated.ask(1)
     assert phases(rotated, 1) == [Phase.CURRENT]
     rotated.ask(2)
@@ -197,7 +197,6 @@ def test_a_secret_that_grows_old_is_rotated_by_itself(rotated: Rotated) -> None:
 
 @pytest.mark.rule("D9", "D5")
 def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotated: Rotated) -> None:
-    """postgres runs on delphi too, and gitea is pinned to that one."""
     rotated.world.write("assignments/delphi/postgres.yaml", "")
     rotated.world.commit_push("a second server")
     rotated.deploy()
@@ -205,7 +204,7 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     rotated.world.edit("assignments/athens/gitea.yaml", ["pins", "database"], "postgres@delphi")
     rotated.world.commit_push("gitea uses the other server")
     rotated.deploy()
-    # The reader comes first: what it has works at the server before, and it goes on with that.
+    # The reader pulls first and keeps using the old server.
     rotated.pull("athens", "delphi", "sparta", "athens")
     assert rotated.phase() is Phase.ENSURE
     for node in (*NODES, *NODES):
@@ -213,7 +212,7 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     (said,) = (each for each in rotated.world.pull("athens").failed if "pg_dump" in each.message)
     assert "is stopped, and its data is at postgres@sparta" in said.message
     assert [each for each in rotated.server.logins if each.startswith(OWNER)], "its data can be looked at"
-    rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # as the command does
+    rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # copy the data
     rotated.world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})
     rotated.world.commit_push("its data is there")
     rotated.deploy()
@@ -222,7 +221,7 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     assert rotated.phase() is Phase.CURRENT
     assert rotated.held().endswith(f" at {DELPHI}")
     assert not [each for each in rotated.server.logins if each.startswith(OWNER)]
-    # Once its data is there, what athens reports is enough: the first one is let go, with what it made.
+    # After the copy, athens' report is enough to orphan the old database.
     rotated.world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})
     rotated.world.commit_push("and its data came along")
     rotated.deploy()
@@ -259,7 +258,7 @@ def test_a_pin_during_a_rotation_waits_for_the_copy_as_any_other(rotated: Rotate
 
 @pytest.mark.rule("D9", "G10")
 def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: Rotated) -> None:
-    """The next server is beside it and never comes up; what works at the first one is sealed to it anew."""
+    """The new server, on the consumer's node, never starts. The old login is sealed again."""
     world = rotated.world
     world.write("assignments/athens/postgres.yaml", "")
     world.commit_push("a second server")
@@ -289,7 +288,7 @@ def test_a_consumer_that_moves_takes_its_login_along(rotated: Rotated) -> None:
     rotated.world.commit_push("gitea moves to delphi")
     rotated.deploy()
     for node in ("delphi", "sparta", "delphi"):
-        rotated.pull(node)  # athens has not heard of it, and goes on with what it has
+        rotated.pull(node)  # athens has not pulled and keeps its login
     assert rotated.held("delphi") == f"{OWNER}_b" and [*rotated.server.logins.items()] == [before]
     rotated.world.pull("athens", rotated.world.pass_time(60))
     for node in NODES:
@@ -348,12 +347,12 @@ def test_a_login_that_its_application_takes_once_is_the_same_at_another_provider
     rotated.pull(*NODES)
     world.pass_time(40 * DAY)
     world.edit("assignments/athens/gitea.yaml", ["pins", "database"], "postgres@delphi")
-    rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # as the command does
+    rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # copy the data
     world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})
     world.commit_push("gitea uses the other server")
     rotated.deploy()
     for node in ("athens", "delphi", "athens", "sparta", *NODES, *NODES):
-        world.pull(node, world.pass_time(60))  # while both have it, `held` finds two
+        world.pull(node, world.pass_time(60))  # `held` would find the login on both servers
     assert rotated.phase() is Phase.CURRENT and rotated.held() == f"{OWNER}_a at {DELPHI}"
     assert [*rotated.servers[DELPHI].logins.items()] == [before]
 
@@ -361,7 +360,7 @@ def test_a_login_that_its_application_takes_once_is_the_same_at_another_provider
 @pytest.mark.rule("G8", "D2")
 @pytest.mark.parametrize("rounds", [0, 2], ids=["at rest", "during a rotation"])
 def test_a_database_that_begins_anew_gets_a_new_login(rotated: Rotated, rounds: int) -> None:
-    """With that its application starts again, and makes its tables and its first administrator."""
+    """The new login restarts the application, which recreates its tables and administrator."""
     if rounds:
         rotated.ask(1)
         phases(rotated, rounds)

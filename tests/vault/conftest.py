@@ -1,4 +1,4 @@
-"""A mesh that was deployed once, for the tests of its vault."""
+"""Fixtures for vault tests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.world import World
 
 @pytest.fixture(scope="module")
 def begun(tmp_path_factory: pytest.TempPathFactory) -> World:
-    """A mesh that was deployed once; no node has pulled. Not to be changed: `world` restores it."""
+    """A deployed mesh whose nodes have not pulled. Use `world` to change it."""
     folder = tmp_path_factory.mktemp("vault") / "world"
     folder.mkdir()
     world = World.begin(folder)
@@ -23,5 +23,5 @@ def begun(tmp_path_factory: pytest.TempPathFactory) -> World:
 
 @pytest.fixture
 def world(begun: World) -> World:
-    """The same, as it was."""
+    """The `begun` mesh, reset for this test."""
     return restored(begun)

@@ -1,4 +1,4 @@
-"""Whatever is wrong with the vault's files, its node's pull goes on and names the way back (G9, C9)."""
+"""A pull survives damaged vault files and reports how to recover (G9, C9)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RECOVER = "gitmesh vault recover"
 
 
 def pulled(world: World) -> str:
-    """What the vault's node says of a pull an hour later, when it looks at everything."""
+    """Pull on delphi an hour later, which forces a full vault run, and return the result as text."""
     return str(world.pull("delphi", world.pass_time(3700)))
 
 

@@ -1,4 +1,4 @@
-"""What an operator hands over reaches its readers as it is, under a version that counts up (C4)."""
+"""Supplied secrets reach their readers unchanged, with increasing versions (C4)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NEWER = VALUE.replace("0", "9")
 
 
 def handing(world: World, value: str = VALUE) -> bytes:
-    """Let an operator hand over gitea's internal token, and approve it."""
+    """Supply and deploy gitea's internal token, and return the encrypted file."""
     said = {"module": "secret", "source": "operator"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
     blob = hand(world, TOKEN, value)
@@ -55,7 +55,7 @@ def test_row_51_a_commit_taken_back_brings_back_no_old_value(world: World) -> No
     (remark,) = [each for each in world.pull("delphi").remarks if each.startswith(f"{TOKEN}: ")]
     assert "older than the last accepted one" in remark and f"gitmesh hand {TOKEN}" in remark
     assert sealed(world) == before and opened(world, "athens", TOKEN) == NEWER
-    # Handed over anew, on purpose, it is a value like any other.
+    # An old value is accepted if it is supplied again.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
     assert (opened(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 3)
@@ -98,7 +98,7 @@ def test_row_51_a_handed_file_that_is_wrong_waits_and_holds_up_nothing_else(worl
     (remark,) = [each for each in pulled.remarks if each.startswith(f"{TOKEN}: handed/{TOKEN}.yaml: ")]
     assert said in remark and "GMCANARY" not in remark
     assert given(world, "athens") == OWN - {TOKEN}
-    # It is mended, and once it was taken a later one that is wrong takes nothing back.
+    # Once a valid file is accepted, a later invalid file does not remove the value.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
     before = sealed(world)

@@ -1,4 +1,4 @@
-"""What the vault made goes on with its application: moved, renamed, away for a time, until its data goes."""
+"""Secrets follow their application through moves and renames, until its data is purged."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ KEY = "gitea@athens.key"
 AS = "as: gitea_athens\nmoved: {data: true}\n"
 
 
-# --- in a mesh -----------------------------------------------------------------------------------------
+# --- With a full mesh ---
 
 
 def assign(world: World, old: str | None, new: str | None, said: str = "") -> None:
-    """Let one assignment be another, each as `node/module`, and deploy; the vault does not pull."""
+    """Replace assignment `old` with `new`, each `node/module` or None, and deploy without pulling."""
     if old is not None:
         (world.mesh / f"assignments/{old}.yaml").unlink()
     if new is not None:
@@ -53,7 +53,6 @@ def deploy(world: World) -> None:
 
 
 def readable(world: World, node: str, secrets: set[str]) -> dict[str, str]:
-    """What a node reads in them, by requirement."""
     return {each.rpartition(".")[2]: opened(world, node, each) for each in secrets}
 
 
@@ -144,14 +143,13 @@ def test_a_key_is_replaced_only_where_a_commit_says_so(world: World) -> None:
 
 
 def stored_anywhere(world: World) -> set[str]:
-    """The values of both slots of every secret."""
     store = Store(world.store(), world.root("delphi") / "etc/gitmesh/vault/age", ())
     slots = [each for node in store.nodes() for each in store.read(node).values()]
     return {each.value.text() for held in slots for each in held.values()}
 
 
 def has_purged(world: World, node: str, *ids: str) -> None:
-    """A pull of the node, whose provider, which nobody plays here, has purged these before."""
+    """Mark the orphans as purged by the node's provider, which does not run here, and pull."""
     with fsops.RootDir(world.root(node)) as root:
         StateStore(root).save_served(ServedConsumers(purged=ids))
     world.pull(node)
@@ -171,7 +169,7 @@ def test_a_key_goes_once_its_data_is_gone_and_stays_with_data_whose_purge_was_ta
     assert len(orphans) == 3, "two directories and a database"
 
     def purge(*ids: str) -> dict[str, object]:
-        """Have these lines in purges.yaml, and let the vault's node alone hear of it; what is orphaned."""
+        """Deploy these purges, pull only on the vault's node, and return the remaining orphans."""
         world.write("purges.yaml", f"[{', '.join(ids)}]\n")
         if not ids:
             (world.mesh / "purges.yaml").unlink()
@@ -197,12 +195,14 @@ def test_a_key_goes_once_its_data_is_gone_and_stays_with_data_whose_purge_was_ta
     assert opened(world, "athens", KEY) != before and versions(world, "athens")[KEY] == 2
 
 
-# --- in a store ----------------------------------------------------------------------------------------
+# --- With only a store ---
 
 
 class Vault:
-    """A store with the secrets of some assignments, `{assignment: (its identity, {requirement: value})}`, as
-    they were approved last. A requirement's value that begins with `login` is one that a provider sets."""
+    """A store of gitea secrets, built from `node=(identity, {requirement: value})`.
+
+    Values that start with `login` are applied by a provider.
+    """
 
     def __init__(self, folder: Path, **said: tuple[str, dict[str, str]]) -> None:
         key = Key(folder, "age")
@@ -223,7 +223,7 @@ class Vault:
         return VaultState.from_json(self.store.read_state())
 
     def follow(self, record: Record, *names: str, logins: tuple[str, ...] = ()) -> dict[str, str]:
-        """Approve a mesh whose assignments each have secrets of these `names`; their values then."""
+        """Follow renames for a record whose assignments have these secrets, and return the values."""
         secrets = {
             f"{id_}.{name}": SimpleNamespace(
                 assignment=id_, applier="postgres@sparta" if name in logins else None
@@ -236,7 +236,7 @@ class Vault:
         return self.values()
 
     def values(self) -> dict[str, str]:
-        """The value of every secret that the state names, where the store has the version that it names."""
+        """Return every secret's value, asserting that state and store agree on its version."""
         found = {}
         for id_, each in self.state().secrets.items():
             value = each.stands.current or each.stands.next
@@ -247,7 +247,7 @@ class Vault:
 
 
 def mesh(**said: str | AssignmentRecord) -> Record:
-    """A record of gitea on these nodes, each with its identity."""
+    """Return a record with gitea on each node, given its identity or full entry."""
     return Record(
         {
             f"gitea@{node}": AssignmentRecord(as_) if isinstance(as_, str) else as_
@@ -267,7 +267,6 @@ def test_a_renamed_requirement_has_the_secret_of_its_first_name(tmp_path: Path) 
 
 @pytest.mark.rule("G8")
 def test_a_requirement_that_has_a_value_of_its_own_by_now_keeps_that(tmp_path: Path) -> None:
-    """The module forgot to say that it was renamed, and says it later."""
     vault = Vault(tmp_path, athens=("one", {"signing": "GMCANARY newer"}))
     renamed = mesh(athens=AssignmentRecord("one", was={"signing": "key"}))
     for _ in range(2):
@@ -278,7 +277,7 @@ def test_a_requirement_that_has_a_value_of_its_own_by_now_keeps_that(tmp_path: P
 def test_row_41_killed_at_any_write_each_has_its_own_whoever_takes_whose_place(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Two change places while the vault's node is off, and a third takes the place of one that left."""
+    """While the vault is offline, two assignments swap nodes and a new one replaces one that moved."""
     said = {
         name: (name, {"key": f"GMCANARY {name}", "db": f"login {name}"}) for name in ("one", "two", "three")
     }
@@ -327,12 +326,12 @@ def test_keys_stay_as_long_as_any_copy_of_their_data(tmp_path: Path) -> None:
 
 @pytest.mark.rule("G8")
 def test_data_that_is_taken_up_under_another_identity_has_its_keys(tmp_path: Path) -> None:
-    """gitea had moved to delphi and left it; assigned there again, it is called after that node."""
+    """gitea moved to delphi and was unassigned. Reassigning it there gives it a new identity."""
     vault = Vault(tmp_path, athens=("one", {"key": "GMCANARY", "db": "login"}))
     vault.follow(mesh(delphi="one"), "key", logins=("db",))
     vault.follow(mesh())
     assert vault.follow(mesh(delphi="two"), "key", logins=("db",)) == {"gitea@delphi.key": "GMCANARY"}
-    # Whoever comes to a place that another left with all it has gets nothing of it.
+    # A new assignment inherits nothing from one that moved away.
     assert vault.follow(mesh(delphi="new", thebes="two"), "key") == {"gitea@thebes.key": "GMCANARY"}
 
 
@@ -368,7 +367,7 @@ def test_a_state_without_identities_is_followed_by_names_and_logins(tmp_path: Pa
 
 @pytest.mark.rule("G8")
 def test_what_a_move_had_left_behind_before_identities_is_kept_apart(tmp_path: Path) -> None:
-    """gitmesh 0.1.0 made another key on delphi, which gitea has by now; its data may need the first one."""
+    """0.1.0 generated a second key after a move, but the data may need the first."""
     vault = Vault(
         tmp_path,
         athens=("gitea_athens", {"key": "GMCANARY first"}),

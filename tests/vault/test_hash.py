@@ -1,4 +1,4 @@
-"""Hashes by their libraries: each against answers that are known elsewhere, and with a salt of its own."""
+"""Password hashes match published test vectors and are salted."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ VALUE = Secret(f"{CANARY}0123456789abcdefghijklmnopqrstuvwxy")
 
 
 def argon2id(value: bytes, hashed: str) -> bool:
-    """argon2's own check, which raises for another value."""
     try:
         return argon2.PasswordHasher().verify(hashed, value)
     except argon2.exceptions.VerifyMismatchError:

@@ -1,4 +1,4 @@
-"""Hashes that a contract wants: made by the vault, sealed to who reads them."""
+"""The vault computes the hashes that a contract requires and seals them to their readers."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ HASH = f"{DATABASE}.hash"
 
 
 def hashing(world: World, by: str = "bcrypt") -> None:
-    """Let the contract have a hash of the password, and PostgreSQL's node a file with each consumer's."""
+    """Add a password hash to the contract, use it in a PostgreSQL file, and deploy."""
     contract = world.mesh / "contracts/postgres-database.yaml"
     fields = contract.read_text().partition("  hash:")[0].partition("credential:")[0]
     field = f"  hash: {{type: string, hashed: {{of: password, with: {by}}}}}\n"
@@ -47,7 +47,6 @@ def hashing(world: World, by: str = "bcrypt") -> None:
 
 
 def recovered(world: World) -> Store:
-    """The vault's store, as the vault opens it."""
     root = world.trusted_root()
     return Store(
         world.store(),
@@ -74,7 +73,7 @@ def test_a_hash_goes_to_whoever_reads_it_and_is_of_the_value_that_its_consumer_h
 
 
 def opened_from_git(world: World, node: str) -> set[str]:
-    """The secrets of which root on a node opens a value, from any object that git ever had."""
+    """Return the secrets that the node's key can decrypt from any object on origin."""
     repo, key = pygit2.Repository(str(world.bare)), world.installed(node).seal()
     found = set()
     for id_ in repo:

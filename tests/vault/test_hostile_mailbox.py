@@ -1,4 +1,4 @@
-"""What others put into the mailbox holds up nobody else, and what the vault had there comes back (S60)."""
+"""Hostile mailbox entries block no other node, and the vault restores its own refs (S60)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ THEIRS = "refs/gitmesh/confirms/athens"
 
 
 def point(world: World, ref: str, *entries: tuple[str, bytes, str]) -> None:
-    """Let a ref be a commit of exactly these entries, whatever git thinks of them."""
+    """Point `ref` at a commit with these tree entries, without validation."""
     git(world.bare, "update-ref", ref, raw_commit(world.bare, raw_tree(world.bare, *entries)))
 
 
@@ -135,7 +135,7 @@ def test_what_was_sealed_for_a_revoked_node_or_one_that_left_is_taken_away(world
     world.pull("delphi")
     assert set(sealed(world)) == {"sparta"}
     assert not [each for each in (world.store() / "sealed/athens").rglob("*") if each.is_file()]
-    # It comes back, and its numbers go on.
+    # When the node returns, its sequence numbers continue.
     world.edit("nodes/athens.yaml", ["state"], "active")
     world.edit("nodes/athens.yaml", ["keys", "epoch"], 2)
     world.commit_push("athens was found")
@@ -152,7 +152,7 @@ def test_row_45_a_folder_of_sealed_values_that_is_lost_begins_nothing_anew(world
     shutil.rmtree(world.store() / "sealed")
     world.pull("delphi")
     assert (sealed(world), world.refs("refs/gitmesh/sealed")) == (before, refs)
-    # Where the mailbox is lost as well, they are sealed anew: the same values, and numbers that go on.
+    # If the mailbox is lost too, the same values are sealed again and numbering continues.
     world.pull("sparta")
     shutil.rmtree(world.store() / "sealed")
     for node in before:

@@ -1,4 +1,4 @@
-"""Secrets that a backend issues, over a real mesh: from its node to the vault, and to who reads them (C5)."""
+"""Secrets issued by a backend travel through the vault to their readers (C5)."""
 
 from __future__ import annotations
 
@@ -57,9 +57,9 @@ containers:
 
 @pytest.fixture
 def its(monkeypatch: pytest.MonkeyPatch) -> FakeIssuer:
-    """The forge's own adapter; any other stays what it is."""
+    """A fake issuer that replaces only the forge's adapter."""
     made = FakeIssuer(FakeServer(Secret("")))
-    # Nobody administers it.
+    # The forge has no administrator login.
     monkeypatch.setattr(made, "_administer", lambda *said: made.said.append(str(said[1])))
 
     def of(name: str) -> Adapter:
@@ -71,7 +71,7 @@ def its(monkeypatch: pytest.MonkeyPatch) -> FakeIssuer:
 
 @pytest.fixture
 def mesh(world: World) -> World:
-    """The mesh with a forge on sparta and a robot on athens that reads a token of it."""
+    """A mesh with a forge on sparta and a consumer of its token on athens."""
     for path, text in {
         "contracts/forge-token.yaml": CONTRACT,
         "modules/forge/module.yaml": FORGE,
@@ -86,7 +86,7 @@ def mesh(world: World) -> World:
 
 
 def deliver(world: World, node: str, value: str, seq: int, **of: str) -> None:
-    """Play a node's confirms: that its backend issued `value`."""
+    """Publish a confirmation in which the node's backend issued `value`."""
     installed, root = world.installed(node), world.trusted_root()
     vault = raw_seal(root.roles.vault.seal)
     sealed_ = seal_issued(Secret(value), root.mesh, of.get("node", node), 1, of.get("secret", TOKEN), vault)
@@ -117,7 +117,7 @@ def test_an_issued_secret_goes_to_the_vault_and_then_to_its_reader(mesh: World, 
         mesh.pull(node)
     assert (sealed(mesh), kept(mesh), mesh.refs("refs/gitmesh/confirms")) == before
     assert its.said.count("issue") == 1
-    # Nowhere else does it stand: not in git, and not in what its issuer keeps.
+    # Neither git nor the issuer's outbox contains the value.
     with RootDir(mesh.root("sparta")) as root:
         assert load_outbox(root).refs and "GMCANARY" not in repr(load_outbox(root))
     for repo in (mesh.bare, *(mesh.root(each) / "var/lib/gitmesh/git" for each in ("delphi", "sparta"))):

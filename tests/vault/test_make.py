@@ -1,4 +1,4 @@
-"""What the vault makes, and that nothing else makes any."""
+"""Secret generation, which only the vault performs."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ OTHER_CHANCE = {
     "fsops.py": "names of staged files",
     "vault/sops.py": "the key of each file and the nonce of each value",
 }
-"""Who else draws numbers by chance, and for what: none of it is a secret that two parties share."""
+"""Other modules that use randomness, with their purpose. None generates a shared secret."""
 
 
 @pytest.mark.integration

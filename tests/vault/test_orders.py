@@ -1,4 +1,4 @@
-"""The vault takes orders from approvals and the root, and from nowhere else."""
+"""Only approvals and the trust root control the vault."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 
 class Attacker:
-    """Someone who can write anywhere on origin, with keys of their own, against a mesh that was deployed."""
+    """An attacker with write access to origin and untrusted keys."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -42,12 +42,12 @@ class Attacker:
         self.files = world.deployed()
 
     def slice(self, node: str) -> dict[str, Json]:
-        """A node's slice, to be changed."""
+        """Return a mutable copy of the node's slice."""
         found: dict[str, Json] = canonical.decode(self.files[f"nodes/{node}/slice.json"])
         return found
 
     def put(self, **slices: Json) -> None:
-        """Publish these slices everywhere, with a shard that names them; the approval stays."""
+        """Publish these slices with a matching shard, keeping the approval."""
         shard = canonical.decode(self.files["shards/0.json"])
         for node, slice_ in slices.items():
             blob = canonical.encode(slice_)
@@ -57,7 +57,7 @@ class Attacker:
         self.push()
 
     def push(self) -> None:
-        """Put the files where each reader looks."""
+        """Write the files to every deploy ref."""
         self.world.send(WHOLE, self.files)
         self.world.send("refs/heads/deploy", self.files)
         self.world.send(SHARD, {"shard.json": self.files["shards/0.json"]})
@@ -70,7 +70,7 @@ class Attacker:
             )
 
     def approve(self, keys: list[SigningKey]) -> None:
-        """Approve what the files say, and deploy that, signed by `keys`."""
+        """Sign an approval and a deploy of the files with `keys`, and publish them."""
         approval = read_unverified(self.files["approval.json"], DocumentKind.APPROVAL).payload
         approval["seq"] += 1
         approval["shards"]["0"] = canonical.digest(self.files["shards/0.json"])
@@ -253,7 +253,7 @@ ATTACKS = (
 assert len(ATTACKS) >= 20, "S12: over twenty mutated remotes"
 
 UNSEEN = [each for each in ATTACKS if each is not rolled_back]
-"""Those that a vault finds which saw nothing before; it can't tell that what it sees is old."""
+"""Attacks that a new vault can detect. It has no history that would reveal a rollback."""
 
 
 @pytest.mark.rule("S12", "F3", "C2")

@@ -1,4 +1,4 @@
-"""The vault's node is lost, and the vault comes back on another one: nothing is lost, nodes go on (C9)."""
+"""Recovering the vault on another node preserves every secret (C9)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def said(*arguments: str) -> Result:
 
 
 def lose_delphi(world: World) -> Path:
-    """Wipe the vault's node; what operators took off it before, in a folder of their own."""
+    """Wipe the vault's node, and return a folder with the keys that operators had saved."""
     safe = world.folder / "safe"
     safe.mkdir(mode=0o700)
     for key in (RECOVERY_KEY, ROOT_KEY, CONTROLLER_KEY):
@@ -43,8 +43,7 @@ def lose_delphi(world: World) -> Path:
 
 
 def break_glass(world: World, safe: Path, keys: dict[str, str], state: str = "revoked") -> None:
-    """A root that names the vault on athens, and a commit that raises it there; what becomes of delphi (B13).
-    As docs/how-to/recover-vault.md says it."""
+    """Move the vault to athens as in docs/how-to/recover-vault.md, and set delphi's `state` (B13)."""
     said = safe / "vault.json"
     said.write_text(json.dumps(keys))
     arguments = ["--node", "athens", "--public", str(said), "--key", str(safe / "root.key"), "--yes"]
@@ -59,7 +58,7 @@ def break_glass(world: World, safe: Path, keys: dict[str, str], state: str = "re
 
 
 def files_with(world: World, node: str, values: dict[str, str]) -> dict[Path, bytes]:
-    """Every file of a node in which one of the values stands, by where it is below the node's root."""
+    """Return the node's files that contain any of the values, by file name."""
     spelt = [each.encode() for each in values.values()]
     found = {}
     for file in world.root(node).rglob("*"):
@@ -125,7 +124,7 @@ def test_a_vault_whose_node_is_lost_comes_back_on_another(world: World, first: s
     assert all(opened(world, "sparta", each) == values[each] for each in (DATABASE, SUPERUSER))
     assert {node: files_with(world, node, values) for node in before} == before
 
-    # And it is a whole vault: it makes what is asked for next, and its store is saved.
+    # The recovered vault generates new secrets and backs up its store.
     world.edit("modules/gitea/module.yaml", ["requires", "late"], {"module": "secret"})
     place = ["containers", "gitea", "env", "LATE__FILE"]
     world.edit("modules/gitea/module.yaml", place, {"file": "${late:value}"})
@@ -174,7 +173,7 @@ def test_row_49_a_new_vault_gives_the_values_of_an_old_backup_out_under_numbers_
     done = said("recover", "--key", str(safe / "recovery.age"), "--root", root, "--repo", str(world.mesh))
     assert done.exit_code == 0, done.output
     break_glass(world, safe, keys)
-    # sparta saw version 2, the backup has the value of version 1: it comes as version 3.
+    # sparta saw version 2, so the backup's version 1 is reissued as version 3.
     assert "the vault switched to the recovered store" in world.pull("athens").new
     assert versions(world, "sparta") == {DATABASE: 3, SUPERUSER: 1}
     assert opened(world, "sparta", DATABASE) == value
@@ -203,7 +202,7 @@ def test_what_was_recovered_opens_with_the_new_vaults_key_and_the_recovery_key(
     world.pull("delphi")
     values, safe = stored(world), lose_delphi(world)
     root = world.folder / "empty"
-    monkeypatch.chdir(safe)  # as an operator has the key beside them, and as the help says it
+    monkeypatch.chdir(safe)  # use a relative key path, as the help does
     done = said("recover", "--key", "recovery.age", "--repo", str(world.mesh), "--root", "../empty")
     assert done.exit_code == 0, done.output
     for key in (root / "etc/gitmesh/vault/age", safe / "recovery.age"):
@@ -284,7 +283,7 @@ def test_a_newer_store_stays_and_one_that_is_replaced_is_set_aside(world: World)
     world.pull("delphi")
     assert stored(world) == values and world.files(BACKUP) != old, "and it is saved again"
 
-    # What was recovered before, and is older by the time it is taken up.
+    # The recovered store is already outdated when the vault finds it.
     bring_back(world, old)
     assert any("kept its store, which is newer" in each for each in world.pull("delphi").new)
     assert stored(world) == values

@@ -1,4 +1,4 @@
-"""The credential of a registry on its way: approved for the nodes that pull, and named by the vault (C4)."""
+"""A registry credential is approved for the nodes that pull, and reported if unreadable (C4)."""
 
 from __future__ import annotations
 

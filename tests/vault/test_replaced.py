@@ -1,4 +1,4 @@
-"""What the vault keeps of values that it replaced, and what it says of that."""
+"""The vault retains and reports replaced values."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def newest(world: World, secret: str) -> StoredValue:
 
 
 def noted(world: World) -> list[str]:
-    """The secrets that got another value, by what two pulls of the vault's node end with."""
+    """Pull twice on delphi, and return the secrets reported as having a new value."""
     world.pull("delphi")
     return [each.split()[0] for each in world.pull("delphi").remarks if "has a new value" in each]
 

@@ -1,4 +1,4 @@
-"""The vault at rest: with nothing new it opens nothing, and whatever is new is found at the next pull."""
+"""An idle vault decrypts nothing, and detects any change at the next pull."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 @pytest.fixture
 def opened(world: World, monkeypatch: pytest.MonkeyPatch) -> Callable[[int | None], int]:
-    """A vault with nothing left to do; how many files of its store a pull at a given time opens."""
+    """A function that pulls on an idle vault and returns the number of store files read."""
     for node in ("delphi", "sparta", "athens") * 3:
         world.pull(node)
     world.pull("delphi")

@@ -1,4 +1,4 @@
-"""A vault whose store is older than the mesh: restored from a backup, lost, and brought back (S49, C9)."""
+"""The vault's store is lost or restored from an outdated backup (S49, C9)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ NEWER = "GMCANARY" + "n3wer" * 7
 
 
 def without_index(files: dict[str, dict[str, bytes]]) -> dict[str, dict[str, bytes]]:
-    """What was sealed for each node, but for the index that names it."""
     return {
         node: {name: blob for name, blob in held.items() if name != INDEX} for node, held in files.items()
     }
@@ -39,14 +38,13 @@ def sealed_values(world: World) -> dict[str, dict[str, bytes]]:
 
 
 def store_of(world: World) -> Store:
-    """The vault's store, as the vault opens it."""
     root = world.trusted_root()
     keys = world.root("delphi") / "etc/gitmesh/vault/age"
     return Store(world.store(), keys, (root.roles.vault.age, *root.recovery.age))
 
 
 def moved_on(world: World) -> Path:
-    """Let the database's password have a second version, which its nodes have seen; the store before it."""
+    """Deliver version 2 of the database password, and return a copy of the store from before."""
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
@@ -65,14 +63,14 @@ def moved_on(world: World) -> Path:
 
 
 def restore(world: World, old: Path) -> None:
-    """Put an old copy of the store in its place, as an operator with a tar would."""
+    """Replace the store with an old copy, as a manual restore would."""
     place = world.store()
     shutil.rmtree(place)
     shutil.copytree(old, place)
 
 
 def bring_back(world: World, files: dict[str, bytes]) -> None:
-    """What `gitmesh vault recover` does on the vault's own node."""
+    """Do the work of `gitmesh vault recover` on the vault's node."""
     main = open_tree(world.bare, "main").files
     trusted = newest_root(main)
     roots = {1: main["trust/1.root.json"]}
@@ -88,7 +86,7 @@ def test_row_49_an_old_store_gives_out_no_number_that_nodes_have_seen(world: Wor
     old = moved_on(world)
     before, backup = sealed(world), world.refs(BACKUP)
     restore(world, old)
-    # Something else is asked for meanwhile, and is made.
+    # Unrelated secrets are still generated.
     world.edit("modules/gitea/module.yaml", ["requires", "late"], {"module": "secret"})
     env = ["containers", "gitea", "env", "LATE__FILE"]
     world.edit("modules/gitea/module.yaml", env, {"file": "${late:value}"})
@@ -104,7 +102,7 @@ def test_row_49_an_old_store_gives_out_no_number_that_nodes_have_seen(world: Wor
     assert [each for each in pulled.failed if "newer than this store" in each.message] and world.refs(
         BACKUP
     ) == backup
-    # The newest backup brings it back as it was.
+    # The newest backup restores the lost version.
     bring_back(world, world.files(BACKUP))
     pulled = world.pull("delphi")
     assert not [each for each in pulled.remarks if "vault recover" in each]
@@ -127,7 +125,7 @@ def test_row_49_where_no_newer_backup_is_left_the_value_goes_out_under_a_number_
     assert versions(world, "sparta")[DATABASE] == 3
     assert opened(world, "sparta", DATABASE) == stored(world)[DATABASE] == value
     assert versions(world, "sparta")[SUPERUSER] == 1
-    # Once: no claim of a node makes the numbers rise again.
+    # Later claims by a node do not raise the version again.
     world.confirm("sparta", {DATABASE: 9}, seq=3)
     world.pull("delphi")
     assert max(versions(world, "athens").get(DATABASE, 0), versions(world, "sparta")[DATABASE]) == 3

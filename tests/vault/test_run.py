@@ -1,4 +1,4 @@
-"""The vault inside its node's pull: who gets what and when, and that nobody but an approval tells it."""
+"""The vault's run within a pull: recipients, delivery order and crashes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from tests.world import DATABASE, DAY, World, objects, spellings
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
-# --- who gets what, and when ---------------------------------------------------------------------------
+# --- Recipients and delivery order ---
 
 
 @pytest.mark.smoke
@@ -201,7 +201,7 @@ def test_c100_a_node_that_joins_under_the_name_of_one_that_left_inherits_nothing
     assert not world.pull("athens").failed
 
 
-# --- what the store and the mailbox hold ---------------------------------------------------------------
+# --- Store and mailbox contents ---
 
 
 @pytest.mark.rule("C9")
@@ -244,7 +244,7 @@ def test_a_value_is_found_in_any_spelling(before: str) -> None:
         assert any(spelt in said.encode() for spelt in spellings(value)), said
 
 
-# --- crashes -------------------------------------------------------------------------------------------
+# --- Crashes ---
 
 
 @pytest.mark.rule("S45")
@@ -271,7 +271,7 @@ def test_row_45_a_crash_before_publishing_publishes_the_same_bytes_later(
 
 
 def below(path: str, node: str) -> str:
-    """A path of the store as it stands in a node's ref, empty where it does not."""
+    """Convert a store path to its path in the node's sealed ref, or "" if it has none."""
     head = f"sealed/{node}/"
     return path.removeprefix(head) if path.startswith(head) else ""
 

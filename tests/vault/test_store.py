@@ -1,4 +1,4 @@
-"""The vault's store and handed values, held against the makers' sops."""
+"""The vault's store and supplied secrets, including compatibility with upstream sops."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ VALUE = "GMCANARY'one\" \\ é ü %s"
 
 
 class Key:
-    """An age key in a file, as the vault has it, and as an operator keeps one for recovery."""
+    """A generated age key in a private file."""
 
     def __init__(self, folder: Path, name: str) -> None:
         identity = pyrage.x25519.Identity.generate()
@@ -68,7 +68,7 @@ ENTRIES: dict[str, Mapping[Slot, StoredValue]] = {
 }
 
 
-# --- the store -----------------------------------------------------------------------------------------
+# --- Store ---
 
 
 def test_what_is_written_is_read_back(store: Store) -> None:
@@ -236,7 +236,7 @@ def test_recipients_are_age_recipients(tmp_path: Path, keys: dict[str, Key], rec
         Store(tmp_path, keys["vault"].file, recipients).write("athens", ENTRIES)
 
 
-# --- the state -----------------------------------------------------------------------------------------
+# --- State ---
 
 
 def test_state_is_kept_beside_the_files(store: Store, tmp_path: Path) -> None:
@@ -263,7 +263,7 @@ def test_a_broken_state_is_said(store: Store, tmp_path: Path, content: bytes) ->
         store.read_state()
 
 
-# --- what a SOPS file may not be (S52) -------------------------------------------------------------------
+# --- Invalid SOPS files (S52) ---
 
 
 def _edit(change: Callable[[dict[str, Any]], object]) -> Callable[[bytes], bytes]:
@@ -333,7 +333,7 @@ def test_what_sops_would_leave_in_the_clear_is_not_written(keys: dict[str, Key],
         sops.encrypt(Secret(f'{{"a": {empty}}}'), [keys["vault"].recipient])
 
 
-# --- handed values -------------------------------------------------------------------------------------
+# --- Supplied secrets ---
 
 
 def test_a_handed_value_is_read_under_its_own_name(keys: dict[str, Key]) -> None:
@@ -358,7 +358,7 @@ def test_a_value_that_an_operator_encrypted_by_hand_is_read(keys: dict[str, Key]
 @pytest.mark.real
 @pytest.mark.rule("S52")
 def test_row_52_a_comment_in_a_list_is_no_value_and_no_value_becomes_one(keys: dict[str, Key]) -> None:
-    """sops writes one as an item, which its checksum leaves out."""
+    """sops stores a comment as a list item, which its checksum omits."""
     key = keys["vault"]
     plain = (
         b"id: relay\nvalue:\n  # above\n  - GMCANARY one\n  # between\n  - two # behind\n  - [3]\n  # below\n"
@@ -393,12 +393,12 @@ def test_row_52_a_handed_file_that_was_tampered_with_is_refused(
         open_handed("relay", blob.replace(old, new, 1), keys["vault"].file)
 
 
-# --- where the plain text never is ---------------------------------------------------------------------
+# --- Plaintext exposure ---
 
 
 @contextlib.contextmanager
 def no_file_written() -> Iterator[None]:
-    """Any byte written to a file, by this program or one that it starts, is an error meanwhile."""
+    """Make every file write by this process or its children fail."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, hard))
     try:

@@ -1,4 +1,4 @@
-"""A node is the last witness of what a vault made that has gone back to a backup, with its mailbox (S49)."""
+"""If vault and mailbox are both restored, only nodes still have the newer secrets (S49)."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def deploy(world: World, why: str) -> None:
 
 
 def goes_by(world: World) -> list[bytes]:
-    """The key as it is sealed among what athens has accepted."""
+    """Return the sealed copies of `KEY` that athens has accepted."""
     with RootDir(world.root("athens")) as root:
         return [blob for name, blob in (StateStore(root).accepted() or {}).items() if f"sealed/{KEY}" in name]
 
@@ -43,7 +43,7 @@ def complaint(world: World) -> str:
 
 
 def forgets(world: World, *, unassigned: bool = False) -> str:
-    """Let the vault make a key, which athens takes, and go back to before that; the key."""
+    """Deliver a new key to athens, restore the vault to before that, and return the lost key."""
     pulls(world)
     shutil.copytree(world.store(), world.folder / "old")
     then = {ref: world.files(ref) for ref in REFS}
@@ -80,7 +80,7 @@ def test_no_later_number_makes_a_node_give_up_its_key(world: World) -> None:
     key = forgets(world)
     had = goes_by(world)
     assert KEY in complaint(world) and goes_by(world) == had
-    # The vault does not hear of it, and goes on to greater numbers.
+    # The vault misses the node's confirmation and issues higher versions.
     world.send("refs/gitmesh/confirms/athens", None)
     entries = store_of(world).read("athens")
     entries[KEY] = {"a": replace(entries[KEY]["a"], value=Secret(NEWER), version=2)}
@@ -125,7 +125,7 @@ def test_old_confirms_in_a_restored_mailbox_are_said_to_end_by_themselves(world:
 
 
 def test_a_key_that_a_recovery_displaces_is_kept(world: World) -> None:
-    """The backup's may be the right one, where the node was given another by mistake."""
+    """The backup's key may be the correct one if the node received another by mistake."""
     key = forgets(world)
     displaced = store_of(world).read("athens")[KEY]["a"].value
     recovers(world)

@@ -1,4 +1,4 @@
-"""A mesh with a vault: what its mailbox and its store hold."""
+"""Helpers that inspect and change the vault's store and mailbox."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Killed(BaseException):
 
 @contextmanager
 def killed_after(writes: int, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """The write that follows so many ends the run, meanwhile."""
+    """Raise `Killed` at every write after the first `writes`."""
     write, before = fsops.write, count()
 
     def failing(*arguments: Any, **options: Any) -> None:
@@ -51,25 +51,24 @@ def killed_after(writes: int, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]
 
 
 def restored(begun: World) -> World:
-    """The mesh as it was before any pull, in the same place, since its files name that."""
+    """Restore the mesh to before any pull. It stays in place because its files contain the path."""
     shutil.rmtree(begun.folder)
     shutil.copytree(begun.folder.parent / "kept", begun.folder, symlinks=True)
     return World(begun.folder)
 
 
 def sealed(world: World) -> dict[str, dict[str, bytes]]:
-    """The files of every node's `sealed` ref."""
+    """Return the files of each node's sealed ref."""
     return {ref.rpartition("/")[2]: world.files(ref) for ref in world.refs("refs/gitmesh/sealed")}
 
 
 def given(world: World, node: str) -> set[str]:
-    """The secrets that are sealed to a node."""
     names = sealed(world).get(node, {}).keys() - {"index.json"}
     return {each.removeprefix("sealed/").removesuffix(".a.json") for each in names}
 
 
 def opened(world: World, node: str, secret: str) -> str:
-    """What a node reads in the value sealed to it."""
+    """Decrypt the secret that is sealed to `node`."""
     blob = world.files(f"refs/gitmesh/sealed/{node}")[f"sealed/{secret}.a.json"]
     said = read_unverified(blob, DocumentKind.SEALED).payload
     header = SealedHeader(**{key: each for key, each in said.items() if key not in ("v", "alg", "ct")})
@@ -78,27 +77,25 @@ def opened(world: World, node: str, secret: str) -> str:
 
 
 def versions(world: World, node: str) -> dict[str, int]:
-    """The versions that a node's index names."""
+    """Return the secret versions in the node's index."""
     index = read_unverified(sealed(world)[node]["index.json"], DocumentKind.VAULT_INDEX).payload
     return {secret: entry["version"] for secret, entry in index["secrets"].items()}
 
 
 def stored(world: World) -> dict[str, str]:
-    """Every value in the vault's store, by secret."""
+    """Return the value in slot `a` of each secret in the store."""
     store = Store(world.store(), world.root("delphi") / "etc/gitmesh/vault/age", ())
     entries = {secret: slots for node in store.nodes() for secret, slots in store.read(node).items()}
     return {secret: slots["a"].value.text() for secret, slots in entries.items()}
 
 
 def kept(world: World) -> dict[str, bytes]:
-    """Every file of the vault's store, byte for byte."""
     folder = world.store()
     return {str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
 
 
 def output(world: World) -> tuple[object, ...]:
-    """All that the vault gives out and goes by: the `sealed` refs, and its store byte for byte, but for what
-    it has heard of nodes and the number of its backup."""
+    """Return the sealed refs and the store, without confirmations and the backup number."""
     files = kept(world)
     state = json.loads(files.pop("_state.json"))
     del state["confirms"], state["backup"]
@@ -106,7 +103,7 @@ def output(world: World) -> tuple[object, ...]:
 
 
 def hand(world: World, name: str, value: bytes | str, text: bytes | None = None) -> bytes:
-    """Hand over `value` as `handed/<name>.yaml` in the clone, encrypted as `gitmesh hand` does; its bytes."""
+    """Write and return `handed/<name>.yaml`, encrypted as by `gitmesh hand` unless `text` is given."""
     root = world.trusted_root()
     recipients = (root.roles.vault.age, *root.recovery.age)
     blob = seal_handed(name, Secret(value), recipients) if text is None else text
@@ -116,8 +113,7 @@ def hand(world: World, name: str, value: bytes | str, text: bytes | None = None)
 
 
 def deploy_handed(world: World, files: Mapping[str, bytes | None]) -> None:
-    """Deploy what the clone says; where `files`, by name, has another handed file than was deployed, or none,
-    somebody who can write to origin put that there."""
+    """Deploy the clone, then force the published supplied secrets to match `files` (None: absent)."""
     world.commit_push("handed over")
     done = world.deploy(world.pass_time(DAY))
     assert done.refusals == ()
@@ -130,7 +126,7 @@ def deploy_handed(world: World, files: Mapping[str, bytes | None]) -> None:
 
 
 def read_plainly(world: World, file: Path) -> dict[str, str]:
-    """The values in a file of the store, as plain sops and the recovery key read it."""
+    """Decrypt a store file with upstream sops and the recovery key."""
     done = plain_sops("decrypt", str(file), key=world.root("delphi") / RECOVERY_KEY)
     secrets = json.loads(done.stdout)["secrets"]
     return {secret: slots["a"]["value"] for secret, slots in secrets.items()}

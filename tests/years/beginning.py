@@ -1,4 +1,4 @@
-"""The mesh that a year begins with: two servers, and two applications with what they have kept."""
+"""The initial mesh of the simulation: two database servers and two applications with data."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ REQUIRES = {
     "key": "module: secret, takes: never",
     "files": "host: directory, owner: '0:0', mode: '0750'",
 }
-"""What an application requires, by the first names."""
+"""An application's requirements, by original name."""
 
 
 def begin(folder: Path) -> World:
-    """Two servers and two applications, committed and not deployed."""
+    """Commit two servers and two applications without deploying them."""
     world = World.begin(folder)
     shutil.rmtree(world.mesh / "assignments")
     for each in (world.mesh / "modules").iterdir():
@@ -45,19 +45,21 @@ def begin(folder: Path) -> World:
         world.write(f"assignments/{name}.yaml", text)
     for module in ("notes", "tasks"):
         Definition(module).write(world)
-    # As `git init --shared` has it, and protected branches: what stands there is only ever added to.
+    # Allow only fast-forwards, as `git init --shared` and protected branches do.
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
     world.commit_push("what runs")
     return world
 
 
-# --- the applications ----------------------------------------------------------------------------------
+# --- Applications ---
 
 
 @dataclass(frozen=True)
 class Definition:
-    """The module of an application. `names` are what its requirements are called, by their first names, and
-    `was` what those are said to have been that are renamed just now."""
+    """An application's module definition.
+
+    `names` maps original requirement names to current ones, and `was` to previous ones during a rename.
+    """
 
     module: str
     version: int = 1
@@ -66,7 +68,7 @@ class Definition:
 
     @classmethod
     def of(cls, world: World, module: str) -> Definition:
-        """As the clone has it."""
+        """Read the definition from the clone."""
         text = (world.mesh / f"modules/{module}/module.yaml").read_text()
         names = {
             first: _found(rf"^  ([a-z-]+): \{{{re.escape(said)}", text) for first, said in REQUIRES.items()
@@ -74,7 +76,7 @@ class Definition:
         return cls(module, int(_found(r"app:1\.(\d+)@", text)), names)
 
     def write(self, world: World) -> None:
-        """Write it into the clone."""
+        """Write the definition to the clone."""
         was = {name: f", was: {before}" for name, before in self.was.items()}
         requires = "".join(
             f"  {name}: {{{REQUIRES[first]}{was.get(first, '')}}}\n" for first, name in self.names.items()
@@ -106,8 +108,9 @@ def _found(pattern: str, text: str) -> str:
 
 @dataclass
 class Software:
-    """An application through all its life, under the identity that it has for ever: what it kept, and the key
-    that its files need. `id`, `server` and `database` say where it was last, and what it calls its database.
+    """The expected data and encryption key of an application, tracked by its permanent identity.
+
+    `id`, `server` and `database` are its latest assignment, provider and database requirement name.
     """
 
     identity: str
@@ -118,30 +121,29 @@ class Software:
     words: set[str] = field(default_factory=set)
     key: Secret | None = None
     retired: list[tuple[str, Secret]] = field(default_factory=list)
-    """logins and passwords that may work no more"""
+    """Logins and passwords that must no longer work."""
     logins: dict[str, list[tuple[str, Secret]]] = field(default_factory=dict)
-    """by the first name of each machine, those that it had there"""
+    """The credentials used on each node, by the node's original name."""
 
     def at(self, world: World) -> Application:
-        """It as it runs."""
+        """Return the running application."""
         root = world.root(self.id.partition("@")[2])
         return Application(root, self.id, "app", "APP__DB__", "APP__KEY__FILE", "/app")
 
     def look(self, record: Record) -> None:
-        """Find out where it is now."""
+        """Update the application's location from the record."""
         here = [(id_, kept) for id_, kept in record.assignments.items() if kept.as_ == self.identity]
         self.runs = bool(here)
         for id_, kept in here:
             (self.database,) = kept.resources
             self.id, self.server = id_, kept.providers[self.database]
         if not here:
-            # Its machine may be called otherwise while it is away.
+            # The node may be renamed while the application is unassigned.
             left = {int(id_[1:]): each for id_, each in record.orphans.items() if each.as_ == self.identity}
             self.id = left[max(left)].assignment
 
 
 def applications() -> list[Software]:
-    """As they are before anything has happened."""
     return [
         Software("notes_athens", "notes@athens", "postgres@sparta"),
         Software("tasks_sparta", "tasks@sparta", "postgres@delphi"),
@@ -149,8 +151,10 @@ def applications() -> list[Software]:
 
 
 def first_day(folder: Path) -> World:
-    """A mesh whose applications have kept one thing, put aside. Each year copies it back to where it ran,
-    one at a time, since its deploys name origin by that path."""
+    """Run the mesh for a day with one item per application, and return a snapshot.
+
+    Simulations restore it to the original path, one at a time, because deploys contain origin's path.
+    """
     (folder / "lived/world").mkdir(parents=True)
     with Addresses().played() as addresses:
         house = Household(begin(folder / "lived/world"), addresses, folder / "model")

@@ -1,4 +1,4 @@
-"""The mesh that years begin with: made once in each process, and put back for each test."""
+"""Fixtures that build the initial mesh once per process and restore it for each test."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.years.year import YEARS, Year
 
 @pytest.fixture(scope="session")
 def year() -> Iterator[type[Year]]:
-    """The years of that mesh."""
+    """The simulation class, bound to the initial snapshot."""
     require(find_postgres(), "no PostgreSQL server is installed here (Debian: postgresql)")
     with tempfile.TemporaryDirectory(prefix="gitmesh-year-") as name:
         Path(name).chmod(0o755)
@@ -29,8 +29,7 @@ def year() -> Iterator[type[Year]]:
 
 @pytest.fixture
 def lived(year: type[Year]) -> Iterator[Year]:
-    """That mesh after its first day, for a test that says itself what happens. Only where years pass are its
-    fetches and pushes git's own."""
+    """The mesh after its first day, for scripted tests. Uses real git only with `GITMESH_YEARS`."""
     with nullcontext() if YEARS else in_process_git():
         made = year()
         try:

@@ -1,5 +1,4 @@
-"""A mesh whose containers are played, and the person who runs it: who types what gitmesh prints, commits what
-that writes, and does what status says is to be done."""
+"""A mesh with simulated containers and an operator who follows gitmesh's instructions."""
 
 from __future__ import annotations
 
@@ -33,16 +32,15 @@ from tests.world import DAY, NODES, World, git
 from tests.years.played import PROGRAMS, Addresses, QuickPostgres
 
 ROUNDS = 20
-"""So many rounds of pulls a mesh may take to come to rest."""
 ANSWERS = 9
-"""So many refusals one after the other, and so many things to do, a change may have."""
+"""The limit on successive refusals, and on follow-up steps, per change."""
 VAULT = "delphi"
 """The node that the vault and the controller are on."""
 States = Mapping[str, Mapping[str, Any]]
-"""What status says of each assignment."""
+"""The status of each assignment."""
 
 _SAY = re.compile(r"`([\w-]+): (?!NAME`)([^`]+)` in (\S+\.yaml)")
-"""Not a new name: no third application is ever meant."""
+"""A fix that sets a key. Excludes new names, because tests never add a third application."""
 _WAS = re.compile(r"set `was: ([\w-]+)` for it in (\S+\.yaml)")
 _UNSAY = re.compile(
     r"remove (?:the leftover )?`([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.yaml)(?! and set)"
@@ -55,40 +53,40 @@ _CHOICE = re.compile(r"choose one with\n\s+(--\S+ \S+|--\S+)")
 
 
 class Stuck(AssertionError):
-    """Whoever does what gitmesh says comes no further."""
+    """Following gitmesh's instructions made no progress."""
 
 
 @dataclass
 class Household:
-    """The mesh, its servers, and who looks after it. `model` is where a new cluster of PostgreSQL is kept."""
+    """A mesh, its servers and its operator. `model` stores a template PostgreSQL cluster."""
 
     world: World
     addresses: Addresses
     model: Path
     nodes: list[str] = field(default_factory=lambda: list(NODES))
     servers: dict[str, PostgresServer] = field(default_factory=dict)
-    """by the assignment whose container each is"""
+    """The running servers, by assignment."""
     controller: str = "controller"
-    """the controller's own copy of the repo, by name"""
+    """The name of the controller's cache repository."""
     told: list[str] = field(default_factory=list)
-    """what was typed, and what was said to it"""
+    """A transcript of commands and their output."""
     doubt: Callable[[States], None] = lambda _: None
-    """is shown all that status says, also in the middle of a change"""
+    """A check applied to every status result, including during a change."""
     choose: Callable[[int], int] = lambda _: 0
-    """which of so many ways out is gone"""
+    """A function that picks the index of a fix, given the number of fixes."""
     gives_up: bool = False
-    """whether a way out is gone that says `fresh`, where there is one"""
+    """Whether to prefer fixes that use `--fresh`."""
     _seen: dict[str, dict[str, str]] = field(default_factory=dict)
     _failing: set[str] = field(default_factory=set)
 
-    # --- what a person types ---------------------------------------------------------------------------
+    # --- Operator commands ---
 
     def run(self, *arguments: str, where: Path | None = None, expect: Sequence[int] = (0,)) -> str:
-        """What a command of gitmesh prints, typed in the clone at the mesh's time. Raises `Stuck`."""
+        """Run gitmesh in the clone at the mesh's time, and return its output. Raises `StuckError`."""
         with pytest.MonkeyPatch.context() as patch:
             patch.chdir(where or self.world.mesh)
             patch.setattr("time.time", lambda: float(self.world.now))
-            # The ssh that is played knows each node by its name.
+            # The fake ssh addresses nodes by name.
             patch.setattr("gitmesh.app.nodes.ssh_forward.route_to", lambda node, _: Route(node))
             done = CliRunner().invoke(cli, arguments)
         self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{done.output}")
@@ -97,7 +95,7 @@ class Household:
         return done.output
 
     def type(self, line: str, where: Path | None = None) -> None:
-        """Run a line as gitmesh printed it, with the first choice that it asks for. Raises `Stuck`."""
+        """Run a printed command, taking the first choice if it offers several. Raises `StuckError`."""
         if line.startswith("gitmesh "):
             given = shlex.split(line)[1:]
             try:
@@ -120,18 +118,17 @@ class Household:
             raise Stuck(f"{line}\n{done.stderr}")
 
     def fetch(self) -> None:
-        """What a person does before they change anything."""
         git(self.world.mesh, "fetch", "-q")
 
     def merge(self, why: str) -> None:
-        """Merge what the clone says now, deploy it, and do what there is to do. Raises `Stuck`."""
+        """Publish and deploy the clone's changes, and complete follow-up steps. Raises `StuckError`."""
         self.publish(why)
         self._tell_renamed()
         self.settle()
         self.see_through()
 
     def publish(self, why: str) -> None:
-        """Answer whatever the clone's change is refused for, and merge it."""
+        """Fix all refusals, then commit and push."""
         for _ in range(ANSWERS):
             refusals = json.loads(self.run("check", "--format", "json", expect=(0, 3)))["refusals"]
             if not refusals:
@@ -141,7 +138,7 @@ class Household:
         raise Stuck(f"it is refused again and again: {refusals}")
 
     def _answer(self, refusals: Sequence[Mapping[str, Any]]) -> None:
-        """Go one way out, after every one was tried on a copy: none leads back to its refusal."""
+        """Check on copies that every fix clears its refusal, then apply one."""
         for refusal in refusals:
             for way in filter(_can_be_gone, refusal["answers"]):
                 copy = _tried(self.world.mesh)
@@ -160,7 +157,7 @@ class Household:
 
     def _go(self, way: Mapping[str, Any], where: Path) -> None:
         if way["command"]:
-            # A person knows what a module is called now.
+            # Fill in the module's new name.
             self.type(
                 re.sub(r"(\S+) NAME$", lambda old: f"{old[1]} {otherwise(old[1])}", way["command"]), where
             )
@@ -180,7 +177,7 @@ class Household:
                 path.write_bytes(edited(path.read_bytes(), edit))
 
     def _respelt(self, refusal: Mapping[str, Any]) -> Mapping[str, Any] | None:
-        """A file and its text with what a refusal asks whether one meant, at the very place that it names."""
+        """Return a fix that applies the refusal's "did you mean" suggestion, or None."""
         wrong, meant = _WRONG.search(refusal["message"]), _MEANT.search(str(refusal["answers"]))
         if wrong is None or meant is None:
             return None
@@ -197,7 +194,7 @@ class Household:
         return {"command": None, "file": at["file"], "text": "".join(lines)}
 
     def see_through(self) -> None:
-        """Do what status says is to be done, until everything is applied. Raises `Stuck`."""
+        """Follow the instructions of status until everything is applied. Raises `StuckError`."""
         for _ in range(ANSWERS):
             todo = {id_: each["why"] for id_, each in self.states().items() if each["state"] != "applied"}
             if not todo:
@@ -211,7 +208,7 @@ class Household:
         raise Stuck(f"it is never done: {todo}")
 
     def do(self, why: str) -> bool:
-        """Copy, move and say what a line of status names; whether it names any of that."""
+        """Run the copy and confirmation commands in a status message. Return whether there were any."""
         lines = [
             found[0]
             for found in GUARDED.finditer(why)
@@ -223,17 +220,19 @@ class Household:
         return bool(lines)
 
     def states(self) -> States:
-        """By assignment, what status says of it."""
+        """Return the status of each assignment."""
         status = json.loads(self.run("status", "--format", "json", expect=(0, 1)))
         states = {id_: each for node in status["nodes"] for id_, each in node["assignments"].items()}
         self.doubt(states)
         return states
 
-    # --- what a person does on machines ----------------------------------------------------------------
+    # --- Work on nodes ---
 
     def replace(self, node: str) -> None:
-        """Let another machine take a node's place, with the directories of the old one, as
-        docs/how-to/disaster-recovery.md has it; the clone then says so."""
+        """Replace a node's machine and restore its data, as in docs/how-to/disaster-recovery.md.
+
+        The new keys are left uncommitted in the clone.
+        """
         token, root = self.world.folder / "token", self.world.root(node)
         token.unlink(missing_ok=True)
         given = self.run("node", "replace", node, "--token-file", str(token))
@@ -249,7 +248,7 @@ class Household:
         self.run("node", "accept", node, "--fingerprint", fingerprint)
 
     def _tell_renamed(self) -> None:
-        """Where main calls a machine otherwise, by a revert too, tell it to the machine itself."""
+        """Run `enrol --renamed` on a node that main renames, including through a revert."""
         named = {each.stem for each in self.world.mesh.glob("nodes/*.yaml")}
         if named == set(self.nodes):
             return
@@ -264,15 +263,15 @@ class Household:
         for id_ in [each for each in self.servers if each.endswith(f"@{node}")]:
             self.servers.pop(id_).stop()
 
-    # --- what machines do by themselves ----------------------------------------------------------------
+    # --- Timers ---
 
     def wake(self) -> None:
-        """Start what ran on the machines of a mesh that was put aside."""
+        """Start the servers of a restored snapshot."""
         for node in self.nodes:
             self._play(node, set())
 
     def live(self, days: int) -> None:
-        """Let days pass: the controller's timer renews, and the nodes pull."""
+        """Advance by `days`, with a deploy and a round of pulls each day."""
         for _ in range(days):
             self.world.pass_time(DAY)
             self.deploy()
@@ -281,13 +280,12 @@ class Household:
         self.fetch()
 
     def deploy(self) -> None:
-        """One run of the controller."""
         root = self.world.root(VAULT)
         cache = root / f"var/lib/gitmesh/{self.controller}.git"
         self.run("deploy", "--root", str(root), "--cache", str(cache))
 
     def settle(self) -> None:
-        """Deploy what main says, and let each node pull until it finds nothing new. Raises `Stuck`."""
+        """Deploy main, and pull until no node finds anything new. Raises `StuckError`."""
         self.deploy()
         self._seen.clear()
         for _ in range(ROUNDS):
@@ -298,20 +296,18 @@ class Household:
         raise Stuck("it does not come to rest")
 
     def _has_news(self, node: str) -> bool:
-        """Whether a pull may find something: it did last time, or others wrote to origin for it since."""
+        """Return whether the node's last pull did work, or its relevant refs changed since."""
         return self._seen.get(node) != self._shown(node)
 
     def _shown(self, node: str) -> dict[str, str]:
-        """What stands on origin but for what the node itself says, and what nodes report to people: one on
-        which something failed may wait for that too."""
+        """Return the refs written by others. Reports count only if the node has a failure."""
         reports = "refs/gitmesh/report/" + (node if node in self._failing else "")
         ours = (reports, f"refs/gitmesh/confirms/{node}")
         found = pygit2.Repository(str(self.world.bare)).references.iterator()
         return {ref.name: str(ref.target) for ref in found if not ref.name.startswith(ours)}
 
     def pull(self, node: str) -> bool:
-        """A pull, and what then starts or ends in the node's containers; whether it did more than to take a
-        deploy, so that the next may find something."""
+        """Pull and update the node's servers. Return whether more happened than accepting a deploy."""
         shown = self._shown(node)
         pulled = self.world.pull(node)
         self._failing = self._failing | {node} if pulled.failed else self._failing - {node}
@@ -320,10 +316,10 @@ class Household:
         self._seen[node] = {} if did else shown
         return did
 
-    # --- the containers of PostgreSQL ------------------------------------------------------------------
+    # --- PostgreSQL containers ---
 
     def _play(self, node: str, failed: set[str]) -> bool:
-        """Run those that are described on `node`, and start none that `failed`; whether one was started."""
+        """Start and stop servers as declared, skipping `failed` ones. Return whether any started."""
         root = self.world.root(node)
         described = {each.parent.name: each for each in root.glob("var/lib/gitmesh/files/*/postgres.json")}
         for id_ in [each for each in self.servers if each.endswith(f"@{node}") and each not in described]:
@@ -349,11 +345,11 @@ class Household:
 
     @property
     def _servers(self) -> Path:
-        """By node, where its server is and which file has the password, for programs in its container."""
+        """The folder that gives the fake podman each server's address and password file."""
         return self.world.folder / "servers"
 
     def cluster(self, id_: str) -> Path:
-        """Where the files of a server are."""
+        """Return the server's data directory."""
         root = self.world.root(id_.partition("@")[2])
         said = json.loads((root / f"var/lib/gitmesh/files/{id_}/postgres.json").read_bytes())
         location: str = said["mounts"]["/var/lib/postgresql/data"]["location"]
@@ -361,7 +357,7 @@ class Household:
 
     @contextmanager
     def stopped(self, id_: str) -> Iterator[None]:
-        """While a server does not run."""
+        """Stop the server for the duration of the context."""
         self.servers.pop(id_).stop()
         yield
         self._play(id_.partition("@")[2], set())
@@ -373,12 +369,12 @@ class Household:
 
 
 def otherwise(name: str) -> str:
-    """The other name of a module or a requirement."""
+    """Toggle the `our-` prefix of a module or requirement name."""
     return name.removeprefix("our-") if name.startswith("our-") else f"our-{name}"
 
 
 def _tried(clone: Path) -> Path:
-    """A copy beside it that borrows its objects, of which a year leaves thousands."""
+    """Copy the clone but share its git objects, of which a year creates thousands."""
     copy = clone.with_name("tried")
     left_out = {str(clone / ".git"): ("objects", "gitmesh")}
     shutil.copytree(clone, copy, symlinks=True, ignore=lambda folder, _: left_out.get(folder, ()))
@@ -387,7 +383,7 @@ def _tried(clone: Path) -> Path:
 
 
 def _can_be_gone(way: Mapping[str, Any]) -> bool:
-    """Whether an answer has a command, or says what to write in which file."""
+    """Return whether a fix has a command or a recognised file edit."""
     return bool(way["command"] or any(each.search(way["text"]) for each in (_SAY, _UNSAY, _WAS)))
 
 
@@ -396,7 +392,7 @@ def _is_same(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
 
 
 def _unsay(path: Path, what: str, *within: str | None) -> None:
-    """Take a key out of a file, or an item out of the list `within`, which goes with its last one."""
+    """Remove a key, or an item of the list at `within`. An emptied list is removed too."""
     keys = [each for each in within if each]
     if not keys:
         path.write_bytes(drop(path.read_bytes(), [what]))

@@ -1,5 +1,7 @@
-"""What runs in the containers of the `files` runtime, played: servers of PostgreSQL, and software that keeps
-a row in its database and an encrypted file in its directory, as it was declared to it and in no other way."""
+"""Simulated containers for the `files` runtime: PostgreSQL servers and an application.
+
+The application stores rows and encrypted files, using only its declared configuration.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +27,9 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.trust.secret import Secret
 
 KEPT = "kept"
-"""Of the application: its table, and the folder of its files."""
+"""The name of the application's table and folder."""
 PROGRAMS = Path(__file__).parent / "programs"
-"""What stands for ssh and podman in a line that a person types."""
+"""Fake ssh, rsync and podman programs for operator commands."""
 QUICK = ("fsync=off", "full_page_writes=off", "autovacuum=off", "max_connections=20", "shared_buffers=8MB")
 
 _Connection = pg8000.native.Connection
@@ -35,13 +37,13 @@ _Connection = pg8000.native.Connection
 
 @dataclass
 class Addresses:
-    """Where the mesh's addresses really are, so that tests beside each other need no fixed ports."""
+    """A map from mesh addresses to servers, so that parallel tests need no fixed ports."""
 
     servers: dict[tuple[str, int], PostgresServer] = field(default_factory=dict)
 
     @contextmanager
     def played(self) -> Iterator[Addresses]:
-        """Whoever connects to PostgreSQL is led by it."""
+        """Redirect PostgreSQL connections through this map."""
 
         def connected(*arguments: Any, host: str, port: int, **options: Any) -> pg8000.native.Connection:
             server = self.servers.get((host, port))
@@ -55,7 +57,7 @@ class Addresses:
 
 
 class QuickPostgres(PostgresServer):
-    """A server whose new cluster is a copy of `model`, once that is there."""
+    """A server that copies the cluster `model`, if it exists, instead of running initdb."""
 
     def __init__(self, model: Path, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options, settings=QUICK)
@@ -71,13 +73,16 @@ class QuickPostgres(PostgresServer):
 
 
 class Lost(AssertionError):
-    """Something that an application kept is not there any more, or can't be read."""
+    """Application data is missing or unreadable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """The software in one container of the node whose `/` is `root`. `database` is how the variables of its
-    database begin, `key` the one that names the file of its encryption key, `folder` where it keeps files."""
+    """A simulated application on the node at `root`.
+
+    `database` is the prefix of its database variables, `key` the variable that names its key file, and
+    `folder` its data mount.
+    """
 
     root: Path
     assignment: str
@@ -87,7 +92,7 @@ class Application:
     folder: str = "/var/lib/gitea"
 
     def keep(self, what: str) -> None:
-        """Write a row and an encrypted file that say `what`."""
+        """Store `what` as a row and as an encrypted file."""
         with self.session() as session:
             session.run(f"CREATE TABLE IF NOT EXISTS {KEPT} (what text PRIMARY KEY)")
             session.run(f"INSERT INTO {KEPT} VALUES (:what)", what=what)
@@ -96,7 +101,7 @@ class Application:
         (folder / what).write_bytes(self._box().encrypt(what.encode()))
 
     def kept(self) -> set[str]:
-        """What it finds, in its database and in its directory alike. Raises `Lost`."""
+        """Return the stored items. Raise `DataLostError` if rows and files differ or are unreadable."""
         try:
             with self.session() as session:
                 rows = {row[0] for row in session.run(f"SELECT what FROM {KEPT}")}
@@ -112,22 +117,22 @@ class Application:
         return rows
 
     def directory(self) -> Path:
-        """Where its mount lies on the node."""
+        """Return the data directory on the node."""
         location: str = self._said()["mounts"][self.folder]["location"]
         return self.root / location.lstrip("/")
 
     def login(self) -> str:
-        """Whom it signs in as."""
+        """Return the database user name."""
         return self._environment()[f"{self.database}USER"]
 
     def secrets(self) -> dict[str, Secret]:
-        """What the files say that its variables name, by variable."""
+        """Return the secret files' contents, by environment variable."""
         files = self._said()["files"]
         named = {name: files[inside] for name, inside in self._environment().items() if inside in files}
         return {name: Secret((self.root / path.lstrip("/")).read_bytes()) for name, path in named.items()}
 
     def session(self, login: str | None = None, password: Secret | None = None) -> PostgresSession:
-        """A session in its database, with its own login where no other is given."""
+        """Connect to the database, by default with the application's credentials."""
         said = self._environment()
         host, _, port = said[f"{self.database}HOST"].rpartition(":")
         password = password or self.secrets()[f"{self.database}PASSWD__FILE"]
@@ -138,7 +143,7 @@ class Application:
         return SecretBox(hashlib.sha256(self.secrets()[self.key].reveal()).digest())
 
     def _said(self) -> Mapping[str, Any]:
-        """What a container engine would be told."""
+        """Return the container specification."""
         said: Mapping[str, Any] = json.loads(self._file("json").read_bytes())
         return said
 
@@ -149,7 +154,7 @@ class Application:
         return self.root / f"var/lib/gitmesh/files/{self.assignment}/{self.container}.{suffix}"
 
     def _hosts(self) -> Mapping[str, str]:
-        """The mesh's names, as the node's accepted declaration has them."""
+        """Return the host addresses from the node's accepted declaration."""
         accepted = self.root / "var/lib/gitmesh/accepted"
         current = json.loads((accepted / "current.json").read_bytes())["name"]
         said = json.loads((accepted / current / "declaration.json").read_bytes())

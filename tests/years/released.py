@@ -1,8 +1,7 @@
-"""The meshes that earlier releases left behind, each as `gitmesh demo --keep` of its own code made it.
+"""Archived meshes of earlier releases, each created by that release's `gitmesh demo --keep`.
 
-`python -m tests.years.released REVISION` makes the archive of a release: it runs that revision's demo, plays
-the application that is in it, and keeps of its PostgreSQL what `pg_dumpall` says. Nobody else may listen at
-127.0.0.12 meanwhile.
+`python -m tests.years.released REVISION` creates an archive: it runs the demo, writes application data, and
+saves PostgreSQL with `pg_dumpall`. The address 127.0.0.12 must be unused.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ HERE = Path(__file__).parent
 RELEASES = sorted(each.name.removesuffix(".tar.xz") for each in HERE.glob("*.tar.xz"))
 DUMP = "postgres.sql"
 KEPT = "since the first release"
-"""What gitea has kept in each of them."""
+"""The item that gitea stored in every archive."""
 CONFIG = "nodes/athens/var/lib/mesh/gitea/config/app.ini"
 """gitea's container would write this file, but the demo starts no containers."""
 SUPERUSER = "run/gitmesh/secrets/postgres@sparta/postgres/run/secrets/postgres_password_file"
 LISTENS = ("127.0.0.12", 31000)
-"""Where sparta's PostgreSQL is for the mesh."""
+"""The declared address of sparta's PostgreSQL."""
 _CANARY = """\
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault import store_update
@@ -44,15 +43,15 @@ store_update.make = canary.marked(store_update.make)
 for kind in (SigningKey, SealingKey):
     kind.generate = classmethod(lambda cls: cls(canary.seed()))
 """
-"""Its secrets begin as all secrets of tests do."""
+"""Startup code for the archived revision, which prefixes its secrets with the canary."""
 _NOT_SAID = re.compile(r"^(--.*|\\(?!connect ).*|)\n", re.MULTILINE)
-"""Comments, empty lines and what psql alone understands."""
+"""Comments, empty lines and psql commands."""
 _FILLED = tuple(f"{node}/var/lib/mesh/postgres/data/pgdata/PG_VERSION" for node in ("sparta", "delphi"))
-"""A container would have made more than this; the demo's server has its files elsewhere."""
+"""Stand-ins for cluster data, because the demo's server stores its files elsewhere."""
 
 
 def unpack(release: str, folder: Path) -> World:
-    """The mesh of a release in `folder`, at the time at which its demo ended."""
+    """Extract a release's mesh, with its clock set to the end of the demo."""
     with tarfile.open(HERE / f"{release}.tar.xz") as archive:
         archive.extraction_filter = lambda member, _: member  # Debian 12's Python lacks `filter=`
         archive.extractall(folder, numeric_owner=True)
@@ -65,7 +64,7 @@ def unpack(release: str, folder: Path) -> World:
 
 
 def load(dump: str, password: Secret) -> None:
-    """Bring back what `pg_dumpall --inserts` said of sparta's PostgreSQL; `password` is its superuser's."""
+    """Load `pg_dumpall --inserts` output into sparta's PostgreSQL as the superuser."""
     for part in re.split(r"^\\connect ", f"postgres\n{dump}", flags=re.MULTILINE):
         database, _, statements = part.partition("\n")
         with PostgresSession(*LISTENS, "postgres", password, database) as session:
@@ -75,7 +74,6 @@ def load(dump: str, password: Secret) -> None:
 
 
 def make(revision: str) -> Path:
-    """The archive of the mesh that `revision` makes."""
     with tempfile.TemporaryDirectory(prefix="gitmesh-released-") as name:
         folder = Path(name)
         folder.chmod(0o755)
@@ -119,7 +117,7 @@ def _play(hellas: Path, gitmesh: Callable[..., None]) -> None:
 
 
 def _shrink(hellas: Path) -> None:
-    """Leave away the server's own files, and pack what git keeps."""
+    """Remove the server's files and pack the git repositories."""
     shutil.rmtree(hellas / "postgres")
     (hellas / "postgres.log").unlink()
     for objects in sorted(hellas.rglob("objects")):

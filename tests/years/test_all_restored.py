@@ -1,4 +1,4 @@
-"""Git host, vault and controller go back to a backup together: nodes alone have what was made since."""
+"""Git host, vault and controller are restored together, so only nodes have newer state."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def test_a_node_keeps_its_key_and_the_vault_gets_it_back(lived: Year) -> None:
     ) and "recover-vault.md#recover-newer-secrets" in status(lived)
     way_out(lived)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
-    # The vault has it: a node that has lost all it kept gets that key.
+    # The vault can now deliver the key to a node that lost its state.
     for each in ("run", "var/lib/gitmesh/accepted"):
         shutil.rmtree(lived.world.root("sparta") / each)
     pulls(lived, 1)
@@ -150,7 +150,7 @@ def test_the_store_goes_to_another_place_without_the_recovery_key(lived: Year) -
     assert "all services are healthy" in status(lived), status(lived)
 
 
-# --- the record is older than what runs ------------------------------------------------------------------
+# --- Outdated record ---
 
 PIN, MOVE = "pin notes@athens database postgres@delphi", "move notes@athens delphi"
 RESTORED = "sudo gitmesh deploy --restored"
@@ -164,7 +164,7 @@ def changes(lived: Year, *lines: str) -> None:
 
 
 def lose_host(lived: Year) -> None:
-    """The git host goes back, and the controller has nothing of its own."""
+    """Restore the git host from the backup, and delete the controller's state."""
     shutil.rmtree(lived.world.bare)
     subprocess.run(["cp", "-a", lived.world.folder / "backup-0", lived.world.bare], check=True)
     for each in (lived.world.root("delphi") / "var/lib/gitmesh").glob("controller.*"):
@@ -180,7 +180,7 @@ def record(lived: Year) -> Record:
 
 
 def goes_on(lived: Year, node: str, words: set[str]) -> None:
-    """No pull stops it or takes it back, and nobody has to do anything."""
+    """Assert that notes keeps its data and stays healthy over several pulls."""
     for _ in range(3):
         pulls(lived, 1)
         assert notes(lived, node).kept() == words
@@ -316,7 +316,7 @@ def test_a_node_that_lies_holds_deploys_until_main_revokes_it(lived: Year, ahead
     assert world.deployed() != stood
 
 
-# --- origin has main alone, as a new host does -----------------------------------------------------------
+# --- A new origin that has only main ---
 
 
 def keep_main_alone(lived: Year, *kept: str) -> None:

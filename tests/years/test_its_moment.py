@@ -1,4 +1,4 @@
-"""Half a copy does not pass for the data, and a printed command does nothing once its moment is over."""
+"""Partial copies are rejected, and printed copy commands do nothing once they are outdated."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_the_place_that_the_data_may_never_have_left_is_no_plain_orphan(lived: Y
 
 @pytest.mark.parametrize(("line", "seen"), [(MOVE, True), (PLACE, False)])
 def test_a_purge_leaves_the_place_that_the_data_has_never_left(lived: Year, line: str, seen: bool) -> None:
-    """Unless each deploy is `seen`, the last report is of before the move, and says that all works."""
+    """Without `seen`, the last report predates the move and shows the service as healthy."""
     house, node = lived.house, "delphi" if line == MOVE else "athens"
     pulling = sorted(house.nodes) if seen else []
     says(lived, line, *pulling)

@@ -1,5 +1,7 @@
-"""No service starts with another key than its data needs. A node that withholds one leaves a way on, and
-waits for no machine that it need not ask."""
+"""A service never starts with the wrong key for its data.
+
+A node that withholds a key offers a fix, and waits for other nodes only if necessary.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ from tests.years.year import Year
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
 
 
-# --- a service gets another id before the vault has its key back -----------------------------------------
+# --- Renames before the vault recovers the key ---
 
 
 def rename_module(lived: Year) -> None:
@@ -50,11 +52,11 @@ CHANGES: dict[str, tuple[Callable[[Year], object], str]] = {
     "module": (rename_module, "our-notes@sparta"),
     "requirement": (rename_key, "notes@sparta"),
 }
-"""Each with what the service is called after it."""
+"""Each change, with the resulting assignment id."""
 
 
 def go_on(lived: Year, signed: bool = False) -> None:
-    """Deploy main, and once more with what nodes have confirmed of it."""
+    """Deploy main, then deploy again with the nodes' confirmations."""
     if signed:
         approve(lived.world, ADA, BOB)
     lived.house._tell_renamed()
@@ -63,7 +65,7 @@ def go_on(lived: Year, signed: bool = False) -> None:
 
 
 def recover(lived: Year) -> None:
-    """No server is played meanwhile: one may run on under the name that its machine had."""
+    """Recover the vault without updating servers, which may still run under an old node name."""
     for node in lived.house.nodes * 2:
         lived.world.pull(node)
     run(lived, recipes()[SECTION][0])
@@ -73,8 +75,10 @@ def recover(lived: Year) -> None:
 
 
 def held_back(lived: Year, how: str, *, early: bool = False, signed: bool = False) -> str:
-    """What status says of a service that is newer than the backup, and has written with its key, once it was
-    changed so. `early`: that was on main before `deploy --restored`."""
+    """Restore a backup that lacks a service's key, apply change `how`, and return the status message.
+
+    With `early`, the change reaches main before `deploy --restored`.
+    """
     change_it, id_ = CHANGES[how]
     if signed:
         appoint(lived.world)
@@ -92,7 +96,7 @@ def held_back(lived: Year, how: str, *, early: bool = False, signed: bool = Fals
     if early:
         restore(lived)
     go_on(lived, signed)
-    if "try: gitmesh vault recover" in status(lived):  # which can't bring a key whose id is gone
+    if "try: gitmesh vault recover" in status(lived):  # cannot recover a key whose id changed
         recover(lived)
     said = " ".join(lived.house.states()[id_]["why"])
     assert "differs from the one that notes@sparta" in said and "#recover-newer-secrets" in said, status(
@@ -205,7 +209,7 @@ def test_a_key_that_the_vault_replaces_knowingly_is_taken(lived: Year) -> None:
     assert len(set(keys)) == 3 and "all services are healthy" in status(lived), status(lived)
 
 
-# --- the way on, and who is waited for -------------------------------------------------------------------
+# --- Fixes and waiting for other nodes ---
 
 
 def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
@@ -228,7 +232,7 @@ def test_a_password_that_nobody_has_any_more_can_be_given_up(lived: Year) -> Non
     restore(lived)
     recover(lived)
     for each in lived.world.root("athens").glob("var/lib/gitmesh/accepted/*/left/*"):
-        each.write_bytes(b"")  # as good as sealed to keys that the node has replaced since
+        each.write_bytes(b"")  # as if sealed to a key that the node has replaced
     lived.house.run("assign", "postgres", "athens")
     lived.house.publish("another server")
     lived.house.settle()
@@ -267,7 +271,7 @@ def test_a_key_that_the_vault_takes_back_still_replaces_those_before_it(lived: Y
     lived.world.edit("assignments/athens/tasks.yaml", ["fresh"], ["key"])
     house.merge("a second new key")
     restore(lived)
-    for node in ("athens", "sparta"):  # before the vault, which then makes no key of its own
+    for node in ("athens", "sparta"):  # first, so that the vault generates no key
         lived.world.pass_time(60)
         house.pull(node)
     recover(lived)
@@ -276,7 +280,7 @@ def test_a_key_that_the_vault_takes_back_still_replaces_those_before_it(lived: Y
     assert "all services are healthy" in status(lived), status(lived)
 
 
-# --- a key is replaced by mistake ------------------------------------------------------------------------
+# --- Accidental key replacement ---
 
 
 @pytest.mark.parametrize("how", ["fresh", "handed twice"])

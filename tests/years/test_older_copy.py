@@ -1,4 +1,4 @@
-"""However a service gets back to a place that once held its data, it does not start on what lies there."""
+"""A service that returns to an earlier location never starts on the outdated data there."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ BACK, PIN = f"place notes@athens files {USUAL}", "pin notes@athens database post
 AGAIN = "assign notes athens --pin database=postgres@sparta"
 FILES = "assign notes athens --moved files"
 
-# What is done in full, or copied and taken back; then the way to the older copy, and the word said too early.
+# Each case: completed or reverted moves, the commands that return, and the premature confirmation.
 WAYS = {
     "place back": ([PLACE], [BACK], FILES),
     "place again": ([f"tried {PLACE}"], [PLACE], FILES),
@@ -45,7 +45,7 @@ def at(lived: Year, node: str, location: str) -> Path:
 
 
 def done(lived: Year, line: str) -> None:
-    """By a copy, so that the files stay where they were too."""
+    """Perform a move and leave the source in place. The prefix `tried ` reverts it after copying."""
     house, tried, line = lived.house, line.startswith("tried "), line.removeprefix("tried ")
     says(lived, line, *house.nodes)
     if line == PLACE:
@@ -62,7 +62,7 @@ def done(lived: Year, line: str) -> None:
     house.see_through()
     lived.holds()
     lived.keep()
-    house.live(2)  # until a deploy has heard that it works there
+    house.live(2)  # until a deploy records the confirmation
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -77,7 +77,7 @@ def test_it_waits_until_the_latest_is_brought(lived: Year, way: str) -> None:
             lived.world.write("assignments/athens/notes.yaml", "pins: {database: postgres@sparta}\n")
             merged(lived, "by hand", *house.nodes)
         else:
-            # athens first: where it moves to, nobody sees that it still ran.
+            # athens pulls first, so the target never sees the service still running there.
             says(lived, line, *sorted(house.nodes))
         if line.startswith("unassign"):
             assert not [each for each in house.states() if each.startswith("notes@")]
@@ -309,7 +309,7 @@ def test_what_began_anew_on_another_machine_comes_back_and_is_told_from_what_sta
     house.run("move", "notes@athens", "delphi")
     says(lived, "assign notes delphi --fresh files", *house.nodes)
     (lived.world.root("delphi") / "var/lib/mesh/notes/files/new").write_text("written there")
-    house.pull("delphi")  # marks it
+    house.pull("delphi")  # writes the marker
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
     merged(lived, "back", *house.nodes)
     if copied:

@@ -1,4 +1,4 @@
-"""A purge is reverted, and the service with it: it has its data, or waits, and never begins empty unasked."""
+"""After a reverted purge, a service uses its data or waits. It starts empty only on request."""
 
 from __future__ import annotations
 

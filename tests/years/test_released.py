@@ -1,4 +1,4 @@
-"""A mesh that an earlier release left behind lives on, with the same secrets, logins and data."""
+"""Meshes created by earlier releases keep their secrets, logins and data."""
 
 from __future__ import annotations
 
@@ -26,24 +26,23 @@ from tests.years.released import CONFIG, DUMP, KEPT, LISTENS, RELEASES, SUPERUSE
 pytestmark = pytest.mark.integration
 
 WAITS = "caddy@delphi"
-"""Nobody plays Caddy, neither in the demo nor here."""
+"""Caddy runs neither in the demo nor in these tests."""
 PASSWORD = "GITEA__database__PASSWD__FILE"
 
 
 class Released(Household):
-    """What a release left behind: its one server runs beside it."""
+    """An archived mesh, whose server is managed by the fixture."""
 
     def _play(self, node: str, failed: set[str]) -> bool:
         return False
 
     def states(self) -> States:
-        """As status has them, but for what waits since the demo."""
+        """Return the status of every assignment except Caddy."""
         states = dict(super().states())
         assert states.pop(WAITS)["state"] == "waiting"
         return states
 
     def gitea(self, node: str = "athens") -> Application:
-        """The one application."""
         return Application(self.world.root(node), f"gitea@{node}")
 
 
@@ -97,7 +96,7 @@ def test_another_gitmesh_alone_changes_nothing(house: Released) -> None:
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("named", [False, True])
 def test_gitea_moves_and_comes_back(house: Released, named: bool) -> None:
-    """Also where the mesh names no newer release, and so has no newer formats."""
+    """This also works if the mesh keeps its older formats."""
     secrets = house.gitea().secrets()
     if named:
         house.world.edit("mesh.yaml", ["gitmesh"], __version__)

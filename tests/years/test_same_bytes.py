@@ -1,8 +1,8 @@
-"""Every document of a mesh that an earlier release left behind is read, and written again to the same bytes.
+"""Documents written by earlier releases decode and encode to identical bytes.
 
-Signatures and digests are of bytes, and nodes of two releases work side by side. Encryption gives other bytes
-each time, so of a ciphertext it is the content that is compared. Left out is the note of a glance, which
-counts only for the release that wrote it, and what a runtime writes and gitmesh never reads.
+Signatures and digests cover bytes, and nodes may run different releases. Encryption is randomised, so
+ciphertexts are compared by content. The fast-pull cache, which is specific to a release, and runtime files
+that gitmesh never reads are excluded.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def secret_of(world, node, path, kind):
 
 
 def signer_of(world, envelope):
-    """The key that made the envelope's one signature; Ed25519 makes the same one again."""
+    """Return the key that signed the envelope. Ed25519 signatures are deterministic."""
     patterns = ("keys/sign", "vault/sign", "root.key", "controller/deploy.key")
     files = (file for each in patterns for file in world.folder.glob(f"nodes/*/etc/gitmesh/{each}"))
     keys = (read_key(file, SigningKey) for file in files)
@@ -100,7 +100,7 @@ def envelope_again(world, blob):
 
 
 def check(world, path, blob):
-    """Holds a document against what is written of it; one of a kind that is not known here fails."""
+    """Assert that a document encodes to its original bytes. Unknown kinds fail."""
     value, name = json.loads(blob), PurePath(path).name
     if "sops" in value:
         node, key = PurePath(path).stem, world.root("delphi") / "etc/gitmesh/vault/age"

@@ -1,11 +1,11 @@
-"""A team that approves for years: others merge all the time, somebody is always away, people join and leave.
+"""Years of approvals in a team whose members merge, take leave, join and quit.
 
-No change waits longer than its slowest signer: it runs once as many operators as it takes have looked since
-it was merged. Two busy weeks pass in each run; `GITMESH_YEARS=10` lets so many years pass, in each half of
-which two such weeks are followed by quiet ones, long enough for an approval to expire.
+A change must be deployed once enough operators have reviewed it. By default, two busy weeks are simulated.
+`GITMESH_YEARS=10` simulates ten years, where each half year has two busy weeks and a quiet period long enough
+for an approval to expire.
 
-And whatever goes wrong with keys in ten years, the commands of the guides fix it, and no key that was
-taken from somebody counts any more. `GITMESH_YEARS` is how many such decades there are too.
+A second simulation covers a decade of key incidents: the documented commands must fix each, and removed keys
+must stop working. `GITMESH_YEARS` also sets the number of decades.
 """
 
 from __future__ import annotations
@@ -46,29 +46,27 @@ pytestmark = pytest.mark.system
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 NEEDED = 2
-"""So many operators have to sign."""
 
 
 def person(number: int) -> SigningKey:
-    """The key of somebody who joined as the `number`th."""
     return SigningKey(number.to_bytes(4, "big") * 8)
 
 
 @dataclass(slots=True)
 class Team:
-    """Three operators, and by commit who has looked since it was merged."""
+    """Three operators. `looked` lists the reviewers of each undeployed commit."""
 
     world: World
     chance: Random
     members: list[int] = field(default_factory=lambda: [1, 2, 3])
     away: dict[int, int] = field(default_factory=dict)
-    """by member, until when"""
+    """The return time of each absent member."""
     looked: dict[str, set[int]] = field(default_factory=dict)
     joined: int = 3
     names: int = 0
 
     def day(self) -> None:
-        """A day with two merges, which may change nothing that runs, and a look of whoever is there."""
+        """Simulate a day with two merges and a review by every available operator."""
         self.world.pass_time(DAY)
         acts = [self.merge, self.merge, *(lambda each=each: self.look(each) for each in self.members)]
         self.chance.shuffle(acts)
@@ -80,7 +78,7 @@ class Team:
             self.hold()
 
     def quiet_week(self) -> None:
-        """Nobody merges. Whoever is there signs what still waits, and the approval is renewed in time."""
+        """Simulate a week without merges, signing pending changes or renewing the approval."""
         self.world.pass_time(7 * DAY)
         if self.looked:
             for each in self.members:
@@ -91,7 +89,7 @@ class Team:
         self.hold()
 
     def merge(self) -> None:
-        """Somebody merges a change, or words."""
+        """Merge a service change or a README edit."""
         self.names += 1
         if self.chance.random() < 0.3:
             (self.world.mesh / "README.md").write_text(f"{self.names} words\n")
@@ -102,7 +100,7 @@ class Team:
         self.looked[self.world.commit_push(name)] = set()
 
     def look(self, member: int) -> None:
-        """An operator looks at what waits, unless they are away, and signs it; some go away then."""
+        """Let an available operator sign pending changes, and sometimes take leave afterwards."""
         if member not in self.members or self.away.get(member, 0) > self.world.now:
             return
         with contextlib.suppress(AlreadyApprovedError):
@@ -113,7 +111,7 @@ class Team:
             self.away[member] = self.world.now + self.chance.randrange(2, 15) * DAY
 
     def change_hands(self) -> None:
-        """Somebody leaves, or lost their key, and another takes the place; all look anew."""
+        """Replace one operator's key, which requires new reviews from everyone."""
         self.joined += 1
         self.members[self.chance.randrange(3)] = self.joined
         appoint(self.world, map(person, self.members), NEEDED)
@@ -121,7 +119,7 @@ class Team:
             each.clear()
 
     def hold(self) -> None:
-        """What enough have looked at runs."""
+        """Assert that every sufficiently reviewed commit is deployed."""
         assert standing(self.world).expires > self.world.now
         runs = standing(self.world).source.commit
         for commit, by in list(self.looked.items()):
@@ -144,26 +142,26 @@ def test_no_change_waits_longer_than_its_slowest_signer(tmp_path: Path) -> None:
         assert {each.stale for each in team.world.round().values()} == {""}
 
 
-# --- ten years ---------------------------------------------------------------------------------------------
+# --- A decade of key incidents ---
 
 
 @dataclass(slots=True)
 class Decade:
-    """Three operators, by name, of whom two approve and sign roots; `made` counts their keys."""
+    """Three operators, any two of whom sign approvals and roots. `made` counts generated keys."""
 
     world: World
     chance: Random
     members: dict[str, SshSigner] = field(default_factory=dict)
     made: int = 0
     taken: list[SshSigner | SigningKey] = field(default_factory=list)
-    """the keys of people and controllers that were taken out since all was well last"""
+    """Operator and controller keys removed since the last check."""
     recovery: list[Path] = field(default_factory=list)
-    """all recovery keys that people had; the last one counts"""
+    """Every recovery key so far. The last is current."""
     seals: list[SealingKey] = field(default_factory=list)
-    """of stolen machines"""
+    """The sealing keys of stolen nodes."""
 
     def begin(self) -> None:
-        """From genesis's keys to two of three."""
+        """Replace the genesis keys with two-of-three approval."""
         self.world.deploy()
         for name in ("alice", "bob", "carol"):
             self.run("trust", "join", name, self.key_of(name))
@@ -173,7 +171,7 @@ class Decade:
         self.well()
 
     def key_of(self, name: str) -> Path:
-        """Another key of a person; the public half's file."""
+        """Generate a new key for the operator, and return its public key file."""
         folder = self.world.folder / "people"
         folder.mkdir(mode=0o700, exist_ok=True)
         self.made += 1
@@ -181,20 +179,20 @@ class Decade:
         return self.members[name].file.with_suffix(".pub")
 
     def add_recovery_key(self) -> None:
-        """Another one, in the root that waits."""
+        """Add a new recovery key to the pending root."""
         key, file = AgeKey.generate(), self.world.folder / f"people/recovery-{len(self.recovery)}"
         write_key(file, key)
         self.recovery.append(file)
         self.run("trust", "join", file.name, key.public_text)
 
     def run(self, *arguments: str | Path) -> str:
-        """A command in the clone, which has to work."""
+        """Run gitmesh in the clone, assert success, and return its output."""
         done = gitmesh(*arguments, "--repo", self.world.mesh)
         assert done.exit_code == 0, f"{arguments}: {done.output}"
         return done.output
 
     def sign(self, *among: str) -> None:
-        """Two of these people sign the root that waits, and it is merged."""
+        """Have two of these operators sign the pending root, and push it."""
         waits = self.world.mesh / "trust/next.root.json"
         for name in self.chance.sample(among, 2):
             if waits.exists():
@@ -203,7 +201,7 @@ class Decade:
         self.world.commit_push("who is trusted")
 
     def well(self) -> None:
-        """Two approve what main says, and every node takes it."""
+        """Approve and deploy main. Assert that all nodes accept it and that removed keys fail."""
         if self.world.trusted_root().expires <= self.world.now:
             self.renew()
         with contextlib.suppress(AlreadyApprovedError):
@@ -216,7 +214,7 @@ class Decade:
         self.opens_nothing()
 
     def opens_nothing(self) -> None:
-        """No old key reads what the vault keeps or gives out. Logins need a server: `year.py` tries those."""
+        """Assert that old keys decrypt nothing. Logins need a server, so `year.py` tests them."""
         world = self.world
         assert Store(world.store(), self.recovery[-1], ()).read("athens")
         for old, node in product(self.recovery[:-1], ("athens", "sparta")):
@@ -226,7 +224,7 @@ class Decade:
         assert self.opened_by(world.installed("athens").seal())
 
     def opened_by(self, key: SealingKey) -> set[str]:
-        """The secrets in the mailbox that a key opens."""
+        """Return the secrets in the mailbox that `key` decrypts."""
         found = set()
         for files in sealed(self.world).values():
             for path in files.keys() - {"index.json"}:
@@ -237,7 +235,7 @@ class Decade:
         return found
 
     def counts_for_nothing(self, key: SshSigner | SigningKey) -> None:
-        """Whoever has the key neither approves nor deploys with it, and no root that nodes go by names it."""
+        """Assert that the key cannot approve or deploy, and is absent from the deployed root."""
         with pytest.raises((UnsignableError, RepoError), match="does not list"):
             if isinstance(key, SshSigner):
                 approve(self.world, key, renew=True)
@@ -246,22 +244,22 @@ class Decade:
         roles = newest_root(self.world.deployed()).root.roles
         assert key.public_text not in (*roles.root.keys, *roles.approver.keys, *roles.deployer.keys)
 
-    # --- what happens -------------------------------------------------------------------------------------
+    # --- Events ---
 
     def renew(self) -> None:
-        """The root lives on."""
+        """Renew the root."""
         self.run("trust", "renew")
         self.sign(*self.members)
 
     def renew_approval(self) -> None:
-        """Two let what stands live on, where they may: a key that came since signs main instead."""
+        """Renew the approval, unless a signer's key was added after it."""
         try:
             approve(self.world, *self.chance.sample(list(self.members.values()), 2), renew=True)
         except UnsignableError as refused:
             assert "before your key became an approver" in str(refused)
 
     def leave(self) -> None:
-        """Somebody leaves, and another joins."""
+        """Replace an operator with a new one."""
         gone = self.chance.choice(list(self.members))
         self.run("trust", "leave", gone)
         self.taken.append(self.members.pop(gone))
@@ -270,14 +268,14 @@ class Decade:
         self.sign(*staying)
 
     def lose_a_laptop(self) -> None:
-        """Somebody's key is gone; the others let the new one in."""
+        """Replace an operator's key, signed by the other two."""
         whose = self.chance.choice(list(self.members))
         self.taken.append(self.members[whose])
         self.run("trust", "join", whose, self.key_of(whose))
         self.sign(*self.members.keys() - {whose})
 
     def lose_the_controllers_key(self) -> None:
-        """Another is made where it lay."""
+        """Generate and trust a new controller key."""
         key = self.world.root("delphi") / CONTROLLER_KEY
         self.taken.append(read_key(key, SigningKey))
         key.unlink()
@@ -286,13 +284,13 @@ class Decade:
         self.sign(*self.members)
 
     def lose_a_recovery_key(self) -> None:
-        """Its holder leaves with it."""
+        """Replace the recovery key."""
         self.add_recovery_key()
         self.run("trust", "leave", self.recovery[-2].name)
         self.sign(*self.members)
 
     def lose_a_machine(self) -> None:
-        """It is stolen; later another takes its place, with the data from a backup."""
+        """Revoke a stolen node, then replace it and restore its data."""
         node, token = self.chance.choice(("athens", "sparta")), self.world.folder / "token"
         root, old = self.world.root(node), self.world.folder / f"stolen-{self.made}-{self.world.now}"
         self.seals.append(self.world.installed(node).seal())
@@ -326,7 +324,7 @@ def test_ten_years_of_three_end_nowhere(tmp_path: Path, monkeypatch: pytest.Monk
         decade.renew, decade.renew_approval, decade.leave, decade.lose_a_laptop,
         decade.lose_the_controllers_key, decade.lose_a_machine, decade.lose_a_recovery_key,
     ]  # fmt: skip
-    # For a while nobody looks, and once for longer than a root lives.
+    # Days without maintenance. One gap exceeds the lifetime of a root.
     away = [85, 200, 400, 800, LIFETIME // DAY + 30]
     chance.shuffle(away)
     chance.shuffle(acts)

@@ -1,4 +1,4 @@
-"""A person says `moved` and has copied nothing: nothing runs without its data, and status has the way on."""
+"""If a move is confirmed before the data is copied, the service waits and status shows a fix."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 
 def says(lived: Year, line: str, *pulling: str) -> None:
-    """A command is typed, merged and deployed, and these machines pull until nothing is new."""
+    """Run a gitmesh command, deploy the result, and pull four times on the given nodes."""
     lived.house.run(*line.split())
     merged(lived, line, *pulling)
 
@@ -269,7 +269,7 @@ def test_a_rename_of_the_new_servers_node_changes_nothing_until_it_is_told(lived
     if copied:
         assert "copy the data: " not in why(lived, "notes@athens")
         (notes,) = (each for each in lived.software if each.id == "notes@athens")
-        with notes.at(lived.world).session():  # by the name that it was started with
+        with notes.at(lived.world).session():  # still uses the old host name
             pass
 
 
@@ -295,7 +295,7 @@ def test_a_move_in_two_commits_is_warned_of_and_has_a_way_to_its_data(lived: Yea
 
 
 def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Year) -> None:
-    """The way back is begun and given up before the vault or a deploy has heard that it works there."""
+    """A return move is started and abandoned before vault or controller confirms the first move."""
     house, there = lived.house, "pin notes@athens database postgres@delphi"
     says(lived, there, *house.nodes)
     assert house.do(why(lived, "notes@athens").partition("gitmesh assign")[0])
@@ -316,7 +316,7 @@ def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Y
 def test_a_way_back_that_no_deploy_can_tell_from_a_revert_starts_on_no_older_copy(
     lived: Year, ways_back: int
 ) -> None:
-    """It works at each server in turn, and is pinned to the other before a deploy has heard of that."""
+    """The service uses each server in turn, and is pinned to the other before a deploy confirms it."""
     house = lived.house
     says(lived, "pin notes@athens database postgres@delphi", *house.nodes)
     assert house.do(why(lived, "notes@athens").partition("gitmesh assign")[0])

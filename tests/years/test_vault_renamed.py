@@ -1,4 +1,4 @@
-"""The first machine of a mesh, which has the vault and the controller, is called by another name."""
+"""Renaming the node that runs the vault and the controller."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def signed(lived: Year, *words: str, expect: int = 0) -> str:
 
 
 def own_secrets(lived: Year) -> set[int]:
-    """Hashes of all but the login at the renamed machine's server, which is rotated."""
+    """Return hashes of all secrets except the login at the renamed server, which is rotated."""
     found = {str(path): value for node in lived.house.nodes for path, value in secrets(lived, node).items()}
     return {hash(value) for path, value in found.items() if not re.search("tasks@.*passwd", path)}
 
@@ -44,7 +44,7 @@ def test_it_is_one_command_and_so_is_the_way_back(lived: Year) -> None:
     lived.world.commit_push("delphi is called pythia")
     house.deploy()
 
-    # Until the machine is told, all go on, also through a boot. It has the new root, and no deploy under it.
+    # Services survive a boot before `enrol --renamed`. The node has the new root but no deploy under it.
     assert not lived.world.pull("athens").failed
     assert "--renamed" in " ".join(lived.world.pull("delphi").remarks)
     for node in ("athens", "delphi"):

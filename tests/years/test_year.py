@@ -1,8 +1,7 @@
-"""A mesh lives for years without losing anything, whatever people and machines do to it.
+"""A mesh loses no data over years of random operator actions and machine failures.
 
-Thirty days with twenty acts pass in each run; `GITMESH_YEARS=20` lets so many years pass, with two hundred
-acts each, and three in which nobody does anything. A year that fails prints its acts, cut down to the fewest,
-and the name of its test has its seed.
+By default, 30 days with 20 actions are simulated. `GITMESH_YEARS=20` runs 20 years of 200 actions each, and
+three idle years. A failing year prints a minimal list of actions, and its test id contains the seed.
 """
 
 from __future__ import annotations
@@ -28,19 +27,18 @@ from tests.years.year import ACTS, YEARS, Year
 pytestmark = pytest.mark.system
 
 SEED = 3
-"""Of the thirty days, which are the same each time."""
+"""The fixed seed of the 30-day run."""
 REAL_GIT = 10
-"""In one year of so many each fetch and push is git's own."""
+"""Every nth year uses real git for fetches and pushes."""
 HOURS = 6
-"""So long one year's failure may be cut down."""
 APART = 73
-"""Days between two looks at a mesh that is left alone."""
+"""The interval between checks of an idle mesh."""
 FILES = 8000
-"""More than a repository of gitmesh's own has before it is packed anew."""
+"""An upper bound on the files in a cache repository before it is repacked."""
 
 
 def _live(year: type[Year], number: int, *phases: Phase) -> None:
-    """Its acts, chosen by a seed, among which is every kind."""
+    """Run one simulation with seed `number`, and assert that every kind of action occurred."""
     had: set[str] = set()
     ended = []
 
@@ -50,7 +48,7 @@ def _live(year: type[Year], number: int, *phases: Phase) -> None:
             ended.append(not self.left)
             super().teardown()
 
-    steps = 1 + year.left  # its beginning is one
+    steps = 1 + year.left  # initialisation is a step
     once = settings(
         max_examples=1, stateful_step_count=steps, phases=phases, database=None, deadline=None,
         suppress_health_check=list(HealthCheck), print_blob=False,
@@ -80,12 +78,12 @@ def test_a_year_with_two_hundred_acts_loses_nothing(
 @pytest.mark.real
 @pytest.mark.skipif(not YEARS, reason="a thousand deploys are too slow for each run: ./dev soak has them")
 def test_three_years_need_no_hand(year: type[Year]) -> None:
-    """With git's own fetches and pushes, since what they leave behind is what would grow."""
+    """Uses real git, because its leftover files are the likely source of growth."""
     lived = year()
     try:
         for _ in range(3 * 365 // APART):
             lived.house.live(APART)
-            lived.house.run("status")  # which ends with 1 where somebody has to do something
+            lived.house.run("status")  # exits with 1 if action is needed
             lived.holds()
             lived.stays_small()
             for repo in lived.world.folder.glob("nodes/*/var/lib/gitmesh/*.git"):
@@ -97,7 +95,7 @@ def test_three_years_need_no_hand(year: type[Year]) -> None:
 
 @pytest.mark.real
 def test_the_way_out_that_begins_anew_keeps_what_was_there(lived: Year) -> None:
-    """The years leave it out, since their applications never give up their data."""
+    """The random simulation never abandons data, so it does not cover this fix."""
     before = lived.software[1]
     lived.house.gives_up = True
     lived.rename_module(who=1)
@@ -114,7 +112,7 @@ def test_the_way_out_that_begins_anew_keeps_what_was_there(lived: Year) -> None:
     assert before.runs, "and `done` found its rows, its files and its first key"
 
 
-# --- faults that are made on purpose -------------------------------------------------------------------
+# --- Injected faults ---
 
 
 def _rewritten(commit: Callable[..., str]) -> Callable[..., str]:
@@ -145,7 +143,7 @@ PLANTED: dict[str, tuple[str, Any, Callable[[Year], None], type[AssertionError],
         lambda year: year.a_server_is_emptied(which=0, days=1), Lost, "can't read its database",
     ),
 }  # fmt: skip
-"""By fault: what is replaced by what, the act that meets it, and how the year fails then."""
+"""For each fault: patch target, replacement, triggering action, expected error and message."""
 
 
 @pytest.mark.real

@@ -1,4 +1,4 @@
-"""A year of a mesh: what people and machines do to it, in any order, and what must hold after each of it."""
+"""A state machine of operator actions and machine failures, with invariants checked after each."""
 
 from __future__ import annotations
 
@@ -33,37 +33,36 @@ YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 
 @dataclass(frozen=True)
 class Saved:
-    """A server's `cluster` as it was once, and the words of each application on it."""
+    """A copy of a cluster, and the items that each application had stored in it."""
 
     cluster: Path
     words: Mapping[str, set[str]]
 
     def has(self, each: Software) -> bool:
-        """Whether an application was on it, and still has the files of that day."""
+        """Return whether the application is in this backup and still has the matching files."""
         return each.identity in self.words and self.words[each.identity] <= each.words
 
 
 def copy(here: Path, there: Path) -> None:
-    """With owners and modes."""
+    """Copy recursively, preserving owners and modes."""
     subprocess.run(["cp", "-a", str(here), str(there)], check=True)
 
 
-# --- the year ------------------------------------------------------------------------------------------
+# --- Simulation ---
 
 WHO = st.integers(0, 1)
-"""Which application."""
 WHICH = st.integers(0, 1)
-"""Which server, or which machine."""
+"""The index of a server or node."""
 DAYS = st.integers(1, 2)
-"""How many pass before the next act."""
+"""The number of days until the next action."""
 
 
 ACTS: dict[str, Mapping[str, st.SearchStrategy[Any]]] = {}
-"""By the name of its method, what each act is given."""
+"""The argument strategies of each action, by method name."""
 
 
 def act(**given: st.SearchStrategy[Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Make a method one of the acts."""
+    """Register a method as an action with these argument strategies."""
 
     def add(method: Callable[..., None]) -> Callable[..., None]:
         ACTS[method.__name__] = given
@@ -73,16 +72,16 @@ def act(**given: st.SearchStrategy[Any]) -> Callable[[Callable[..., None]], Call
 
 
 class Year(RuleBasedStateMachine):
-    """The acts, typed as an operator would type them; `holds` is what must be so after each."""
+    """A simulation that runs actions through the CLI. `holds` checks the invariants."""
 
     begun: World
-    """as `first_day` has left it"""
+    """The initial snapshot."""
     each_once = False
-    """whether no act comes again before all others were there"""
+    """Whether every action must occur before any repeats."""
     left = 200
-    """how many acts are still to come"""
+    """The number of remaining actions."""
     days = 365
-    """how long it lasts at least"""
+    """The minimum simulated duration."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -97,7 +96,7 @@ class Year(RuleBasedStateMachine):
         self.stack.callback(self.house.end)
         self.software, self.word = applications(), 1
         self.acts: list[str] = []
-        """the commits that people made"""
+        """The commits created by actions."""
         self.had: set[str] = set()
         self.saved: dict[str, Saved] = {}
         with self.stack:
@@ -117,7 +116,7 @@ class Year(RuleBasedStateMachine):
 
     @initialize(words=st.integers(0, 9))
     def begins(self, words: int) -> None:
-        """Each application has so many things."""
+        """Start each application with `words` stored items."""
         # Whatever the seed, hypothesis tries the simplest year first, one act over and over: reject it.
         assume(words)
         for _ in range(words - 1):
@@ -127,7 +126,7 @@ class Year(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def happens(self, data: st.DataObject) -> None:
-        """One act. They are no rules of their own, since hypothesis leaves some of those out of each year."""
+        """Run one action. Separate rules would not do, because Hypothesis disables some in each run."""
         had = self.had if self.each_once and self.had < ACTS.keys() else set()
         can = [name for name in ACTS if name not in had and (self.acts or name != "takes_a_commit_back")]
         name = data.draw(st.sampled_from(can), label="act")
@@ -144,7 +143,7 @@ class Year(RuleBasedStateMachine):
         if not self.left:
             self.ends()
 
-    # --- what people do --------------------------------------------------------------------------------
+    # --- Operator actions ---
 
     @act(who=WHO, days=DAYS)
     def takes_another_image(self, who: int, days: int) -> None:
@@ -168,7 +167,7 @@ class Year(RuleBasedStateMachine):
         self.done(days)
 
     def rename_module(self, who: int) -> None:
-        """By hand, and without a word that it is the same application."""
+        """Rename the module's files without declaring the rename."""
         module, _, node = self.software[who].id.partition("@")
         name = otherwise(module)
         dataclasses.replace(self.definition(who), module=name).write(self.world)
@@ -211,7 +210,7 @@ class Year(RuleBasedStateMachine):
 
     @act(who=WHO, days=DAYS)
     def loses_its_pin(self, who: int, days: int) -> None:
-        """It stays where it is, since the record knows; or a refusal asks which it is to be."""
+        """Remove the pin. The record keeps the provider, or a refusal asks for a choice."""
         each = self.running(who, days)
         server = each.server
         self.house.run("pin", each.id, each.database, "--unset")
@@ -226,7 +225,7 @@ class Year(RuleBasedStateMachine):
 
     @act(days=DAYS)
     def purges_older_copies(self, days: int) -> None:
-        """All that moves left behind, and nothing of an application that may come back."""
+        """Purge copies left by moves, except those of unassigned applications."""
         away = {each.identity for each in self.software if not each.runs}
         orphans = [
             id_ for id_, each in last_record(self.world.mesh)[0].orphans.items() if each.as_ not in away
@@ -237,24 +236,24 @@ class Year(RuleBasedStateMachine):
 
     @act(back=st.integers(0, 9), days=DAYS)
     def takes_a_commit_back(self, back: int, days: int) -> None:
-        """The one that is so many acts old, or the first after it on which no other stands."""
+        """Revert the commit `back` actions ago, or the next one that reverts cleanly."""
         for commit in self.acts[-1 - min(back, len(self.acts) - 1) :]:
             try:
                 git(self.world.mesh, "revert", "--no-edit", "--no-commit", commit)
             except subprocess.CalledProcessError:
                 pass
             else:
-                # git merges lines: a key that stands twice then is a conflict that it did not see.
+                # git merges by line, so it misses conflicts that produce duplicate keys.
                 if not any(read("", each.read_bytes())[1] for each in self.world.mesh.glob("*/*/*.yaml")):
                     self.done(days)
                     return
             git(self.world.mesh, "reset", "-q", "--hard")
 
-    # --- what happens to machines ----------------------------------------------------------------------
+    # --- Machine events ---
 
     @act(days=DAYS)
     def another_machine_deploys(self, days: int) -> None:
-        """At first with an empty copy of the repo, later with one that is behind."""
+        """Switch to the other controller, whose cache is empty at first and outdated later."""
         self.house.controller = "other" if self.house.controller == "controller" else "controller"
         self.done(days)
 
@@ -263,14 +262,14 @@ class Year(RuleBasedStateMachine):
         self.replace(self.machine(which), days)
 
     def replace(self, node: str, days: int) -> None:
-        """Nobody takes that commit back: it would say that the new machine has not enrolled."""
+        """Replace the node. The commit is never reverted, because that would undo the enrolment."""
         self.house.replace(node)
         self.done(days)
         self.acts.pop()
 
     @act(which=WHICH, days=DAYS)
     def a_machine_is_stolen(self, which: int, days: int) -> None:
-        """No login that ever lay on it opens anything, wherever its application runs by now."""
+        """Revoke and replace a node, and assert that every login it ever held is rejected."""
         node = self.machine(which)
         for each in self.software:
             each.retired += each.logins.pop(node.removeprefix("new-"), [])
@@ -307,8 +306,10 @@ class Year(RuleBasedStateMachine):
         self.done(days)
 
     def lose(self, id_: str, directory: Path, mounted: bool) -> None:
-        """While a directory is gone, or an empty one is there, as where nothing is `mounted`, nothing begins
-        in its place, and status says so."""
+        """Remove a directory temporarily, and assert that its service fails instead of starting empty.
+
+        With `mounted`, an empty mount point remains.
+        """
         aside = self.world.folder / "aside"
         directory.rename(aside)
         if mounted:
@@ -335,7 +336,7 @@ class Year(RuleBasedStateMachine):
 
     @act(which=WHICH, days=DAYS)
     def a_server_is_restored(self, which: int, days: int) -> None:
-        """As it was saved, with the files of its applications, all of which were on it then."""
+        """Restore a backup that covers all of the server's applications, and their matching files."""
         for who in range(len(self.software)):
             self.running(who, days)
         id_ = self.server(which)
@@ -356,22 +357,22 @@ class Year(RuleBasedStateMachine):
 
     @act(which=WHICH, days=DAYS)
     def a_server_is_emptied(self, which: int, days: int) -> None:
-        """Its cluster is a new one; that is said, and the old one is brought back."""
+        """Start the server with an empty cluster, check the status, and restore the old cluster."""
         id_ = self.server(which)
         cluster, aside = self.house.cluster(id_), self.world.folder / "aside"
         with self.house.stopped(id_):
             cluster.rename(aside)
         self.house.settle()
-        self.house.states()  # which may call none of its consumers applied
+        self.house.states()  # must report none of its consumers as applied
         with self.house.stopped(id_):
             shutil.rmtree(cluster)
             aside.rename(cluster)
         self.done(days)
 
-    # --- what must hold --------------------------------------------------------------------------------
+    # --- Invariants ---
 
     def done(self, days: int) -> None:
-        """Merge what the clone says now, let days pass, and look at everything."""
+        """Deploy the clone's changes and advance by `days`, checking invariants before and after."""
         self.house.merge(f"act {len(self.acts) + 1}")
         self.acts.append(git(self.world.mesh, "rev-parse", "HEAD"))
         self.holds()
@@ -380,7 +381,7 @@ class Year(RuleBasedStateMachine):
         self.holds()
 
     def holds(self) -> None:
-        """What was kept is there or named, with the first key, and no login is back that was retired."""
+        """Assert that data is intact or orphaned, keys are unchanged, and retired logins fail."""
         record = from_json(json.loads(self.world.deployed()["record.json"]))
         for each in self.software:
             each.look(record)
@@ -399,7 +400,7 @@ class Year(RuleBasedStateMachine):
                 had.append(self.login(each))
 
     def applied_is_whole(self, states: States) -> None:
-        """An application that status calls applied, as it does its server, has all that it kept."""
+        """Assert that an application has all its data if it and its server are reported as applied."""
         record = from_json(json.loads(self.world.deployed()["record.json"]))
         for each in map(dataclasses.replace, self.software):
             each.look(record)
@@ -407,8 +408,10 @@ class Year(RuleBasedStateMachine):
                 assert each.at(self.world).kept() == each.words, f"status calls {each.id} applied"
 
     def stays_small(self) -> None:
-        """What a node keeps, and the record, are of what runs now and not of all that was. What git keeps is
-        left to tests/repo/test_transport.py."""
+        """Assert that node state and the record do not grow with history.
+
+        tests/repo/test_transport.py covers the growth of git objects.
+        """
         for node in self.house.nodes:
             state = self.world.root(node) / "var/lib/gitmesh"
             found = (each for each in state.rglob("*") if "objects" not in each.parts and each.is_file())
@@ -419,19 +422,19 @@ class Year(RuleBasedStateMachine):
         assert len(self.world.deployed()["record.json"]) < 20_000
 
     def ends(self) -> None:
-        """The days that are left pass without an act."""
+        """Advance through the remaining days without actions."""
         self.house.live(max(0, self.days - (self.world.now - self.begun.now) // DAY))
         self.holds()
         self.stays_small()
 
     def opens_nothing(self, each: Software, logins: list[tuple[str, Secret]]) -> None:
-        """An application's server refuses these."""
+        """Assert that the application's server rejects these logins."""
         for login, password in logins:
             with pytest.raises(RejectedError):
                 each.at(self.world).session(login, password)
 
     def keep(self) -> None:
-        """Every application that runs keeps one thing more."""
+        """Store one more item in every running application."""
         self.word += 1
         for each in self.software:
             if each.runs:
@@ -439,32 +442,32 @@ class Year(RuleBasedStateMachine):
                 each.words.add(str(self.word))
 
     def running(self, who: int, days: int) -> Software:
-        """An application; one that left comes back first."""
+        """Return the application, reassigning it first if necessary."""
         if not self.software[who].runs:
             self.leaves_or_comes_back(who, days)
         return self.software[who]
 
     def definition(self, who: int) -> Definition:
-        """An application's module as it stands."""
+        """Return the application's current module."""
         return Definition.of(self.world, self.software[who].id.partition("@")[0])
 
     def login(self, each: Software) -> tuple[str, Secret]:
-        """How it signs in at its database."""
+        """Return the application's database user and password."""
         application = each.at(self.world)
         return application.login(), application.secrets()[f"{application.database}PASSWD__FILE"]
 
     def server(self, which: int) -> str:
-        """One of the two."""
+        """Return the assignment id of a server."""
         return sorted(self.house.servers)[which]
 
     def identity(self, server: str) -> str:
-        """What tells it from the other one, whose name it may have after some moves."""
+        """Return the server's identity, because moves can swap assignment ids."""
         return last_record(self.world.mesh)[0].of(server).as_
 
     def machine(self, which: int) -> str:
-        """One that the vault is not on."""
+        """Return a node other than the vault's."""
         return [node for node in self.house.nodes if node != VAULT][which]
 
     def on(self, server: str) -> list[Software]:
-        """Whose databases are on it."""
+        """Return the running applications that use the server."""
         return [each for each in self.software if each.runs and each.server == server]

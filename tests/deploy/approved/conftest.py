@@ -1,4 +1,4 @@
-"""What tests of a mesh share where operators approve."""
+"""Fixtures for meshes that require operator approval."""
 
 from __future__ import annotations
 
@@ -18,5 +18,5 @@ def approved(tmp_path_factory: pytest.TempPathFactory) -> World:
 
 @pytest.fixture
 def world(approved: World, tmp_path: Path) -> World:
-    """A mesh whose operators approved what runs."""
+    """A mesh whose current deploy was approved by operators."""
     return copy_of(approved, tmp_path)

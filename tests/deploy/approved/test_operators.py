@@ -1,4 +1,4 @@
-"""Where operators approve: the controller publishes what they signed and nothing else."""
+"""With operator approval, the controller publishes only signed content."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 PUT = "gitmesh.deploy.approve.push_pending"
 
 
-# --- what is signed, and what is published ----------------------------------------------------------------
+# --- Signing and publishing ---
 
 
 @pytest.mark.smoke
@@ -129,7 +129,7 @@ def test_a_renewal_voids_no_signature_unasked(world: World) -> None:
     assert world.files(APPROVAL) == before
     assert approve(world, BOB).complete, "Ada's signature counts"
     assert world.deploy().held is None and standing(world).source.commit == commit
-    # Who does not want what waits renews what stands all the same.
+    # With `anew`, operators discard the pending change and renew the current approval.
     rename(world, "git.example.net")
     approve(world, ADA)
     approve(world, BOB, renew=True, anew=True)
@@ -153,7 +153,7 @@ def test_row_05_fresh_deploys_of_an_approval_that_expired_are_not_made(world: Wo
     assert world.pull("athens").stale == ""
 
 
-# --- a second operator, and both at once ------------------------------------------------------------------
+# --- Several operators ---
 
 
 @pytest.mark.rule("F3")
@@ -362,7 +362,7 @@ def test_an_older_origin_is_not_approved_upon(world: World) -> None:
     assert refused.value.why is VerificationReason.ROLLBACK
 
 
-# --- moving from one way to the other ---------------------------------------------------------------------
+# --- Changing approvers ---
 
 
 @pytest.mark.rule("S15")

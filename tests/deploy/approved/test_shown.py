@@ -1,4 +1,4 @@
-"""An operator is shown what gives power, as it was and as it will be, before they sign."""
+"""Operators see the old and new values of sensitive changes before they sign."""
 
 from __future__ import annotations
 

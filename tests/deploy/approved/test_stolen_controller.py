@@ -1,4 +1,4 @@
-"""What a stolen controller's key can't do where operators approve, and how they go on after a restore."""
+"""Operator approval limits a stolen controller key, and survives a restore of origin."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ Forge = Callable[[World], dict[str, bytes]]
 
 
 def with_own_approval(world: World) -> dict[str, bytes]:
-    """Another declaration, in an approval of the controller's own signing."""
+    """Forge a declaration and approve it with the controller key."""
     files = world.deployed()
     declaration = json.loads(files["nodes/athens/declaration.json"])
     declaration["assignments"] = {}
@@ -56,19 +56,19 @@ def with_own_approval(world: World) -> dict[str, bytes]:
 
 
 def with_another_declaration(world: World) -> dict[str, bytes]:
-    """Another declaration under the operators' own approval."""
+    """Replace a declaration but keep the operators' approval."""
     return {**world.deployed(), "nodes/athens/declaration.json": b"{}"}
 
 
 def with_half_the_signatures(world: World) -> dict[str, bytes]:
-    """What one operator of two signed."""
+    """Return a deploy whose approval has one of two required signatures."""
     rename(world)
     approve(world, ADA)
     return {**world.deployed(), "approval.json": world.files(APPROVAL)["approval.json"]}
 
 
 def with_an_older_approval(world: World) -> dict[str, bytes]:
-    """A mix: what operators approved before, under a new deploy."""
+    """Publish a newer approval, and return the files of the previous one."""
     older = world.deployed()
     rename(world)
     approve(world, ADA, BOB)
@@ -121,7 +121,6 @@ def test_row_11_a_stolen_controllers_key_changes_nothing_that_runs(
     "old", ["deploy.json", "approval.json", "slice.json", "declaration.json", "shard.json"]
 )
 def test_row_09_nothing_old_counts_beside_what_is_new(world: World, old: str) -> None:
-    """Whoever holds the host shows one old file among the new ones."""
     world.round()
     refs = ("refs/gitmesh/fresh", "refs/gitmesh/shard/0", "refs/gitmesh/node/athens")
     before = {ref: world.files(ref) for ref in refs}
@@ -181,10 +180,10 @@ def test_a_renewal_that_waits_goes_with_the_controllers_key_that_it_was_made_und
 
 
 def deployed_refs(world: World) -> list[str]:
-    """Every ref that a deploy writes."""
+    """Return every ref that a deploy writes."""
     return [BRANCH, WHOLE_REF, *small_refs(world.deployed())]
 
 
 def restored_origin(world: World, key: SigningKey) -> Origin:
-    """Origin as an operator sees it who knows that it was restored."""
+    """Return the operator's view of origin with `--restored`."""
     return replace(operator(world, key).origin, restored=True)
