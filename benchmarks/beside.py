@@ -1,7 +1,8 @@
-"""This checkout beside an older commit, in turn, so that what else the machine does sways both alike.
+"""Compare this checkout with an older commit: `./dev bench --beside REVISION`.
 
-`./dev bench --beside REVISION`. Each checks the meshes that it would make itself, and both the older one's
-large mesh, since modules grow; both pull the node with the PostgreSQL of the older one's demo.
+Runs alternate so that background load affects both versions equally. Each version checks its own meshes.
+Because modules grow, both also check the older version's large mesh. Both pull the PostgreSQL node of the
+older version's demo.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ _SUPERUSER = "run/gitmesh/secrets/postgres@sparta/postgres/run/secrets/postgres_
 
 
 def compare(revision: str, folder: Path, runs: int) -> None:
-    """Show each figure of both, and the ratio of their CPU seconds."""
+    """Print the timings of `revision` and this checkout, with the ratio of their CPU times."""
     older = checkout(revision, folder / "older")
     projects = {revision: older, "now": PROJECT}
-    # Copies, since this checkout is a git repository and the older one is not: git would be asked more here.
+    # Use copies: only this checkout is a git repository, which would cost it extra git calls.
     templates = {
         name: Path(shutil.copytree(project / "mesh-repo-template", folder / f"template-{number}"))
         for number, (name, project) in enumerate(projects.items())
@@ -50,7 +51,7 @@ def _serving_pull(projects: Mapping[str, Path], older: Path, folder: Path, runs:
     if binaries is None:
         print("skipped the provider pull: PostgreSQL is not installed")
         return
-    # The server runs as a user of its own.
+    # PostgreSQL runs as a separate user.
     folder.chmod(0o755)
     demo = folder / "demo"
     subprocess.run(
@@ -75,6 +76,6 @@ def _show(what: str, commands: Mapping[str, Sequence[str]], projects: Mapping[st
     figures = in_turn(commands, projects, runs)
     older = next(iter(figures.values())).core
     for name, figure in figures.items():
-        # Round by round: the machine's speed changes less within one than from the first to the last.
+        # Compare per round, because the machine's speed varies less within a round.
         share = statistics.median(own / other for own, other in zip(figure.core, older, strict=True))
         show(f"{what}, {name}", figure, f"{share:.2f} times the baseline CPU time")

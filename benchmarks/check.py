@@ -1,7 +1,7 @@
-"""How long gitmesh takes, the start of the process included: `./dev bench`.
+"""Measure gitmesh commands, including process startup: `./dev bench`.
 
-Prints medians and judges nothing: a machine's figures are compared with a peer's on the same machine
-(`--peer ansible`), or with the empty Python that every run pays for, and never with a number in a test.
+Medians are printed, never asserted. Compare them with a peer on the same machine (`--peer ansible`) or with
+bare Python startup.
 """
 
 from __future__ import annotations
@@ -23,18 +23,17 @@ CHECK = [sys.executable, "-m", "gitmesh", "check"]
 LARGE = (1000, 10)
 """Only checked, because this mesh exceeds the deployment size limits."""
 COLD = {(100, 10): 0.4, LARGE: 1.0, (10_000, 10): 8.0}
-"""The target, in seconds; shown beside the figure."""
+"""Target seconds by mesh size, printed next to the measurement."""
 ONE_CHANGE = {(100, 10): 0.25, LARGE: 0.3, (10_000, 10): 0.8}
 
 
 def sizes(text: str) -> tuple[int, int]:
-    """`100x10`: nodes, and assignments on each."""
+    """Parse a size such as `100x10` into (nodes, assignments per node)."""
     nodes, _, assignments = text.partition("x")
     return int(nodes), int(assignments)
 
 
 def arguments() -> argparse.Namespace:
-    """What the command line says."""
     parser = argparse.ArgumentParser(prog="./dev bench", description="Measure gitmesh.")
     parser.add_argument("--runs", type=int, default=5, help="runs per measurement (default: 5)")
     parser.add_argument("--size", type=sizes, action="append", metavar="NODESxASSIGNMENTS",
@@ -49,13 +48,13 @@ def arguments() -> argparse.Namespace:
 
 
 def main() -> int:
-    """Measure, and print as it goes."""
+    """Run the selected benchmarks and print their results."""
     chosen = arguments()
     print(f"{'benchmark':<42}{'median':>9}  (min to max)       CPU time    memory")
     try:
         with tempfile.TemporaryDirectory(prefix="gitmesh-bench-") as folder:
             if chosen.beside:
-                from benchmarks import beside  # here, as `deploy` below
+                from benchmarks import beside  # lazy, like `deploy` below
 
                 beside.compare(chosen.beside, Path(folder), chosen.runs)
             else:
@@ -67,7 +66,7 @@ def main() -> int:
 
 
 def compare(folder: Path, chosen: argparse.Namespace) -> None:
-    """Every figure, smallest first."""
+    """Run the selected benchmarks in `folder`, smallest first."""
     show("Python startup", measure([sys.executable, "-c", ""], folder, chosen.runs))
     shutil.copytree(TEMPLATE, folder / "template")
     show("check, the template, no cache", _check(folder / "template", None, chosen.runs))
@@ -79,7 +78,7 @@ def compare(folder: Path, chosen: argparse.Namespace) -> None:
         for peer in chosen.peer:
             against(peer, size, folder / f"{peer}-{mesh.name}", figure)
         if chosen.deploy and size in wanted:
-            # Here, since a child's memory is never less than its parent's was when it began.
+            # Imported lazily, because a child's peak memory includes its parent's memory at fork time.
             from benchmarks import deploy
 
             deploy.figures(size, mesh, folder / f"deploy-{mesh.name}", chosen.runs)
@@ -88,7 +87,7 @@ def compare(folder: Path, chosen: argparse.Namespace) -> None:
 
 
 def checks(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> Figure:
-    """`gitmesh check` with an empty cache, then with a filled one after an edit; answers the former."""
+    """Print cold-cache and one-edit timings of `gitmesh check`, and return the cold timing."""
     what = "check, {} nodes x {}".format(*size)
     cache = folder / "cache"
     cold = _check(mesh, cache, runs, lambda: shutil.rmtree(cache, ignore_errors=True))
@@ -108,7 +107,7 @@ def _check(mesh: Path, cache: Path | None, runs: int, before: Callable[[], objec
 
 
 def against(peer: str, size: tuple[int, int], folder: Path, figure: Figure) -> None:
-    """A peer's figure and the ratio, or that it is not here."""
+    """Print a peer's timing and its ratio to `figure`. Skip a peer that is not installed."""
     if not is_here(peer):
         print(f"skipped: {peer} is not on PATH")
         return
@@ -118,7 +117,7 @@ def against(peer: str, size: tuple[int, int], folder: Path, figure: Figure) -> N
 
 
 def profile(mesh: Path) -> None:
-    """The functions that take the most time in a check of `mesh`."""
+    """Print the functions that take the most time in a check of `mesh`."""
     command: Sequence[str] = [sys.executable, "-m", "cProfile", "-s", "tottime", *CHECK[1:]]
     environment = {**ENVIRONMENT, "GITMESH_CACHE": "off"}
     done = subprocess.run(command, cwd=mesh, env=environment, capture_output=True, text=True, check=False)

@@ -1,4 +1,4 @@
-"""Deploys of a large mesh to an origin beside it, and a pull of one of its nodes."""
+"""Measure deployments of a large mesh to a local origin, and one node's pull."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from gitmesh.trust.root import open_root
 
 ALL_NEW = {(1000, 10): 2.0}
-"""The target, in seconds beyond the push."""
+"""Target seconds by mesh size, excluding the push."""
 ONE_CHANGE = {(1000, 10): 0.5}
 PULL = 0.15
 VAULT = "n0"
 
 
 def figures(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> None:
-    """Show a deploy of all nodes, one after a file changed, one of nothing, and a pull of nothing."""
+    """Print timings for an initial, a one-change and a no-change deployment, and an idle pull."""
     what = "deploy, {} nodes x {}".format(*size)
     made = Made(mesh, folder)
     done = made.deploys(runs, made.forget)
@@ -46,7 +46,7 @@ def figures(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> None:
     done = made.deploys(runs, lambda: None)
     show(f"{what}, no changes", done)
     pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(made.root(PAGES))]
-    for _ in range(3):  # as `benchmarks.wire` does
+    for _ in range(3):  # settle the node first
         once(pull, folder)
     done = measure(pull, folder, runs)
     show("pull, mesh of {} nodes, no changes".format(*size), done, describe_target(done, PULL))
@@ -58,7 +58,7 @@ def _beyond(made: Made, done: Figure, target: float | None) -> str:
 
 
 class Made:
-    """A mesh after genesis with every node enrolled: a clone, an origin, and the two nodes that have keys."""
+    """A fully enrolled mesh: a clone, an origin, and two nodes with installed keys."""
 
     def __init__(self, mesh: Path, folder: Path, pulling: str = PAGES) -> None:
         self.pulling = pulling
@@ -85,11 +85,11 @@ class Made:
         self._push("all")
 
     def trusted(self) -> Root:
-        """The root that genesis made."""
+        """Return the trust root that genesis created."""
         return open_root((self.mesh / "trust/1.root.json").read_bytes()).root
 
     def root(self, node: str) -> Path:
-        """The folder that stands for a node's `/`."""
+        """Return the directory that serves as the node's `/`."""
         return self.folder / "nodes" / node
 
     def _put(self, path: str, keys: list[str], value: object) -> None:
@@ -102,7 +102,7 @@ class Made:
         _git(self.mesh, "push", "-q", "origin", "main")
 
     def forget(self) -> None:
-        """As if nothing had been deployed yet."""
+        """Delete the controller's state and all refs except main."""
         shutil.rmtree(self.folder / "controller.git", ignore_errors=True)
         (self.folder / "controller.counters.json").unlink(missing_ok=True)
         for ref in _git(self.origin, "for-each-ref", "--format=%(refname)").splitlines():
@@ -110,13 +110,13 @@ class Made:
                 _git(self.origin, "update-ref", "-d", ref)
 
     def change(self, number: int) -> None:
-        """One assignment of one node is given another name."""
+        """Push a commit that changes one route name on the pulling node."""
         file = next((self.mesh / f"assignments/{self.pulling}").iterdir())
         self._put(str(file.relative_to(self.mesh)), ["values", "web.name"], f"new{number}.example.org")
         self._push(f"change {number}")
 
     def deploys(self, runs: int, before: Callable[[], object]) -> Figure:
-        """Some deploys, each in a process of its own; what their pushes took is then in `pushed`."""
+        """Measure deployments in separate processes, and store their push times in `pushed`."""
         log = self.folder / "pushed.json"
         log.write_text("")
         command = [sys.executable, "-m", "benchmarks.deploy", str(self.folder), str(log)]
@@ -126,7 +126,7 @@ class Made:
 
 
 def deploy_once(folder: Path, log: Path) -> None:
-    """One deploy, as the command does it; adds the seconds of its push to `log`."""
+    """Deploy as the command does, and append the push time in seconds to `log`."""
     key = read_key(folder / "nodes" / VAULT / CONTROLLER_KEY, SigningKey)
     took = [0.0]
 

@@ -1,8 +1,7 @@
-"""What it takes to look at a hundred containers that are as they should be: `python -m benchmarks.drift`.
+"""Measure a drift check of 100 unchanged containers: `python -m benchmarks.drift`.
 
-A booted machine runs them with podman under systemd, ten assignments of ten, each container with a file.
-Then the same is applied again in a new process, as a pull does that finds nothing new. It needs root, and
-says what is missing.
+A lab machine runs ten assignments of ten containers, each with one file, under podman and systemd. A new
+process then reapplies the declaration, like an idle pull. Requires root, and reports missing prerequisites.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ _ADDRESS = "10.77.0.11"
 
 
 def declaration(image: str) -> Declaration:
-    """A node with a hundred containers that wait."""
+    """Return a declaration with 100 sleeping containers."""
     files = {"/etc/app.conf": FileSpec("text", "0:0", "0444", text="a = b\n")}
     box = ContainerSpec(image, command=("sleep", "inf"), files=files, plain={"stop": {"signal": "KILL"}})
     spec = {f"c{number}": box for number in range(CONTAINERS)}
@@ -41,7 +40,7 @@ def declaration(image: str) -> Declaration:
 
 
 def inside() -> None:
-    """On the machine: apply what is read, and print the seconds that it took and what was started."""
+    """Apply the declaration from stdin, and print [seconds, started count, failures] as JSON."""
     declared = codec.decode(Declaration, json.load(sys.stdin))
     with RootDir(Path("/")) as root:
         start = time.monotonic()
@@ -53,8 +52,8 @@ def inside() -> None:
 
 
 def main() -> None:
-    """Boot, start everything, and look at it again and again."""
-    from tests.lab.lab import lab  # here, since the machine itself has no use for them
+    """Boot a machine, start the containers and time repeated drift checks."""
+    from tests.lab.lab import lab  # lazy: not needed inside the machine
     from tests.real import PROJECT
     from tests.runtimes.benches import with_image
 

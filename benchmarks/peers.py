@@ -1,7 +1,7 @@
-"""Other programs on like work: N nodes, each with variables of its own, and one output for each.
+"""Measure other tools on comparable work: N nodes, each with its own variables and one output.
 
-Each is given the least that it can do with like files, and is measured as it is called: its start included.
-A peer that is not on PATH is named and left out.
+Each tool gets the smallest equivalent task, and startup is included. Tools missing from PATH are reported and
+skipped.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from benchmarks.measure import Figure, measure
 
 
 def ansible(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
-    """One task that reads every host's variables."""
+    """Measure one Ansible task that reads every host's variables."""
     variables = folder / "host_vars"
     variables.mkdir()
     for node in range(nodes):
@@ -26,7 +26,7 @@ def ansible(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
 
 
 def kapitan(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
-    """One target for each node, compiled by the Jinja input: each application's name into one file."""
+    """Measure Kapitan compiling one Jinja file of application names per node."""
     for place in ("inventory/classes", "inventory/targets", "templates"):
         (folder / place).mkdir(parents=True)
     (folder / "inventory/classes/node.yml").write_text(
@@ -51,5 +51,4 @@ PEERS: dict[str, Callable[[int, int, Path, int], Figure]] = {"ansible": ansible,
 
 
 def is_here(peer: str) -> bool:
-    """Whether the peer's program is on PATH."""
     return shutil.which(peer) is not None

@@ -1,10 +1,10 @@
-"""Synthetic meshes of any size, made of the template's modules: N nodes with K assignments each.
+"""Generate deterministic meshes of N nodes with K assignments each from the template's modules.
 
-    python -m benchmarks.synthetic FOLDER --nodes 1000 --assignments 10
+Usage: `python -m benchmarks.synthetic FOLDER --nodes 1000 --assignments 10`
 
-The same numbers give the same bytes. The template's four applications stand in under many names, so that no
-node has a module twice; one node holds vault, store and edge for all. Another one has pages, which wait for
-neither: its pulls can be measured where no server runs.
+The template's four applications are copied under many names, so no node has a module twice. One node holds
+the vault, store and edge. Another has page modules that do not wait for those, so its pulls can be measured
+without running servers.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ FOUNDATION = {
 MODULES = 70
 MOST_NODES = 60_000
 PAGES = "n1"
-"""The node that has pages, where nobody names another."""
+"""The default node for page modules."""
 _PAGE = """\
 module: {name}
 about: A page.
@@ -45,12 +45,14 @@ containers:
 def mesh_files(
     nodes: int, assignments: int, modules: int = MODULES, pages: str = PAGES
 ) -> Iterator[tuple[str, bytes]]:
-    """Path and content of every file; `pages` is the node that has pages. Raises ValueError for numbers that
-    make no mesh."""
+    """Yield (path, content) for every mesh file, with page modules on the node `pages`.
+
+    Raises `ValueError` if the counts are out of range.
+    """
     if not 1 <= nodes <= MOST_NODES or not 0 <= assignments <= modules:
         raise ValueError(f"expected 1 to {MOST_NODES} nodes and at most {modules} assignments on each")
     yield from _fixed()
-    # Short ones: a name that is cut to an identity's eighteen characters can be another's among 100,000.
+    # Keep names short: identities truncated to 18 characters can collide among 100,000 assignments.
     names = [f"app{number}" for number in range(modules)]
     for number, name in enumerate(names):
         yield from _application(APPLICATIONS[number % len(APPLICATIONS)], name)
@@ -76,7 +78,7 @@ def _fixed() -> Iterator[tuple[str, bytes]]:
 
 
 def _application(template: str, name: str) -> Iterator[tuple[str, bytes]]:
-    """A module of the template under another name, with the files beside it."""
+    """Yield (path, content) for the files of the `template` module, renamed to `name`."""
     for path in sorted((TEMPLATE / "modules" / template).iterdir()):
         blob = path.read_bytes()
         if path.name == "module.yaml":
@@ -90,7 +92,7 @@ def _node(number: int) -> bytes:
 
 
 def write(folder: Path, files: Iterable[tuple[str, bytes]]) -> int:
-    """Write the files below a new or empty folder; answers how many."""
+    """Write the files into a new or empty directory, and return their count."""
     count = 0
     for name, blob in files:
         path = folder / name

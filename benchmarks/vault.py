@@ -1,8 +1,7 @@
-"""The pull of the vault's node in a mesh at rest: `python -m benchmarks.vault --beside REVISION`.
+"""Measure an idle pull of the vault's node: `python -m benchmarks.vault --beside REVISION`.
 
-Every node has confirmed what it received, so that nothing is to be made, sealed or published. An older
-revision is measured in turn with this one, each from a checkout of its own: what else the machine does sways
-both.
+Every node has confirmed its secrets, so nothing is generated, sealed or published. Runs alternate with a
+checkout of the older revision, so that background load affects both equally.
 """
 
 from __future__ import annotations
@@ -26,11 +25,11 @@ from gitmesh.trust.seal import seal_confirms
 PULL = 0.8
 """The target with 100 nodes, in CPU seconds."""
 _SERVERS = "n1"
-"""The node that has store and edge, which no server stands for here."""
+"""The node that holds the store and edge. Their servers are not started."""
 
 
 def main() -> int:
-    """Measure, and print as it goes."""
+    """Run the benchmark and print its results."""
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.vault", description="Measure the vault's pull."
     )
@@ -51,7 +50,7 @@ def main() -> int:
 
 
 def settled(folder: Path, nodes: int) -> Path:
-    """The `/` of the vault's node, in a mesh where everybody has what they need."""
+    """Create a mesh with all secrets delivered, and return the vault node's root directory."""
     folder.mkdir(parents=True, exist_ok=True)
     files = dict(mesh_files(nodes, 10, pages=VAULT))
     for name in ("postgres", "caddy"):
@@ -61,13 +60,13 @@ def settled(folder: Path, nodes: int) -> Path:
     deploy_once(folder, folder / "pushed.json")
     once(_pull(made.root(VAULT)), folder)
     _confirm(made)
-    for _ in range(4):  # everybody who reads a login gets it after its provider
+    for _ in range(4):  # consumers receive a login only after its provider
         once(_pull(made.root(VAULT)), folder)
     return made.root(VAULT)
 
 
 def _confirm(made: Made) -> None:
-    """Every node says that what it received works."""
+    """Publish each node's confirmation that its secrets work."""
     deployed = read_files(made.origin, _git(made.origin, "rev-parse", "deploy"))
     root = made.trusted()
     for number, (node, key) in enumerate(made.keys.items()):

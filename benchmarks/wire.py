@@ -1,7 +1,7 @@
-"""What a node's pull takes off the wire, beside fetching the whole branch: `python -m benchmarks.wire`.
+"""Compare a pull's network traffic with a full branch fetch: `python -m benchmarks.wire`.
 
-Meshes of 10 and 1,000 nodes with one assignment each. What git's server sends is counted as it leaves
-`git-upload-pack`, ref advertisements included, for gitmesh and for the plain fetch alike.
+The meshes have 10 and 1,000 nodes with one assignment each. Both measurements count all output of
+`git-upload-pack`, including ref advertisements.
 """
 
 from __future__ import annotations
@@ -57,13 +57,13 @@ sys.exit(done.wait())
 
 @dataclass(frozen=True, slots=True)
 class Wire:
-    """A folder of programs in which git's server is counted."""
+    """A directory of git wrappers that count the bytes that the server sends."""
 
     folder: Path
 
     @classmethod
     def make(cls, folder: Path) -> Wire:
-        """The programs, in a new folder."""
+        """Create `folder` and write the wrappers into it."""
         git = shutil.which("git")
         assert git is not None
         folder.mkdir()
@@ -79,16 +79,16 @@ class Wire:
 
     @property
     def log(self) -> Path:
-        """The bytes of each connection, a line each."""
+        """The file with one byte count per connection."""
         return self.folder / "received"
 
     @property
     def environment(self) -> dict[str, str]:
-        """In which its git comes first."""
+        """An environment with the git wrapper first on PATH."""
         return {**ENVIRONMENT, "PATH": f"{self.folder}:{os.environ['PATH']}"}
 
     def received(self, command: list[str], where: Path) -> tuple[int, int]:
-        """The bytes that one run of a command receives, and in how many connections."""
+        """Run `command` and return (bytes received, number of connections)."""
         self.log.write_text("")
         once(command, where, self.environment)
         counts = [int(line) for line in self.log.read_text().splitlines()]
@@ -96,7 +96,7 @@ class Wire:
 
 
 def main() -> int:
-    """Measure, and print as it goes."""
+    """Run the benchmark and print its results."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.wire", description="Measure a node's pulls.")
     parser.add_argument(
         "--nodes", type=int, action="append", help="mesh size, repeatable (default: 10, 1000)"
@@ -110,15 +110,15 @@ def main() -> int:
 
 
 def figures(nodes: int, folder: Path, runs: int) -> None:
-    """Every figure of one mesh."""
-    # The last one: a server names to a node every ref that begins with its own's name, n10 to n19 to n1.
+    """Print the traffic and timings of pulls in a mesh of `nodes` nodes."""
+    # Use the last node: refs are advertised by prefix, so n1 would also receive n10 to n19.
     node = f"n{nodes - 1}"
     write(folder / "files", mesh_files(nodes, 1, pages=node))
     made = Made(folder / "files", folder, node)
     deploy_once(folder, folder / "pushed.json")
     wire = Wire.make(folder / "programs")
     pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(made.root(node))]
-    for _ in range(3):  # the second says what the first did, and the third has nothing to do
+    for _ in range(3):  # the second pull reports on the first, and the third is idle
         once(pull, folder)
     plain = folder / "plain.git"
     subprocess.run(["git", "init", "-q", "--bare", str(plain)], check=True)
