@@ -1,1 +1,1 @@
-"""Definitions as a collection: lint of all of them, and vendoring those of others."""
+"""Lint and vendor collections of modules and contracts."""

@@ -1,4 +1,4 @@
-"""Where a module goes against what is known of its images. Each may be meant, so that each is a warning."""
+"""Compare modules with known image facts. Differences may be intentional, so they only warn."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from gitmesh.images import ImageFacts, facts_of, unmounted_paths
 
 
 def image_warnings(module: Module) -> Iterator[Refusal]:
-    """Content that is not kept, and secrets in the environment that could be files."""
+    """Yield warnings about data that could be lost and environment secrets that could be files."""
     for container in module.containers.values():
         facts = facts_of(repository(container.image))
-        # What is known is known of the image's own entrypoint.
+        # The facts only apply to the image's default entrypoint.
         if facts is not None and not container.entrypoint:
             yield from _not_kept(module, container, facts)
             yield from _lost_by_rename(module, container)
@@ -53,7 +53,7 @@ def _lost_by_rename(module: Module, container: Container) -> Iterator[Refusal]:
 def _could_be_files(module: Module, container: Container, facts: ImageFacts) -> Iterator[Refusal]:
     for part in parts(container):
         for name in part.of.env_file:
-            # A reason that names it was written with this variable in mind.
+            # A reason that mentions the variable shows that the choice is deliberate.
             if (variable := facts.file_for(name)) and f"`{name}`" not in part.of.env_file_reason:
                 yield module_refusal(
                     module,

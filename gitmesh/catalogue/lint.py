@@ -1,8 +1,7 @@
-"""What the definitions of a whole catalogue are refused for, and what of them is counted (A2, A3, A5, A10).
+"""Lint a catalogue and count its exemptions (A2, A3, A5, A10).
 
-A catalogue is every contract and module of a mesh repo, its own and the vendored ones, or of a folder that
-holds nothing else. What can be said of one definition by itself, `gitmesh check` says as well; here it is
-said of those that nobody has assigned, and of what only a catalogue can tell.
+The input is every contract and module, local or vendored, of a mesh or a standalone catalogue. Unlike
+`gitmesh check`, the lint covers unassigned definitions and catalogue-wide rules.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ from gitmesh.core.model.refusal import At, Refusal, relocate_refusal, sort_refus
 from gitmesh.repo.load.commit import load
 
 DEFINITIONS = ("modules/", "contracts/", "catalogue/", "seats.yaml")
-"""Where the files of a catalogue lie."""
+"""Path prefixes of catalogue files."""
 
 
 class Exemption(Struct, frozen=True):
-    """Something that a definition may do with a `reason`, and that is counted by its `kind`."""
+    """A deviation from a rule, justified by `reason` and counted by `kind`."""
 
     kind: str
     module: str
@@ -39,17 +38,17 @@ class Exemption(Struct, frozen=True):
 
 
 class LintResult(Struct, frozen=True):
-    """What a lint says: the refusals in order, and what is counted of the `kinds` that it looked for."""
+    """Sorted refusals and warnings, and the exemptions of the given `kinds`."""
 
     refusals: tuple[Refusal, ...]
     counted: tuple[Exemption, ...]
     warnings: tuple[Refusal, ...] = ()
-    """What looks wrong and may work: they leave a catalogue clean."""
+    """Suspicious findings that do not fail the lint."""
     kinds: tuple[str, ...] = ("exceptions", "env-files")
 
     @property
     def counts(self) -> dict[str, int]:
-        """How many there are of each kind."""
+        """The number of exemptions of each kind."""
         return {kind: sum(each.kind == kind for each in self.counted) for kind in self.kinds}
 
 
@@ -58,11 +57,10 @@ def lint(
     refused: Sequence[Refusal] = (),
     also: Callable[[Mesh], Iterable[Refusal]] = lambda _: (),
 ) -> LintResult:
-    """What the definitions among `files` (a mesh repo's, or a catalogue's own) say against the rules.
+    """Lint the definitions among the `files` of a mesh or standalone catalogue.
 
-    `refused` is what reading the files was refused for already. What else a mesh says is no matter here,
-    but for the names of its nodes and its own, which its own modules may not write out, and for what
-    `also` warns of.
+    `refused` holds refusals from reading the files, and `also` yields extra warnings. The rest of the mesh
+    only supplies the names that local modules must not hard-code.
     """
     mesh, wrong = load(files, unread=refused)
     refusals = [each for each in (*refused, *wrong) if each.at.file.startswith(DEFINITIONS)]
@@ -70,9 +68,9 @@ def lint(
     own_names = {mesh.name, *mesh.nodes} - {""}
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     for module in mesh.modules.values():
-        # One that was vendored knows no mesh, so that a node's name in it is a word like any other.
+        # A vendored module is independent of this mesh, so a matching node name is a coincidence.
         refusals += written_out(module, () if _is_vendored(module) else own_names)
-        # Also where no tag tells the version: the next digest may be one that begins without the data.
+        # Refuse even without a version tag: the next digest might start without the existing data.
         refusals += [each.refusal for each in image_flaws(module)]
         for flaw in command_flaws(module):
             (refusals if flaw.sure else warnings).append(flaw.refusal)
@@ -97,7 +95,7 @@ def _is_vendored(module: Module) -> bool:
 def _counted(module: Module) -> Iterator[Exemption]:
     for what, reason in module.exceptions.items():
         yield Exemption("exceptions", module.name, what, reason, module.at.child("exceptions", what))
-    # A container that is like another takes its env-file over, and the reason with it: that is one.
+    # A container inherits its env-file and reason through `like`. Count them once.
     seen: set[At] = set()
     for where, container in _containers(module):
         for part in parts(container):

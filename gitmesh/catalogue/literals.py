@@ -1,7 +1,7 @@
-"""Literals in a module (A2, A3, A10): they fit one mesh as it is today, or look like a slip.
+"""Find module literals that are specific to one mesh or look like mistakes (A2, A3, A10).
 
-Each may work, so that a check only warns, and the lint refuses those of `written_out` alone. A module that
-means one lists it under `exceptions`.
+They may work, so `check` only warns, and the lint refuses only `hard_coded_refusals`. A module lists
+intentional literals under `exceptions`.
 """
 
 from __future__ import annotations
@@ -31,25 +31,25 @@ _HOSTS = (
     re.compile(rf"\b(?:http|ws)s?://(?:[^\s/@]*@)?{_LABEL}(?=[/\s,;\"']|$)"),
     re.compile(rf"(?:^|[\s,=@]|://){_LABEL}:[0-9]{{2,5}}(?=[/?\s,;\"']|$)"),
 )
-"""A host's name of one label: in a URL of the web, and before a port."""
+"""Single-label host names, in a web URL or before a port."""
 _WORDS = re.compile(r"[\w.-]+")
 _ADDRESSES = (TextPosition.ENV, TextPosition.ENV_FILE, TextPosition.COMMAND)
-"""Where a host's name is looked up. A file may define its own, as an `upstream` of nginx does."""
+"""Positions that use DNS names. Files are excluded: they may define names, like an nginx `upstream`."""
 _IP = re.compile(
     r"(?:(?<=//)|(?<![\w./-]))(?:\d+\.){3}\d+(?![\w.-]|/\d)|(?<=\[)[0-9a-fA-F]*:[0-9a-fA-F:]+(?=\](?!/\d))"
 )
-"""An IP address that is no range, and no part of a word or a path."""
+"""An IP address that is not a range or part of a word or path."""
 _SLIP = re.compile(
     r"\$\(([\w-]+)[:.]([\w-]+)\)|\$([\w-]+):([\w-]+)|(?<![${])\{([\w-]+):([\w-]+)\}"
     r"|\$?\{\{ *([\w-]+)[:.]([\w-]+) *\}\}"
 )
-"""A requirement and a field as other templates have them, or without a brace or the dollar."""
+"""A reference in another template syntax, or with a missing brace or dollar sign."""
 _HOST_FOLDERS = ("/srv/", "/mnt/", "/media/", "/home/")
-"""Where people keep data on a host. Any other path in a command or a file is mostly the image's own."""
+"""Common data directories on a host. Other paths usually belong to the image."""
 
 
 class MeshLiterals(Struct, frozen=True):
-    """What is one mesh's own: names and addresses of its nodes, identities, paths on its hosts, contracts."""
+    """The node names, addresses, identities, host paths and contracts of one mesh."""
 
     nodes: frozenset[str] = frozenset()
     addresses: frozenset[str] = frozenset()
@@ -59,7 +59,7 @@ class MeshLiterals(Struct, frozen=True):
 
     @classmethod
     def of(cls, mesh: Mesh) -> MeshLiterals:
-        """Those of `mesh`."""
+        """Collect the literals of `mesh`."""
         nodes, assignments = mesh.nodes.values(), mesh.assignments.values()
         placed = {path for each in assignments for path in each.place.values() if isinstance(path, str)}
         return cls(
@@ -72,8 +72,7 @@ class MeshLiterals(Struct, frozen=True):
 
 
 def literal_warnings(module: Module, mesh_literals: MeshLiterals) -> Iterator[Refusal]:
-    """What the module's texts write out of `mesh_literals`, and the hosts they name that are no container of
-    it."""
+    """Yield warnings about hard-coded mesh values, unknown hosts and malformed references."""
     own_hosts = _own_hosts(module)
     for spot in module.texts:
         for name, code, what, answer in _found(module, spot, mesh_literals, own_hosts):
@@ -90,7 +89,7 @@ def literal_warnings(module: Module, mesh_literals: MeshLiterals) -> Iterator[Re
 
 
 def given_names(mesh: Mesh) -> set[str]:
-    """The names that change with `mesh`. A mail server's does not, and may stand in a module of one's own."""
+    """Return the names that depend on `mesh`. Local modules may hard-code others, like a mail server."""
     values = (value for each in mesh.assignments.values() for value in each.values.values())
     private = (private_name(mesh, node) for node in mesh.nodes)
     return {mesh.name, *mesh.nodes, *private, *(each.lower() for each in values if isinstance(each, str))}
@@ -99,8 +98,10 @@ def given_names(mesh: Mesh) -> set[str]:
 def written_out(
     module: Module, names: Collection[str], among: Collection[str] | None = None
 ) -> Iterator[Refusal]:
-    """The fallback paths, domains and `names` that a module writes out without listing them; of the last two
-    only those `among` the given ones."""
+    """Yield refusals for hard-coded fallback paths, domains and `names` that have no exception.
+
+    If `among` is given, only the domains and names in it are refused.
+    """
     found = literals(module, names)
     yield from (_literal(module, each) for each in found if among is None or each.name in among)
     for each in fallbacks(module):
@@ -143,7 +144,7 @@ def _excepted(what: str) -> Fix:
 def _found(
     module: Module, spot: ModuleText, mesh_literals: MeshLiterals, own_hosts: set[str]
 ) -> Iterator[tuple[str, Code, str, str | Fix]]:
-    """Each literal of one text: itself, its code, what it is, and what would be right."""
+    """Yield (literal, code, description, fix) for each suspicious literal in a module text."""
     read = "read it from a requirement, such as `${database:host}`"
     text = literal_text(spot.text)
     for host in _hosts(spot, text) - own_hosts:
@@ -185,7 +186,7 @@ def _found(
 
 
 def _is_machine(text: str) -> bool:
-    """Whether it is the address of another machine: not one to listen at, nor a netmask."""
+    """Return whether `text` is another machine's IP address, not a listen address or netmask."""
     try:
         address = ip_address(text)
     except ValueError:
@@ -213,13 +214,13 @@ def _own_hosts(module: Module) -> set[str]:
 
 
 def _derived(assignment: Assignment) -> tuple[str, str]:
-    """Its identity, and its two names the other way round, as people guess one."""
+    """Return the assignment's identity and its commonly guessed reverse, `node_module`."""
     module, node = assignment.module, assignment.node
     return make_identity(module, node), f"{node}_{module}".replace("-", "_")
 
 
 def _is_derived(word: str, mesh_literals: MeshLiterals) -> bool:
-    """Whether a word is an identity in either alphabet, perhaps with a prefix or an ending, as a login is."""
+    """Return whether `word` is an identity with `-` or `_`, allowing a login's prefix or suffix."""
     pieces = word.replace("-", "_").split("_")
     return len(pieces) > 1 and any(
         "_".join(pieces[start:end]) in mesh_literals.identities for start in (0, 1) for end in (None, -1)
@@ -227,7 +228,7 @@ def _is_derived(word: str, mesh_literals: MeshLiterals) -> bool:
 
 
 def _has(module: Module, path: str) -> bool:
-    """Whether a container has something of its own at `path`."""
+    """Return whether any container of the module has a mount at or above `path`."""
     return any(
         is_at_or_below(path, side)
         for each in module.runs

@@ -1,8 +1,7 @@
-"""Retired forms in definitions that are being moved (A16), found in the text: such a file does not load.
+"""Find retired syntax in definitions (A16) by scanning their text, since such files do not load.
 
-Beside the old references, which `core.definition.retired_forms` names, it finds `settings:`, mounts whose
-host side is a path written out, and secrets written into an environment. That is a search by form: what a
-file says of itself in another way is not found.
+Covers the references in `core.definition.retired_forms`, `settings:`, literal host paths in mounts and
+literal secrets in the environment. The search is syntactic and misses other spellings.
 """
 
 from __future__ import annotations
@@ -17,12 +16,11 @@ from gitmesh.repo.yaml.parse import YamlNode, parse, span
 
 _REFERENCE = re.compile(rf"(?<!\$)\$\{{({'|'.join(RETIRED)})(?=[:}}])[^}}\s]*\}}?", re.ASCII)
 _SECRET = re.compile(r"(?:PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|PRIVATE_?KEY)", re.ASCII)
-_SECRET_LITERAL = "require a secret with `key: {module: secret}` and use `{file: '${key:value}'}`"  # noqa: S105 - an answer
+_SECRET_LITERAL = "require a secret with `key: {module: secret}` and use `{file: '${key:value}'}`"  # noqa: S105 - a suggested fix
 
 
 def retired_uses(files: Mapping[str, bytes]) -> tuple[Exemption, ...]:
-    """Every use in the definitions among `files`, by file and in the order they stand in; the `reason` of
-    each names the new form. No value is quoted."""
+    """Return retired forms in source order. Each `reason` names the replacement and quotes no value."""
     found = []
     for file in sorted(files):
         if file.startswith(DEFINITIONS) and file.endswith("/module.yaml"):
@@ -49,7 +47,7 @@ def _uses(file: str, text: str) -> Iterator[Exemption]:
 
 
 def _required(root: YamlNode | None) -> set[str]:
-    """The requirements of the file: `${machine:name}` is of the new form where one is called `machine`."""
+    """Return the requirement names. `${machine:name}` is valid if `machine` is a requirement."""
     requires = _entry(root, "requires")
     return {key.value for key, _ in requires.entries} if requires is not None else set()
 
@@ -60,7 +58,7 @@ def _entry(node: YamlNode | None, name: str) -> YamlNode | None:
 
 
 def _written(root: YamlNode) -> Iterator[tuple[str, str, YamlNode]]:
-    """What is no reference: the form, what stands for it now, and where."""
+    """Yield (form, replacement, YAML node) for retired syntax other than references."""
     for key, _ in root.entries:
         if key.value == "settings":
             yield "settings:", RETIRED["settings"], key
@@ -72,7 +70,7 @@ def _written(root: YamlNode) -> Iterator[tuple[str, str, YamlNode]]:
 
 
 def _maps(node: YamlNode) -> Iterator[tuple[str, YamlNode]]:
-    """Each key of the document with its value, however deep."""
+    """Yield every (key, value) pair below `node`, recursively."""
     for key, value in node.entries:
         yield key.value, value
         yield from _maps(value)
@@ -81,7 +79,7 @@ def _maps(node: YamlNode) -> Iterator[tuple[str, YamlNode]]:
 
 
 def _sides(mounts: YamlNode) -> Iterator[YamlNode]:
-    """The host sides: of a map its values and their `from`, of a list what stands before the colon."""
+    """Yield the nodes with mount sources: map values, their `from`, or `source:target` list items."""
     for _, value in mounts.entries:
         source = _entry(value, "from") if value.kind == "map" else value
         if source is not None:
@@ -94,7 +92,7 @@ def _is_path(node: YamlNode) -> bool:
 
 
 def _secrets(environment: YamlNode) -> Iterator[YamlNode]:
-    """The values that are written out under a secret's name; one that ends in `_FILE` is a path."""
+    """Yield literal values of variables named like secrets, except `*_FILE` paths."""
     for key, value in environment.entries:
         named = _SECRET.search(key.value) and not key.value.endswith("_FILE")
         if named and value.kind == "scalar" and value.value and "${" not in value.value:

@@ -1,8 +1,8 @@
-"""A catalogue of others in the mesh repo: `catalogue/<name>/`, pinned by commit and digest (G15).
+"""Vendor external catalogues into `catalogue/<name>/`, pinned by commit and digest (G15).
 
-What a remote holds is hostile. It is fetched under the limits of `repo.git.transport` into a repository of
-its own, and read by the one grammar of a mesh repo: no link, no other repository, no name and no size that a
-mesh repo's own file could not have.
+Remote content is untrusted. It is fetched into a separate repository under the limits of
+`repo.git.transport`. The mesh's path grammar then rejects links, submodules, invalid names and oversized
+files.
 """
 
 from __future__ import annotations
@@ -23,30 +23,28 @@ from gitmesh.repo.load.catalogues import SEATS, digest, vendored
 from gitmesh.repo.yaml.edit import put
 
 PARTS = ("modules/", "contracts/", SEATS)
-"""What is vendored of a repository; nothing else of it is even written."""
+"""The only paths that are copied from a catalogue repository."""
 MOST_LINES = 400
-"""So many lines of a diff are shown; git shows the rest of it."""
 LONGEST = 200
-"""So many characters of a line."""
 _BRANCHES = ("main", "master")
 _COMMIT = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?", re.ASCII)
 _AT = re.compile(r"(?P<remote>.+)@(?P<commit>[A-Za-z0-9._-]+)", re.ASCII)
 
 
 class Pin(Struct, frozen=True):
-    """What a catalogue is pinned to."""
+    """The remote, commit and content digest of a vendored catalogue."""
 
     remote: str
     commit: str
     sha256: str
 
     def json(self) -> dict[str, Json]:
-        """As catalogue.yaml says it."""
+        """Return the pin's entry for catalogue.yaml."""
         return {"from": self.remote, "commit": self.commit, "sha256": self.sha256}
 
 
 class CatalogueCommit(Struct, frozen=True):
-    """A commit of a catalogue: its files by path, and what they are refused for."""
+    """A fetched commit with its files by path and the refusals from reading them."""
 
     commit: str
     files: Mapping[str, bytes]
@@ -54,16 +52,18 @@ class CatalogueCommit(Struct, frozen=True):
 
 
 def split_remote(given: str) -> tuple[str, str | None]:
-    """`REMOTE[@COMMIT]` as its two parts. What follows the last `@` is a commit, a tag or a branch only
-    where it has no `/` and no `:`, so that `git@example.org:shop.git` is a remote."""
+    """Split `REMOTE[@REVISION]` into (remote, revision or None).
+
+    A revision cannot contain `/` or `:`, so `git@example.org:shop.git` is not split.
+    """
     match = _AT.fullmatch(given)
     return (given, None) if match is None else (match["remote"], match["commit"])
 
 
 def fetch_catalogue(remote: str, revision: str | None = None) -> CatalogueCommit:
-    """The catalogue at `remote`, as of a commit, tag or branch, else of its branch main (or master).
+    """Fetch a catalogue at a commit, tag or branch (default: main, then master).
 
-    Raises RepoError where it can't be fetched, has no such commit, or holds no definition.
+    Raises `RepoError` if the fetch fails, or the revision is missing or has no definitions.
     """
     with tempfile.TemporaryDirectory(prefix="gitmesh-") as folder:
         repo = Path(folder) / "catalogue.git"
@@ -91,12 +91,12 @@ def _chosen(remote: str, revision: str | None, refs: Mapping[str, str]) -> str:
 
 
 def vendored_files(files: Mapping[str, bytes], name: str) -> dict[str, bytes]:
-    """What the mesh repo with these files holds of a catalogue now, by path in it."""
+    """Return the files of the vendored catalogue `name`, by path within the catalogue."""
     return vendored(files).get(name, {})
 
 
 def changed_paths(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[tuple[str, str]]:
-    """Each path that differs, with what becomes of it: added, changed or removed."""
+    """Return (path, "added", "changed" or "removed") for each path that differs."""
     return [
         (path, "added" if path not in before else "removed" if path not in after else "changed")
         for path in sorted({*before, *after})
@@ -105,7 +105,7 @@ def changed_paths(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
 
 
 def diff(before: Mapping[str, bytes], after: Mapping[str, bytes], name: str) -> tuple[list[str], int]:
-    """A unified diff of at most `MOST_LINES` lines, long ones cut, and how many more there are."""
+    """Return the lines of a truncated unified diff and the number of omitted lines."""
     folder = f"catalogue/{name}"
     lines = [line for path, _ in changed_paths(before, after) for line in _diff(before, after, folder, path)]
     shown = [line if len(line) <= LONGEST else f"{line[:LONGEST]}…" for line in lines[:MOST_LINES]]
@@ -123,12 +123,12 @@ def _diff(before: Mapping[str, bytes], after: Mapping[str, bytes], folder: str, 
 
 
 def with_pin(blob: bytes, name: str, pin: Pin) -> bytes:
-    """catalogue.yaml with the pin. Raises `UneditableError` where the file can't be edited by program."""
+    """Return the catalogue.yaml content `blob` with `name` pinned. Raises `UneditableError`."""
     for key, value in pin.json().items():
         blob = put(blob, [name, key], value)
     return blob
 
 
 def pin_of(remote: str, catalogue_commit: CatalogueCommit) -> Pin:
-    """The pin of what was fetched."""
+    """Return the pin for a fetched commit."""
     return Pin(remote, catalogue_commit.commit, digest(catalogue_commit.files))
