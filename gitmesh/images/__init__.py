@@ -1,7 +1,6 @@
-"""What is known of images that they don't say themselves: one small file for each, with its source.
+"""Facts about images that their metadata lacks, in one strict YAML file per image.
 
-A file is strict YAML as a mesh's own are. Its keys are those of `ImageFacts`; `images` and `source` are in
-each.
+The keys are the fields of `ImageFacts`. `images` and `source` are required.
 """
 
 from __future__ import annotations
@@ -23,25 +22,22 @@ _FOLDER = Path(__file__).resolve().parent
 
 
 class ImageFacts(Struct, frozen=True):
-    """What is known of an image.
+    """Known properties of an image.
 
-    - `source`: where that was read.
-    - `port`: where it answers; `health`: a page that does so over HTTP once it works.
-    - `user`: whom it is started as, where that is not root; `owner`: whose its data is.
-    - `content`: the folders in which it keeps what must not be lost; `content_since`: others, from a
-      major version on.
-    - `takes_file`: the variables that may name a file with their value, with `*` for any text, which are then
-      called as `file_variable` has it.
-    - `contract`: what others use it by; `login`: in which variables it has their `user`, `password` and
-      `database`.
-    - `stays`: why no provider stands in for it, though it is a server.
-    - `wants`: by contract, the variables in which it reads what people leave out: `{host}:{port}`.
-    - `rereads_login`: it reads its database's login at each start, though it is installed into a volume.
-    - `own_redis`: why the mesh's Redis would not do for it, though it takes a key prefix.
-    - `extensions`: those of PostgreSQL that it needs.
-    - `raw_sockets`: it needs NET_RAW, which Docker gives to all, so that compose files don't say it.
-    - `open_setup`: the first visitor of a new installation can become its administrator, unless all of
-      `setup_variables` are set.
+    - `source`: the source of these facts.
+    - `port`, `health`: the listening port and an HTTP health check path.
+    - `user`, `owner`: the user that it starts as (if not root) and the owner of its data.
+    - `content`: persistent data directories. `content_since` replaces them from a major version on.
+    - `takes_file`: glob patterns of variables with a file variant, named by the format `file_variable`.
+    - `contract`: the contract that it provides.
+    - `login`: the variables for the consumers' `user`, `password` and `database`.
+    - `stays`: the reason why a mesh provider cannot replace this server.
+    - `wants`: commonly omitted variables by contract, with templates such as `{host}:{port}`.
+    - `rereads_login`: it reads the database login at each start, although it installs into a volume.
+    - `own_redis`: the reason why it cannot share the mesh's Redis despite supporting a key prefix.
+    - `extensions`: required PostgreSQL extensions.
+    - `raw_sockets`: it needs NET_RAW, which Compose files omit because Docker grants it by default.
+    - `open_setup`: the first visitor can become administrator unless all `setup_variables` are set.
     """
 
     images: tuple[str, ...]
@@ -66,13 +62,13 @@ class ImageFacts(Struct, frozen=True):
     setup_variables: tuple[str, ...] = ()
 
     def content_of(self, image: str) -> tuple[str, ...]:
-        """The folders with content in `image`. A tag without a version is of the latest."""
+        """Return the data directories of `image`. A tag without a version counts as the latest."""
         major = re.match("[0-9]{1,9}", tag_of(image))
         since = [each for each in self.content_since if major is None or int(each) <= int(major[0])]
         return self.content_since[max(since, key=int)] if since else self.content
 
     def file_for(self, variable: str) -> str | None:
-        """The variable that names a file with the value of `variable`; None where it is not known to."""
+        """Return the name of the file variant of `variable`, or None if none is known."""
         if any(fnmatchcase(variable, each) for each in self.takes_file):
             return self.file_variable.format(variable)
         return None
@@ -80,7 +76,7 @@ class ImageFacts(Struct, frozen=True):
 
 @cache
 def known() -> Mapping[str, ImageFacts]:
-    """The facts by image; `lscr.io/linuxserver/*` are all of one maker's that have none of their own."""
+    """Return all facts by image. A key such as `lscr.io/linuxserver/*` is a publisher's default."""
     found: dict[str, ImageFacts] = {}
     for path in sorted(_FOLDER.glob("*.yaml")):
         facts = facts_in(path.name, path.read_bytes())
@@ -89,12 +85,12 @@ def known() -> Mapping[str, ImageFacts]:
 
 
 def facts_of(image: str) -> ImageFacts | None:
-    """What is known of an image, `docker.io/library/postgres`, without a tag; None where that is nothing."""
+    """Return the facts for an untagged name such as `docker.io/library/postgres`, or None."""
     return known().get(image) or known().get(f"{image.rpartition('/')[0]}/*")
 
 
 def unmounted_paths(folders: Iterable[str], mounted: Collection[str]) -> list[str]:
-    """Those with nothing mounted at, above or inside them: whoever mounts a part has chosen what to keep."""
+    """Return the `folders` with no mount at, above or inside them. A partial mount is deliberate."""
     return [
         each
         for each in folders
@@ -103,7 +99,7 @@ def unmounted_paths(folders: Iterable[str], mounted: Collection[str]) -> list[st
 
 
 def facts_in(name: str, blob: bytes) -> ImageFacts:
-    """The facts that a file says. Raises `ValueError` for what none can say."""
+    """Parse an image facts file. Raises `ValueError` if it is invalid."""
     document, refusals = read(name, blob)
     if refusals or not isinstance(document, dict):
         raise ValueError(f"{name} is not a valid image facts file")

@@ -1,4 +1,4 @@
-"""What an image's registry says of it, through skopeo, which knows proxies, mirrors and credentials."""
+"""Query image registries through skopeo, which handles proxies, mirrors and credentials."""
 
 from __future__ import annotations
 
@@ -20,9 +20,8 @@ from gitmesh.trust.secret import Secret
 
 _PROGRAM = "skopeo"
 _PATIENCE = 60
-"""Seconds for one question to a registry: a list of many thousand tags comes in pages."""
+"""The timeout per query, long enough to page through thousands of tags."""
 AT_ONCE = 8
-"""So many images are asked about at a time."""
 _MESSAGE = re.compile(r'msg="(.*)"')
 _DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
 _MALFORMED = "invalid reference format"
@@ -30,7 +29,7 @@ _UNKNOWN = re.compile(r"manifest unknown|name unknown|not found|StatusCode: 404"
 
 
 class RegistryError(Exception):
-    """What a registry did not tell, and the `command` that may help."""
+    """A failed registry query, with an optional `command` that may fix it."""
 
     def __init__(self, message: str, command: str | None = None) -> None:
         super().__init__(message)
@@ -38,15 +37,13 @@ class RegistryError(Exception):
 
 
 class RegistryWithLogin(Registry, frozen=True, kw_only=True):
-    """One of mesh.yaml whose `login` gives its credential, `USER:PASSWORD`, where the person can have it."""
+    """A mesh.yaml registry whose `login` returns `USER:PASSWORD` if the operator has access to it."""
 
     login: Callable[[], Secret | None]
 
 
 class RemoteImage(PartialStruct, frozen=True):
-    """An image as its registry has it: the digest of what its tag names for every architecture, whom it is
-    started as, the TCP ports that it says it listens at, and its architectures on Linux, such as `arm64`.
-    """
+    """An image's multi-architecture digest, default user, exposed TCP ports and Linux architectures."""
 
     NOT_COMPARED = ("config",)
 
@@ -55,15 +52,15 @@ class RemoteImage(PartialStruct, frozen=True):
     ports: tuple[int, ...] = ()
     architectures: tuple[str, ...] = ()
     config: Mapping[str, Json] = field(default_factory=dict)
-    """All that it says of how it is started: `Env`, `Entrypoint`, `Cmd` and the others."""
+    """The image configuration, including `Env`, `Entrypoint` and `Cmd`."""
 
 
 Images = Mapping[str, RemoteImage]
-"""By whole name, `docker.io/library/nginx:1.27`."""
+"""Images by full name, such as `docker.io/library/nginx:1.27`."""
 
 
 def full_image_name(image: str) -> str:
-    """The image's name with its registry and tag written out; a digest stays."""
+    """Return the name with an explicit registry and tag, keeping any digest."""
     name, at, digest = qualify_image(image).partition("@")
     if ":" not in name.rpartition("/")[2]:
         name += ":latest"
@@ -71,17 +68,14 @@ def full_image_name(image: str) -> str:
 
 
 def why_unavailable() -> str:
-    """Why no registry can be asked on this machine; empty where they can."""
+    """Return why this machine cannot query registries, or an empty string if it can."""
     return "" if shutil.which(_PROGRAM) else f"{_PROGRAM} is not installed"
 
 
 def inspect_images(
     images: Iterable[str], registries: Mapping[str, Registry]
 ) -> tuple[dict[str, RemoteImage], dict[str, str]]:
-    """What the registries say of `images`, whole names, and of each other one why nothing is known.
-
-    `registries` are those of mesh.yaml.
-    """
+    """Inspect images in parallel, and return (images, error messages), both keyed by full name."""
 
     def answer(name: str) -> RemoteImage | str:
         try:
@@ -99,7 +93,7 @@ def inspect_images(
 
 
 def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
-    """What `image`, a whole name, stands for now. Raises `RegistryError`."""
+    """Fetch the current metadata for a full image name. Raises `RegistryError`."""
     name, _, pinned = image.partition("@")
     repository = name.rpartition(":")[0]
     # skopeo takes a tag or a digest, and not both.
@@ -110,7 +104,7 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
         for each in _document(name, manifest).get("manifests") or ()
         if (platform := each.get("platform") or {}).get("os") == "linux"
     }
-    # By its digest: of a tag skopeo takes the build for this machine, which may be a Mac.
+    # Use the digest: for a tag, skopeo selects the build for this machine, which may be a Mac.
     build = f"{repository}@{next(iter(builds.values()), digest)}"
     document = _document(name, _run(build, registries, "inspect", "--config"))
     config = document.get("config") or {}
@@ -121,7 +115,7 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
 
 
 def tags(repository: str, registries: Mapping[str, Registry]) -> list[str]:
-    """The tags of `docker.io/library/nginx`. Raises `RegistryError`."""
+    """Fetch the tags of a repository such as `docker.io/library/nginx`. Raises `RegistryError`."""
     return list(_document(repository, _run(repository, registries, "list-tags")).get("Tags") or ())
 
 
@@ -153,7 +147,7 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
         if login is not None:
             why += f"; the mesh's credential `{spec.credential}` was also rejected"
         elif spec.credential is not None:
-            # Whoever has a clone must not have the mesh's secrets by that alone.
+            # A clone alone must not give access to the mesh's secrets.
             why += (
                 f"; the mesh's credential `{spec.credential}` is only available after a node pulls with it, "
                 "and if you have root SSH access to the vault's node; log in with your own account, or "
@@ -162,13 +156,13 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
         raise RegistryError(why, f"{_PROGRAM} login {host}")
     if _UNKNOWN.search(errors):
         raise RegistryError(f"{name} does not exist")
-    # skopeo tells each step on its way, and the cause last.
+    # skopeo prints a chain of errors with the root cause last.
     cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
     raise RegistryError(f"cannot query {host} ({cause}); check the network or set a mirror in mesh.yaml")
 
 
 def _signed_in(name: str, arguments: Sequence[str], login: Secret) -> subprocess.CompletedProcess[bytes]:
-    """The password is in no argument and on no disk."""
+    """Run skopeo with credentials on stdin, keeping them out of arguments and files."""
     auths = {registry_of(name): {"auth": base64.b64encode(login.reveal()).decode()}}
     return _skopeo(name, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode())
 

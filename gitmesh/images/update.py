@@ -1,4 +1,4 @@
-"""The images that a mesh's own modules name, and what each is to become (docs/how-to/update-images.md)."""
+"""Find and update the images of a mesh's own modules (docs/how-to/update-images.md)."""
 
 from __future__ import annotations
 
@@ -17,61 +17,61 @@ from gitmesh.repo.yaml.edit import put
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _START = {"user": "User", "entrypoint": "Entrypoint", "command": "Cmd"}
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6l": "arm", "i686": "386"}
-"""As a node's file says them, which is as `uname -m` does, and as registries do. The others are alike."""
+"""Registry architecture names by `uname -m` name, for those that differ."""
 
 
 class ImageLine(Struct, frozen=True, kw_only=True):
-    """The `image` of a container or job as it is written at `keys` in `file`, and its `upgrade`."""
+    """The `image` and `upgrade` settings of the container or job at `keys` in `file`."""
 
     file: str
     keys: tuple[str, str]
     image: str
     upgrade: Mapping[str, Json]
     start: Mapping[str, Json] = {}
-    """Its `user`, `entrypoint` and `command`, where it says them."""
+    """The explicit `user`, `entrypoint` and `command` settings."""
     mounted: tuple[str, ...] = ()
 
     @property
     def module(self) -> str:
-        """Whose definition or override the file is."""
+        """The module that the file defines or overrides."""
         return self.file.split("/")[1]
 
     @property
     def repository(self) -> str:
-        """With its registry: `docker.io/library/nginx`."""
+        """The repository with its registry, such as `docker.io/library/nginx`."""
         return full_image_name(self.image.partition("@")[0]).rpartition(":")[0]
 
     @property
     def tag(self) -> str:
-        """`latest` where none is written."""
+        """The image tag (default: `latest`)."""
         return full_image_name(self.image.partition("@")[0]).rpartition(":")[2]
 
     @property
     def digest(self) -> str | None:
-        """None where none is written, or a placeholder."""
+        """The pinned digest, or None if it is missing or a placeholder."""
         written = self.image.partition("@")[2]
         return written if _DIGEST.fullmatch(written) else None
 
 
 class ImageUpdate(Struct, frozen=True):
-    """The tag and digest that a line is to have, and the tag of a later `major` version that is not taken."""
+    """The new tag and digest for an image line. `major` is the tag of a skipped major upgrade."""
 
     line: ImageLine
     tag: str
     digest: str
     major: str | None = None
     stale: tuple[str, ...] = ()
-    """What the module took for granted of the old image, and the new one says otherwise."""
+    """Warnings about module settings that fit the old image but not the new one."""
     warning: str = ""
-    """That the image may not run on a node."""
+    """A warning that the image may not support a node's architecture."""
 
     @property
     def changes(self) -> bool:
-        """Whether the line says something else."""
+        """Whether the update changes the tag or digest."""
         return not self.line.image.endswith(f":{self.tag}@{self.digest}")
 
     def applied(self, blob: bytes) -> bytes:
-        """The module's file with it. Raises `UneditableError`."""
+        """Return the module file `blob` with this update applied. Raises `UneditableError`."""
         line = self.line
         name = line.image.partition("@")[0].removesuffix(f":{line.tag}")
         blob = put(blob, [*line.keys, "image"], f"{name}:{self.tag}@{self.digest}")
@@ -80,7 +80,7 @@ class ImageUpdate(Struct, frozen=True):
 
 
 def _upgrade_version(current: str, old: str, new: str) -> str | None:
-    """What `upgrade.version` has to say with the tag `new`, where it told that of the `old` one."""
+    """Return `upgrade.version` for the tag `new`, or None if unchanged or unrelated to the tag `old`."""
     count = current.count(".") + 1
     before, after = (
         None if version is None else ".".join(map(str, version.numbers[:count]))
@@ -90,9 +90,9 @@ def _upgrade_version(current: str, old: str, new: str) -> str | None:
 
 
 def image_lines(file: str, document: Json, below: Json = None) -> Iterator[ImageLine]:
-    """Those in what a module's file says: one that lacks a digest does not load as a module.
+    """Yield the image lines of a module document, which may override the definition `base`.
 
-    `below` is the definition that the file overrides.
+    This reads the raw document because a module without digests does not load.
     """
     whole = merge_patch(below, document)
     for kind in ("containers", "jobs"):
@@ -116,19 +116,19 @@ def _map(value: Json) -> Mapping[str, Json]:
 
 
 def complete_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
-    """The line with a tag and a digest; one that it has stays. Raises `RegistryError`."""
+    """Return an update that fills in a missing tag or digest. Raises `RegistryError`."""
     return ImageUpdate(line, line.tag, line.digest) if line.digest else pin_image(line, mesh)
 
 
 def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
-    """The line with the digest that its tag has now. Raises `RegistryError`."""
+    """Return an update to the tag's current digest. Raises `RegistryError`."""
     return _update(line, line.tag, mesh)
 
 
 def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
-    """The line with its latest version, of the same major one unless `major`. Raises `RegistryError`."""
+    """Return an update to the newest tag, across major versions if `major`. Raises `RegistryError`."""
     known = registry.tags(line.repository, mesh.registries) if tags.parse(line.tag) else []
-    # What a person has to bring the data over for, or to confirm, is a major version, whatever its number.
+    # An upgrade that needs manual migration or confirmation counts as major.
     fixed = 2 if line.upgrade.get("minor") in ("manual", "confirmed") else tags.major_numbers(line.tag)
     latest = tags.newest(line.tag, known, 0)
     tag = latest if major else tags.newest(line.tag, known, fixed)
@@ -136,18 +136,18 @@ def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
 
 
 def _stale(line: ImageLine, new: RemoteImage, mesh: Mesh) -> tuple[str, ...]:
-    """A sentence for all that the module took from the line's image, and the `new` one says otherwise."""
+    """Return warnings about module settings that fit the pinned image but not `new`."""
     if line.digest in (None, new.digest):
         return ()
     try:
         old = registry.inspect(f"{line.repository}:{line.tag}@{line.digest}", mesh.registries)
     except RegistryError:
-        old = None  # registries drop what no tag names
+        old = None  # registries delete untagged images
     return (*_repeated(line, old and old.config, new.config), *_assumed(line, old, new))
 
 
 def _assumed(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iterator[str]:
-    """Where it keeps data, as whom, and where it answers."""
+    """Yield warnings about unmounted new volumes, a changed user and removed ports."""
     if line.keys[0] != "containers":
         return
     had = () if old is None else old.config.get("Volumes") or ()
@@ -166,7 +166,7 @@ def _assumed(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iter
 
 
 def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
-    """The keys that repeat the `old` configuration, which is None where it can't be read."""
+    """Return warnings for outdated copies of the `old` image configuration (None if unreadable)."""
     start = dict(line.start)
     match start.get("entrypoint"):
         case ["sh", "-ec", str(script), "sh", *wrapped] if script.endswith('exec "$@"'):
@@ -187,7 +187,7 @@ def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
 
 
 def why_unfit(image: str, seen: RemoteImage, node: Node) -> str:
-    """Why an image can't run on a node; empty where it can, or where one of them tells no architecture."""
+    """Return why the image cannot run on `node`, or "" if it can or an architecture is unknown."""
     arch = node.machine.get("arch")
     if arch is None or not seen.architectures or _ARCHITECTURES.get(arch, arch) in seen.architectures:
         return ""
@@ -195,7 +195,7 @@ def why_unfit(image: str, seen: RemoteImage, node: Node) -> str:
 
 
 def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
-    """To the image for all architectures, among which is that of each node that runs the module."""
+    """Return an update to `tag`. Raise `RegistryError` if an assigned node's architecture is missing."""
     image = f"{line.repository}:{tag}"
     seen = registry.inspect(image, mesh.registries)
     runs = {each.node for each in mesh.assignments.values() if each.module == line.module}
