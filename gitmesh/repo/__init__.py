@@ -1,1 +1,1 @@
-"""The mesh's repository: git itself, YAML with its places, and loading the files into the model."""
+"""The mesh repository: git access, YAML with source locations, and loading files into the model."""

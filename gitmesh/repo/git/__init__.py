@@ -1,1 +1,1 @@
-"""Git itself: running it, fetching and pushing, commits as mappings of files."""
+"""Run git, fetch and push refs, and read and write commits as mappings of files."""

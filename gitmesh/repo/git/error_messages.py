@@ -1,4 +1,4 @@
-"""What git says when it fails, as an error that names the way out and no credentials."""
+"""Convert git's error output into exceptions with a suggested fix and no credentials."""
 
 from __future__ import annotations
 
@@ -55,29 +55,29 @@ _LOCAL_DAMAGE = (
 _UNWRITABLE = ("No space left on device", "Disk quota exceeded", "Read-only file system")
 _OTHER_HASH = ("mismatched algorithms", "does not support this repository's hash algorithm")
 _FROM_REMOTE = re.compile(r"remote:\s*(?:error:)?\s*(.*?)\s*")
-"""A line of the server's; some forges say `error:` alone, above and below what they mean."""
+"""A line from the server. Some forges surround their message with bare `error:` lines."""
 _LEVEL = re.compile(r"^(?:fatal|error|ERROR): ")
 _WORD = re.compile(r"\w")
 _LONGEST = 600
-"""Characters of a cause: it goes into a node's report, and a server may say any number."""
+"""A bound on server output, which ends up in a node's report."""
 _MOVED = re.compile(r"returned error: 30[1278]")
-"""No redirect is followed. A person's own git does, and shows where it leads."""
+"""An HTTP redirect. gitmesh follows none, but the user's git does and prints the target."""
 _SSH_USER = re.compile(r"ssh://[^/:@]+@")
 _NEVER_BACK = "[remote rejected] (non-fast-forward)"
-"""What a server says whose settings let no branch go elsewhere than forward: nobody was faster."""
+"""The rejection from a server that allows only fast-forwards. It does not indicate a race."""
 _IN_THE_WAY = re.compile(r"'[^']*' exists; cannot create '[^']*'")
-"""git has no branch `a` beside a branch `a/b`."""
+"""The error for conflicting branch names such as `a` and `a/b`."""
 _LOCK = re.compile(r"Unable to create '([^'\n]{1,300}\.lock)': File exists")
 _BROKEN_REF = re.compile(r"not our ref 0{40}|remote: fatal: bad object (refs/\S{1,300})")
-"""What a server says at a fetch, and at a push, while the file of one of its refs is empty."""
+"""The fetch and push errors from a server with an empty ref file."""
 _OVERTAKEN = re.compile(r"cannot lock ref '([^']*)': (.*(?:but expected|[Ff]ile exists|already exists).*)")
-"""Of an atomic push the status lines say only that it failed, and the server's own why."""
+"""The server's reason for a failed atomic push, which the status lines omit."""
 _KNOWN_IN = re.compile(r"^Offending \S+ key in (.+):\d+\s*$", re.MULTILINE)
 _KNOWN_AS = re.compile(r"[Hh]ost key for (\S+) has changed")
 
 
 def failure(errors: str, url: str, repo: Path | None, config: Path | None = None) -> RepoError:
-    """What git's stderr says, as an error with a way out and without a URL's credentials."""
+    """Return the exception for git's stderr, with a fix command and without URL credentials."""
     clean = without_credentials(errors)
     shown = without_credentials(url)
     if found := foreign_folder(clean):
@@ -102,24 +102,27 @@ def failure(errors: str, url: str, repo: Path | None, config: Path | None = None
 
 
 def _ls_remote(url: str) -> str:
-    """The command by which a person asks the same remote. ssh's user is no secret, and is needed."""
+    """Return a command to test the remote. The SSH user is kept, as it is required and not secret."""
     return shlex.join(["git", "ls-remote", url if _SSH_USER.match(url) else without_credentials(url)])
 
 
 def _own_lines(errors: str) -> str:
-    """git's stderr without what it passes on from the server."""
+    """Return git's stderr without the lines relayed from the server."""
     return "\n".join(line for line in errors.splitlines() if not line.startswith("remote:"))
 
 
 def _remote_lines(errors: str) -> list[str]:
-    """What the server says, without the frames that forges put around it."""
+    """Return the server's messages without decorative lines."""
     matches = (_FROM_REMOTE.fullmatch(line) for line in errors.splitlines())
     return [line[1] for line in matches if line and _WORD.search(line[1])]
 
 
 def _host_key(errors: str, url: str) -> RemoteError:
-    """Only ssh knows where it keeps the key, and by which name: a node has a file of its own, and a port or
-    an alias changes the name."""
+    """Return the error for an unknown or changed host key.
+
+    The file and host name come from ssh's output: nodes have their own file, and ports and aliases alter
+    names.
+    """
     shown = without_credentials(url)
     message = f"{shown}: the host key is unknown or has changed; verify the server's key before you trust it"
     file, name = _KNOWN_IN.search(errors), _KNOWN_AS.search(errors)
@@ -129,7 +132,7 @@ def _host_key(errors: str, url: str) -> RemoteError:
 
 
 def local_disk_error(errors: str, repo: Path) -> DiskFullError | None:
-    """That this machine's own disk is full, or can't be written, where that is what git said of `repo`."""
+    """Return an error if git's stderr reports a full or read-only local disk, otherwise None."""
     sign = next((sign for sign in _UNWRITABLE if sign in _own_lines(errors)), None)
     if sign is None:
         return None
@@ -146,18 +149,18 @@ def _foreign(found: str, url: str, config: Path | None) -> RepoError:
 
 def _blames_remote(errors: str) -> bool:
     signs = ("does not appear to be a git repository", "fsck error", "remote error", "unpack-objects failed")
-    # Over ssh or a path git does not mark what a server says of a broken ref of its own.
+    # Over ssh or a local path, git does not prefix a server's broken-ref error with `remote:`.
     return any(sign in errors for sign in (*signs, "(missing necessary objects)"))
 
 
 def lock_file(errors: str) -> str | None:
-    """The lock of a ref that was in the way, by git's stderr."""
+    """Return the path of the blocking lock file in git's stderr, or None."""
     found = _LOCK.search(errors)
     return None if found is None else found[1].replace("/./", "/")
 
 
 def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -> RepoError:
-    """Why a push failed, by its status lines and by what the server said."""
+    """Return the exception for a failed push, based on its status lines and server messages."""
     if lock := lock_file(done.stderr):
         left = (
             f"a ref is locked, possibly after a crash; if no push is running, remove {lock} on the git server"
@@ -182,7 +185,7 @@ def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -
         return PushDeclinedError(
             text or "; ".join(f"{ref}: {reason}" for ref, reason in sorted(reasons.items()))
         )
-    # For some refusals the status line has the only reason.
+    # Some rejections are explained only in the status line.
     rejected = (f"remote: {reason}" for reason in sorted({*reasons.values()}))
     return failure("\n".join((done.stderr, *rejected)), url, repo)
 
@@ -195,12 +198,12 @@ def _is_stale(reason: str) -> bool:
 
 
 def last_line(errors: str) -> str:
-    """The line of git's stderr that says most: the first fatal one, else the last."""
+    """Return the first error line of git's stderr, falling back to the last line."""
     return next(iter(_telling(errors)), "git failed without an error message")
 
 
 def _telling(errors: str) -> list[str]:
-    """That line; none where no line says anything."""
+    """Return a list with the most informative stderr line, or [] if there is none."""
     lines = [line.strip() for line in errors.splitlines()]
     lines = [line for line in lines if line not in ("", "error:") and not line.startswith(_EMPTY_TALK)]
     headlines = [line for line in lines if _LEVEL.match(line)]

@@ -1,4 +1,4 @@
-"""Many files of many commits at once, as git itself reads them: what a branch has held over the years."""
+"""Read files from many commits in bulk with the git command."""
 
 from __future__ import annotations
 
@@ -11,20 +11,19 @@ from gitmesh.repo.git.run import DamagedRepoError, environment, in_repository
 
 
 def first_parents(repo: Path, tip: str) -> tuple[str, ...]:
-    """`tip`, the commit before it and so on, without what was merged into them. Raises `DamagedRepoError`."""
+    """Return the first-parent history of `tip`, newest first. Raises `DamagedRepoError`."""
     return _lines(repo, "rev-list", "--first-parent", tip)
 
 
 def removed_files(repo: Path, tip: str, pattern: str) -> Iterator[bytes]:
-    """What each file that matches `pattern` held when a commit up to `tip` removed it. Raises
-    `DamagedRepoError`."""
+    """Yield the last content of files matching `pattern` deleted up to `tip`. Raises `DamagedRepoError`."""
     listed = ["--first-parent", "--no-renames", "--diff-filter=D", "--raw", "--no-abbrev", "--format="]
     lines = _lines(repo, "log", *listed, tip, "--", pattern)
     return filter(None, files_at(repo, [line.split()[2] for line in lines if line.startswith(":")]))
 
 
 def versions(repo: Path, tip: str, *paths: str) -> Iterator[bytes]:
-    """All that the files at and below `paths` have held up to `tip`. Raises `DamagedRepoError`."""
+    """Yield every version of the files under `paths` up to `tip`. Raises `DamagedRepoError`."""
     listed = ["--full-history", "-m", "--root", "--no-renames", "--diff-filter=AM", "--raw", "--no-abbrev"]
     lines = _lines(repo, "log", *listed, "--format=", tip, "--", *paths)
     return filter(None, files_at(repo, sorted({line.split()[3] for line in lines if line.startswith(":")})))
@@ -39,22 +38,22 @@ def _lines(repo: Path, *arguments: str) -> tuple[str, ...]:
 
 
 def blob_ids_at(repo: Path, commits: Sequence[str], path: str) -> Iterator[str | None]:
-    """The id of the file at `path` in each commit, None where it has none. Raises `DamagedRepoError`."""
+    """Yield the blob id of `path` in each commit, or None if absent. Raises `DamagedRepoError`."""
     for _, header in _asked(repo, "--batch-check", [f"{commit}:{path}" for commit in commits]):
         yield header[0] if header[1:2] == ["blob"] else None
 
 
 def files_at(repo: Path, places: Sequence[str]) -> Iterator[bytes | None]:
-    """What stands at each `commit:path`, None where nothing does. Raises `DamagedRepoError`."""
+    """Yield the content of each `commit:path` or blob id, or None if absent. Raises `DamagedRepoError`."""
     for out, header in _asked(repo, "--batch", places):
         yield out.read(int(header[2]) + 1)[:-1] if len(header) == 3 else None
 
 
 def _asked(repo: Path, how: str, places: Sequence[str]) -> Iterator[tuple[IO[bytes], list[str]]]:
-    """What git says of each place, one after the other: one process for all."""
+    """Yield (output stream, header fields) per object from one process. Missing objects have no fields."""
     if not places:
         return
-    from tempfile import TemporaryFile  # here, since it is slow to load and most checks ask for nothing
+    from tempfile import TemporaryFile  # lazy: slow to import and rarely needed
 
     command = [*in_repository(repo), "cat-file", how]
     with TemporaryFile() as given:

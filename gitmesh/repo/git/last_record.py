@@ -1,4 +1,4 @@
-"""The record as the last deploy left it: what `check` and `plan` resolve with."""
+"""Load the last deployment's record, which `check` and `plan` use for resolution."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _BRANCH = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/-]{0,99}")
 
 
 def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> tuple[Record, str]:
-    """The record on origin's deploy branch as last fetched, else an empty one; and which it is, in words.
+    """Return the last fetched record, or an empty one, and a description of its source.
 
-    In a bare repository, which is an origin itself, its own branch counts. `mesh` is the mesh's id, where
-    it is known. Raises RepoError for a record that can't be read or is another mesh's.
+    A bare repository uses its own branch. Raises `RepoError` if the record is unreadable or does not match
+    the optional mesh id `mesh`.
     """
     branch = branch if _BRANCH.fullmatch(branch) else "deploy"
     refs = {f"refs/remotes/origin/{branch}": f"origin/{branch}"}
@@ -47,7 +47,7 @@ def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> 
 
 
 def _lookup(repo: Path, ref: str) -> tuple[str, str] | None:
-    """The commit of `ref` and the id of its record; None where there is no such ref."""
+    """Return (commit id, record blob id) for `ref`, or None if the ref does not exist."""
     asked = f"{ref}^{{commit}}\n{ref}:record.json\n".encode()
     lines = (_git(repo, "cat-file", "--batch-check", given=asked) or b"").decode().splitlines()
     commit, record = (line.split() for line in lines)
@@ -73,7 +73,7 @@ def _read(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
 
 
 def _files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
-    """Those of `paths` that are on `ref`."""
+    """Return the content of the `paths` that exist on `ref`."""
     asked = "".join(f"{ref}:{path}\n" for path in paths).encode()
     found, rest = {}, (_git(repo, "cat-file", "--batch", given=asked) if paths else None) or b""
     for path in paths:
@@ -85,9 +85,11 @@ def _files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
 
 
 def _confirmed(repo: Path, ref: str) -> tuple[str, ...]:
-    """The requirements whose consumer has left the provider before, as the last deploy says. No signature is
-    checked here, as none is of the record."""
-    # A mesh that was never deployed is checked without loading what reads signed documents.
+    """Return the requirements whose consumer has left its previous provider, per deploy.json.
+
+    As with the record, the signature is not verified here.
+    """
+    # Imported lazily: checking a mesh that was never deployed reads no signed documents.
     from gitmesh.trust.document_bytes import unverified_document
     from gitmesh.trust.documents import Deploy
     from gitmesh.trust.errors import VerificationError
@@ -100,7 +102,7 @@ def _confirmed(repo: Path, ref: str) -> tuple[str, ...]:
 
 
 def _with_sha1(repo: Path) -> str:
-    """The command that makes the same repository anew, beside it."""
+    """Return the command that copies the repository into a SHA-1 repository next to it."""
     old, new = (shlex.quote(str(each)) for each in (repo, f"{repo.resolve()}-sha1"))
     return f"git init --object-format=sha1 {new} && git -C {old} fast-export --all | git -C {new} fast-import"
 
@@ -110,7 +112,7 @@ def _fetch(repo: Path) -> str:
 
 
 def _git(repo: Path, *arguments: str, given: bytes = b"") -> bytes | None:
-    """What git says; None outside of any repository."""
+    """Run git and return its stdout, or None outside a repository."""
     done = ask_git(repo, *arguments, given=given)
     if done.returncode == 0:
         return done.stdout

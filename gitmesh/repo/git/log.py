@@ -1,4 +1,4 @@
-"""What lies between two commits: who changed what, and what was taken back."""
+"""Query commit history for ancestry, authors and reverts."""
 
 from __future__ import annotations
 
@@ -14,13 +14,12 @@ from msgspec import Struct
 from gitmesh.repo.git.run import environment, in_repository
 
 _REVERTS = re.compile("This reverts commit ([0-9a-f]{40,64})")
-"""What `git revert` writes, and the forges' buttons."""
+"""The line that `git revert` and the forges' revert buttons write."""
 _MOST = 1000
-"""So many commits are read, the newest."""
 
 
 class Commit(Struct, frozen=True):
-    """A commit, who wrote it, its message and when it was made, in seconds."""
+    """A commit's id, author, Unix timestamp and message."""
 
     id: str
     author: str
@@ -34,14 +33,16 @@ class Commit(Struct, frozen=True):
 
 
 def is_ancestor(repo: Path, commit: str, tip: str) -> bool:
-    """Whether `commit` is `tip` or in its history; not where the repository lacks one of them."""
+    """Return whether `commit` is `tip` or its ancestor. False if either is missing."""
     return _git(repo, "merge-base", "--is-ancestor", commit, tip).returncode == 0
 
 
 def fork_point(repo: Path, commit: str) -> str | None:
-    """Where the branch at hand left origin's main, if that was before `commit` of main. None too where the
-    merge under way brings that commit, and where a shallow clone can't tell."""
-    # 0: the branch has it. 128: one of the two is not there, as in a mesh that was never pushed.
+    """Return the commit where HEAD forked from origin's main, if that was before `commit`.
+
+    Returns None otherwise, if a merge in progress includes `commit`, or if the clone is too shallow.
+    """
+    # 0: HEAD contains the commit. 128: either is missing, as in a mesh that was never pushed.
     if _git(repo, "merge-base", "--is-ancestor", commit, "HEAD").returncode != 1:
         return None
     if is_ancestor(repo, commit, "MERGE_HEAD") or not is_ancestor(repo, commit, "refs/remotes/origin/main"):
@@ -50,13 +51,13 @@ def fork_point(repo: Path, commit: str) -> str | None:
 
 
 def ever_had(repo: Path, tip: str, content: bytes) -> bool:
-    """Whether a file had this content in `tip` or its history, as far as the repository has that."""
+    """Return whether any file in the available history of `tip` had this content."""
     blob = hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
     return bool(_git(repo, "log", "-1", "--format=%H", f"--find-object={blob}", tip, "--").stdout)
 
 
 def untracked(repo: Path, paths: Iterable[str]) -> list[str]:
-    """Those at and below which the index has nothing, sorted; none where there is no repository."""
+    """Return the sorted `paths` that contain no tracked files, or [] outside a repository."""
     done = _git(repo, "ls-files", "-z")
     known = {PurePosixPath(each) for each in os.fsdecode(done.stdout).split("\0")}
     known |= {folder for each in known for folder in each.parents}
@@ -64,13 +65,15 @@ def untracked(repo: Path, paths: Iterable[str]) -> list[str]:
 
 
 def unignored(repo: Path, path: Path) -> bool:
-    """Whether `git add -A` would take a file: it lies in the work tree, and no `.gitignore` names it."""
+    """Return whether `path` is inside the working tree and not ignored by git."""
     return _git(repo, "check-ignore", "--quiet", "--", str(path.resolve())).returncode == 1
 
 
 def commits(repo: Path, after: str, upto: str) -> tuple[Commit, ...]:
-    """The commits from `upto` back to `after`, which is not among them, or to the first where that is empty.
-    Nothing where the repository lacks one of them."""
+    """Return the newest commits in `after..upto`, or () if either end is missing.
+
+    An empty `after` selects the whole history.
+    """
     span = f"{after}..{upto}" if after else upto
     form = "--format=%H%x00%an%x00%ct%x00%B"
     done = _git(repo, "log", "-z", f"--max-count={_MOST}", "--topo-order", form, span, "--")
@@ -82,13 +85,16 @@ def commits(repo: Path, after: str, upto: str) -> tuple[Commit, ...]:
 
 
 def main_line(repo: Path, after: str, upto: str) -> tuple[str, ...]:
-    """The commits that main was at from `after`, which is not among them, to `upto`, the oldest first; none
-    where it does not descend from that. A merge that only brought main forward, as a pull request does after
-    a restore, is followed into what it merged."""
+    """Return main's successive tips in `after..upto`, oldest first, or () if they are unrelated.
+
+    A merge that could have been a fast-forward, such as a pull request after a restore, is followed into the
+    merged branch.
+    """
     listed = _git(repo, "rev-list", "--parents", "--ancestry-path", f"{after}..{upto}", "--").stdout.decode()
     parents = {words[0]: words[1:] for words in map(str.split, listed.splitlines())}
 
     def leads_to(commit: str, earlier: str) -> bool:
+        """Return whether first parents lead from `commit` to `earlier`."""
         while commit != earlier and commit in parents:
             commit = parents[commit][0]
         return commit == earlier
@@ -102,7 +108,7 @@ def main_line(repo: Path, after: str, upto: str) -> tuple[str, ...]:
 
 
 def first_revert(which: Iterable[Commit], since: Iterable[Commit]) -> Commit | None:
-    """The first commit `since` that reverts one of `which`."""
+    """Return the first commit in `since` that reverts any of `targets`, or None."""
     ids = {each.id for each in which}
     return next((each for each in since if ids & set(_REVERTS.findall(each.message))), None)
 

@@ -1,4 +1,4 @@
-"""One file's three-way merge, by git itself: what a rebase would make of it."""
+"""Three-way merge a single file with git, as a rebase would."""
 
 from __future__ import annotations
 
@@ -9,19 +9,18 @@ from gitmesh.repo.git.run import environment
 
 
 class MergeConflictError(Exception):
-    """Both sides have changed the same lines, or one has changed what the other has removed."""
+    """Both sides changed the same lines, or one side changed a file that the other removed."""
 
 
 def merge_file(base: bytes | None, ours: bytes | None, theirs: bytes | None) -> bytes | None:
-    """The file with the changes of both sides; None is a file that is not there. Raises
-    `MergeConflictError`, and OSError."""
+    """Merge both sides' changes. None means a missing file. Raises `MergeConflictError`, `OSError`."""
     if theirs in (base, ours):
         return ours
     if ours == base:
         return theirs
     if base is None or ours is None or theirs is None:
         raise MergeConflictError
-    import tempfile  # here, since it is slow to load and most checks merge nothing
+    import tempfile  # lazy: slow to import and rarely needed
 
     sides = {"ours": ours, "base": base, "theirs": theirs}
     with tempfile.TemporaryDirectory(prefix="gitmesh-merge-") as folder:

@@ -1,7 +1,7 @@
-"""Commits written and read as flat mappings of files, with pygit2 and without any checkout.
+"""Read and write commits as flat mappings of files with pygit2, without a checkout.
 
-What is read was fetched, so it is hostile: plain files only (mode 100644), every object's hash is
-verified, sizes are known before contents. What is written is synced before a ref can name it.
+Fetched content is untrusted: only regular files (mode 100644) are accepted, hashes are verified, and sizes
+are checked before reading. Written objects are synced before a ref can point to them.
 """
 
 from __future__ import annotations
@@ -24,14 +24,13 @@ if TYPE_CHECKING:
     from pygit2 import Oid, Repository
 
 ENTRY_LIMIT = 1 << 20
-"""Files and folders of one commit. A few trees that each name the next many times unfold into millions."""
+"""Maximum entries per commit. A few trees that repeat each other can expand into millions."""
 FOLDER_LIMIT = 8 << 20
-"""Bytes of one tree or commit object, which is read whole."""
+"""Maximum bytes of a tree or commit object, which is read into memory."""
 DEPTH_LIMIT = 8
-"""Levels of folders in one commit; it ends the walk of trees that are nested on and on."""
+"""Maximum directory depth of a commit."""
 SYNC_EACH = 64
-"""Up to so many files each object is synced by itself; the thousands of a deploy are synced once, together,
-which takes a fifth of the time."""
+"""Maximum files to sync individually. One sync for the thousands in a deployment is five times faster."""
 
 _PLAIN = 0o100644
 _FOLDER = 0o040000
@@ -41,12 +40,12 @@ _COMMIT, _TREE, _BLOB = 1, 2, 3
 """Object types as libgit2 numbers them."""
 _KINDS = {b"commit": _COMMIT, b"tree": _TREE, b"blob": _BLOB}
 _HEADER = 4096
-"""Bytes, more than a loose object's header takes."""
+"""An upper bound on the bytes in a loose object's header."""
 _ID = re.compile(rb"[0-9a-f]{40}|[0-9a-f]{64}")
 
 
 class MalformedCommitError(RepoError):
-    """A commit holds what no commit of gitmesh's own holds: a link, a bomb, a strange name."""
+    """A commit has content that gitmesh never writes, such as a link, a git bomb or an unsafe name."""
 
 
 def write_commit(
@@ -59,11 +58,11 @@ def write_commit(
     *,
     durable: bool = True,
 ) -> str:
-    """Write a commit of exactly `files` (path to content) and give its id; no ref moves.
+    """Write a commit of exactly `files` and return its id, without moving a ref.
 
-    `when` is in seconds since 1970, `author` is a name; its address is `<name>@gitmesh`. The same arguments
-    give the same id, and content the repository has is not written again. Without `durable` nothing is
-    synced: for a cache that a power cut may break and `rebuild` mends. Raises RepoError.
+    `when` is a Unix timestamp, and the email address is `<author>@gitmesh`. Equal arguments give equal ids,
+    and existing objects are reused. Disable `durable` to skip syncing for a cache that `rebuild` can repair
+    after a power cut. Raises `RepoError`.
     """
     pygit2 = _library()
     repo = _open(repo_path)
@@ -80,10 +79,10 @@ def write_commit(
 
 
 def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[str, bytes]:
-    """All files of `commit` by path, none larger than `limit` bytes (default: `size_limits.FILE`).
+    """Return all files of `commit` by path, each at most `limit` bytes (default: `size_limits.FILE`).
 
-    Raises MalformedCommitError for anything that is no plain file, DamagedRepoError for a missing or broken
-    object.
+    Raises `MalformedCommitError` for irregular or oversized files, `DamagedRepoError` for missing or broken
+    objects.
     """
     store = _Store(repo_path)
     files: dict[str, bytes] = {}
@@ -97,10 +96,10 @@ def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[s
 
 
 def read_file(repo_path: Path, commit: str, path: str, limit: int = size_limits.FILE) -> bytes | None:
-    """One file of `commit` by its exact path, or None where it has none; no other content is read.
+    """Read only the file at `path` in `commit`. Return None if it does not exist.
 
-    Raises MalformedCommitError where something else than a plain file of at most `limit` bytes stands there,
-    DamagedRepoError for a missing or broken object.
+    Raises `MalformedCommitError` for an irregular or oversized file, `DamagedRepoError` for a missing or
+    broken object.
     """
     store = _Store(repo_path)
     tree = store.tree_of(commit)
@@ -115,21 +114,21 @@ def read_file(repo_path: Path, commit: str, path: str, limit: int = size_limits.
 
 
 def tree_of(repo_path: Path, commit: str) -> str:
-    """The id of a commit's tree: equal for equal content. Raises MalformedCommitError, DamagedRepoError."""
+    """Return a commit's tree id. Raises `MalformedCommitError`, `DamagedRepoError`."""
     return _Store(repo_path).tree_of(commit)
 
 
 def trees_of(repo_path: Path, commits: Iterable[str]) -> dict[str, str]:
-    """The id of each commit's tree, by the commit: `tree_of` for a thousand. Raises MalformedCommitError,
-    DamagedRepoError."""
+    """Return tree ids by commit. Raises `MalformedCommitError`, `DamagedRepoError`."""
     store = _Store(repo_path)
     return {commit: store.tree_of(commit) for commit in commits}
 
 
 def folders_of(repo_path: Path, commit: str, folder: str) -> dict[str, str]:
-    """The tree id of each folder in the top folder `folder` of a commit, by name; nothing where it has none.
+    """Return the tree ids of the subdirectories of the top-level `folder`, or {} if it is missing.
 
-    A commit of just those files has that tree. Raises MalformedCommitError, DamagedRepoError.
+    A commit of only a subdirectory's files has that tree id. Raises `MalformedCommitError`,
+    `DamagedRepoError`.
     """
     store = _Store(repo_path)
     found = store.children(store.tree_of(commit), folder).get(folder)
@@ -140,13 +139,12 @@ def folders_of(repo_path: Path, commit: str, folder: str) -> dict[str, str]:
 
 
 def parents_of(repo_path: Path, commit: str) -> tuple[str, ...]:
-    """The ids of a commit's parents, in order; they need not be there. Raises MalformedCommitError,
-    DamagedRepoError."""
+    """Return a commit's parent ids, fetched or not. Raises `MalformedCommitError`, `DamagedRepoError`."""
     return _Store(repo_path).parents_of(commit)
 
 
 def descends(repo_path: Path, commit: str, from_: str) -> bool:
-    """Whether `from_` is `commit` or lies in its history. Raises DamagedRepoError."""
+    """Return whether `from_` is `commit` or its ancestor. Raises `DamagedRepoError`."""
     pygit2, repo = _library(), _open(repo_path)
     try:
         return commit == from_ or bool(repo.descendant_of(commit, from_))
@@ -155,8 +153,7 @@ def descends(repo_path: Path, commit: str, from_: str) -> bool:
 
 
 def set_refs(repo_path: Path, refs: Mapping[str, str]) -> None:
-    """Let refs of a repository of our own be at these commits, which are kept for as long. Raises
-    DamagedRepoError."""
+    """Point local refs at commits, which protects them from pruning. Raises `DamagedRepoError`."""
     pygit2, repo = _library(), _open(repo_path)
     try:
         for ref, commit in refs.items():
@@ -166,15 +163,14 @@ def set_refs(repo_path: Path, refs: Mapping[str, str]) -> None:
 
 
 def read_ref(repo_path: Path, ref: str) -> str | None:
-    """The commit that a ref of a repository of our own is at; None where it lacks that. Raises
-    DamagedRepoError."""
+    """Return the commit of a local ref, or None if it is missing. Raises `DamagedRepoError`."""
     found = _open(repo_path).references.get(ref)
     return None if found is None else str(found.target)
 
 
 @functools.cache
 def _library() -> ModuleType:
-    """pygit2, set up; imported here, since it takes longer than a pull with nothing new."""
+    """Import and configure pygit2 lazily, because the import takes longer than an idle pull."""
     import pygit2
 
     pygit2.settings.enable_strict_hash_verification(True)
@@ -228,7 +224,7 @@ def _write_tree(repo: Repository, folder: Mapping[str, Any]) -> Oid:
 
 
 class _Store:
-    """One repository's objects, each read by id, of a known type and a bounded size."""
+    """A reader of git objects that checks their type and size."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -236,16 +232,16 @@ class _Store:
         self.folder = Path(self.repo.path, "objects")
 
     def read(self, oid: str, kind: int, limit: int, place: str) -> bytes:
-        """An object's content; its size is known before it is read, and its hash is verified."""
+        """Return an object's content after checking its size, hash and type. `place` labels errors."""
         found, content = self._loose(oid, limit, place) or self._packed(oid, limit, place)
         if found != kind:
             raise MalformedCommitError(f"{_shown(place)}: object {oid} has an unexpected type")
         return content
 
     def _loose(self, oid: str, limit: int, place: str) -> tuple[int, bytes] | None:
-        """An object that is a file of its own, None for any other.
+        """Return (type, content) of a loose object, or None if the object is not loose.
 
-        Read here, because libgit2 (1.9.7) never comes back from such a file that is cut short.
+        This avoids libgit2 (1.9.7), which hangs on a truncated loose object.
         """
         try:
             with (self.folder / oid[:2] / oid[2:]).open("rb") as file:
@@ -283,7 +279,7 @@ class _Store:
         return self._headers(commit, b"parent")
 
     def _headers(self, commit: str, word: bytes) -> tuple[str, ...]:
-        """The ids that a commit's own bytes name for `word`; it has exactly one tree, first."""
+        """Return the ids in the commit headers named `word`. Require exactly one tree header, first."""
         if not _ID.fullmatch(commit.encode()):
             raise MalformedCommitError(f"{_shown(commit)} is not a commit id")
         headers, _, _ = self.read(commit, _COMMIT, FOLDER_LIMIT, f"commit {commit}").partition(b"\n\n")
@@ -296,7 +292,7 @@ class _Store:
         return tuple(value.decode("ascii") for key, value in ids if key == word)
 
     def children(self, tree: str, place: str) -> dict[str, tuple[int, str]]:
-        """Name to mode and id of a tree's entries, from its raw bytes, which hide nothing."""
+        """Return (mode, id) by entry name, parsing the raw tree so that no malformed entry is hidden."""
         raw = self.read(tree, _TREE, FOLDER_LIMIT, place)
         width = len(tree) // 2
         children: dict[str, tuple[int, str]] = {}
@@ -316,7 +312,7 @@ class _Store:
         return children
 
     def walk(self, commit: str) -> Iterator[tuple[str, str]]:
-        """Path and blob of every file of a commit, by path; Malformed for what is no plain file."""
+        """Yield (path, blob id) in path order. Raise `MalformedCommitError` for irregular files."""
         waiting = [("", (_FOLDER, self.tree_of(commit)))]
         seen = 0
         while waiting:
@@ -343,6 +339,7 @@ def _is_strange(name: str) -> bool:
 
 
 def _expect(entry: tuple[int, str], mode: int, path: str) -> str:
+    """Return the id of a (mode, id) entry. Raise `MalformedCommitError` if the mode differs."""
     found, oid = entry
     if found != mode:
         raise MalformedCommitError(f"{_shown(path)}: expected mode {mode:06o}, found {found:06o}")

@@ -1,7 +1,7 @@
-"""What stands where in a mesh repo: one grammar of paths for a working tree, an index and a commit.
+"""The valid paths of a mesh repository, shared by working trees, the index and commits.
 
-Nothing outside it is read, and what it refuses is named with the path or the command that would be right.
-Git itself takes names with line breaks, backslashes and invisible characters, and links that lead anywhere.
+Other paths are never read, and refusals suggest a valid path or a fix command. Git alone would accept
+arbitrary links and names with line breaks, backslashes or invisible characters.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 
 DOCUMENT_LIMIT = 256 << 10
-"""Bytes of a document of the mesh repo: what the YAML reader takes, `repo.yaml.strict.MAX_BYTES`."""
+"""Maximum bytes of a document, equal to `repo.yaml.strict.MAX_BYTES`."""
 SOURCE_LIMIT = 1 << 20
-"""Bytes of a file that a module brings along beside its definition."""
+"""Maximum bytes of a module's supporting file."""
 SOURCE_DEPTH = 4
-"""Names below a module's folder: at most three folders and a file."""
+"""Maximum path components below a module's directory: three directories and a file."""
 _NAME = re.compile(NAME)
 _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})?", re.ASCII)
 _DROP_IN = re.compile(r"[a-z0-9][a-z0-9@.-]*", re.ASCII)
 _ASIDE = re.compile(r"\.yaml\.|\.(?:md|txt)$|^readme$")
-"""A note, or a file that somebody has put aside: `a.yaml.orig`."""
+"""A note or a backup file, such as `a.yaml.orig`."""
 _OVERLOOKED = re.compile(
     rf"(?P<stem>(?:contracts|nodes|spreads|values|assignments/{_NAME.pattern})/(?!readme$){_NAME.pattern})"
     r"(?:\.(?:yam|ymal|yalm|yamll|json|ya?ml\.txt))?"
@@ -42,7 +42,7 @@ _NAME_RULE = "a name must start with a letter and have at most 63 characters (a-
 
 
 class Shape(Enum):
-    """What stands at a path."""
+    """The file type of a path."""
 
     FILE = "a file"
     EXECUTABLE = "an executable file"
@@ -53,7 +53,7 @@ class Shape(Enum):
 
 
 class PathMeaning(IntEnum):
-    """What the grammar makes of a path."""
+    """The role of a path in a mesh repository."""
 
     IGNORED = 0
     FOLDER = 1
@@ -65,7 +65,7 @@ LIMITS = {PathMeaning.DOCUMENT: DOCUMENT_LIMIT, PathMeaning.SOURCE: SOURCE_LIMIT
 
 
 class PathFault(Struct, frozen=True):
-    """Why the grammar refuses a path; `better` is the path or the command that would be right."""
+    """The reason why a path is refused, with a valid name (`better`) or a fix `command`."""
 
     code: Code
     message: str
@@ -81,7 +81,7 @@ class TreeEntry(Struct, frozen=True):
 
 
 def classify_path(path: str, shape: Shape) -> PathMeaning | PathFault:
-    """What the grammar makes of `path`, whose folders it has accepted."""
+    """Return the role or fault of `path`, whose parent directories are already accepted."""
     parts = path.split("/")
     if parts[0] == "catalogue" and len(parts) > 1:
         return _in_catalogue(parts, shape)
@@ -116,7 +116,7 @@ def _in_mesh(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
 def _at_top(name: str, shape: Shape) -> PathMeaning | PathFault:
     if name in TOP_FOLDERS:
         return _folder(shape)
-    if name == ".sops.yaml":  # by plain sops, which looks for it itself
+    if name == ".sops.yaml":  # read by the sops command
         return _document(shape)
     stem, _, extension = name.partition(".")
     if stem.casefold() in _TOP_FILES and extension.casefold() in ("yaml", "yml"):
@@ -127,7 +127,7 @@ def _at_top(name: str, shape: Shape) -> PathMeaning | PathFault:
 
 
 def _named_folder(name: str, shape: Shape) -> PathMeaning | PathFault:
-    """A folder called by a module, a node or a catalogue."""
+    """Classify a directory that is named after a module, node or catalogue."""
     if shape in (Shape.FILE, Shape.EXECUTABLE):
         if name.casefold().endswith((".yaml", ".yml")):
             return PathFault(Code.FILE_KIND, "expected a directory, found a YAML file")
@@ -159,7 +159,7 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning
             and grammar.fullmatch(name)
             and not _ASIDE.search(name)
         ):
-            # Other programs read every file of such a folder, and nothing else would miss this one.
+            # Other programs read every file in a drop-in directory, so ignoring this one would go unnoticed.
             return PathFault(Code.FILE_NAME, "the name of a drop-in file must end in .yaml", f"{name}.yaml")
         if _printable(name):
             return PathMeaning.IGNORED
@@ -179,7 +179,7 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning
 
 def _root_file(name: str, shape: Shape) -> PathMeaning | PathFault:
     if name.endswith(".pub") and _NAME.fullmatch(name.removesuffix(".pub")) and shape is Shape.FILE:
-        return PathMeaning.DOCUMENT  # whose keys are whose
+        return PathMeaning.DOCUMENT  # maps public keys to their owner
     if not name.casefold().endswith(".root.json"):
         return PathMeaning.IGNORED
     if not _ROOT.fullmatch(name.removesuffix(".json")):
@@ -210,7 +210,7 @@ def _module_file(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
 
 
 def _document_called(right: str, name: str, shape: Shape) -> PathMeaning | PathFault:
-    """A document that has one `right` name, of which `name` is some spelling."""
+    """Accept a document only if `name` has the `correct` spelling."""
     if name != right:
         return PathFault(Code.FILE_NAME, f"this file must be named {right}", right)
     return _document(shape)
@@ -225,28 +225,28 @@ def _document(shape: Shape) -> PathMeaning | PathFault:
 
 
 def _printable(name: str) -> bool:
-    """Whether `name` is NFC text without control, format, separator or undecodable characters."""
+    """Return whether `name` is NFC without control, format, separator or undecodable characters."""
     categories = {unicodedata.category(character)[0] for character in name if character != " "}
     return not categories & {"C", "Z"} and unicodedata.is_normalized("NFC", name)
 
 
 def _nearest(name: str, extension: str = "") -> str:
-    """A name near to `name` by the grammar, or nothing where none is."""
+    """Return a valid name similar to `name`, or an empty string."""
     plain = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode().casefold()
     near = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")
     return near + extension if _NAME.fullmatch(near) else ""
 
 
 def intended_names(path: str) -> list[str]:
-    """The names that a refused `path` was meant to have, without a file's extension."""
+    """Return the closest valid name for each component of a refused path, without the extension."""
     return [_nearest(each) for each in re.sub(r"(?i)\.ya?ml$", "", path).split("/")]
 
 
-# --- judging all entries -------------------------------------------------------------------------------
+# --- classifying a whole tree ---
 
 
 def classify_entries(entries: Iterable[TreeEntry]) -> tuple[dict[str, TreeEntry], list[Refusal]]:
-    """The entries to read, by path, and the refusals; a folder comes before what is in it."""
+    """Return (accepted files by path, refusals). Directories must precede their contents."""
     opened: set[str] = {""}
     seen: dict[str, PathMeaning | PathFault] = {}
     accepted: dict[str, TreeEntry] = {}
@@ -275,7 +275,7 @@ def classify_entries(entries: Iterable[TreeEntry]) -> tuple[dict[str, TreeEntry]
 
 
 def ignored_file_warnings(entries: Iterable[TreeEntry]) -> tuple[Refusal, ...]:
-    """Warnings of the files that are not read, and look as if they were meant to be. A mesh may have them."""
+    """Return warnings about ignored files that look like documents with a wrong extension."""
     shapes = {each.path: each.shape for each in entries}
     found = (_OVERLOOKED.fullmatch(path) for path, shape in shapes.items() if shape is Shape.FILE)
     return tuple(
@@ -292,7 +292,7 @@ def ignored_file_warnings(entries: Iterable[TreeEntry]) -> tuple[Refusal, ...]:
 
 
 def _collisions(accepted: dict[str, TreeEntry]) -> list[Refusal]:
-    """Refuse, and take out, paths that are one on a file system without case."""
+    """Remove paths that differ only by case from `accepted`, and return their refusals."""
     first: dict[str, str] = {}
     refusals: list[Refusal] = []
     if all(path == path.casefold() for path in accepted):
@@ -327,7 +327,7 @@ def _refusal(
         right = "/".join((*path.split("/")[:-1], fault.better))
         command = f"git mv {shlex.quote(path)} {shlex.quote(right)}" if safe == path else None
         answers = (Fix(f"rename it to {right}", command),)
-        if right in taken:  # `git mv` would put a folder into the other one
+        if right in taken:  # `git mv` would nest the directory in the existing one
             answers = (Fix(f"{right} already exists: merge the two, then remove this one"),)
         elif re.search(r"(?i)[ ._](?:bak|backup|old|orig|copy)\b", path.rpartition("/")[2]):
             answers = (Fix("if it is a spare copy, move it out of the repository"), *answers)
@@ -337,7 +337,7 @@ def _refusal(
 
 
 def escape_path(path: str) -> str:
-    """`path` with what a terminal can't show, or would obey, written out."""
+    """Return `path` with unprintable and terminal control characters escaped."""
     return "".join(
         character if character == " " or _printable(character) else ascii(character)[1:-1]
         for character in path

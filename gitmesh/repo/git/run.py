@@ -1,7 +1,7 @@
-"""How the `git` command is run: with a clean environment, under limits, and what it fails with.
+"""Run git with a clean environment and resource limits, and define its errors.
 
-It uses the user's ssh configuration and agents. Everything else of the user's git set-up is left out, and
-what a hook's environment says of another repository as well.
+The user's SSH configuration and agents apply. The user's git configuration and a hook's repository variables
+do not.
 """
 
 from __future__ import annotations
@@ -19,37 +19,42 @@ from pathlib import Path
 from msgspec import Struct
 
 OWN_CONFIG = "gitmesh.config"
-"""In a repository made by `init_bare`: the only git configuration that stands in for the user's own."""
+"""The file that replaces the user's git configuration in a repository created by `init_bare`."""
 OTHER_NAMES = "the repository uses SHA-256 object names, which gitmesh does not support"
 RECEIVER = {"receive.unpackLimit": "1", "gc.cruftPacks": "true", "core.fsync": "committed,reference"}
-"""Settings of a git that takes pushes. What machines said before is named by no ref any more, and is packed
-until it is old enough to go: as a file each it would soon keep git from cleaning up. A ref that is not synced
-may be an empty file after a power cut, and git takes no push at all beside one."""
+"""Settings for a repository that receives pushes.
+
+Superseded reports are unreachable and stay packed until they expire; as loose objects they would soon block
+garbage collection. Refs are synced because a power cut could leave an empty ref file, which blocks all
+pushes.
+"""
 AS_RECEIVER = " ".join(f"-c {name}={value}" for name, value in RECEIVER.items())
 _NOT_INHERITED = re.compile(r"GIT_|LANGUAGE$|LC_")
 _QUARANTINE = ("GIT_QUARANTINE_PATH", "GIT_OBJECT_DIRECTORY", "GIT_ALTERNATE_OBJECT_DIRECTORIES")
 _FOREIGN = re.compile(r"detected dubious ownership in repository at '([^']*)'")
 _CREDENTIALS = re.compile(r"(?<=://)[^/@\s]*@")
 _OURS = ("GIT_CONFIG_NOSYSTEM", "GIT_CONFIG_GLOBAL", "GIT_CONFIG_PARAMETERS", "GIT_CONFIG_COUNT", "GIT_DIR")
-"""What makes git leave out a person's configuration."""
+"""The environment variables that hide the user's git configuration."""
 ALIVE = ("-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3")
-"""ssh gives up a server that has said nothing for 20 seconds, as where the network went away meanwhile."""
+"""Options that make ssh disconnect from a server that is unresponsive for 20 seconds."""
 
 
 def in_repository(path: Path) -> list[str]:
-    """git, and which repository it is to read: the one around the folder `path`, or the bare one that `path`
-    is. git 3.0 finds no bare repository by itself (`safe.bareRepository`)."""
+    """Return the git command prefix for a bare repository or a directory in a working tree.
+
+    git 3.0 does not discover bare repositories automatically (`safe.bareRepository`).
+    """
     bare = (path / "HEAD").is_file() and (path / "objects").is_dir()
     return ["git", f"--git-dir={path}"] if bare else ["git", "-C", str(path)]
 
 
 def without_credentials(url: str) -> str:
-    """A remote's URL as it may be shown: a password that stands in it is nobody's to read (C10)."""
+    """Return `url` without its user and password, so that it is safe to display (C10)."""
     return _CREDENTIALS.sub("", url)
 
 
 class RepoError(Exception):
-    """What a git repository does not give. `command` is what mends it, where a command can."""
+    """A failed repository operation, with an optional `command` that fixes it."""
 
     def __init__(self, message: str, command: str | None = None) -> None:
         super().__init__(message)
@@ -58,15 +63,15 @@ class RepoError(Exception):
 
 
 def foreign_folder(errors: str) -> str | None:
-    """The folder that git does not read for its owner's sake, if that is what its stderr says."""
+    """Return the directory of a "dubious ownership" error in git's stderr, or None."""
     found = _FOREIGN.search(errors)
     return None if found is None else found[1]
 
 
 def refuse_foreign(path: Path, errors: bytes) -> None:
-    """Raise the RepoError of a repository that git does not read for its owner's sake, by git's own words.
+    """Raise `RepoError` if git's stderr reports that another user owns the repository.
 
-    It names the folder that git means, which may lie above `path`, and changes no configuration.
+    The suggested fix names the directory that git reported, which may be a parent of `path`.
     """
     found = foreign_folder(errors.decode(errors="backslashreplace"))
     if found is not None:
@@ -75,23 +80,23 @@ def refuse_foreign(path: Path, errors: bytes) -> None:
 
 
 class RemoteError(RepoError):
-    """The remote could not be read or written: network, host key, permission, a limit, what it sent."""
+    """A remote operation failed because of the network, host key, permissions, a limit or bad data."""
 
 
 class PushDeclinedError(RemoteError):
-    """The remote was reached, and its hook or its settings refuse the push. The message is its own."""
+    """The remote's hook or settings rejected a push. The message comes from the remote."""
 
 
 class DamagedRepoError(RepoError):
-    """The local repository itself is broken; `rebuild` and a new fetch mend it."""
+    """The local repository is corrupt. `rebuild` and a new fetch repair it."""
 
 
 class DiskFullError(RepoError):
-    """This machine itself can't keep what it fetches: its disk is full, or can't be written."""
+    """The local disk is full or read-only."""
 
 
 class PushRaceError(RepoError):
-    """A push lost a race: a ref is not where `expect` said. `refs` gives each one's reason."""
+    """A push lost a race: a ref did not match `expect`. `refs` holds the reason for each ref."""
 
     def __init__(self, refs: Mapping[str, str]) -> None:
         super().__init__(f"another push changed the remote: {', '.join(sorted(refs))}")
@@ -99,7 +104,7 @@ class PushRaceError(RepoError):
 
 
 class ResourceLimits(Struct, frozen=True):
-    """What a child may use: wall-clock seconds, bytes of address space, bytes of one file."""
+    """Limits for a child process: wall-clock seconds, address space bytes and bytes per file."""
 
     seconds: float = 120
     memory: int = 1 << 30
@@ -107,12 +112,11 @@ class ResourceLimits(Struct, frozen=True):
 
 
 class Access(Struct, frozen=True):
-    """How a remote is reached beyond its URL.
+    """Connection settings for a remote.
 
-    `ssh` are options for the ssh command (`-i`, `-o`); `credentials` is a file in the format of
-    git-credential-store for https; `helpers` is a folder, and what a person's own git would ask there for a
-    password is asked too; `plain_http` allows http; `config` is an own git configuration for reads that have
-    no repository (`remote_refs`).
+    `ssh` holds ssh options. `credentials` is a git-credential-store file for HTTPS. `helpers` is a directory
+    in which the user's credential helpers are also queried. `plain_http` allows HTTP. `config` is a git
+    configuration file for reads without a repository (`remote_refs`).
     """
 
     ssh: tuple[str, ...] = ()
@@ -123,11 +127,10 @@ class Access(Struct, frozen=True):
 
 
 def environment(config: str | None = os.devnull) -> dict[str, str]:
-    """The environment of every git child: ours without GIT_*, and with `config` as its only configuration.
+    """Return the environment for git: no inherited GIT_*, and `config` as the only configuration.
 
-    HOME stays, for ssh. With None git reads an operator's repository locally: the user's configuration
-    counts, since it says which repositories of others are trusted, and so does what git-receive-pack
-    sets for its hooks, so that a commit not yet accepted can be read.
+    HOME is kept for ssh. Pass None to read an operator's repository. That keeps the user's configuration,
+    which lists trusted directories, and the quarantine variables that let hooks read incoming commits.
     """
     kept = {name: value for name, value in os.environ.items() if not _NOT_INHERITED.match(name)}
     own = {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": config} if config else _local_settings()
@@ -155,8 +158,10 @@ def _local_settings() -> dict[str, str]:
 def ask_git(
     path: Path, *arguments: str, given: bytes | None = None, index: str | None = None
 ) -> subprocess.CompletedProcess[bytes]:
-    """Let git read an operator's repository at `path`, with the user's configuration as `environment` says.
-    `given` is its input, and `index` a file that stands in for the repository's index."""
+    """Run a git query in an operator's repository with the user's configuration.
+
+    `given` is sent to stdin, and `index` selects an alternative index file.
+    """
     command = [*in_repository(path), "-c", "core.fsmonitor=false", *arguments]
     own = environment(None) | ({} if index is None else {"GIT_INDEX_FILE": index})
     return subprocess.run(command, input=given, env=own, capture_output=True, check=False)
@@ -165,7 +170,7 @@ def ask_git(
 def run_git(
     arguments: Sequence[str], url: str, repo: Path | None, limits: ResourceLimits, access: Access
 ) -> subprocess.CompletedProcess[str]:
-    """Run git under limits in a session of its own, which ends whole: by itself, by the clock, by Ctrl-C."""
+    """Run git under resource limits. A timeout or Ctrl-C kills its whole process group."""
     own = access.config or (repo / OWN_CONFIG if repo else None)
     scope = [f"--git-dir={repo.absolute()}"] if repo else []
     command = [*_limited(limits), "git", *scope, *_settings(url, access), *arguments]
@@ -181,7 +186,7 @@ def run_git(
 def run_detached(
     command: Sequence[str], env: Mapping[str, str], seconds: float
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command without a terminal to ask at; after `seconds` it is ended, with exit code 124."""
+    """Run a command without a terminal. After `seconds`, kill it and return exit code 124."""
     child = subprocess.Popen(
         command,
         env=env,
@@ -190,7 +195,7 @@ def run_detached(
         stderr=subprocess.PIPE,
         encoding="utf-8",
         errors="backslashreplace",
-        cwd="/",  # so that ls-remote finds no repository, and no configuration, where it stands
+        cwd="/",  # prevents ls-remote from discovering a repository and its configuration
         start_new_session=True,
     )
     try:
@@ -242,21 +247,22 @@ def _settings(url: str, access: Access) -> list[str]:
 
 
 def _asking(read: str) -> list[str]:
-    """The setting that has git ask the command `read` for a login. It is only read: git would take out what a
-    remote refused once, and write the rest again each time."""
+    """Return git arguments that use the command `read` as a read-only credential helper.
+
+    Otherwise git would erase a login after one rejection and rewrite the store on every use.
+    """
     return ["-c", f'credential.helper=!f() {{ test "$1" != get || {read}; }}; f']
 
 
 def is_local(url: str) -> bool:
-    """A path or file://, and neither `host:path` nor another scheme."""
+    """Return whether `url` is a local path or a file:// URL."""
     return url.startswith(("/", "./", "../", "file://"))
 
 
 def _limited(limits: ResourceLimits) -> list[str]:
-    """What to put before a command, so that it runs under the limits, and all that it starts.
+    """Return a command prefix that applies `limits` to a process and its children.
 
-    A shell sets them and becomes the command. Python could set them itself, but only after it has copied
-    the whole process, which costs more than many a git does.
+    A shell sets them, because Python would need a full fork, which costs more than many git commands.
     """
     memory = _allowed(resource.RLIMIT_AS, limits.memory) // 1024
     file = _allowed(resource.RLIMIT_FSIZE, limits.file) // 512
@@ -265,13 +271,13 @@ def _limited(limits: ResourceLimits) -> list[str]:
 
 
 def _allowed(kind: int, most: int) -> int:
-    """A limit, or the one that already holds where that is lower: nobody may raise it."""
+    """Return the lower of `most` and the resource's hard limit, which cannot be raised."""
     hard = resource.getrlimit(kind)[1]
     return most if hard == resource.RLIM_INFINITY else min(most, hard)
 
 
 def _end(child: subprocess.Popen[str]) -> None:
-    """End the child's whole session: asked first, so that git takes its temporary files away."""
+    """Kill the child's process group, with SIGTERM first so that git removes temporary files."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, number)
@@ -283,7 +289,7 @@ def _end(child: subprocess.Popen[str]) -> None:
 
 
 def sweep(repo: Path) -> None:
-    """Take away what a git that was killed left: half packs, half objects, locks."""
+    """Remove the partial packs, partial objects and locks left by a killed git process."""
     leftovers = [
         *repo.glob("objects/pack/tmp_*"),
         *repo.glob("objects/pack/.tmp-*"),

@@ -1,9 +1,9 @@
-"""The `git` command into and out of a bare repository, never a checkout.
+"""Fetch into and push from bare repositories with the git command.
 
-It asks for refs by name, so that a node receives its own and nothing of the others; libgit2 would be told
-every ref of the remote, and knows no ssh configuration. What a remote sends is hostile: it is checked object
-by object, and the child that takes it in runs under limits (`repo/git/run.py`), since a small pack can unpack
-to hundreds of megabytes. A checkout would write whatever links a commit has.
+Refs are requested by name, so a node receives only its own; libgit2 would receive every ref and ignores SSH
+configuration. Remote data is untrusted. Every object is checked, and git runs under limits
+(`repo/git/run.py`) because a small pack can expand to hundreds of megabytes. Nothing is checked out, since
+that would create a commit's links.
 """
 
 from __future__ import annotations
@@ -62,18 +62,17 @@ __all__ = [
 ]
 
 PACKS = 50
-"""So many packs are left as they are."""
+"""Maximum number of packs before repacking."""
 LOOSE = 20
-"""So many objects are left as files of their own in one of the 256 folders of them, which fill alike."""
+"""Maximum loose objects before repacking, sampled in one of the 256 evenly filled directories."""
 FEW = 50
-"""Up to so many refs are asked for in a form that fails for none that is not there. It takes some ninety
-arguments for each, which for hundreds of refs is more than a command may have."""
+"""Maximum refs for `_optional_refspecs`. At about 90 arguments each, hundreds would overflow a command."""
 _TOLD = 7 * 86_400
-"""For so many seconds a server is taken to have what no ref names any more; git keeps it for 14 days."""
+"""How long a server is assumed to keep unreachable commits. git keeps them for 14 days."""
 _LOCKED = 3.0
-"""Seconds in which another push lets go of a ref. A lock that stands longer was left behind."""
+"""Time for a concurrent push to release a ref. Older locks are considered stale."""
 FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
-"""What pygit2 reads; the defaults of git 3.0 are others."""
+"""The repository formats that pygit2 reads. git 3.0 has different defaults."""
 _STATUS_LINE = re.compile(r"^ (.) (?:\[[^\]]*\]|\S+) +(\S+) +-> ", re.MULTILINE)
 _REF = re.compile(r"refs/[A-Za-z0-9_][A-Za-z0-9_./*-]*(?<![/.])(?<!\.lock)", re.ASCII)
 _COMMIT = re.compile(r"[0-9a-f]{40}")
@@ -82,10 +81,10 @@ _NAME_CHARACTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ01234567
 
 
 class Update(Struct, frozen=True):
-    """One ref of a push: `new` is a commit of the local repository, None deletes the ref.
+    """A ref update in a push. `new` is a local commit, or None to delete the ref.
 
-    `expect` is the commit the ref must have now (`""`: it must not exist), and then it may go anywhere;
-    None asks nothing, and only `force` lets it go elsewhere than forward.
+    `expect` is the required current commit (`""`: the ref must not exist) and permits any update. Without it,
+    a non-fast-forward update needs `force`.
     """
 
     ref: str
@@ -95,11 +94,11 @@ class Update(Struct, frozen=True):
 
 
 def init_bare(path: Path) -> None:
-    """Make `path` a bare repository of our own, where it is none yet; no template, so no hooks."""
+    """Create a gitmesh-owned bare repository without hooks, unless it already exists."""
     if (path / OWN_CONFIG).exists() and (path / "HEAD").exists():
         return
     try:
-        # First what says that it is ours, so that one which a kill left half made can be made anew.
+        # Mark ownership first, so that a repository left incomplete by a kill can be rebuilt.
         path.mkdir(parents=True, exist_ok=True)
         (path / OWN_CONFIG).touch()
     except OSError as error:
@@ -113,13 +112,13 @@ def init_bare(path: Path) -> None:
 
 
 def rebuild(path: Path) -> None:
-    """Empty a repository made by `init_bare` and make it anew; its own configuration stays if git reads it.
+    """Empty and recreate a repository from `init_bare`, keeping its configuration if valid.
 
-    It holds nothing but what was fetched. Raises RepoError for a repository that is not ours.
+    Only fetched data is lost. Raises `RepoError` if gitmesh did not create the repository.
     """
     if not (path / OWN_CONFIG).is_file():
         raise RepoError(f"{path} was not created by gitmesh, so it was left unchanged", f"git -C {path} fsck")
-    import shutil  # here, since a pull with nothing new imports next to nothing
+    import shutil  # lazy: keeps idle pulls fast
 
     readable = ["git", "config", "--file", str(path / OWN_CONFIG), "--list"]
     if subprocess.run(readable, env=environment(), capture_output=True, check=False).returncode:
@@ -143,14 +142,13 @@ def fetch(
     *,
     newest: bool = False,
 ) -> dict[str, str]:
-    """Fetch refs by their exact names; gives the commit of each remote ref that exists.
+    """Fetch refs by name, and return the commit of each remote ref that exists.
 
-    A refspec is `refs/x` or `refs/x:refs/y`, and always forced: what is newer is told by counters inside.
-    A ref that the remote lacks is absent from the answer; among more than `FEW`, it takes
-    two more connections to find the others. The controller may ask for `refs/x/*:refs/y/*`: it gets every ref
-    there is, and what the remote no longer has goes from `refs/y/`. With `newest` no history is wanted, and
-    of a file that changed its changes alone are received. The caller holds the repository alone.
-    Raises RemoteError, DamagedRepoError, DiskFullError.
+    A refspec is `refs/x` or `refs/x:refs/y`. It is always forced, because counters in the documents decide
+    which is newer. `refs/x/*:refs/y/*` fetches all matches and prunes `refs/y/`. Above `MAX_GLOB_REFS`, a
+    missing ref costs two extra connections. `newest` skips history and receives changed files as deltas.
+
+    The caller must have exclusive use of `repo`. Raises `RemoteError`, `DamagedRepoError`, `DiskFullError`.
     """
     pairs = dict(_pair(refspec) for refspec in refspecs)
     if not pairs:
@@ -180,7 +178,7 @@ def fetch(
     if not exact:
         shown = {match.group(2) for match in _STATUS_LINE.finditer(done.stderr)}
         present = {source: pairs[source] for source in pairs if "*" in source or _shown(source) in shown}
-    # With `--depth` git ends with 1, and without a word, where nothing of what it was asked for is there.
+    # With `--depth`, git exits with 1 and no message if none of the refs exist.
     nothing = newest and not exact and done.returncode == 1 and not done.stderr.strip()
     if done.returncode and not nothing:
         sweep(repo)
@@ -190,8 +188,10 @@ def fetch(
 
 
 def up_to_date_refs(repo: Path, listed: Mapping[str, str]) -> dict[str, str]:
-    """Those refs of `listed`, as `remote_refs` gave them, that are at the same commit in `repo`: a fetch of
-    them would be a connection for nothing. None where that can't be told: the fetch then says why."""
+    """Return the `listed` remote refs that match the local refs and need no fetch.
+
+    Returns {} on errors, which the following fetch reports.
+    """
     try:
         _refuse_unsafe(listed)
         here = _local_refs(repo, list(listed)) if listed else {}
@@ -209,10 +209,10 @@ def push(
     limits: ResourceLimits | None = None,
     access: Access | None = None,
 ) -> None:
-    """Push `updates`, all or none of them where `atomic`.
+    """Push `updates`, as one transaction if `atomic`.
 
-    Raises PushRaceError where a ref is not where its `expect` said or would not go forward, PushDeclinedError
-    where the remote's hook refuses, RemoteError otherwise.
+    Raises `PushRaceError` if a ref does not match `expect` or cannot fast-forward, `PushDeclinedError` if a
+    hook rejects the push, and `RemoteError` otherwise.
     """
     _refuse_unsafe(update.ref for update in updates)
     remote_url = _absolute(remote_url)
@@ -236,7 +236,7 @@ def push(
 
 
 def _plus(update: Update) -> str:
-    """git forgets a lease where the refspec has a `+`, and needs none where it has a lease."""
+    """Return `+` for a forced update without a lease. A `+` would make git ignore the lease."""
     return "+" if update.force and update.expect is None else ""
 
 
@@ -246,9 +246,9 @@ def remote_refs(
     limits: ResourceLimits | None = None,
     access: Access | None = None,
 ) -> dict[str, str]:
-    """The remote's refs that match any pattern (as in git-ls-remote), all of them without one.
+    """Return commits by remote ref, filtered by optional git-ls-remote `patterns`.
 
-    The remote sends the name of every ref it has, so a node asks with `fetch`. Raises RemoteError.
+    The remote advertises all of its refs, so nodes use `fetch` instead. Raises `RemoteError`.
     """
     _refuse_unsafe(patterns)
     url = _absolute(url)
@@ -261,7 +261,7 @@ def remote_refs(
 
 
 def _refuse_unsafe(refs: Iterable[str]) -> None:
-    """Raise RepoError for a name that is no plain ref's, before git sees it."""
+    """Raise `RepoError` for a ref name that is unsafe to pass to git."""
     for ref in refs:
         if not _REF.fullmatch(ref) or any(wrong in ref for wrong in ("..", "//", "/.", ".lock/")):
             raise RepoError(f"{ref!a} is not a valid ref name")
@@ -289,17 +289,17 @@ def _fetch(
         sweep(repo)
         done = run_git(arguments, url, repo, limits, access)
     if done.returncode == 1 and shallow:
-        # With a depth git fails, without a word, where the remote has none of the refs.
+        # With `--depth`, git fails without a message if none of the refs exist.
         arguments.remove("--depth=1")
         done = run_git(arguments, url, repo, limits, access)
     return done
 
 
 def _is_shallow(repo: Path) -> bool:
-    """Whether git will tell the remote that this is a shallow clone, by a commit that it still has.
+    """Return whether the repository has a recent shallow marker, and delete an expired one.
 
-    Between commits without a parent git's server looks for what they share only where it is told so, and a
-    `--depth` in each fetch would triple the work of one that brings nothing.
+    The server computes deltas between parentless commits only for shallow clients, and only while it has the
+    marked commit. Passing `--depth` every time would triple the cost of an idle fetch.
     """
     marker = repo / "shallow"
     try:
@@ -321,10 +321,10 @@ def _exactly(pairs: Mapping[str, str]) -> list[str]:
 
 
 def _may_be_absent(pairs: Mapping[str, str]) -> list[str]:
-    """Refspecs that take each source where it exists and don't fail where it doesn't.
+    """Return refspecs that fetch each source without failing if it is missing.
 
-    A glob may match nothing; what it would match beyond the source is taken away again, by the character
-    that follows, unless it is asked for as well.
+    Each source becomes a glob, which may match nothing. Negative refspecs, one per following character,
+    exclude longer names that were not requested.
     """
     asked = [source.partition("*") for source in pairs]
     specs = []
@@ -339,19 +339,19 @@ def _may_be_absent(pairs: Mapping[str, str]) -> list[str]:
 
 
 def _is_asked(beyond: str, asked: Sequence[tuple[str, str, str]]) -> bool:
-    """Whether some name that begins with `beyond` is asked for too."""
+    """Return whether any requested ref or glob covers a name that starts with `prefix`."""
     return any(head.startswith(beyond) or (star and beyond.startswith(head)) for head, star, _ in asked)
 
 
 def _shown(ref: str) -> str:
-    """A ref as git shows it in the lines of a fetch."""
+    """Return `ref` as git abbreviates it in fetch output."""
     for prefix in ("refs/heads/", "refs/tags/", "refs/remotes/"):
         ref = ref.removeprefix(prefix)
     return ref
 
 
 def _fetched(repo: Path, pairs: Mapping[str, str]) -> dict[str, str]:
-    """The commits of the remote refs that were just fetched, read where they went."""
+    """Return commits by remote ref, read from the local targets in `pairs`."""
     refs = _local_refs(repo, [_below(target) for target in pairs.values()])
     commits: dict[str, str] = {}
     for source, target in pairs.items():
@@ -375,8 +375,8 @@ def _below(target: str) -> str:
 
 
 def _local_refs(repo: Path, patterns: Sequence[str]) -> dict[str, str]:
-    """Names and commits of the refs that are a pattern or lie below it."""
-    # A ref's own file counts before packed-refs, and reading it spares each fetch a process.
+    """Return commits by name for the local refs at or below `patterns`."""
+    # Loose refs take precedence over packed-refs, and reading them saves a process per fetch.
     with suppress(OSError, ValueError):
         loose = {name: (repo / name).read_text("ascii").strip() for name in patterns}
         if all(map(_COMMIT.fullmatch, loose.values())):
@@ -400,11 +400,10 @@ def _absolute(url: str) -> str:
 
 
 def _compact(repo: Path, limits: ResourceLimits) -> None:
-    """Keep only what a ref reaches, in one pack: each fetch of something new leaves a pack, each push loose
-    objects, and nothing else tidies here.
+    """Repack and prune if there are too many packs or loose objects. Nothing else collects garbage.
 
-    Many of either are a reason, and so is one file's limit beside the largest pack: a remote that sends what
-    nobody needs is not to fill the disk (S31).
+    Also repack if the packs other than the largest exceed the file size limit, so that a remote cannot fill
+    the disk with unreachable data (S31).
     """
     sizes = [pack.stat().st_size for pack in repo.glob("objects/pack/*.pack")]
     few = len(sizes) <= PACKS and sum(sizes) - max(sizes, default=0) <= limits.file

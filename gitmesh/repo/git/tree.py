@@ -1,9 +1,7 @@
-"""Reading one commit of a mesh repo, or its working tree, as a flat mapping of the files that count.
+"""Read a mesh's commit, index or working tree as a flat mapping of the files in the path grammar.
 
-One grammar says what stands where; it is the same for both ways of reading, and nothing
-outside it is read. A commit is read with the `git` command: at 1,200 files it takes 15 ms packed and 65 ms
-loose where importing pygit2 alone takes 70, it reads what a pre-receive hook holds in quarantine, and
-sizes are known before any content.
+Commits are read with the git command. For 1,200 files it takes 15 ms packed or 65 ms loose, while importing
+pygit2 alone takes 70 ms. It also sees a pre-receive hook's quarantine and reports sizes before content.
 """
 
 from __future__ import annotations
@@ -35,16 +33,15 @@ from gitmesh.repo.git.run import RepoError, ask_git, environment, in_repository,
 
 ENTRY_LIMIT = 1 << 20
 TOTAL_LIMIT = 512 << 20
-"""Entries and bytes of a whole mesh repo, which is read into memory; each file has its own limit too."""
+"""Maximum entries and bytes of a repository, which is read into memory. Per-file limits also apply."""
 _BOTH_SIDES = {"2", "3"}
 """The stages of git's index for ours and theirs."""
 
 
 class Tree(Struct, frozen=True):
-    """The files of one commit (None: of a working tree) by path, and what was refused about others.
+    """The accepted files by path, and refusals for invalid ones. `commit` is None if uncommitted.
 
-    `ids` has the git id of each file's content where a commit was read. `warnings` name files that are
-    ignored, and may have been meant to count.
+    `ids` holds blob ids for files read from git. `warnings` covers files that may be ignored by mistake.
     """
 
     files: Mapping[str, bytes]
@@ -55,9 +52,9 @@ class Tree(Struct, frozen=True):
 
 
 def open_tree(path: Path, revision: str | None = None) -> Tree:
-    """The mesh repo at `path` as of `revision`, or as it lies on disk where that is None.
+    """Read the mesh repository at `revision`, or its working tree if that is None.
 
-    Raises RepoError where there is no repository, no such revision, or git refuses to read.
+    Raises `RepoError` if the repository or revision is missing or unreadable.
     """
     if revision is None:
         return _Disk().read(path)
@@ -66,26 +63,25 @@ def open_tree(path: Path, revision: str | None = None) -> Tree:
 
 
 def open_staged(path: Path) -> Tree:
-    """The mesh repo at `path` as its index has it: what a commit would hold.
+    """Read the files staged for the next commit, using the hook's index inside a pre-commit hook.
 
-    A pre-commit hook asks this; the index is the one that git made for the commit at hand. Raises
-    RepoError as `open_tree` does, and where a merge left a file with two sides.
+    Raises `RepoError` if the repository is unreadable or has an unresolved merge conflict.
     """
     return _read(path, _staged(path), None)
 
 
 def would_commit(path: Path, file: str) -> bool:
-    """Whether `git add --all` takes a file of the working tree at `path`: it is tracked, or not ignored."""
+    """Return whether `git add --all` includes `file`, which is true if tracked or not ignored."""
     return bool(ask_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
 
 
 def ignored(path: Path) -> list[str]:
-    """The files in the mesh's folders that git does not know and is told to ignore."""
+    """Return the untracked, ignored files in the mesh's directories."""
     return _others(path, "--ignored", "--", *TOP_FOLDERS)
 
 
 def unadded(path: Path) -> list[str]:
-    """The files that git does not know, and that `git add -A` would take."""
+    """Return the untracked files that `git add -A` would stage."""
     return _others(path)
 
 
@@ -97,8 +93,10 @@ def _others(path: Path, *arguments: str) -> list[str]:
 
 
 def unmerged(path: Path, files: Container[str]) -> tuple[str, ...]:
-    """Where an unfinished merge has left no markers: in `handed/` and `trust/`, where git merges nothing, and
-    in those of `files` that one side lacks."""
+    """Return the files with a merge conflict but no conflict markers.
+
+    These are in `handed/` or `trust/`, which git never merges, or are `files` that one side lacks.
+    """
     stages: dict[str, set[str]] = {}
     for record in filter(None, os.fsdecode(ask_git(path, "ls-files", "--unmerged", "-z").stdout).split("\0")):
         head, _, name = record.partition("\t")
@@ -126,7 +124,7 @@ def _read(path: Path, listed: Iterable[TreeEntry], commit: str | None) -> Tree:
 
 
 class _Disk:
-    """Reads a working tree through descriptors: no link is followed, and none can be swapped in."""
+    """A working tree reader that uses descriptors, so links cannot be followed or swapped in."""
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
@@ -134,7 +132,7 @@ class _Disk:
         self.total = 0
 
     def read(self, path: Path) -> Tree:
-        """The tree below `path`; RepoError where that is no readable folder."""
+        """Read the working tree at `path`. Raises `RepoError` if it is not a readable directory."""
         try:
             folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
@@ -147,7 +145,7 @@ class _Disk:
         )
 
     def _folder(self, folder: int, prefix: str) -> None:
-        """Read what counts in the folder that the descriptor `folder` is; closes it."""
+        """Read the mesh files under the directory descriptor `folder`, then close it."""
         try:
             with os.scandir(folder) as found:
                 names = sorted(found, key=lambda entry: entry.name)
@@ -190,8 +188,10 @@ class _Disk:
 
 
 def _as_committed(path: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The files that count byte for byte and whose CRLF git turns into LF, as a commit would hold them.
-    The others mean the same either way, and are edited as they lie there."""
+    """Return LF versions of the byte-sensitive files whose CRLF git would convert on commit.
+
+    Other files mean the same with either line ending, and edits preserve theirs.
+    """
     suspects = {name for name, blob in files.items() if b"\r\n" in blob and _counts_by_bytes(name)}
     converted = suspects.intersection(_converted(path)) if suspects else ()
     return {name: files[name].replace(b"\r\n", b"\n") for name in converted}
@@ -202,7 +202,7 @@ def _counts_by_bytes(name: str) -> bool:
 
 
 def _converted(path: Path) -> Iterator[str]:
-    """The files whose line ends git converts, by the rules of gitattributes(5); none outside a repository."""
+    """Yield the files whose line endings git converts, following gitattributes(5)."""
     setting = ask_git(path, "config", "--type=bool-or-str", "core.autocrlf").stdout
     autocrlf = setting.strip() in (b"true", b"input")
     listed = ask_git(path, "ls-files", "--eol", "--cached", "--others", "-z", "--", *TOP_FOLDERS).stdout
@@ -215,8 +215,7 @@ def _converted(path: Path) -> Iterator[str]:
 
 
 def _content(descriptor: int, size: int, limit: int) -> bytes:
-    """What the file holds, up to a byte more than `limit`: it may have another `size` by now. A file object
-    for each would cost more than reading."""
+    """Read up to `limit` + 1 bytes, even if `size` is outdated, without the cost of a file object."""
     content = os.read(descriptor, size + 1)
     while len(content) != size and (more := os.read(descriptor, limit + 1 - len(content))):
         content += more
@@ -250,11 +249,11 @@ _GIT_SHAPES = {
 
 
 _UNSAFE = re.compile(r"\A(?:-|\Z)|\.\.|[\x00-\x20\x7f]")
-"""In what is no revision: an option, a range, a character that no ref has. git is not asked then."""
+"""Text that must not reach git as a revision: an option, a range or an invalid character."""
 
 
 def _resolve(path: Path, revision: str) -> str:
-    """The commit that `revision` names; RepoError says why there is none, and what mends that."""
+    """Return the commit id of `revision`, or raise `RepoError` with the cause and a fix."""
     folder = shlex.quote(str(path))
     if _UNSAFE.search(revision):
         raise RepoError(f"`{escape_path(revision)}` is not a valid revision", f"git -C {folder} branch --all")
@@ -276,7 +275,7 @@ def _resolve(path: Path, revision: str) -> str:
 
 
 def _listed(path: Path, commit: str) -> Iterator[TreeEntry]:
-    """What stands in the places of the grammar, each folder before what is in it."""
+    """Yield a commit's top-level entries and the contents of mesh directories, parents first."""
     top = list(_entries(path, commit, ()))
     yield from top
     places = [entry.path for entry in top if entry.shape is Shape.FOLDER and entry.path in TOP_FOLDERS]
@@ -316,7 +315,7 @@ def _entry(record: bytes) -> TreeEntry:
 
 
 def _staged(path: Path) -> Iterator[TreeEntry]:
-    """What stands in the index, each folder before what is in it."""
+    """Yield the entries of the index, with each directory before its contents."""
     done = ask_git(path, "ls-files", "--stage", "-z", index=_index_at_hand(path))
     if done.returncode:
         refuse_foreign(path, done.stderr)
@@ -335,7 +334,7 @@ def _staged(path: Path) -> Iterator[TreeEntry]:
 
 
 def _index_at_hand(path: Path) -> str | None:
-    """The index that git made for the commit at hand, where a hook of this very repository runs in it."""
+    """Return GIT_INDEX_FILE if git set it for a hook of this repository, otherwise None."""
     variable = os.environ.get("GIT_INDEX_FILE")
     own = ask_git(path, "rev-parse", "--absolute-git-dir").stdout.decode().strip()
     at_hand = Path(variable or "").absolute()
@@ -352,7 +351,7 @@ def _staged_entry(record: bytes) -> TreeEntry:
 
 
 def _contents(path: Path, blobs: Set[str]) -> dict[str, bytes]:
-    """The content of each blob, whose size is known to be small."""
+    """Return content by blob id. The caller must have checked the sizes."""
     if not blobs:
         return {}
     done = ask_git(

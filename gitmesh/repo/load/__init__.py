@@ -1,1 +1,1 @@
-"""The files of one commit into the nouns of a mesh, a module for each kind of file."""
+"""Load a commit's files into the mesh model, with one module per kind of file."""

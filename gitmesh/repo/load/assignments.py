@@ -1,4 +1,4 @@
-"""Assignments and spreads into nouns, and whether their module can be told what they say."""
+"""Load assignments and spreads, and validate their settings against the module."""
 
 from __future__ import annotations
 
@@ -27,25 +27,25 @@ from gitmesh.core.model.wording import nearest
 from gitmesh.core.resolve.next_record import with_content
 
 PLACED = ("directory", "access", "device", "port")
-"""What of a node an assignment may place."""
+"""The host contracts that an assignment may set under `place`."""
 SECTIONS = ("pins", "uses", "values", "place", "holds", "grants")
-"""The maps and lists of an assignment, which may be there and empty."""
+"""The sections of an assignment that may be present but empty."""
 
 
 class Spread(Struct, frozen=True):
-    """A spread's file, whose value fits its schema."""
+    """A spread file that passed schema validation."""
 
     name: str
     file: str
     value: Mapping[str, Json]
 
     def covers(self, node: Node) -> bool:
-        """Whether the spread's module is assigned to `node`."""
+        """Return whether the spread assigns its module to `node`."""
         return self.value.get("every", False) or self.value.get("label") in node.labels
 
 
 def without_empty_sections(kind: str, value: Json) -> Json:
-    """What a file of `kind` says, without the sections that have nothing in them but comments."""
+    """Return a document without its null sections, such as those with only comments."""
     if not isinstance(value, dict) or kind not in ("assignment", "spread", "values"):
         return value
     if kind == "values" and isinstance(labels := value.get("labels"), dict):
@@ -57,7 +57,7 @@ def without_empty_sections(kind: str, value: Json) -> Json:
 def read_assignment(
     module: str, node: str, file: str, settings: Mapping[str, Json], spread: str | None = None
 ) -> Assignment:
-    """The assignment that a file (its own, or a spread's) says."""
+    """Build an assignment from the settings in its own file or a spread."""
     return Assignment(
         module=module,
         node=node,
@@ -98,8 +98,11 @@ def expand(
     assigned: Mapping[str, Assignment],
     refusals: list[Refusal],
 ) -> tuple[list[Assignment], set[str]]:
-    """The assignments that spreads make, and the ids of those that are refused. An assignment's own file
-    wins whole; two spreads on one pair are refused, once for both, however many nodes they share."""
+    """Return (assignments from spreads, ids that several spreads assign).
+
+    An assignment file replaces a spread entirely. Each overlapping pair of spreads adds one entry to
+    `refusals`.
+    """
     expanded: dict[str, tuple[Spread, Assignment]] = {}
     shared: dict[tuple[str, str], tuple[Spread, Spread, list[str]]] = {}
     for spread in spreads:
@@ -144,7 +147,7 @@ def _twice(first: Spread, second: Spread, nodes: list[str]) -> Refusal:
 def check_assignments(
     assignments: Iterable[Assignment], modules: Mapping[str, Module], contracts: Mapping[str, Contract]
 ) -> Iterator[Refusal]:
-    """What assignments say of their module's requirements (B1, B6, A7); a spread is checked once."""
+    """Yield refusals for settings that do not fit the module (B1, B6, A7), once per spread."""
     seen: set[str] = set()
     keys: dict[str, Mapping[str, bool | None]] = {}
     for assignment in assignments:
@@ -171,7 +174,7 @@ def check_assignments(
 
 
 def _unset(subject: str, command: str, key: str) -> str | None:
-    """The command that takes `key` out of an assignment's own file; a spread and shared values have none."""
+    """Return the command that unsets `key`, or None for a spread or shared values."""
     return shlex.join(("gitmesh", command, subject, key, "--unset")) if "@" in subject else None
 
 
@@ -180,7 +183,7 @@ def _removing(text: str, command: str | None) -> Fix:
 
 
 def _left_over(refusal: Refusal, command: str | None) -> Refusal:
-    """The refusal of an unknown key, which may as well be one that its module has dropped."""
+    """Add a removal fix to an unknown-key refusal, since the module may have dropped the key."""
     return replace(refusal, answers=(*refusal.answers, _removing("or remove it", command)))
 
 
@@ -221,7 +224,7 @@ def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterato
 
 
 def _pin_fault(requirement: Requirement) -> tuple[Code, str, *tuple[str, ...]] | None:
-    """Why it takes no pin: the code, the message, and what else helps than to remove it."""
+    """Return (code, message, *extra fixes) if the requirement cannot be pinned, otherwise None."""
     name = requirement.name
     match requirement.kind:
         case ProviderKind.HOST:
@@ -252,8 +255,10 @@ def _pin_fault(requirement: Requirement) -> tuple[Code, str, *tuple[str, ...]] |
 
 
 def value_keys(module: Module, contracts: Mapping[str, Contract]) -> dict[str, bool | None]:
-    """What `values` may say of a module: the key, and whether it names a handed secret. None: the contract
-    is not known, so that any key below the requirement may be right."""
+    """Map each key allowed under `values` to whether it names a handed secret.
+
+    The key `requirement.` maps to None if its contract is unknown, which allows any ask.
+    """
     keys: dict[str, bool | None] = {}
     for name, requirement in module.requires.items():
         if requirement.kind is ProviderKind.OPERATOR:
@@ -286,7 +291,7 @@ def _check_values(
                 known = [each for each, handed in keys.items() if handed is not None]
                 unknown = _unknown(subject, module, key, at.child(key), known, "operator value")
                 unknown = _left_over(unknown, _unset(subject, "set", key))
-                # Where it is only misspelt, the value is not missing too.
+                # Do not also report a misspelt value as missing.
                 yield replace(unknown, root=f"value {subject}.{nearest(key, known) or key}")
         elif keys[key] and not isinstance(value, str):
             yield Refusal(
@@ -307,7 +312,7 @@ def check_layers(
     assignments: Iterable[Assignment],
     nodes: Mapping[str, Node],
 ) -> list[Refusal]:
-    """What `values/<module>.yaml` says, for the mesh and by label (B5)."""
+    """Return refusals for the mesh-wide and per-label values in `values/<module>.yaml` (B5)."""
     keys = value_keys(module, contracts)
     refusals: list[Refusal] = []
     sections = [(layers.mesh, ("mesh",)), *((each, ("labels", name)) for name, each in layers.labels.items())]
@@ -321,7 +326,7 @@ def check_layers(
 
 
 def _given_by_each(module: Module, contracts: Mapping[str, Contract], key: str, at: At) -> Refusal:
-    """An ask that its contract leaves to the operator is said for one assignment, never for many."""
+    """Return the refusal for an operator ask in shared values. It must be set per assignment."""
     name, _, ask = key.partition(".")
     requirement = module.requires[name]
     contract = contracts.get(requirement.contract)
@@ -342,8 +347,7 @@ def _given_by_each(module: Module, contracts: Mapping[str, Contract], key: str, 
 def _check_labels(
     layers: ValueLayers, module: Module, assignments: Iterable[Assignment], nodes: Mapping[str, Node]
 ) -> list[Refusal]:
-    """Two labels of a node that say different values: nothing says which one counts. One refusal for all
-    the nodes that two labels share."""
+    """Return one refusal per key and pair of labels that set conflicting values on a node."""
     clashes: dict[tuple[str, str, str], list[Assignment]] = {}
     for assignment in assignments:
         node = nodes.get(assignment.node)
@@ -413,7 +417,7 @@ def _check_places(assignment: Assignment, module: Module, subject: str) -> Itera
 
 
 def _check_grants(assignment: Assignment, module: Module, subject: str) -> Iterator[Refusal]:
-    """A grant of an access or a device names one of the module's."""
+    """Yield refusals for access and device grants that name no such requirement."""
     for number, grant in enumerate(assignment.grants):
         contract, _, name = grant.partition(":")
         if contract not in ("access", "device"):
@@ -427,7 +431,7 @@ def _check_grants(assignment: Assignment, module: Module, subject: str) -> Itera
 def _check_has_content(
     assignment: Assignment, module: Module, contracts: Mapping[str, Contract], subject: str
 ) -> Iterator[Refusal]:
-    """What begins anew, has moved or is copied has data."""
+    """Yield refusals for `fresh`, `moved` and `from` entries that name no stateful requirement."""
     words = {"fresh": assignment.fresh, "moved": assignment.moved}
     listed = {word: names for word, names in words.items() if not isinstance(names, bool)}
     if not (listed or assignment.from_) or any(

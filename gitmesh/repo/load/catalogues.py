@@ -1,4 +1,4 @@
-"""Vendored catalogues: the seats they add, and each folder `catalogue/<name>/` held against its pin (G15)."""
+"""Validate vendored catalogues against their pins (G15), and load the seats that they add."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SEATS = "seats.yaml"
 
 
 def vendored(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
-    """By catalogue, its files by their path in it."""
+    """Group vendored files by catalogue name, then by path within the catalogue."""
     found: dict[str, dict[str, bytes]] = {}
     for path, blob in files.items():
         top, _, below = path.partition("/")
@@ -29,8 +29,7 @@ def vendored(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
 
 
 def digest(files: Mapping[str, bytes]) -> str:
-    """The sha256 of a catalogue's canonical listing: for each file, in the order of its path's bytes, a line
-    as `sha256sum` writes it."""
+    """Return the SHA-256 of the files' `sha256sum` listing, sorted by the bytes of each path."""
     lines = (
         f"{hashlib.sha256(files[path]).hexdigest()}  {path}\n".encode()
         for path in sorted(files, key=str.encode)
@@ -39,7 +38,7 @@ def digest(files: Mapping[str, bytes]) -> str:
 
 
 def check_pins(files: Mapping[str, bytes], pins: Mapping[str, Mapping[str, Json]]) -> Iterator[Refusal]:
-    """Refuse a folder without a pin, a pin without its folder, and a folder that is not what its pin says."""
+    """Yield refusals for catalogues that are unpinned, missing or different from their pin."""
     folders = vendored(files)
     for name, pin in pins.items():
         yield from check_remote(pin["from"], At(FILE, (name, "from"), value=True))
@@ -100,14 +99,14 @@ def _missing(name: str) -> Refusal:
 
 
 class Seats(Struct, frozen=True):
-    """What the mesh's own `seats.yaml` and those of its catalogues add: each seat's contract, and where."""
+    """The contract and source location of each seat from local and vendored `seats.yaml` files."""
 
     delivers: Mapping[str, str]
     places: Mapping[str, At]
 
 
 def seats_in(files: Mapping[str, bytes], known: Mapping[str, str | None]) -> tuple[Seats, list[Refusal]]:
-    """The seats that are added to those `known`, and what is wrong there: a seat has one meaning."""
+    """Return the seats added to `known`, and refusals for invalid or conflicting definitions."""
     delivers: dict[str, str] = {}
     places: dict[str, At] = {}
     refusals: list[Refusal] = []
@@ -126,7 +125,7 @@ def seats_in(files: Mapping[str, bytes], known: Mapping[str, str | None]) -> tup
 
 
 def check_seats(seats: Seats, contracts: Mapping[str, Contract], broken: Set[str]) -> Iterator[Refusal]:
-    """Refuse a seat whose contract there is not."""
+    """Yield refusals for seats with an unknown contract."""
     for name, contract in seats.delivers.items():
         if contract not in contracts and f"contracts/{contract}" not in broken:
             yield Refusal(

@@ -1,7 +1,7 @@
-"""One commit's files into the nouns of a mesh, with everything they are refused for.
+"""Load a commit's files into a `Mesh` and collect all refusals.
 
-Every file is read, held against its schema and made a noun on its own; then what they say of each other
-is checked. What stands on a refused file goes to `Mesh.broken` and is silent: one mistake, one refusal.
+Each file is parsed and validated separately, then cross-references are checked. Refused definitions go into
+`Mesh.broken`, which suppresses follow-on errors so that one mistake gives one refusal.
 """
 
 from __future__ import annotations
@@ -85,11 +85,11 @@ from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 def load(
     files: Mapping[str, bytes], cache: Cache | None = None, unread: Iterable[Refusal] = ()
 ) -> tuple[Mesh, list[Refusal]]:
-    """The mesh that `files` (a commit's, by path) describe, and everything they are refused for.
+    """Return the mesh that `files` describe, and all refusals.
 
-    What was refused is named in `Mesh.broken` and left out, but for assignments: one whose file was refused
-    stands there bare, so that what it holds is not thought free. The same holds of the files that were
-    left `unread` for their name, kind or size: they are not missed besides.
+    Refused definitions are omitted and listed in `Mesh.broken`. A refused assignment remains as a stub, so
+    its seats do not appear free. Files left `unread` because of their name, type or size are treated likewise
+    and are not reported as missing.
     """
     loading = _CommitLoader(files, cache or Cache(), unread)
     mesh = loading.mesh()
@@ -97,7 +97,7 @@ def load(
 
 
 class _CommitLoader:
-    """Reads one commit, collecting refusals and what they break."""
+    """A loader for one commit that collects refusals and broken definitions."""
 
     def __init__(self, files: Mapping[str, bytes], cache: Cache, unread: Iterable[Refusal]) -> None:
         self.files = files
@@ -121,7 +121,7 @@ class _CommitLoader:
         self.refusals.append(Refusal(code, subject, message, at, related=related, answers=fixes))
 
     def read(self, kind: str, file: str) -> tuple[Json, bool]:
-        """A file's value (an empty file is an empty map), and whether it fits its schema."""
+        """Return (value, whether it matches the schema) and record refusals. An empty file is {}."""
         blob = self.files[file]
         known, value = self.cache.find(kind, blob)
         if known:
@@ -138,7 +138,7 @@ class _CommitLoader:
         return without_empty_sections(kind, value), not wrong
 
     def mesh(self) -> Mesh:
-        """The mesh."""
+        """Load and cross-check all files, and return the mesh."""
         settings = self._mesh_file()
         known = seats_of(settings)
         added, refused = seats_in(self.files, known)
@@ -219,7 +219,7 @@ class _CommitLoader:
             broken=frozenset(self.broken),
         )
 
-    # --- the mesh's own file ---------------------------------------------------------------------------
+    # --- mesh.yaml ---
 
     def _mesh_file(self) -> Mapping[str, Json]:
         if "mesh.yaml" not in self.files:
@@ -239,7 +239,7 @@ class _CommitLoader:
             self.broken.add("mesh.yaml")
         return value if fits else _salvaged_mesh(value)
 
-    # --- contracts and modules -------------------------------------------------------------------------
+    # --- contracts and modules ---
 
     def _contracts(self) -> dict[str, Contract]:
         contracts = {}
@@ -259,7 +259,7 @@ class _CommitLoader:
         return contracts
 
     def _only(self, kind: str, name: str, files: list[str]) -> str:
-        """The one file of a contract or module, the mesh's own where it has one; a second is refused (A6)."""
+        """Return a definition's file, preferring a local one, and refuse any duplicates (A6)."""
         files = sorted(files, key=lambda each: each.startswith("catalogue/"))
         is_own = not files[0].startswith("catalogue/")
         remove = "remove one definition (a vendored one must be removed in its source repository)"
@@ -280,13 +280,13 @@ class _CommitLoader:
         return files[0]
 
     def _same(self, kind: str, name: str, file: str, value: Mapping[str, Json]) -> bool:
-        """Whether a file says the name that its place gives it."""
+        """Return whether the declared name matches the file's path, and add a refusal if not."""
         own_name = value[kind]
         if own_name == name:
             return True
         answers = [Fix(f"set `{kind}: {name}`, or move the file", edits=(Respell(own_name, name),))]
         if kind == "module" and own_name not in self.paths.modules:
-            # Who names the old one is told here what to do, and nowhere else.
+            # Suppress refusals for references to the old name. This refusal covers them.
             self.broken.add(f"modules/{own_name}")
             answers.insert(0, Fix("rename the module everywhere", f"gitmesh move {own_name} {name}"))
         message = f"the file defines `{own_name}`, but its path requires the name `{name}`"
@@ -328,7 +328,7 @@ class _CommitLoader:
         return modules
 
     def _overridden(self, file: str, value: Json, override: str) -> tuple[Json, bool]:
-        """A vendored definition under the mesh's override, and whether that fits the schema."""
+        """Return a vendored definition merged with its override, and whether the result is valid."""
         patch, refused = document.read(override, self.files[override])
         patch = {} if patch is None else patch
         result = merge_patch(value, patch)
@@ -357,7 +357,7 @@ class _CommitLoader:
                 answers = suggest(name, self.paths.modules, "module"), f"or remove {folder}"
                 self.refuse(Code.MODULE_UNKNOWN, f"module {name}", message, at, *answers)
 
-    # --- nodes -----------------------------------------------------------------------------------------
+    # --- nodes ---
 
     def _nodes(self) -> dict[str, Node]:
         nodes = {}
@@ -375,7 +375,7 @@ class _CommitLoader:
         self.refusals += check_earlier_names(nodes)
         return nodes
 
-    # --- assignments -----------------------------------------------------------------------------------
+    # --- assignments ---
 
     def _assignments(self, modules: Mapping[str, Module], nodes: Mapping[str, Node]) -> dict[str, Assignment]:
         assignments: dict[str, Assignment] = {}
@@ -406,7 +406,7 @@ class _CommitLoader:
         }
 
     def _check_sources(self, assignment: Assignment, nodes: Mapping[str, Node]) -> None:
-        """A database that is still to be copied lies on a node; once it is copied, that node may go."""
+        """Refuse pending database copies from unknown nodes. After the copy, the node may be removed."""
         for name, source in assignment.awaited.items():
             known = (*nodes, *(each.was for each in nodes.values()), assignment.node)
             if source.node not in known and f"nodes/{source.node}" not in self.broken:
@@ -452,8 +452,10 @@ class _CommitLoader:
         self.refusals.append(Refusal(code, subject, message, at, answers=tuple(answers), missing=missing))
 
     def _renaming(self, file: str, kind: str, right: str) -> str | None:
-        """The command that gives an assignment's file the `right` node or module, unless that one is there.
-        Not git's own, since the file is most often a new one."""
+        """Return the command that corrects the node or module in a path, or None if the target exists.
+
+        It uses `mv` instead of `git mv`, because the file is usually untracked.
+        """
         _, node, name = file.split("/")
         folder = f"assignments/{right if kind == 'node' else node}"
         target = f"{folder}/{name}" if kind == "node" else f"{folder}/{right}.yaml"
@@ -497,10 +499,10 @@ class _CommitLoader:
                 self._unknown(Code.MODULE_UNKNOWN, name, f"values/{name}", At(file), 1, modules, {})
         return layers
 
-    # --- acts ------------------------------------------------------------------------------------------
+    # --- requests ---
 
     def _joined(self, kind: str, mesh_file: Mapping[str, Json]) -> Any:
-        """What the shared place of a kind and its drop-in folder say together."""
+        """Return the entries of `kind`, merged from its shared file and drop-in directory."""
         found = []
         for at in drop_ins.places(kind, self.files):
             section = mesh_file.get(kind, {}) if at.keys else self._act(kind, at.file)
@@ -512,7 +514,7 @@ class _CommitLoader:
         return whole
 
     def _act(self, kind: str, file: str) -> Any:
-        """What a file of acts says, held against its schema; nothing where it is absent or refused."""
+        """Return a file's validated value, or {} if it is missing or refused."""
         value, fits = self.read(kind, file) if file in self.files else ({}, True)
         if not fits:
             self.broken.add(file)
@@ -520,7 +522,7 @@ class _CommitLoader:
 
 
 def _stands_for(path: str) -> str | None:
-    """What a file that was not read would have defined, as `Mesh.broken` names it."""
+    """Return the `Mesh.broken` id that an unread file would have defined, or None."""
     names = intended_names(path)
     match names[2:] if names[0] == "catalogue" else names:
         case ["mesh"]:
@@ -536,7 +538,7 @@ def _stands_for(path: str) -> str | None:
 
 
 def _cannot_run(modules: Mapping[str, Module], assignments: Mapping[str, Assignment]) -> list[Refusal]:
-    """What is sure to fail on a node. A module that nobody has assigned harms no one: that is for a lint."""
+    """Return refusals for assigned modules that are certain to fail. The lint covers unassigned ones."""
     assigned = {each.module for each in assignments.values()}
     return [
         flaw.refusal
@@ -548,7 +550,7 @@ def _cannot_run(modules: Mapping[str, Module], assignments: Mapping[str, Assignm
 
 
 def _salvaged_mesh(value: Json) -> Mapping[str, Json]:
-    """Of a mesh.yaml that was refused, its seats: a module that declares one makes no second mistake."""
+    """Extract the seats of a refused mesh.yaml, so modules that use them are not also refused."""
     seats = value.get("seats") if isinstance(value, dict) else None
     if not isinstance(seats, dict) or not all(isinstance(each, str | None) for each in seats.values()):
         return {}
@@ -556,7 +558,7 @@ def _salvaged_mesh(value: Json) -> Mapping[str, Json]:
 
 
 def _salvaged(value: Json) -> Mapping[str, Json]:
-    """Of an assignment's file that was refused, the seats it holds: they are not free."""
+    """Extract `holds` from a refused assignment, so its seats do not appear free."""
     holds = value.get("holds") if isinstance(value, dict) else None
     whole = isinstance(holds, list) and all(isinstance(each, str) for each in holds)
     return {"holds": holds} if whole else {}

@@ -1,7 +1,7 @@
-"""Drop-in folders: `rotations.d/` and its like, whose files add entries to the one file of their kind.
+"""Merge drop-in directories such as `rotations.d/` into their shared file.
 
-git can't merge two lines that were added at one place, nor a file that two branches made. A file for each
-entry merges everywhere, with nothing to configure.
+git reports a conflict if two branches add lines at one position or create the same file. One file per entry
+merges without configuration.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ SHARED = {
     "reveals": At("reveals.yaml"),
     "choose": At("mesh.yaml", ("choose",)),
 }
-"""By kind, the one place that its folder adds to."""
+"""The location that each kind of drop-in directory extends."""
 
 Keys = tuple[str, ...]
-"""What leads to an entry. The last one is what it is about: a secret, an orphan, a contract."""
+"""An entry's key path. The last key is its subject: a secret, orphan or contract."""
 
 
 class DropInEntry(Struct, frozen=True):
-    """One thing that is said, and where. The value of an item of a list is True."""
+    """An entry and its source location. List items have the value True."""
 
     keys: Keys
     value: Json
@@ -34,13 +34,13 @@ class DropInEntry(Struct, frozen=True):
 
 
 def places(kind: str, files: Iterable[str]) -> list[At]:
-    """Where entries of a kind may stand among `files`, the shared place first."""
+    """Return the locations that may define entries of `kind`, with the shared file first."""
     folder = f"{kind}.d/"
     return [SHARED[kind], *map(At, sorted(each for each in files if each.startswith(folder)))]
 
 
 def entries(section: Json, at: At, above: Keys = ()) -> list[DropInEntry]:
-    """The entries of what stands `at` a place, and fits its schema."""
+    """Flatten a validated section into entries."""
     if isinstance(section, list):
         return [DropInEntry((*above, each), True, at.child(number)) for number, each in enumerate(section)]
     found = []
@@ -53,8 +53,10 @@ def entries(section: Json, at: At, above: Keys = ()) -> list[DropInEntry]:
 
 
 def effective_entries(found: Iterable[DropInEntry]) -> tuple[dict[Keys, DropInEntry], list[Refusal]]:
-    """The entries that count. Of two generations the greater one does, so that no request is lost; anything
-    else that two files say differently is refused."""
+    """Return the effective entry for each key path, and refusals for conflicts.
+
+    Generations never conflict: the higher one wins, so no request is lost.
+    """
     counts: dict[Keys, DropInEntry] = {}
     refusals = []
     for each in found:
@@ -76,7 +78,7 @@ def effective_entries(found: Iterable[DropInEntry]) -> tuple[dict[Keys, DropInEn
 
 
 def merge_entries(kind: str, counts: Mapping[Keys, DropInEntry]) -> tuple[Json, dict[At, At]]:
-    """What the shared place would say with all entries in it; and by its place there, where each stands."""
+    """Return the merged section, and a map from its locations to the entries' real locations."""
     whole: dict[str, Json] = {}
     for keys, each in counts.items():
         *above, name, last = kind, *keys

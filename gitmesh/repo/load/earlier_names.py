@@ -1,6 +1,6 @@
-"""What is said of a requirement by an earlier name of it, as its module's `was` has it, is said of it now.
+"""Translate former requirement names (`was`) to current ones.
 
-So a rename, above all in a catalogue, needs no edit of the assignments that pin, place or tell it anything.
+This lets a module, especially in a catalogue, rename a requirement without edits to its assignments.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from gitmesh.core.model.mesh import Assignment, Json, Module, ValueLayers
 from gitmesh.repo.yaml.document import read
 
 RequirementRenames = Mapping[str, str]
-"""By the earlier name of a requirement, the one of today."""
+"""Current requirement names by former name."""
 
 
 def renamed_in(module: Module | None) -> RequirementRenames:
-    """The renamed requirements of a module."""
+    """Return a module's current requirement names by former name."""
     requires = () if module is None else module.requires.values()
     return {each.was: each.name for each in requires if each.was is not None}
 
 
 def with_current_names(each: Assignment, names: RequirementRenames) -> Assignment:
-    """An assignment that names its module's requirements as the module does now."""
+    """Return the assignment with former requirement names replaced."""
     if not names:
         return each
     return replace(
@@ -43,20 +43,20 @@ def with_current_names(each: Assignment, names: RequirementRenames) -> Assignmen
 
 
 def layers_with_current_names(each: ValueLayers, names: RequirementRenames) -> ValueLayers:
-    """The same for values that are given to many."""
+    """Return the shared values with former requirement names replaced."""
     labels = {label: _keyed(values, names) for label, values in each.labels.items()}
     return replace(each, mesh=_keyed(each.mesh, names), labels=labels) if names else each
 
 
 def current_secret_id(id_: str, modules: Mapping[str, Module]) -> str:
-    """The id of a secret, with its requirement as the module names it now."""
+    """Return the secret id with its requirement's current name."""
     assignment, dot, requirement = id_.rpartition(".")
     names = renamed_in(modules.get(module_of(assignment)))
     return f"{assignment}{dot}{names.get(requirement, requirement)}"
 
 
 def requests_with_current_ids(acts: Mapping[str, Json], modules: Mapping[str, Module]) -> dict[str, Json]:
-    """What is asked of secrets by their ids, as rotations.yaml and reveals.yaml have it."""
+    """Return the entries of rotations.yaml or reveals.yaml with current secret ids."""
 
     def of_today(id_: str) -> str:
         return current_secret_id(id_, modules)
@@ -71,9 +71,11 @@ def requests_with_current_ids(acts: Mapping[str, Json], modules: Mapping[str, Mo
 
 
 def without_duplicate_pins(path: str, blob: bytes, modules: Mapping[str, Module]) -> bytes:
-    """An assignment's file without the pins by an earlier name that it has by the name of today as well. They
-    count for nothing, and would again once the rename is reverted. Raises `UneditableError`."""
-    from gitmesh.repo.yaml.edit import drop  # it brings the slow reader, which a check seldom needs
+    """Return an assignment file without former-name pins that also exist under the current name.
+
+    Such pins are ignored, but would apply again if the rename were reverted. Raises `UneditableError`.
+    """
+    from gitmesh.repo.yaml.edit import drop  # lazy: loads the slow YAML parser
 
     document = read("", blob)[0] if path.startswith("assignments/") else None
     pins = document.get("pins") if isinstance(document, dict) else None
@@ -84,7 +86,7 @@ def without_duplicate_pins(path: str, blob: bytes, modules: Mapping[str, Module]
 
 
 def _keyed(entries: Mapping[str, Any], names: RequirementRenames) -> dict[str, Any]:
-    """By requirement, or by `requirement.ask`. What is said by the new name counts."""
+    """Rename `requirement` and `requirement.ask` keys. An entry under the current name wins."""
     found = {}
     for key, value in entries.items():
         name, dot, ask = key.partition(".")
@@ -95,7 +97,7 @@ def _keyed(entries: Mapping[str, Any], names: RequirementRenames) -> dict[str, A
 
 
 def _listed(keys: Iterable[str], names: RequirementRenames, before: str = "") -> tuple[str, ...]:
-    """Names, or those after `before`, as in `access:media`."""
+    """Rename and deduplicate requirement names, which may follow `separator` as in `access:media`."""
     found = []
     for each in keys:
         kind, colon, name = each.rpartition(before) if before else ("", "", each)

@@ -1,7 +1,7 @@
-"""What an editor is given: the schemas of one mesh as files, and which of its files each is for.
+"""Generate a mesh's editor schemas and the file patterns that they apply to.
 
-A YAML language server maps schemas to files by patterns of names and knows nothing of a mesh, so that each
-module has a schema of its own for its assignments (docs/how-to/editor.md).
+A YAML language server selects schemas only by file name, so each module gets its own assignment schema
+(docs/how-to/editor.md).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from gitmesh.repo.yaml.document import check, read
 from gitmesh.repo.yaml.validate import schema
 
 FOLDER = ".gitmesh/schemas"
-"""Where they are written; git ignores it."""
+"""The output directory, which git ignores."""
 SETTINGS = ".vscode/settings.json"
 _KEY = "yaml.schemas"
 
@@ -42,11 +42,11 @@ _PLAIN = {
     "catalogue": "catalogue.yaml",
     "seats": "seats.yaml",
 }
-"""The kinds of file that have one schema for all of them, and which files they are."""
+"""File patterns for the kinds whose files all share one schema."""
 
 
 class EditorSchema(Struct, frozen=True):
-    """A schema, where it is written, and the files that it is for (a pattern of their names)."""
+    """A schema, its output path and the pattern of the files that it validates."""
 
     path: str
     files: str
@@ -59,7 +59,7 @@ class EditorSchema(Struct, frozen=True):
 
 
 def editor_schemas(mesh: Mesh) -> list[EditorSchema]:
-    """A schema for each kind of file. What a refused module lets its assignments say is left open."""
+    """Return a schema for each kind of file. Refused modules get the generic assignment schema."""
     contracts, chosen, acts = (
         rules.contract_names(mesh),
         rules.choices(mesh),
@@ -94,7 +94,7 @@ def editor_schemas(mesh: Mesh) -> list[EditorSchema]:
 
 
 def file_schemas(mesh: Mesh, record: Record, files: Mapping[str, bytes]) -> Iterator[EditorSchema]:
-    """What holds of single files besides. A language server applies every schema that a file is mapped to."""
+    """Yield additional schemas for single files. A language server applies all matching schemas."""
 
     def file_schema(name: str, file: str, *parts: Schema) -> EditorSchema:
         return _made(f"file/{name}", file, {"$schema": DIALECT, "title": file, **parts[0]}, *parts[1:])
@@ -112,7 +112,7 @@ def file_schemas(mesh: Mesh, record: Record, files: Mapping[str, bytes]) -> Iter
             # yaml-language-server does not find a schema with an `@` in its name.
             yield file_schema(f"assignment.{own.node}.{own.module}", own.at.file, *free)
     for name in _modules(mesh):
-        # Read anew, since the mesh lacks a module with just the mistakes that are to be shown.
+        # Reread the file, because the mesh omits modules with the very errors to be highlighted.
         file = f"modules/{name}/module.yaml"
         written, _ = read(file, files.get(file, b""))
         if written and not check("module", file, written) and f"modules/{name}/{OVERRIDE}" not in files:
@@ -137,11 +137,11 @@ def _modules(mesh: Mesh) -> list[str]:
 
 
 def schema_of_file(mesh: Mesh, path: str) -> Mapping[str, Json] | None:
-    """What the file at `path` of a mesh repo may say; None where gitmesh reads no such file."""
+    """Return the schema for a repository path, or None if gitmesh does not read that file."""
     match PurePosixPath(path).parts:
         case ["assignments", node, name] if name.removesuffix(".yaml") in mesh.modules:
             return schema_of_assignment(mesh, name.removesuffix(".yaml"), node)
-        case ["catalogue-ratchet.yaml"]:  # accepted, and nothing that anybody edits
+        case ["catalogue-ratchet.yaml"]:  # accepted, but not edited by hand
             return schema("ratchet")
         case ["catalogue", _, *inside] if inside:
             path = "/".join(inside)
@@ -153,16 +153,17 @@ def _is_one_of(path: str, files: str) -> bool:
 
 
 def schema_of_assignment(mesh: Mesh, module: str, node: str) -> Mapping[str, Json]:
-    """What the assignment of a known module to `node` may say, whether it stands there already or not."""
+    """Return the schema for an existing or new assignment of a known module to `node`."""
     new = Assignment(module, node, At(f"assignments/{node}/{module}.yaml"))
     standing = mesh.assignments.get(new.id, new)
     return assignment_schema(schema("assignment"), mesh, mesh.modules[module], standing)
 
 
 def with_schemas(settings: bytes | None, schemas: Iterable[EditorSchema]) -> bytes | None:
-    """The workspace's settings for VS Code with `yaml.schemas` naming these, and all else as it was; the
-    same bytes where that says so already. None where they are no plain JSON map: their comments are a
-    person's, and would be lost."""
+    """Return VS Code settings with `yaml.schemas` updated, or the same bytes if already current.
+
+    Returns None if the settings are not a plain JSON object, because rewriting would lose comments.
+    """
     try:
         current = {} if settings is None else json.loads(settings)
     except ValueError:

@@ -1,4 +1,4 @@
-"""A container's `http: 8080/health`, written out as the port, route, `publish` and `health` that it means."""
+"""Expand a container's `http: 8080/health` into a port, a route, `publish` and `health`."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Put, Refusal, RelatedPlace
 
 PORT, ROUTE = "http", "web"
-"""What the two requirements are called."""
+"""The names of the generated requirements."""
 
 
 def expand_http(at: At, module: Mapping[str, Json]) -> tuple[Mapping[str, Json], list[Refusal]]:
-    """The module without the short form. Its own `web` and the container's own `health` come first."""
+    """Return the expanded module and any refusals. Explicit `web` and `health` settings win."""
     requires, containers = dict(module.get("requires", {})), dict(module.get("containers", {}))
     refusals, first = [], at.child("requires", PORT)
     for name, container in containers.items():
@@ -39,7 +39,7 @@ def expand_http(at: At, module: Mapping[str, Json]) -> tuple[Mapping[str, Json],
 
 
 def requirement_at(at: At, module: Mapping[str, Json], name: str) -> At:
-    """Where a requirement stands in the `module` as it was written."""
+    """Return a requirement's source location in the unexpanded `module`."""
     if name in module.get("requires", {}):
         return at.child("requires", name)
     container = next(key for key, each in module["containers"].items() if "http" in each)
@@ -72,7 +72,7 @@ def _no_route(module: str, at: At, other: At) -> Refusal:
 
 
 def _no_page(at: At, number: int, protocol: str) -> Refusal:
-    """Docker writes a port so. Taken for a page, it would fail every health check."""
+    """Refuse Docker's `8080/tcp` syntax, which would fail every health check if read as a path."""
     message = f"`http` expects a health check path after the port, but `/{protocol}` is a protocol"
     answer = Fix(f"write `http: {number}`", edits=(Put(at, number),))
     return Refusal(Code.SCHEMA, at.file, message, at, answers=(answer,))

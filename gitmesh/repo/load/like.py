@@ -1,4 +1,4 @@
-"""What a container or a job takes over from the container that it is `like`."""
+"""Inherit container and job settings through `like`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ Keys = tuple[str | int, ...]
 def merge_like(
     base: Container, own: Container, base_entry: Mapping[str, Json], entry: Mapping[str, Json]
 ) -> Container:
-    """`own` with what it takes over from `base`: maps merge, the rest replaces; publish and health stay.
+    """Return `own` merged over `base`: maps merge, and other settings replace.
 
-    `base_entry` and `entry` are what stands in the file for each of the two."""
+    `publish` and `health` are not inherited. `base_entry` and `entry` are the two raw YAML entries.
+    """
     when = {name: replace(each, publish=()) for name, each in base.when.items()}
     for name, each in own.when.items():
         when[name] = _both(when[name], each) if name in when else each
@@ -50,7 +51,7 @@ def merge_like(
 
 
 def _written(entry: Mapping[str, Json], at: At, above: Keys = ()) -> Iterator[tuple[Keys, At]]:
-    """Every key of the maps in `entry`, as the keys that lead to it, and its place."""
+    """Yield (key path, source location) for every nested key in `entry`."""
     for key, value in entry.items():
         keys, place = (*above, key), at.child(key)
         yield keys, place

@@ -1,4 +1,4 @@
-"""mesh.yaml: what holds for the whole mesh, by itself and beside the rest of the commit."""
+"""Load mesh.yaml and validate its settings and references."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Set
 from functools import cache
 from pathlib import Path
 
-import tzdata  # type: ignore[import-untyped]  # it has no stubs, and only its folder is asked for
+import tzdata  # type: ignore[import-untyped]  # no stubs; only its path is used
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -29,7 +29,7 @@ SHIPPED_SEATS: Mapping[str, str | None] = {
     "mesh-edge": "route",
     "mesh-controller": None,
 }
-"""The seats of every mesh and what each delivers; a foundation seat delivers nothing."""
+"""The built-in seats and their contracts. None means that the seat delivers no contract."""
 
 _EXAMPLE = "ssh://git@git.example.org/hellas.git"
 _A_REMOTE = {"type": "string", "description": "A git remote, without a password.", "examples": [_EXAMPLE]}
@@ -39,13 +39,12 @@ _REMOTE = re.compile(
     r"|file:///.*|/.*"
     r"|(?:[A-Za-z0-9._-]+@)?[A-Za-z0-9][A-Za-z0-9.-]*:(?!//)\S+"
 )
-"""What git is allowed to fetch from (`repo.git.run`): no `ext::`, and nothing that git takes for an
-option."""
+"""The remotes that `repo.git.run` allows: no `ext::`, and nothing that looks like an option."""
 _PASSWORD = re.compile(r"[a-z]+://[^/@\s:]*:[^/@\s]*@")
 
 
 class CommitContents(Struct, frozen=True):
-    """What else a commit says, that mesh.yaml speaks of."""
+    """The definitions that mesh.yaml may refer to."""
 
     contracts: Mapping[str, Contract]
     modules: Mapping[str, Module]
@@ -56,12 +55,12 @@ class CommitContents(Struct, frozen=True):
 
 
 def seats_of(settings: Mapping[str, Json]) -> dict[str, str | None]:
-    """Every seat of the commit; one that ships stays what it is."""
+    """Return contracts by seat, including built-in seats, which cannot be overridden."""
     return {**settings.get("seats", {}), **SHIPPED_SEATS}
 
 
 def registries_of(settings: Mapping[str, Json]) -> dict[str, Registry]:
-    """How nodes reach image registries."""
+    """Return the mirror and credential settings by registry host."""
     return {
         host: Registry(each.get("mirror"), each.get("credential"))
         for host, each in settings.get("registries", {}).items()
@@ -69,19 +68,19 @@ def registries_of(settings: Mapping[str, Json]) -> dict[str, Registry]:
 
 
 def rollout_of(settings: Mapping[str, Json]) -> RolloutPolicy | None:
-    """Which nodes get a module's change first."""
+    """Return the rollout policy, or None if there is none."""
     rollout = settings.get("rollout")
     return None if rollout is None else RolloutPolicy(rollout["first"], rollout.get("healthy", "10m"))
 
 
 def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:
-    """Where to report to, by name; one line alone is called `default`."""
+    """Return the notification targets by name. A single string is named `default`."""
     notify = settings.get("notify", {})
     return {"default": notify} if isinstance(notify, str) else dict(notify)
 
 
 def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
-    """What is wrong with the file whatever else the commit says."""
+    """Yield the refusals for mesh.yaml that do not depend on other files."""
     yield from _check_seats(settings)
     yield from _check_remotes(settings)
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")
@@ -95,7 +94,7 @@ def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
 
 
 def check_mesh_references(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
-    """What is wrong with it beside the rest of the commit; what was refused already is silent."""
+    """Yield refusals for invalid references in mesh.yaml, except to already refused definitions."""
     yield from _check_seat_contracts(settings, beside)
     for contract, provider in settings.get("choose", {}).items():
         yield from _check_choice(contract, provider, beside)
@@ -105,14 +104,13 @@ def check_mesh_references(settings: Mapping[str, Json], beside: CommitContents) 
 
 @cache
 def time_zones() -> frozenset[str]:
-    """The names of the time zones. They come with gitmesh and not from the machine, so that a commit is
-    refused on every machine or on none (B22)."""
-    # Not by importlib.resources, which takes longer to import than a small mesh to resolve.
+    """Return the bundled time zone names, so validation is identical on every machine (B22)."""
+    # Avoid importlib.resources: importing it takes longer than resolving a small mesh.
     return frozenset(Path(tzdata.__file__).with_name("zones").read_text(encoding="ascii").split())
 
 
 def near_zone(zone: str) -> Fix:
-    """The zone that was meant: one of the same city, else the nearest spelling."""
+    """Return a fix that suggests a zone with the same city or the closest spelling."""
     known = sorted(time_zones())
     city = zone.rpartition("/")[2].lower()
     same = [each for each in known if each.rpartition("/")[2].lower() == city]
@@ -149,7 +147,7 @@ def _check_remotes(settings: Mapping[str, Json]) -> Iterator[Refusal]:
 
 
 def check_remote(remote: str, at: At) -> Iterator[Refusal]:
-    """Refuse what is no remote that git may fetch from, and a password in one."""
+    """Yield a refusal if `remote` is not an allowed git remote or contains a password."""
     if _PASSWORD.match(remote):
         yield _wrong(
             "the URL contains a password, which every node and every clone can read",
@@ -198,7 +196,7 @@ def _check_choice(contract: str, provider: str, beside: CommitContents) -> Itera
     ]
     message = f"the chosen provider `{provider}` is not an assignment that provides `{contract}`"
     wrong = _wrong(message, at, suggest(provider, able, f"provider of `{contract}`"), code=Code.PIN_BAD)
-    # Where it was unassigned under its consumers, that is the mistake.
+    # If the provider was unassigned while it had consumers, that is the root cause.
     yield wrong if provider in beside.assignments else replace(wrong, root=f"assignment {provider}")
 
 

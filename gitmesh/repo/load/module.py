@@ -1,7 +1,4 @@
-"""A module's file, once its schema has passed, into the noun, with every text parsed.
-
-The format: docs/reference/configuration.md.
-"""
+"""Parse a validated module file (docs/reference/configuration.md) into a `Module`."""
 
 from __future__ import annotations
 
@@ -54,18 +51,17 @@ _PLAIN = (
     "within",
 )
 _NOT_OF_A_JOB = ("after", "reload", "rollback", "tty")
-"""What a job does not take over from the container that it is like."""
 _NUMBERS = {"major": 1, "minor": 2, "patch": 3}
-"""How many numbers of a version each of them tells."""
+"""The number of version components at each upgrade level."""
 _PROVISIONER = ("adapter", "at", "keys", "login", "admin")
 
 
 def read_module(
     file: str, value: Mapping[str, Json], beside: Mapping[str, bytes]
 ) -> tuple[Module, list[Refusal]]:
-    """The module in `file`, and what is wrong with its texts and with what it is `like` or copies `from`.
+    """Return the module, and refusals for invalid references, `like` targets and `from` files.
 
-    `value` fits `schemas/module.json`; `beside` are the files in the module's folder, by their path there.
+    `value` must match `schemas/module.json`. `beside` holds the module directory's files by relative path.
     """
     reading = _ModuleParser(At(file), value, beside)
     module = reading.module()
@@ -73,7 +69,7 @@ def read_module(
 
 
 class _ModuleParser:
-    """Reads one module, collecting refusals."""
+    """A parser for one module that collects refusals."""
 
     def __init__(self, at: At, value: Mapping[str, Json], beside: Mapping[str, bytes]) -> None:
         self.at = at
@@ -88,7 +84,7 @@ class _ModuleParser:
         self.refusals.append(Refusal(code, f"module {self.name}", message, at, answers=as_fixes([answer])))
 
     def module(self) -> Module:
-        """The noun; where something was refused, an empty text or container stands in its place."""
+        """Build the module, substituting an empty text or container for each refused part."""
         document = self.value
         containers = self._containers(document.get("containers", {}))
         return Module(
@@ -112,7 +108,7 @@ class _ModuleParser:
     # --- texts -----------------------------------------------------------------------------------------
 
     def text(self, value: Json, at: At) -> Text:
-        """A scalar as text with references."""
+        """Parse a scalar into text with references."""
         if isinstance(value, bool):
             return ("true" if value else "false",)
         if not isinstance(value, str):
@@ -142,7 +138,7 @@ class _ModuleParser:
         )
 
     def tree(self, value: Json, at: At) -> Tree:
-        """A structured value with every string in it as text."""
+        """Parse the references in every string of a nested value."""
         if isinstance(value, str):
             return self.text(value, at)
         if isinstance(value, list):
@@ -155,7 +151,7 @@ class _ModuleParser:
         return value  # type: ignore[no-any-return]  # JSON's other values: None, bool, int
 
     def literal(self, value: Json, at: At) -> Json:
-        """A value in which no answer is read, with `$${` as `${`."""
+        """Return `value` with `$${` unescaped to `${`, refusing any references."""
         if isinstance(value, list):
             return [self.literal(each, at.child(number)) for number, each in enumerate(value)]
         if isinstance(value, dict):
@@ -234,7 +230,7 @@ class _ModuleParser:
         own: Mapping[str, Container],
         path: tuple[str, ...],
     ) -> Container:
-        """The container with what it takes over, by way of whatever others."""
+        """Return a container merged with its `like` chain. `path` tracks visited names to find cycles."""
         other = entries[name].get("like")
         if other is None:
             return own[name]
@@ -253,7 +249,7 @@ class _ModuleParser:
         return merge_like(base, own[name], entries[other], entries[name])
 
     def _container(self, name: str, entry: Mapping[str, Json], at: At) -> Container:
-        """A container as it stands, without what it is like."""
+        """Parse a container's own settings, without resolving `like`."""
         plain = {key: self.literal(entry[key], at.child(key)) for key in _PLAIN if key in entry}
         env_file, reason = self._env_file(entry, at)
         return Container(
@@ -307,6 +303,7 @@ class _ModuleParser:
         return env
 
     def _env_file(self, entry: Mapping[str, Json], at: At) -> tuple[dict[str, Text], str]:
+        """Return the variables and the reason of an `env-file` section."""
         given = entry.get("env-file", {})
         here = at.child("env-file", "env")
         env = {name: self.text(each, here.child(name)) for name, each in given.get("env", {}).items()}

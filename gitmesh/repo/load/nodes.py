@@ -1,7 +1,4 @@
-"""The machines of a mesh into nouns, and what two of them may not share.
-
-The format: docs/reference/configuration.md.
-"""
+"""Load node files (docs/reference/configuration.md) and check for conflicts between nodes."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ from gitmesh.core.model.wireguard import PREFIX, is_endpoint, network_of
 
 
 def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
-    """The node that a file says, which fits its schema."""
+    """Build a node from its validated settings."""
     ports, keys, state = settings.get("ports", {}), settings.get("keys"), settings.get("state", "active")
     return Node(
         name=name,
@@ -46,14 +43,13 @@ def _pause(reason: str, until: str) -> Pause:
 
 
 def parse_time(text: str) -> int:
-    """A day, at its beginning, or a time in UTC (`2027-01-31`, `2027-01-31T18:00Z`) in seconds since 1970.
-    Raises ValueError."""
+    """Parse a UTC date or time (`2027-01-31`, `2027-01-31T18:00Z`) to Unix time. Raises `ValueError`."""
     found = datetime.fromisoformat(text.removesuffix("Z"))
     return int(found.replace(tzinfo=UTC).timestamp())
 
 
 def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[Refusal]:
-    """What its schema can't say of a node's file."""
+    """Yield refusals for the errors in a node file that its schema cannot detect."""
     for key in ("address", "public"):
         if key in settings and not any(
             FORMATS[each][1](settings[key]) for each in ("ipv4", "ipv6", "hostname")
@@ -88,14 +84,14 @@ def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[R
 
 
 def _is_no_address(text: str) -> bool:
-    """Numbers and dots pass for a host name, though no machine is called `10.7.0.256`."""
+    """Return whether `text` is an unspecified address or a numeric host name like `10.7.0.256`."""
     if not FORMATS["ipv4"][1](text) and not FORMATS["ipv6"][1](text):
         return bool(FORMATS["hostname"][1](text)) and text.replace(".", "").isdigit()
     return ip_address(text).is_unspecified
 
 
 def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
-    """Two nodes with one address: what is meant for one would reach the other."""
+    """Yield refusals for nodes that share an address and would receive each other's traffic."""
     owners: dict[str, Node] = {}
     for node in nodes:
         first = owners.setdefault(_plain(node.address), node)
@@ -111,7 +107,7 @@ def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
 
 
 def check_one_network(nodes: Iterable[Node]) -> Iterator[Refusal]:
-    """A node on WireGuard outside the network of the first: no route would lead to it."""
+    """Yield refusals for WireGuard nodes outside the first one's network, which have no route."""
     on_it = [each for each in nodes if each.wireguard and network_of(each.address)]
     for node in on_it[1:]:
         if (network := network_of(on_it[0].address)) != network_of(node.address):
@@ -124,8 +120,10 @@ def check_one_network(nodes: Iterable[Node]) -> Iterator[Refusal]:
 
 
 def check_keys_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
-    """Two nodes with one key: one could speak as the other, or open what is sealed to it (C3, F4). One
-    refusal for a file that was copied whole."""
+    """Yield one refusal per node that reuses another node's keys (C3, F4).
+
+    Such a node could impersonate the other or decrypt its secrets.
+    """
     owners: dict[str, Node] = {}
     for node in nodes:
         keys = _keys_of(node)
@@ -150,7 +148,7 @@ def check_keys_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
 
 
 def check_earlier_names(nodes: Mapping[str, Node]) -> Iterator[Refusal]:
-    """What a node `was` is no node any more, and went on as one."""
+    """Yield refusals if `was` names an existing node, or if two nodes claim one former name."""
     became: dict[str, Node] = {}
     for node in nodes.values():
         other = None if node.was is None else nodes.get(node.was) or became.setdefault(node.was, node)
@@ -181,7 +179,7 @@ def check_earlier_names(nodes: Mapping[str, Node]) -> Iterator[Refusal]:
 
 
 def _keys_of(node: Node) -> dict[str, str]:
-    """A node's public keys by what they are for."""
+    """Return a node's public keys by purpose."""
     keys = node.keys
     if keys is None:
         return {}
@@ -190,7 +188,7 @@ def _keys_of(node: Node) -> dict[str, str]:
 
 
 def _plain(address: str) -> str:
-    """An address as it is compared: one spelling of an IPv6, no case in a name."""
+    """Return a canonical IP address or lower-case host name for comparison."""
     try:
         return str(ip_address(address))
     except ValueError:

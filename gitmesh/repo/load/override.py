@@ -1,4 +1,4 @@
-"""What a mesh changes of a vendored module: `modules/<name>/module.override.yaml`, a merge patch."""
+"""Apply `modules/<name>/module.override.yaml` to a vendored module as a merge patch."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MEANT = re.compile(r"(?i)(module[._-])?overr?ides?\.ya?ml|module\.ya?ml\.overri
 
 
 def merge_patch(value: Json, patch: Json) -> Json:
-    """`value` under `patch` (RFC 7396): maps merge, null removes a key, anything else replaces."""
+    """Apply an RFC 7396 patch: maps merge, null removes a key, and other values replace."""
     if not isinstance(patch, dict):
         return patch
     result = dict(value) if isinstance(value, dict) else {}
@@ -29,7 +29,7 @@ def merge_patch(value: Json, patch: Json) -> Json:
 
 
 def replaced_keys(value: Json, patch: Json, keys: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """The keys that lead to each part of the result that `patch` alone says."""
+    """Yield the key paths whose merged value comes entirely from `patch`."""
     if isinstance(value, dict) and isinstance(patch, dict):
         for key, each in patch.items():
             yield from replaced_keys(value.get(key), each, (*keys, key))
@@ -38,7 +38,7 @@ def replaced_keys(value: Json, patch: Json, keys: tuple[str, ...] = ()) -> Itera
 
 
 def ineffective_removals(value: Json, patch: Json, keys: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """The keys that `patch` removes and `value` lacks: what was to go may be there by another name."""
+    """Yield the key paths that `patch` removes but `value` lacks, perhaps after a rename."""
     entries = value if isinstance(value, dict) else {}
     for key, each in patch.items() if isinstance(patch, dict) else ():
         if each is None and key not in entries:
@@ -47,7 +47,7 @@ def ineffective_removals(value: Json, patch: Json, keys: tuple[str, ...] = ()) -
 
 
 def empty_keys(at: At, blob: bytes, patch: Json) -> Iterator[Refusal]:
-    """YAML reads a key whose last entry was commented out as null, which would remove all that is below."""
+    """Yield refusals for implicit nulls: commenting out a key's last entry would remove the key."""
     for key, each in patch.items() if isinstance(patch, dict) else ():
         here = at.child(key)
         if each is None and not _says_null(blob, here):
@@ -64,7 +64,7 @@ def _says_null(blob: bytes, at: At) -> bool:
 
 
 def misnamed_overrides(folder: str, names: Collection[str]) -> Iterator[Refusal]:
-    """The files among `names` that are meant as the folder's override, and would have no effect."""
+    """Yield refusals for files that look like an override but would be ignored."""
     for name in () if OVERRIDE in names else filter(_MEANT.fullmatch, names):
         path = f"{folder}/{name}"
         answer = Fix("rename it", f"mv {path} {folder}/{OVERRIDE}")

@@ -1,4 +1,4 @@
-"""Which file of a mesh repo is what, and by which name; `repo.git.tree` has read the same grammar."""
+"""Index a mesh's files by kind and name, following the same path grammar as `repo.git.tree`."""
 
 from __future__ import annotations
 
@@ -15,10 +15,7 @@ _NAME = re.compile(NAME)
 
 
 class Paths(Struct):
-    """The paths of a commit by what they are, each by the name that its place gives it.
-
-    A contract or a module may stand in several places, the mesh's own or a vendored catalogue.
-    """
+    """A commit's paths by kind and name. A contract or module may have local and vendored paths."""
 
     contracts: dict[str, list[str]] = field(default_factory=dict)
     modules: dict[str, list[str]] = field(default_factory=dict)
@@ -29,17 +26,19 @@ class Paths(Struct):
     assignments: list[tuple[str, str, str]] = field(default_factory=list)
     """(module, node, path)"""
     beside: dict[str, dict[str, bytes]] = field(default_factory=dict)
-    """By a module's folder: the files in it but its definition."""
+    """Supporting files by module directory, excluding module.yaml."""
 
 
 def classify_paths(files: Mapping[str, bytes]) -> tuple[Paths, list[Refusal]]:
-    """Where each file belongs; what has no place is not read. Names that differ in case, or in how Unicode
-    spells them, are one (B7): some file systems hold only one of the two."""
+    """Return the path index and refusals for invalid names. Unrecognised files are ignored.
+
+    Names that differ only in case or Unicode form collide (B7), because some file systems cannot hold both.
+    """
     paths = Paths()
     refusals: list[Refusal] = []
     seen: dict[str, str] = {}
     folded = {path: _folded(path) for path in files}
-    # The one that is written as names are stands, whatever else is called like it.
+    # In a collision, the canonical spelling wins.
     for path in sorted(files, key=lambda each: (folded[each], each != folded[each], each)):
         first = seen.setdefault(folded[path], path)
         if first != path:
@@ -84,7 +83,7 @@ def _bad_name(path: str) -> Refusal:
 
 
 def _names(parts: list[str]) -> list[str]:
-    """What of a path has to be a name."""
+    """Return the path components that must be valid names."""
     last = parts[-1].removesuffix(".yaml")
     match parts:
         case ["modules", module, _, *_]:

@@ -1,4 +1,4 @@
-"""Handed values and rotations: what stands in git of secrets (C4, D1)."""
+"""Validate handed secrets, rotation requests and reveal requests (C4, D1)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from gitmesh.repo.yaml import document
 
 
 def read_handed(paths: Mapping[str, str], files: Mapping[str, bytes]) -> tuple[dict[str, str], list[Refusal]]:
-    """By name, the sha256 of each handed file's bytes; its two values must be encrypted.
+    """Return each handed file's SHA-256 by name, and refusals for malformed or unencrypted files.
 
-    `paths` has the files by name. One that is refused is named all the same: it was handed, if badly.
+    Refused files are included, so they are not also reported as missing.
     """
     handed: dict[str, str] = {}
     refusals: list[Refusal] = []
@@ -44,10 +44,10 @@ def _handed_faults(name: str, file: str, value: Json) -> Iterator[Refusal]:
 
 
 OPTIONS = ("abandon", "cut-off")
-"""The keys of rotations.yaml that are no secret's id."""
+"""The keys of rotations.yaml that are not secret ids."""
 _LEFT_OVER = drop_fix("remove this entry if the secret is gone")
 _MISSPELT = 0.85
-"""How alike two ids are at least: all of one node are somewhat, and none is to be rotated for another."""
+"""A high threshold: ids on one node look alike, and a wrong suggestion would rotate the wrong secret."""
 
 
 def check_rotations(
@@ -56,7 +56,7 @@ def check_rotations(
     modules: Mapping[str, Module],
     nodes: Mapping[str, Node],
 ) -> Iterator[Refusal]:
-    """Refuse a rotation of what is no requirement of an assignment, or that cuts off no node."""
+    """Yield refusals for rotations that name an unknown assignment, requirement or node."""
     at = At("rotations.yaml")
     for key in rotations:
         if key not in OPTIONS:
@@ -75,7 +75,7 @@ def check_rotations(
 def check_reveals(
     reveals: Mapping[str, Json], assignments: Mapping[str, Assignment], modules: Mapping[str, Module]
 ) -> list[Refusal]:
-    """Refuse to reveal what is no requirement of an assignment."""
+    """Return refusals for reveal requests that name an unknown assignment or requirement."""
     at = At("reveals.yaml")
     return [each for key in reveals for each in _unknown_secret(at.child(key), key, assignments, modules)]
 

@@ -1,4 +1,4 @@
-"""Retired forms that a module's schema has no place for, refused by their name (A16)."""
+"""Give specific refusals for retired module syntax that the schema rejects (A16)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gitmesh.repo.yaml.strict import value_at
 
 
 def explain_retired_keys(wrong: Iterable[Refusal], value: Json) -> list[Refusal]:
-    """What the schema says of a module's document, with the retired forms among it as what they are."""
+    """Return a module's schema refusals, rewriting those caused by retired syntax."""
     return [_named(each, value) for each in wrong]
 
 

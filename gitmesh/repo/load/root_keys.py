@@ -1,4 +1,4 @@
-"""Keys that a commit names beside its root, which has to have them: who may read what is secret (F3)."""
+"""Check that the keys that secrets are encrypted to belong to the trust root (F3)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ _KIND, _REVEALS = "sops-rules", "reveal-keys"
 
 
 def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
-    """Refuse a `.sops.yaml` that is not the root's: whoever hands over a value with plain sops would encrypt
-    it to somebody else's key. `files` have whole roots; which they are was checked before."""
+    """Refuse a `.sops.yaml` that does not match the already verified trust root.
+
+    Otherwise an operator who runs sops directly could encrypt a secret to someone else's key.
+    """
     if _FILE not in files:
         return []
     root = newest(files)
@@ -25,7 +27,7 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
     key = b"\n".join([files[_FILE], root])
     if cache.find(_KIND, key)[0]:
         return []
-    # Reading a root needs libraries that take longer to start than most checks last.
+    # Imported lazily: these libraries take longer to load than most checks take to run.
     from gitmesh.trust.errors import VerificationError
     from gitmesh.trust.root import open_root
     from gitmesh.trust.sops_rules import sops_rules
@@ -44,7 +46,7 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
 def check_reveal_keys(
     reveals: Mapping[str, Json], files: Mapping[str, bytes], cache: Cache
 ) -> Iterator[Refusal]:
-    """Refuse to reveal a secret to a key that the newest root does not name; the vault would not either."""
+    """Yield refusals for reveals to keys outside the newest trust root, which the vault would reject."""
     root = newest(files) if reveals else None
     if root is None:
         return

@@ -1,4 +1,4 @@
-"""The roots of a commit: each has to follow the one before it, as nodes will ask."""
+"""Verify a commit's chain of trust roots as nodes will."""
 
 from __future__ import annotations
 
@@ -16,19 +16,18 @@ _FOLDER = "trust/"
 _ROOT = re.compile(r"trust/([1-9][0-9]{0,8})\.root\.json", re.ASCII)
 _KIND = "roots"
 WAITS = "trust/next.root.json"
-"""A root that is not signed by enough yet."""
+"""The path of a trust root that still needs signatures."""
 
 
 def check_roots(files: Mapping[str, bytes], mesh: str, cache: Cache) -> list[Refusal]:
-    """Refuse a root that no node would take: with it merged, every node would stop where it is.
+    """Return refusals for trust roots that nodes would reject, which would block all updates.
 
-    `mesh` is the id of mesh.yaml, empty where it has none. Whether a root expired is not looked at: the same
-    commit gives the same answer on every day.
+    `mesh` is the mesh id, or empty. Expiry is not checked, so the result does not depend on the date.
     """
     roots = {path: blob for path, blob in files.items() if path.startswith(_FOLDER)}
     if not roots or not mesh:
         return []
-    # Checking signatures needs libraries that take longer to start than most checks last.
+    # Cache the result: the signature libraries take longer to load than most checks take to run.
     digests = {path: sha256(blob).hexdigest() for path, blob in roots.items()}
     key = json.dumps([mesh, digests], sort_keys=True).encode()
     if cache.find(_KIND, key)[0]:
@@ -42,13 +41,13 @@ def check_roots(files: Mapping[str, bytes], mesh: str, cache: Cache) -> list[Ref
 
 
 def newest(files: Mapping[str, bytes]) -> bytes | None:
-    """The newest root among `files`, whether or not it counts."""
+    """Return the highest-numbered trust root without verifying it, or None."""
     numbered = [(int(found[1]), blob) for path, blob in files.items() if (found := _ROOT.fullmatch(path))]
     return max(numbered, default=(0, None))[1]
 
 
 def vault_node(root: bytes | None) -> str | None:
-    """The node that a root names as the vault's; `check_roots` has looked at it."""
+    """Return the vault's node in a trust root that passed `check_roots`, or None."""
     try:
         payload = json.loads(b64decode(json.loads(root or b"")["payload"]))
         node = payload["roles"]["vault"]["node"]

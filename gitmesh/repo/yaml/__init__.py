@@ -1,1 +1,1 @@
-"""Strict YAML: reading it, holding it against a schema, and editing it in place."""
+"""Read, validate and edit strict YAML."""

@@ -1,6 +1,6 @@
-"""What YAML 1.2 refuses, or readers read differently, and ruamel and ryaml both let pass.
+"""Detect invalid or ambiguous YAML 1.2 that both ruamel and ryaml accept.
 
-Found with the YAML test suite: of its invalid cases these are the ones that neither reader notices.
+These are the invalid cases of the YAML test suite that neither parser rejects.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _CLOSING = re.compile(r"[\]}]+,?[ \t\r]*(?:#.*)?")
 
 
 def find_ambiguities(text: str, root: YamlNode) -> Iterator[YamlProblem]:
-    """The lapses in a document that was read without problems."""
+    """Yield the remaining problems in a document that parsed successfully."""
     blocks: list[YamlNode] = []
     todo: list[tuple[YamlNode, int]] = [(root, -1)]
     while todo:
@@ -45,7 +45,7 @@ def _own(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
 
 
 def _continuation(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
-    """Lines after the first of quoted text or a flow collection stand deeper than what holds it."""
+    """Yield a problem if quoted text or a flow collection continues without deeper indentation."""
     position = text.find("\n", node.start, node.end) + 1
     while position:
         line = text[position : text.find("\n", position) if "\n" in text[position:] else len(text)]
@@ -85,7 +85,7 @@ def _block(text: str, node: YamlNode) -> Iterator[YamlProblem]:
 
 
 def _gaps(text: str, node: YamlNode) -> Iterator[YamlProblem]:
-    """What stands between the children of a collection."""
+    """Yield the problems in the text between a collection's children."""
     end = node.start
     for child in node.children():
         yield from _gap(text, end, child.start)
@@ -95,6 +95,7 @@ def _gaps(text: str, node: YamlNode) -> Iterator[YamlProblem]:
 
 
 def _gap(text: str, start: int, end: int) -> Iterator[YamlProblem]:
+    """Yield problems for unspaced comments and explicit keys in `text[start:end]`."""
     position = start
     for line in text[start:end].split("\n"):
         code, mark, _ = line.partition("#")
@@ -109,7 +110,7 @@ def _gap(text: str, start: int, end: int) -> Iterator[YamlProblem]:
 
 
 def _tabs(text: str, blocks: list[YamlNode]) -> Iterator[YamlProblem]:
-    """One problem for all lines: an editor indents them alike."""
+    """Yield one problem for all tab-indented lines, since they share a cause."""
     found = [
         match
         for match in _TAB_INDENT.finditer(text)

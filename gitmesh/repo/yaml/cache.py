@@ -1,12 +1,11 @@
-"""What reading a file gave, kept for the next run by the file's content; it never changes an answer.
+"""Cache parsed and validated YAML between runs, without affecting results.
 
-Reading strict YAML and holding it against its schema depends on the bytes of a file, on its kind and on the
-program, and on nothing else. So a value that fitted is kept under the digest of all three, as JSON, in one
-file for each mesh repo below the user's cache folder. What was refused is not kept: it is read anew, and
-says anew where. Whoever deploys reads without it.
+A value depends only on the file's bytes, its kind and the program, so those form the key. Each repository has
+one file of JSON values in the user's cache directory. Refused files are not cached, so their locations are
+always recomputed. Deployments do not use the cache.
 
-The file may be lost, torn, stale, another's, or written by two runs at once: then it is ignored, or the
-later one stands. `GITMESH_CACHE=off` leaves it alone.
+A missing, corrupt or stale file is ignored, as is another user's. The last concurrent writer wins.
+`GITMESH_CACHE=off` disables the cache.
 """
 
 from __future__ import annotations
@@ -26,19 +25,18 @@ from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
 
 LIMIT = 64 << 20
-"""Bytes of one repo's file; what was not used for longest goes first."""
+"""Maximum bytes per repository. The least recently used entries are evicted first."""
 MOST_FILES = 16
-"""Repos; whose file was not written for longest goes first."""
+"""Maximum cached repositories. The least recently written is evicted first."""
 WORTH = 16
-"""What is new is written where it is more than one part in so many: less is read again in less time."""
+"""Rewrite only if new entries exceed 1/N of the stored ones. Fewer are cheaper to parse again."""
 SUFFIX = ".read"
 _READERS = ("ambiguities", "document", "fast_path", "git_artifacts", "parse", "strict", "validate")
 _LIBRARIES = ("jsonschema_rs", "ruamel.yaml", "ryaml")
 
 
 class Cache:
-    """The values that were read from one mesh repo's files, by kind and content. `path` is None where none
-    are kept."""
+    """One repository's parsed values by file kind and content. Disabled if `path` is None."""
 
     def __init__(self, path: Path | None = None) -> None:
         self.path = path
@@ -48,7 +46,7 @@ class Cache:
 
     @classmethod
     def of(cls, repo: Path, environment: Mapping[str, str] = os.environ) -> Self:
-        """The cache of the mesh repo at `repo`."""
+        """Open the cache for the repository at `repo`."""
         folder = _folder(environment)
         if folder is None:
             return cls()
@@ -56,7 +54,7 @@ class Cache:
         return cls(folder / f"{name}{SUFFIX}")
 
     def find(self, kind: str, blob: bytes) -> tuple[bool, Json]:
-        """Whether a file of this kind and content was read before, and its value: a new one each time."""
+        """Return (True, a fresh copy of the value) on a cache hit, otherwise (False, None)."""
         if self.path is None:
             return False, None
         key = _key(kind, blob)
@@ -71,13 +69,13 @@ class Cache:
         return True, value
 
     def add(self, kind: str, blob: bytes, value: Json) -> None:
-        """Remember the value of a file that fitted its schema."""
+        """Cache the value of a file that passed validation."""
         if self.path is not None:
             self._used[_key(kind, blob)] = json.dumps(value, separators=(",", ":"))
             self._new += 1
 
     def keep(self) -> None:
-        """Write it for the next run, where that is worth it and can be done."""
+        """Write the cache to disk if it has enough new entries, ignoring I/O errors."""
         if self.path is None or self._new * WORTH <= len(self._kept):
             return
         with suppress(OSError):
@@ -87,11 +85,11 @@ class Cache:
 
 
 def _folder(environment: Mapping[str, str]) -> Path | None:
-    """Where caches are (XDG Base Directory); None where they are off, or nobody's home is known."""
+    """Return the XDG cache directory, or None if caching is off or there is no home directory."""
     if environment.get("GITMESH_CACHE") == "off":
         return None
     base = environment.get("XDG_CACHE_HOME", "")
-    if base.startswith("/"):  # a relative one is to be ignored
+    if base.startswith("/"):  # the XDG specification ignores relative paths
         return Path(base) / "gitmesh"
     home = environment.get("HOME", "")
     return Path(home) / ".cache" / "gitmesh" if home.startswith("/") else None
@@ -103,7 +101,7 @@ def _key(kind: str, blob: bytes) -> str:
 
 @cache
 def _maker() -> str:
-    """What made the values: this version, its schemas, and the code and libraries that read."""
+    """Return a digest of the gitmesh version, schemas, parser sources and parser libraries."""
     digest = hashlib.sha256(__version__.encode())
     schemas, here = asset("schemas"), Path(__file__).parent
     for file in (*sorted(schemas.glob("*.json")), *(here / f"{each}.py" for each in _READERS)):
@@ -121,8 +119,7 @@ def _head(body: bytes) -> bytes:
 
 
 def _kept(path: Path) -> dict[str, str]:
-    """The texts that the file at `path` keeps by key, the longest unused first; none where it is not whole,
-    not this program's, or not its reader's own."""
+    """Return JSON text by key, least recently used first, or {} if corrupt, stale or not private."""
     try:
         head, _, body = fsops.read_private(path, LIMIT).partition(b"\n")
         if head + b"\n" != _head(body):
@@ -133,7 +130,7 @@ def _kept(path: Path) -> dict[str, str]:
 
 
 def _written(kept: Mapping[str, str], used: Mapping[str, str]) -> bytes:
-    """The file's content, with what was used last at its end and no more than fits."""
+    """Return the cache file's content, with used entries last and the oldest dropped to fit."""
     lines: list[bytes] = []
     room = LIMIT - len(_head(b""))
     unused = {key: text for key, text in kept.items() if key not in used}
@@ -148,7 +145,7 @@ def _written(kept: Mapping[str, str], used: Mapping[str, str]) -> bytes:
 
 
 def _bound(folder: Path) -> None:
-    """Remove the oldest of too many files."""
+    """Remove all but the newest `MAX_FILES` cache files."""
     found = sorted(folder.glob(f"*{SUFFIX}"), key=lambda each: each.stat().st_mtime_ns)
     for each in found[:-MOST_FILES]:
         fsops.remove(each)

@@ -1,8 +1,8 @@
-"""Strict YAML: bytes to JSON values, and a value's place back to line and column.
+"""Read strict YAML into JSON values, and map key paths back to lines and columns.
 
-Two readers. ryaml reads what is plainly fine, in a hundredth of the time; whatever could mean two things
-goes to `repo.yaml.parse`, which decides and says where. The fast one is only asked about text that cheap
-checks found harmless, and the slow one's value counts only where ryaml reads the same.
+ryaml, the fast reader, is 100 times faster and handles text that cheap checks find unambiguous. Other text
+goes to the slow reader, `repo.yaml.parse`, which locates problems. Its value is accepted only if ryaml
+agrees.
 """
 
 from __future__ import annotations
@@ -64,9 +64,9 @@ class _TooManyNodesError(Exception):
 
 
 def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
-    """The JSON value of a YAML file, and what it is refused for; None where it is refused.
+    """Return (value, refusals) for a YAML file. The value is None if the file is empty or refused.
 
-    An empty file is None too. Every problem that one reading can find is reported (S24, S25, S26).
+    All problems that one pass can find are reported (S24, S25, S26).
     """
     if len(blob) > MAX_BYTES:
         return None, [_too_large(file, f"the file has {len(blob):,} bytes, but the limit is {MAX_BYTES:,}")]
@@ -90,8 +90,7 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
 
 
 def _check_plain(value: Json) -> None:
-    """Raise `_NeedsSlowReaderError` where a value read fast is not JSON as we allow it, `_TooManyNodesError`
-    for too much of it."""
+    """Raise `_NeedsSlowReaderError` if `value` is not strict JSON, `_TooManyNodesError` if too large."""
     if value is not None and type(value) is not dict and type(value) is not list:
         raise _NeedsSlowReaderError
     events = 4
@@ -128,7 +127,7 @@ def _check_keys(mapping: dict[Json, Json]) -> None:
             raise _NeedsSlowReaderError
 
 
-# --- the slow way --------------------------------------------------------------------------------------
+# --- slow reader ---
 
 
 @lru_cache(maxsize=16)
@@ -156,8 +155,10 @@ def _read_slowly(file: str, text: str) -> tuple[Json, list[Refusal]]:
 
 
 def _second_opinion(file: str, text: str, value: Json) -> Iterator[Refusal]:
-    """A refusal where ryaml can't read what ruamel could, or reads something else (ruamel is too lenient:
-    of the YAML test suite's 94 invalid cases it takes 14)."""
+    """Yield a refusal if ryaml rejects `text` or reads a different value.
+
+    ruamel alone is too lenient: it accepts 14 of the YAML test suite's 94 invalid cases.
+    """
     try:
         other = _load(text)
     except ValueError as error:
@@ -182,7 +183,7 @@ def _second_opinion(file: str, text: str, value: Json) -> Iterator[Refusal]:
 
 
 class _ValueBuilder:
-    """Makes the JSON value of nodes, collecting refusals. Depth is bounded by the nodes' maker."""
+    """A converter from YAML nodes to JSON that collects refusals. The parser bounds the depth."""
 
     def __init__(self, file: str, text: str) -> None:
         self.file = file
@@ -190,7 +191,7 @@ class _ValueBuilder:
         self.refusals: list[Refusal] = []
 
     def value(self, node: YamlNode, keys: tuple[str | int, ...]) -> Json:
-        """The value of a node at `keys`."""
+        """Return the JSON value of `node`, whose key path is `keys`."""
         if node.kind == "map":
             return self._mapping(node, keys)
         if node.kind == "list":
@@ -260,7 +261,7 @@ class _ValueBuilder:
         )
 
     def _without(self, entry: _Entry, text: str) -> Fix:
-        """The answer that takes out an entry which has its lines to itself."""
+        """Return a fix that removes `entry`. It has an edit only if the entry is on its own lines."""
         start = self.text.rfind("\n", 0, entry[0].start) + 1
         rest = re.compile(r"[ \t]*(#.*)?\r?(\n|\Z)").match(self.text, entry[1].end)
         if rest is None or self.text[start : entry[0].start].strip():
@@ -307,7 +308,7 @@ class _ValueBuilder:
         self.refuse(Code.YAML_SCALAR, message, node, keys, answer, value=not is_key)
 
     def problem(self, problem: YamlProblem) -> None:
-        """A problem of the document itself, as a refusal."""
+        """Record a parser problem as a refusal."""
         codes = {"syntax": Code.YAML_SYNTAX, "feature": Code.YAML_FEATURE, "size": Code.FILE_TOO_LARGE}
         at = At(self.file, span=self._span(problem))
         answers = as_fixes([problem.answer]) if problem.answer else ()
@@ -322,7 +323,7 @@ class _ValueBuilder:
         answer: str | Fix,
         value: bool = False,
     ) -> None:
-        """Add a refusal at a node, unless there are more than anyone reads."""
+        """Add a refusal at `node`, up to `MAX_PROBLEMS`."""
         if len(self.refusals) >= MAX_PROBLEMS:
             return
         at = At(self.file, keys, value, self._span(node))
@@ -335,7 +336,7 @@ class _ValueBuilder:
 
 
 _REFUSED = object()
-"""Stands for a scalar that was refused, so that no second refusal is made of it."""
+"""A sentinel for a refused scalar, which prevents a second refusal."""
 
 
 def _too_large(file: str, message: str) -> Refusal:
@@ -358,13 +359,13 @@ def _not_utf8(file: str, blob: bytes, position: int) -> Refusal:
     )
 
 
-# --- places --------------------------------------------------------------------------------------------
+# --- source locations ---
 
 
 def locate(blob: bytes, at: At) -> Span:
-    """The lines and columns of a place: `at.span` if it has one, else of its key (or value).
+    """Return `at.span` if set, otherwise the span of the key or value that `at` refers to.
 
-    Where the keys lead nowhere, the nearest parent that exists; 1:1 for an empty or unreadable file.
+    Falls back to the nearest existing parent, or to 1:1 for an empty or unreadable file.
     """
     if at.span is not None:
         return at.span
@@ -388,7 +389,7 @@ def locate(blob: bytes, at: At) -> Span:
 
 
 def _child(node: YamlNode, key: str | int) -> tuple[YamlNode | None, YamlNode] | None:
-    """The key node (None in a list) and value node below `node`."""
+    """Return (key node, value node) for `key`, or None if absent. List items have no key node."""
     if node.kind == "list":
         if isinstance(key, int) and 0 <= key < len(node.items):
             return None, node.items[key]

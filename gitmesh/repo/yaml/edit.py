@@ -1,8 +1,8 @@
-"""Edits of YAML files that change only the lines they are about: bytes in, bytes out.
+"""Edit YAML bytes while changing only the affected lines.
 
-ruamel's marks say where a node stands; its text is replaced in place, so that comments, order, quotes,
-alignment, line ends and a missing final newline stay as they are (its own round trip keeps most of that,
-not all). Every result is read again, and is returned only if it says just what was asked.
+Text is replaced at the positions that ruamel reports. Unlike ruamel's round trip, this preserves all
+comments, order, quotes, alignment, line endings and a missing final newline. Every result is parsed again and
+must equal the requested value.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ _BOM = b"\xef\xbb\xbf"
 _PLAIN_START = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_/.+")
 _PLAIN = _PLAIN_START | frozenset("-@:")
 _OLD_WORDS = frozenset(("yes", "no", "on", "off", "y", "n"))
-"""True and false to a reader of YAML 1.1."""
+"""Words that YAML 1.1 reads as booleans."""
 
 
 class UneditableError(Exception):
-    """A file that can't be edited by program; the text says why. `refusals`, where it is not even read."""
+    """A file cannot be edited automatically. `refusals` is set if it could not be parsed."""
 
     def __init__(self, why: str, refusals: Sequence[Refusal] = ()) -> None:
         super().__init__(why)
@@ -34,10 +34,10 @@ class UneditableError(Exception):
 
 
 def put(blob: bytes, keys: Sequence[str], value: Json) -> bytes:
-    """The file with `value` at `keys`; maps on the way are made where they are missing.
+    """Return the file with `value` at `keys`, creating missing parent maps.
 
-    A list that only grows or shrinks keeps its other items as they are written. Without `keys` the whole
-    document is meant. Raises `UneditableError` where the file is refused or a scalar stands in the way.
+    A list that only grows or shrinks keeps the formatting of its other items. Empty `keys` select the whole
+    document. Raises `UneditableError` if the file is invalid or a parent is not a map.
     """
     text, before = _opened(blob)
     wanted = _with(before, tuple(keys), value)
@@ -50,10 +50,10 @@ def put(blob: bytes, keys: Sequence[str], value: Json) -> bytes:
 
 
 def put_apart(blob: bytes, section: str, key: str, value: Json, before: str | None) -> bytes:
-    """As `put`, but a new `section` is a block, which stands `before` another key, else at the end.
+    """Set `section.key` like `put`, in block style. A new section goes above `before`, or last.
 
-    git merges two changes only where an unchanged line parts them, and the line that opens a block is one.
-    A `section` on one line becomes a block too when it changes, since that line conflicts anyway.
+    git merges two changes only if an unchanged line, such as a block's first line, separates them. A one-line
+    section also becomes a block when it changes, since that line conflicts anyway.
     """
     text, document = _opened(blob)
     root = _root(text)
@@ -77,7 +77,7 @@ def put_apart(blob: bytes, section: str, key: str, value: Json, before: str | No
 
 
 def add(blob: bytes, section: str, item: str) -> bytes:
-    """The file with `item` in the list at `section`: below its heading, else last. Raises as `put` does."""
+    """Add `item` to the list `section`, below its heading or last. Raises `UneditableError`."""
     text, document = _opened(blob)
     items = document.get(section) if isinstance(document, dict) else None
     items = items if isinstance(items, list) else []
@@ -91,10 +91,10 @@ def add(blob: bytes, section: str, item: str) -> bytes:
 
 
 def with_headings(blob: bytes, keys: Sequence[str], names: Mapping[str, str]) -> bytes:
-    """The file with a heading for each of `names`, which says what it is, in the map or list at `keys`.
+    """Return the file with a `# name (description)` heading for each of `names` under `keys`.
 
-    One that is missing is made, empty; one on a line becomes a block. What is in brackets still gets none.
-    Raises `UneditableError` as `put` does.
+    A missing section is created, and a one-line section becomes a block. Sections that remain in flow style
+    get no headings. Raises `UneditableError`.
     """
     for depth in range(1, len(keys) + 1):
         blob = _as_block(_with_section(blob, keys[:depth]), keys[:depth])
@@ -104,7 +104,7 @@ def with_headings(blob: bytes, keys: Sequence[str], names: Mapping[str, str]) ->
     headed = _with_headings(text, keys, {name: f"# {name} ({about})" for name, about in names.items()})
     if headed == text:
         return blob
-    # Without its end, the last line would change when another is put below it.
+    # Without a final newline, appending a line would also change the last one.
     return _closed(blob, headed if headed.endswith("\n") else headed + _eol(text), document)
 
 
@@ -168,10 +168,11 @@ def _with_headings(text: str, keys: Sequence[str], lines: Mapping[str, str]) -> 
     entries = {each.value: each for each in reversed((*node.items, *(first for first, _ in node.entries)))}
 
     def insertion(name: str) -> tuple[int, str]:
+        """Return (offset, text) for the heading of `name`."""
         if name not in entries:
             return end, f"{eol}{indent}{lines[name]}"
         start = text.rfind("\n", 0, entries[name].start) + 1
-        # A person's comment stays beside its entry.
+        # Keep a user's comment attached to its entry.
         while key is not None and text.startswith(f"{indent}#", above := text.rfind("\n", 0, start - 1) + 1):
             if above in heading_starts:
                 break
@@ -187,7 +188,7 @@ def _root(text: str) -> YamlNode | None:
 
 
 def _at(text: str, keys: Sequence[str]) -> tuple[YamlNode | None, YamlNode | None]:
-    """The key and the value at `keys`. The document has no key, and what is not there no value."""
+    """Return (key node, value node) at `keys`, or (None, None). The root has no key node."""
     key, node = None, _root(text)
     for name in keys:
         if node is None or (index := _index(node, name)) is None:
@@ -197,14 +198,14 @@ def _at(text: str, keys: Sequence[str]) -> tuple[YamlNode | None, YamlNode | Non
 
 
 def _indent(text: str, key: YamlNode | None, node: YamlNode) -> int:
-    """The column of the entries of a block, which may have none yet."""
+    """Return the column for the entries of a block, even an empty one."""
     if key is None or not node.empty:
         return indent_of(text, node)
     return next((each.indent for each in headings(text, key, node)), column(text, key.start) + 2)
 
 
 def _below(text: str, key: YamlNode | None, node: YamlNode, name: str) -> tuple[int, int] | None:
-    """The end and the column of the heading of `name`."""
+    """Return (end offset, column) of the heading of `name`, or None."""
     return next(((each.end, each.indent) for each in headings(text, key, node) if each.name == name), None)
 
 
@@ -213,7 +214,7 @@ def _line_after(text: str, end: int, indent: int, line: str) -> str:
 
 
 def _as_block(blob: bytes, keys: Sequence[str]) -> bytes:
-    """The file with a line for each entry of what stands at `keys`, where all of it stands on its key's."""
+    """Return the file with a one-line flow collection at `keys` converted to a block, if possible."""
     text, document = _opened(blob)
     (key, node), above = _at(text, keys), _at(text, keys[:-1])[1]
     if key is None or node is None or above is None or above.flow:
@@ -234,8 +235,10 @@ def _as_block(blob: bytes, keys: Sequence[str]) -> bytes:
 
 
 def drop(blob: bytes, keys: Sequence[str]) -> bytes:
-    """The file without what stands at `keys`, and without the maps that are empty then and have no
-    headings; unchanged if nothing stands there. Raises `UneditableError` as `put` does."""
+    """Return the file without the entry at `keys`, if it exists. Raises `UneditableError`.
+
+    Parent maps that become empty are removed too, unless they have headings.
+    """
     text, before = _opened(blob)
     path: list[tuple[YamlNode, int]] = []
     node = _root(text)
@@ -262,6 +265,7 @@ def drop(blob: bytes, keys: Sequence[str]) -> bytes:
 
 
 def _opened(blob: bytes) -> tuple[str, Json]:
+    """Return the file's text and value. Raise `UneditableError` if it is invalid."""
     value, refusals = read("", blob)
     if refusals:
         raise UneditableError(f"the file is invalid: {refusals[0].message}", refusals)
@@ -269,6 +273,7 @@ def _opened(blob: bytes) -> tuple[str, Json]:
 
 
 def _closed(blob: bytes, text: str, wanted: Json) -> bytes:
+    """Encode `text`, keeping the BOM of `blob`. Raise `UneditableError` unless it parses to `wanted`."""
     result = (_BOM if blob.startswith(_BOM) else b"") + text.encode("utf-8")
     value, refusals = read("", result)
     if refusals or not strictly_equal(value or None, wanted or None):
@@ -295,7 +300,7 @@ def _without(before: Json, keys: tuple[str, ...]) -> Json:
 
 
 def _begun(text: str, keys: Sequence[str], value: Json) -> str:
-    """A file that says nothing yet, beginning to."""
+    """Return `text`, which has no content yet, with its first value added."""
     if keys:
         lines = [f"{_scalar(keys[0])}: {render(_nest(keys[1:], value))}"]
         if below := _below(text, None, YamlNode("scalar", len(text), len(text), plain=True), keys[0]):
@@ -322,7 +327,7 @@ def _put(text: str, root: YamlNode, keys: tuple[str, ...], value: Json, before: 
         found = _index(node, key)
         below = None if found is not None or node.kind == "list" else _below(text, key_node, node, key)
         if below is None and key_node is not None and node.empty:
-            # It stays a block: git may merge an entry in below any of its headings.
+            # Keep block style, because git may merge an entry in below any heading.
             below = next(((each.end, each.indent) for each in reversed(headings(text, key_node, node))), None)
         if below:
             return _line_after(text, *below, f"{_scalar(key)}: {render(_nest(keys[index + 1 :], value))}")
@@ -355,8 +360,7 @@ def _replace(text: str, key_node: YamlNode | None, node: YamlNode, value: Json, 
 
 
 def _stays_plain(text: str, node: YamlNode, value: str) -> bool:
-    """Whether `value` may take the place of a plain scalar as it is: what it says depends on what it is
-    in, so it is tried."""
+    """Return whether `value` can replace `node` unquoted. This depends on context, so reparse."""
     if not node.plain or not value or "\n" in value or "\r" in value or INVISIBLE.search(value):
         return False
     if not _is_text(value) or not PASTED.keys().isdisjoint(value):
@@ -366,7 +370,7 @@ def _stays_plain(text: str, node: YamlNode, value: str) -> bool:
 
 
 def _insert(text: str, node: YamlNode, head: str, value: str) -> str:
-    """A new entry (or, with the head `-`, item) at the end of a collection."""
+    """Return `text` with an entry appended to the collection. `head` is `key:` or `-`."""
     children = list(node.children())
     entry = value if node.kind == "list" and node.flow else f"{head} {value}"
     if node.flow:
@@ -381,7 +385,7 @@ def _insert(text: str, node: YamlNode, head: str, value: str) -> str:
 
 
 def _padding(text: str, node: YamlNode, head: str) -> int:
-    """The spaces after `key:` that put a new value under its siblings', where these are aligned."""
+    """Return the number of spaces after `key:` that aligns a new value with its siblings."""
     gaps = [
         (column(text, value.start) - column(text, key.start), value.start - key.end)
         for key, value in node.entries
@@ -394,7 +398,7 @@ def _padding(text: str, node: YamlNode, head: str) -> int:
 
 
 def _regrown(text: str, node: YamlNode, before: list[Json], after: list[Json]) -> str | None:
-    """The text where a list only gained items at its end or lost some; None for any other change."""
+    """Return the edited text if list items were only appended or only removed, otherwise None."""
     if not before:
         return None
     if after[: len(before)] == before:
@@ -412,7 +416,7 @@ def _regrown(text: str, node: YamlNode, before: list[Json], after: list[Json]) -
 
 
 def _again(text: str, node: YamlNode) -> tuple[str, YamlNode]:
-    """The changed text, and the node in it that begins where `node` did."""
+    """Return `text` and its node at the start of `node`. Raises `UneditableError` if there is none."""
     found = _found(text, node)
     if found is None:
         raise UneditableError("the file's layout prevents an automatic edit; edit the file by hand")
@@ -420,6 +424,7 @@ def _again(text: str, node: YamlNode) -> tuple[str, YamlNode]:
 
 
 def _found(text: str, node: YamlNode) -> YamlNode | None:
+    """Parse `text` and return the node with the kind and start of `node`, or None."""
     document = parse(text)
     same = (each for each in document.nodes() if each.kind == node.kind and each.start == node.start)
     return None if document.problems else next(same, None)
@@ -460,7 +465,7 @@ def _cut(text: str, node: YamlNode, ends: list[tuple[int, int]], index: int) -> 
 
 
 def render(value: Json) -> str:
-    """A JSON value as YAML on one line, quoted only where it would be read as something else."""
+    """Return a JSON value as one line of YAML, quoting strings only if necessary."""
     if isinstance(value, dict):
         return "{" + ", ".join(f"{_scalar(key)}: {render(each)}" for key, each in value.items()) + "}"
     if isinstance(value, list):
@@ -469,6 +474,7 @@ def render(value: Json) -> str:
 
 
 def _scalar(text: str, quote: str = "") -> str:
+    """Return `text` as a YAML scalar, using the `quote` style if given and possible."""
     if not quote and _is_plain(text):
         return text
     if (
@@ -490,7 +496,7 @@ def _is_plain(text: str) -> bool:
 
 
 def _is_text(text: str) -> bool:
-    """Whether an unquoted scalar is text for every reader, those of YAML 1.1 included."""
+    """Return whether all parsers, including YAML 1.1 ones, read unquoted `text` as a string."""
     return is_plain_text(text) and text.lower() not in _OLD_WORDS
 
 

@@ -1,4 +1,4 @@
-"""Which text the fast reader may be trusted with: cheap checks, wrong only on the side of doubt."""
+"""Cheap, conservative checks for whether text is safe for the fast YAML reader."""
 
 from __future__ import annotations
 
@@ -16,22 +16,21 @@ adds only one level of nesting."""
 _ANY_FORM = "|".join(form for _, form in AMBIGUOUS_FORMS)
 _DOUBTFUL = (
     "(?m)"
-    # Where a node can begin, stands an anchor, alias, tag, `?`, a lone `-`, a number not as JSON has it, or
-    # quoted text that goes on in the next line or is a key with its value right behind the colon.
+    # At the start of a node: an anchor, alias, tag, `?`, lone `-` or non-JSON number, multi-line quoted text,
+    # or a quoted key with no space after its colon.
     r"(?:^|[\[{,]|[-:?][ \t]|[\"'\]}][ \t\r\n]*:)[ \t]*(?:[&*!?]|-[,\]}:]|\"[^\"\n]*(?:\":[^\s]|$)|"
     r"'[^'\n]*(?:':[^\s]|$)|"
     rf"(?!(?:0|-?[1-9][0-9]*)(?::?(?:[\s,\]}}]|\Z)))(?:{_ANY_FORM}):?(?:[\s,\]}}]|\Z))"
-    # A directive, a marker that is not the one bare `---` of a file.
+    # A directive, or a document marker other than a bare `---`.
     r"|^%|^\.\.\.|^---[ \t]*[^\s]|^\ufeff"
-    # A comment that begins without a space, blanks where a block scalar begins or a file ends, a tab.
+    # An unspaced comment, whitespace at the start of a block scalar or the end of the file, or a tab.
     r"|:[\]},]|[\[{\]},\"']#|[|>][-+0-9]*#"
     r"|[|>][-+0-9]*[ \t]*(?:#.*)?\r?\n[ \t]*\r?$|[ ]\Z|\t"
-    # An escaped NUL or half of a character, and what can't be seen.
+    # An escaped NUL or surrogate, or a control character.
     r"|\\(?:0|x00|u0000|U00000000|[uU](?:0000)?[dD][89a-fA-F])|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?!\n)"
 )
-"""Exact but slow, also to compile: it tries every place. The patterns below each begin with a set of
-characters that `re` looks for quickly; together they match wherever this one does, and in most files
-nowhere."""
+"""An exact pattern that is slow to compile and run. The patterns below are a prefilter: each starts with
+characters that `re` finds quickly. They cover all its matches, and most files match none."""
 
 _BEGINS = r"(?<![^\s\[{,:].)"
 _SUSPICIOUS = tuple(
@@ -49,25 +48,25 @@ _SUSPICIOUS = tuple(
     )
 )
 _ANY_SIGN = re.compile(r"""[&*!?%"'#|>\\\x00-\x09\x0b-\x1f\x7f]|[-:][,\]}:]""")
-"""None of those matches without this, which most files of assignments and nodes lack."""
+"""A prefilter for `_SUSPICIOUS` that most assignment and node files do not match."""
 _NUMBERS = re.compile(rf"[-+.0-9]{_BEGINS}[^\s,\[\]{{}}\"']*", re.DOTALL)
 _FLOW = re.compile(r"[\[{].*")
 _QUOTED = re.compile(r"(?<=[\s\[{,:])(?:'(?:[^'\n]|'')*'|\"(?:[^\"\\\n]|\\.)*\")")
 _BLOCK_SCALAR = re.compile(r"^( *)(?:-|[\w./-]+:) [|>][-+]?\n(?:\1 .*\n|\n)*", re.MULTILINE)
-"""With its lines, in which a script's or a configuration's brackets begin no collection."""
+"""A block scalar and its lines, in which brackets do not start a collection."""
 _QUOTED_VALUE = re.compile(r"^( *[\w-]+: ')[ -&(-~]*'$", re.MULTILINE)
-"""In single quotes that end with its line. The last quote of `'a:'` looks like the first of another."""
+"""A single-quoted value that ends its line. The closing quote of `'a:'` looks like an opening one."""
 _INVISIBLE = "[\x80-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ufffe\uffff]"
 
 _SPACES = "".join(each for each, plain in PASTED.items() if plain == " ")
 _MARKS = "".join(each for each in PASTED if each not in _SPACES)
 _PASTED = rf"(?m)(?:^|[\[{{,:?-])[ \t]*[{_MARKS}]|[{_SPACES}]|[ \t][{_MARKS}][^ \t\r\n]"
-"""Where one of them may stand for YAML's own. In prose most don't, and the slow reader need not look."""
+"""Typographic characters in positions of YAML syntax. Most in prose do not need the slow reader."""
 
 
 @lru_cache(maxsize=1024)  # an editing command loads the mesh several times
 def is_safe_for_fast_reader(text: str) -> bool:
-    """Whether both readers read this text alike, whatever they make of it, and ryaml in linear time."""
+    """Return whether both readers treat `text` identically and ryaml reads it in linear time."""
     return (
         not _may_nest_deeply(text)
         and not (_suspicious(text) and re.search(_DOUBTFUL, _QUOTED_VALUE.sub(r"\1'", text)))
@@ -98,7 +97,7 @@ def _has_open_flow(text: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def _goes_on(line: str) -> bool:
-    """Whether a flow collection that begins in a line goes on in the next one; its quoted text aside."""
+    """Return whether `line` leaves a flow collection open, ignoring quoted text."""
     if "'" in line or '"' in line:
         line = _QUOTED.sub("", line)
     return line.count("[") + line.count("{") > line.count("]") + line.count("}")

@@ -1,4 +1,4 @@
-"""What git's own tools leave in a file in place of its content: a merge's markers, a pointer of Git LFS."""
+"""Detect merge conflicts and Git LFS pointers in mesh files."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ import shlex
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Span
 
 _MARKERS = re.compile(rb"^(?:<{7}|>{7})(?: .*)?\r?$|^<{8} \S+:\S", re.MULTILINE)
-"""Where both sides renamed a file, git's are one longer and name the paths."""
+"""Conflict markers. If both sides renamed a file, they have eight characters and name the paths."""
 _ANY_MARKER = re.compile(rb"^([<|=>])\1{6}", re.MULTILINE)
 _PAIRED = re.compile(rb"(?:<\|?=>)+")
 """The markers' first characters, in the order in which git leaves them."""
 _POINTER = b"version https://git-lfs.github.com/spec/"
 _POINTER_LIMIT = 1024
-"""Bytes; the specification of the pointer allows no more."""
+"""The maximum size in bytes that the LFS pointer specification allows."""
 _MARKED_SIDES = (
     r"perl -0pi -e 's/^<{7}.*?\n(.*?)^[|=]{7}.*?^>{7}.*?\n/$1/gms'",
     r"perl -0pi -e 's/^<{7}.*?^={7}.*?\n(.*?)^>{7}.*?\n/$1/gms'",
 )
-"""git's own `--ours` takes the whole file, and so undoes the other's lines that have merged. Perl comes with
-git, and `sed -i` is not the same on every laptop."""
+"""Commands that keep one side of each conflict. `--ours` would also discard cleanly merged lines. Perl comes
+with git, and `sed -i` is not portable."""
 _WHOLE_SIDES = ("git checkout --ours --", "git checkout --theirs --")
 _UNMERGEABLE = ("handed/", "trust/")
-"""What lies there is encrypted or signed as a whole."""
+"""Directories whose files are encrypted or signed as a whole."""
 _MAINS = "git restore --source=origin/main --staged --worktree"
 
 
 def unmerged_refusal(file: str) -> Refusal:
-    """The refusal of a file that holds one side of an unfinished merge, has no markers, and looks whole."""
+    """Return the refusal for a file with a merge conflict but no conflict markers."""
     if not file.startswith(_UNMERGEABLE):
         return _removed_on_one_side(file)
     message = "unresolved merge conflict: git cannot merge this file, so it contains only one side"
@@ -57,12 +57,12 @@ def _removed_on_one_side(file: str) -> Refusal:
 
 
 def root_conflict_fix() -> Fix:
-    """What helps where two changed who is trusted at once."""
+    """Return the fix for conflicting changes to the trust root."""
     return Fix("restore trust/ from main, then run your `gitmesh trust` command again", f"{_MAINS} trust")
 
 
 def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
-    """The refusal of a file that does not hold what its author wrote, None for any other."""
+    """Return a refusal if the file is an LFS pointer or has conflict markers, otherwise None."""
     if blob.startswith(_POINTER) and len(blob) <= _POINTER_LIMIT:
         quoted = shlex.quote(file)
         message = "this file is a Git LFS pointer, so its content is not in the repository"
@@ -78,7 +78,7 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
 
 
 def conflict_line(file: str, blob: bytes) -> int | None:
-    """The line at which the markers of an unfinished merge begin; None where the file has none."""
+    """Return the line number of the first conflict marker, or None."""
     marker = _first_marker(file, blob)
     return None if marker is None else blob.count(b"\n", 0, marker.start()) + 1
 
@@ -86,7 +86,7 @@ def conflict_line(file: str, blob: bytes) -> int | None:
 def _first_marker(file: str, blob: bytes) -> re.Match[bytes] | None:
     if (b"<<<<<<<" in blob or b">>>>>>>" in blob) and (marker := _MARKERS.search(blob)):
         return marker
-    # In any other file such a line may underline a heading.
+    # Outside YAML files, such a line may underline a heading.
     return re.search(rb"(?m)^={7}\r?$", blob) if b"=======" in blob and file.endswith(".yaml") else None
 
 
@@ -96,7 +96,7 @@ def _conflict_fixes(file: str, blob: bytes) -> tuple[Fix, ...]:
     )
     is_whole = file.startswith(_UNMERGEABLE)
     if not is_whole and not _PAIRED.fullmatch(b"".join(_ANY_MARKER.findall(blob))):
-        # Somebody has begun by hand, and a side would reach from one conflict into the next.
+        # The file is partly resolved, so the commands could match across two conflicts.
         return (Fix(by_hand),)
     upper, lower = _WHOLE_SIDES if is_whole else _MARKED_SIDES
     then = f"{shlex.quote(file)} && git add {shlex.quote(file)}"

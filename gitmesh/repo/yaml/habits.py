@@ -1,4 +1,4 @@
-"""What is written out of habit, since Compose or a shell has it so, and what a module says instead."""
+"""Suggest the module equivalents of Compose and shell syntax."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ COMPOSE: Mapping[str, str] = {
     "ulimits": "write `limits: {nofile: 65536}`",
     "volumes": "add `data: {host: directory}` under `requires`, and set `mounts: {/path: data}`",
 }
-"""What Compose calls a key, and how a module says it."""
+"""Hints by Compose key."""
 
 
 def compose_key_hint(keys: Sequence[str | int]) -> str | None:
-    """What a module says in the place of an unknown key at `keys`, where Compose has such a one."""
+    """Return a hint if the unknown key at `keys` is a Compose key, otherwise None."""
     word = keys[-1]
     if keys == ("secrets",):
         return "remove the key, and list each secret under `requires` as `key: {module: secret}`"
@@ -42,7 +42,7 @@ def compose_key_hint(keys: Sequence[str | int]) -> str | None:
 
 
 def compose_value_hint(keys: Sequence[str | int], value: Json) -> str | None:
-    """What a module says in the place of a `value` that has not the form it needs, where that is known."""
+    """Return a hint if the invalid `value` is a known Compose habit, otherwise None."""
     match (*keys,):
         case ("requires", _) if isinstance(value, str):
             return "specify the kind of provider, such as `{module: postgres-database}` or `{host: volume}`"

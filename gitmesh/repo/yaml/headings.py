@@ -1,7 +1,7 @@
-"""Headings: comments such as `# data (directory)`, each of which keeps the place of one entry below it.
+"""Find headings: comments such as `# data (directory)` that reserve a position for one entry.
 
-git merges two changes of a file only where an unchanged line parts them. A heading is that line, also for
-two entries that neither branch began with.
+git merges two changes only if an unchanged line separates them. A heading provides that line, even between
+two new entries.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ class Heading(Struct, frozen=True):
 
 
 def column(text: str, index: int) -> int:
-    """How many characters precede `index` on its line."""
+    """Return the zero-based column of `index`."""
     return index - text.rfind("\n", 0, index) - 1
 
 
 def indent_of(text: str, node: YamlNode) -> int:
-    """The column of a block's keys, or of its dashes."""
+    """Return the column of a block's keys or dashes."""
     first = next(node.children()).start
     return column(text, text.rindex("-", 0, first) if node.kind == "list" else first)
 
 
 def headings(text: str, key: YamlNode | None, node: YamlNode) -> list[Heading]:
-    """The headings of `node`, which is the value of `key`, or the whole document."""
+    """Return the headings of `node`, which is the value of `key`, or the root if `key` is None."""
     if node.flow or (node.kind == "scalar" and not node.empty):
         return []
     above = -1 if key is None else column(text, key.start)
@@ -54,7 +54,7 @@ def headings(text: str, key: YamlNode | None, node: YamlNode) -> list[Heading]:
 
 
 def end_of(text: str, node: YamlNode, indent: int) -> int:
-    """Where the last line ends that belongs to `node`: its own, or a heading after it of `indent` or more."""
+    """Return the end offset of the node's last line, including trailing headings at `indent` or deeper."""
     start = text.rfind("\n", 0, node.end) + 1
     own, *after = _lines(text, start, node)
     found = ((_HEADING.fullmatch(each[0]), each.end()) for each in after)
@@ -62,7 +62,7 @@ def end_of(text: str, node: YamlNode, indent: int) -> int:
 
 
 def _lines(text: str, start: int, node: YamlNode) -> Iterator[re.Match[str]]:
-    """The lines from `start` on, up to the first one after `node` that says something."""
+    """Yield the lines from `start` through `node` and its trailing comments."""
     for line in _LINE.finditer(text, start):
         if line.start() > node.end and line[0].strip()[:1] not in ("", "#"):
             return

@@ -1,8 +1,8 @@
-"""The slow reader: a YAML document as nodes with their places, and everything that is wrong with it.
+"""The slow reader: parse YAML into nodes with source positions, and collect its problems.
 
-It reads ruamel's event stream, never its constructor: what is refused is refused before anything is
-built of it. A few hundred bytes of aliases stand for millions of values, and a `%YAML 1.1` line would turn
-`no` into false. `repo.yaml.document` comes here only with what its fast reader doubts.
+It uses ruamel's events, never its constructor, so input is refused before values are built. A few hundred
+bytes of aliases can expand to millions of values, and `%YAML 1.1` would turn `no` into false.
+`repo.yaml.document` uses it only for text that is unsafe for the fast reader.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ INVISIBLE = re.compile(
     "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069"
     "\ud800-\udfff\ufeff\ufffe\uffff]|\r(?!\n)"
 )
-"""Control characters, line ends that only some readers take as such, and what reorders text on a screen."""
+"""Control characters, line breaks that parsers disagree on, and bidirectional text controls."""
 
 
 class YamlProblem(Struct, frozen=True):
-    """Something that a document may not hold; `start` and `end` are indexes into its text."""
+    """An error in a document, between the text offsets `start` and `end`."""
 
     kind: str
     """`syntax`, `feature` or `size`"""
@@ -64,11 +64,11 @@ class YamlNode(Struct):
 
     @property
     def empty(self) -> bool:
-        """Whether nothing at all is written where a value could stand."""
+        """Whether the value was omitted entirely."""
         return self.kind == "scalar" and self.plain and self.start == self.end
 
     def children(self) -> Iterator[YamlNode]:
-        """The nodes directly inside."""
+        """Yield the direct children, including map keys."""
         for key, value in self.entries:
             yield key
             yield value
@@ -76,13 +76,13 @@ class YamlNode(Struct):
 
 
 class Document(Struct):
-    """What a text holds: its root (None where it is empty or can't be read) and its problems."""
+    """A parsed document's root node (None if empty or unreadable) and problems."""
 
     root: YamlNode | None = None
     problems: list[YamlProblem] = field(default_factory=list)
 
     def nodes(self) -> Iterator[YamlNode]:
-        """All of its nodes, each before those inside it."""
+        """Yield all nodes, parents first."""
         todo = [] if self.root is None else [self.root]
         while todo:
             node = todo.pop()
@@ -91,7 +91,7 @@ class Document(Struct):
 
 
 def parse(text: str) -> Document:
-    """The document in `text`, which has no byte order mark. Never raises for what the text says."""
+    """Parse `text`, which must have no BOM. Invalid input is reported in `problems`, never raised."""
     document = Document()
     readable = _blank_invisible(text, document)
     readable = _blank_directives(readable, document)
@@ -110,7 +110,7 @@ def parse(text: str) -> Document:
                 break
     except MarkedYAMLError as error:
         document.problems.append(_syntax(error, readable))
-    # ruamel's scanner lets plain Python errors out on some malformed escapes and indicators.
+    # ruamel's scanner raises built-in exceptions for some malformed escapes and indicators.
     except (YAMLError, YAMLStreamError, ValueError, OverflowError, LookupError, TypeError, AttributeError):
         end = builder.position
         document.problems.append(YamlProblem("syntax", "invalid YAML starts here", end, end))
@@ -118,6 +118,7 @@ def parse(text: str) -> Document:
 
 
 def _blank_invisible(text: str, document: Document) -> str:
+    """Record invisible characters as problems, and return `text` with them replaced."""
     for match in INVISIBLE.finditer(text):
         if len(document.problems) == 20:
             break
@@ -131,7 +132,7 @@ def _blank_invisible(text: str, document: Document) -> str:
 
 
 def _blank_directives(text: str, document: Document) -> str:
-    """`text` with its leading directives made comments, so that what follows is read by YAML 1.2."""
+    """Record leading directives as problems and comment them out, so the rest parses as YAML 1.2."""
     position = 0
     for line in text.splitlines(keepends=True):
         if line.startswith("%"):
@@ -147,7 +148,7 @@ def _blank_directives(text: str, document: Document) -> str:
 
 
 class _Builder:
-    """Takes events in order and builds the nodes of the first document."""
+    """A builder of the first document's nodes from parser events."""
 
     def __init__(self, document: Document, text: str) -> None:
         self.document = document
@@ -158,7 +159,7 @@ class _Builder:
         self.position = 0
 
     def take(self, event: Event) -> bool:
-        """Take one event; False when nothing after it is worth reading."""
+        """Process one event, and return whether parsing should continue."""
         match event:
             case DocumentStartEvent():
                 return self._begin(event)
@@ -230,19 +231,19 @@ class _Builder:
         else:
             parent.entries.append((key, node))
             self.keys[-1] = None
-            if node.empty:  # ruamel says the next token's place
+            if node.empty:  # ruamel reports the next token's position
                 colon = self.text.find(":", key.end)
                 node.start = node.end = colon + 1 if 0 <= colon < node.start else key.end
 
     def _trim(self, end: int) -> int:
-        """The end of a block scalar's last line: ruamel says where the next token begins."""
+        """Return the end of a block scalar's text, given ruamel's `end` at the next token."""
         return len(self.text[:end].rstrip(" \t\r\n"))
 
     def _check_properties(self, event: Any) -> None:
         if event.anchor is not None:
             found = re.compile(rf"&{re.escape(event.anchor)} *").match(self.text, event.start_mark.index)
             answer = Fix("repeat the value wherever it is needed")
-            # Before a bare text, or with nothing after it, it may be a text that begins with `&`.
+            # Before unquoted text or an empty value, this may be a string that starts with `&`.
             is_text = isinstance(event, ScalarEvent) and not event.style
             if found and not is_text and f"*{event.anchor}" not in self.text:
                 answer = Fix("remove the unused anchor", edits=(Overwrite(((*found.span(), ""),)),))
@@ -296,7 +297,7 @@ _SAYINGS = (
 
 
 def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
-    """What is wrong in our words: ruamel's may quote the file."""
+    """Translate a ruamel error, whose own message could quote the file's content."""
     mark = error.problem_mark or error.context_mark
     where = min(mark.index, len(text)) if mark else 0
     if text.startswith("```", where):
@@ -312,12 +313,12 @@ def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
 
 
 def span(text: str, start: int, end: int) -> Span:
-    """The lines and columns of a stretch of `text`."""
+    """Convert two text offsets to a span of lines and columns."""
     line, column = place(text, start)
     end_line, end_column = place(text, max(start, end))
     return Span(line, column, end_line, end_column)
 
 
 def place(text: str, index: int) -> tuple[int, int]:
-    """The line and column of an index, from 1."""
+    """Return the one-based (line, column) of a text offset."""
     return text.count("\n", 0, index) + 1, index - text.rfind("\n", 0, index)

@@ -1,7 +1,7 @@
-"""Which violations of a schema are mistakes, and which only follow from one (B10).
+"""Separate the root causes of schema violations from follow-on errors (B10).
 
-A line that is gone or indented wrongly moves what stands below it to where none of it belongs: that is one
-mistake, at the map where it shows, however many keys are then unknown.
+A missing or misindented line displaces everything below it. That is reported once, at the affected map,
+however many keys become unknown.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ SHIFTED = "no entry here has the expected structure; a line above may be missing
 
 
 def root_violations(errors: Iterable[Violation], value: Json) -> tuple[list[Violation], dict[Keys, str]]:
-    """The violations of `value` that are mistakes of their own, and the maps that are wrong as a whole."""
+    """Return (independent violations, messages by key path for entirely invalid maps)."""
     errors = list(errors)
     doubtful = _doubtful(errors)
     errors = [each for each in errors if not _in_branch(each) or _keys(each) not in doubtful]
-    # A value of another type has nothing else wrong with it.
+    # A type error suppresses other errors for the same value.
     typed = {_keys(each) for each in errors if each.validator == "type"}
     errors = [each for each in errors if each.validator == "type" or _keys(each) not in typed]
     wrong = {_keys(each): STRANGE for each in errors if _keys(each) and _all_strange(each)}
@@ -40,18 +40,21 @@ def root_violations(errors: Iterable[Violation], value: Json) -> tuple[list[Viol
 
 
 def unknown_keys(error: Violation) -> list[str]:
-    """The keys of a map that its schema does not have."""
+    """Return the keys of the failing map that its schema does not define."""
     return [key for key in error.instance if key not in error.schema.get("properties", ())]
 
 
 def nearest_choice(word: str, choices: Iterable[str]) -> str | None:
-    """The choice that `word` is probably a misspelling of."""
+    """Return the choice that `word` probably misspells, or None."""
     return nearest(word[:80], choices, 0.65)
 
 
 def intended_key(key: str, error: Violation) -> str | None:
-    """What a map's unknown `key` was meant to be: a free key that is near, or the only one that is missing
-    where this one is the only unknown and begins like it."""
+    """Guess the intended spelling of an unknown `key`, or return None.
+
+    Prefers a similar unused key. Otherwise a sole unknown key matches a sole missing key with the same
+    initial.
+    """
     known = error.schema.get("properties", ())
     free = [each for each in known if each not in error.instance]
     near = nearest_choice(key, free)
@@ -71,18 +74,18 @@ def _closed(error: Violation) -> bool:
 
 
 def _in_branch(error: Violation) -> bool:
-    """Whether the error is of one of several forms, which another key of the map chooses."""
+    """Return whether the error comes from a conditional (`then` or `else`) branch of the schema."""
     return not {"then", "else"}.isdisjoint(error.absolute_schema_path)
 
 
 def _doubtful(errors: Iterable[Violation]) -> set[Keys]:
-    """The maps with a mistake that is none of one form, so that the form may be another."""
+    """Return the maps with unconditional errors, for which the wrong schema branch may have applied."""
     sure = [each for each in errors if not _in_branch(each)]
     return {_keys(each) for each in sure} | {_keys(each)[:-1] for each in sure}
 
 
 def _all_strange(error: Violation) -> bool:
-    """Whether a closed map has several keys, and knows none of them nor any that is near."""
+    """Return whether a map has several keys, all unknown and none a likely misspelling."""
     strange = unknown_keys(error) if _closed(error) else []
     return (
         len(strange) > 1
@@ -92,7 +95,7 @@ def _all_strange(error: Violation) -> bool:
 
 
 def _shifted(value: Json, keys: Keys, errors: Sequence[Violation]) -> bool:
-    """Whether nearly all of a map's entries are of another shape than belongs there."""
+    """Return whether over two thirds of a map's entries, and at least two, have the wrong structure."""
     below = [each for each in errors if _keys(each)[: len(keys)] == keys and len(_keys(each)) > len(keys)]
     misshapen = {_keys(each)[len(keys)] for each in below if _misshapen(each)}
     return isinstance(value, Mapping) and len(misshapen) > 1 and 3 * len(misshapen) > 2 * len(value)
@@ -108,7 +111,7 @@ def _misshapen(error: Violation) -> bool:
 
 
 def _moved(error: Violation, lacking: set[Keys]) -> bool:
-    """Whether an unknown key stands below a map that lacks a key, and is no misspelling."""
+    """Return whether an unknown key is not a typo and is nested in a map `lacking` a required key."""
     return (
         _closed(error)
         and any(len(keys) < len(_keys(error)) and _keys(error)[: len(keys)] == keys for keys in lacking)

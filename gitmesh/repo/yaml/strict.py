@@ -1,7 +1,4 @@
-"""The rules of strict YAML that its readers and its editor share.
-
-docs/reference/repository.md#yaml-rules says them for people.
-"""
+"""The strict YAML rules shared by the readers and the editor (docs/reference/repository.md#yaml-rules)."""
 
 from __future__ import annotations
 
@@ -11,15 +8,15 @@ from collections.abc import Iterable
 from gitmesh.core.model.mesh import Json
 
 MAX_BYTES = 256 * 1024
-"""A longer file is refused unparsed. `repo.git.path_grammar.DOCUMENT_LIMIT` says the same of a commit."""
+"""Larger files are refused unparsed. Equal to `repo.git.path_grammar.DOCUMENT_LIMIT`."""
 MAX_INTEGER = 2**53 - 1
-"""The largest that canonical JSON holds."""
+"""The largest integer in canonical JSON."""
 MAX_DEPTH = 32
-"""Readers recurse: maps some hundred deep exhaust Python's stack."""
+"""The nesting limit. Parsers recurse, so a few hundred levels would exhaust the stack."""
 MAX_EVENTS = 20_000
-"""Of ruamel's stream. It bounds the slow reader's time, which is seconds for 20,000 keys."""
+"""The limit on ruamel events. It bounds the slow reader, which takes seconds for 20,000 keys."""
 MAX_PROBLEMS = 100
-"""So many refusals are collected of one file, however much more is wrong with it."""
+"""The maximum number of refusals per file."""
 
 AMBIGUOUS_FORMS = (
     ("a number with a leading zero", r"[-+]?0[0-9_]+|[-+]0"),
@@ -49,24 +46,23 @@ PASTED = {
     **dict.fromkeys("\u2010\u2011\u2012\u2013\u2014\u2015\u2212", "-"),
     **dict.fromkeys("\u00a0\u2002\u2003\u2007\u2009\u200b\u202f\u2060", " "),
 }
-"""What word processors and chat programs put in the place of a character of YAML's own."""
+"""The ASCII originals of characters that word processors and chat programs substitute."""
 
 
 def ambiguous(text: str) -> str | None:
-    """What an unquoted scalar looks like to some reader that is not text, an integer or a word; None if
-    every reader takes it for the same (S26)."""
+    """Return how some parsers could misread an unquoted scalar, such as "a date", or None (S26)."""
     if not text or not (text[0].isdigit() or text[0] in "+-."):
         return None
     return next((meaning for meaning, form in _AMBIGUOUS if form.fullmatch(text)), None)
 
 
 def is_plain_text(text: str) -> bool:
-    """Whether an unquoted scalar is text: no word, no integer, and nothing that would be refused."""
+    """Return whether unquoted `text` is a string, not a keyword, integer or ambiguous value."""
     return text not in WORDS and not INTEGER.fullmatch(text) and not ambiguous(text)
 
 
 def strictly_equal(one: Json, other: Json) -> bool:
-    """Equal, and of equal types all the way down (`True == 1` in Python)."""
+    """Return whether two values are equal with identical types throughout, unlike `True == 1`."""
     if type(one) is not type(other):
         return False
     if isinstance(one, dict):
@@ -79,14 +75,14 @@ def strictly_equal(one: Json, other: Json) -> bool:
 
 
 def value_at(value: Json, keys: Iterable[str | int]) -> Json:
-    """What stands at `keys`, which lead somewhere."""
+    """Return the nested value at `keys`, which must exist."""
     for key in keys:
         value = value[key]
     return value
 
 
 def format_keys(keys: tuple[str | int, ...]) -> str:
-    """Keys as a path, `requires.database.narrow` or `command[2]`, fit for a terminal."""
+    """Format a printable key path, such as `requires.database.narrow` or `command[2]`."""
     path = ""
     for key in keys:
         if isinstance(key, int):
@@ -97,6 +93,6 @@ def format_keys(keys: tuple[str | int, ...]) -> str:
 
 
 def printable_name(text: str) -> str:
-    """A key or another name as it may be shown: printable and short."""
+    """Return `text` with unprintable characters replaced, truncated to 60 characters."""
     shown = "".join(each if each.isprintable() else "\ufffd" for each in text)
     return shown if len(shown) <= 60 else f"{shown[:57]}..."

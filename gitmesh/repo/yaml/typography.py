@@ -1,7 +1,7 @@
-"""Quotes, dashes and spaces as word processors and chat programs make them, where YAML has its own.
+"""Detect pasted typographic quotes, dashes and spaces in place of YAML syntax.
 
-To YAML they are text: a quoted value keeps its quotes, and a line with such a space before it belongs to the
-value above. Inside plain quotes, in a block of text, a comment or the middle of a sentence they are meant.
+YAML reads them as text: a value keeps its quotes, and a line indented with such a space continues the
+previous value. They are allowed in quoted strings, block scalars, comments and mid-sentence.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ _ANY = re.compile(f"[{''.join(PASTED)}]")
 _NO_WIDTH = "\u200b\u2060"
 _BLANK = " \t\r\n"
 _SHOWN = 5
-"""So many more lines are named."""
 _MOST = 100
-"""So many are mended by one answer."""
 
 
 def with_typography_problems(text: str, document: Document) -> Document:
-    """The `document` that was read from `text`, with what was pasted into it as its problems. One that can't
-    be read is taken as it would be with YAML's own characters, if those mend it."""
+    """Return `document` with problems added for misplaced typographic characters in `text`.
+
+    If the text only parses with ASCII replacements, that parse is used instead.
+    """
     if _ANY.search(text) is None:
         return document
     if document.problems:
@@ -44,7 +44,7 @@ def with_typography_problems(text: str, document: Document) -> Document:
 
 
 def _misplaced(text: str, document: Document) -> Iterator[int]:
-    """Where one stands that is not meant as text."""
+    """Yield the offsets of typographic characters that were meant as syntax."""
     scalars = sorted(_scalars(document), key=lambda node: node.start)
     starts = [node.start for node in scalars]
     for match in _ANY.finditer(text):
@@ -63,10 +63,10 @@ def _scalars(document: Document) -> Iterator[YamlNode]:
 
 
 def _is_own(text: str, index: int, node: YamlNode) -> bool:
-    """Whether a character of a scalar stands for one of YAML's own."""
+    """Return whether the character at `index` in a scalar was meant as YAML syntax."""
     begins, plain = index == node.start, PASTED[text[index]]
     if begins and node.plain and plain in "'\"":
-        return PASTED.get(text[node.end - 1]) == plain  # “Welcome” to our forge: a text that begins so
+        return PASTED.get(text[node.end - 1]) == plain  # allows text such as: “Welcome” to our forge
     if begins or not node.plain:
         return begins
     match plain:
@@ -86,8 +86,10 @@ def _meant(text: str, index: int) -> str:
 
 
 def _problem(text: str, indexes: list[int], ends: Mapping[int, int]) -> YamlProblem:
-    """Characters of one kind, at the first of them. `ends` leads from a scalar's first character to its
-    last."""
+    """Return one problem for similar characters at `indexes`, located at the first.
+
+    `ends` maps each scalar's first offset to its last.
+    """
     index = indexes[0]
     char, plain = text[index], PASTED[text[index]]
     if plain == " ":

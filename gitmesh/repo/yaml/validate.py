@@ -1,7 +1,7 @@
-"""A mesh repo's files against `schemas/*.json`: whether they fit, and in words what does not.
+"""Validate mesh files against `schemas/*.json` and explain the violations.
 
-jsonschema-rs answers the first in microseconds; only for a file that fails is jsonschema asked why.
-Both are imported when they are needed. Nothing is ever fetched: the registry of schemas is empty.
+jsonschema-rs validates in microseconds, and jsonschema runs only to explain a failure. Both are imported
+lazily. The schema registry is empty, so nothing is ever fetched.
 """
 
 from __future__ import annotations
@@ -55,12 +55,11 @@ KINDS = (
 )
 
 Violation = Any
-"""A `jsonschema.ValidationError`, whose own types call every attribute possibly unset."""
+"""A `jsonschema.ValidationError`, untyped because its stubs mark every attribute as possibly unset."""
 
 _SUBSET = "subset.json"
-"""What a contract's schema may say; a contract's file and a module's refer to it."""
+"""The JSON Schema subset allowed in contracts, referenced by the contract and module schemas."""
 _MOST = 50
-"""More violations than this in one file are not worth reading."""
 
 _SEE_SCHEMA = "see the expected structure: gitmesh schema {}"
 _OF_SCALAR = ("description", "type", "enum", "pattern", "minimum", "maximum", "maxLength", "examples")
@@ -75,10 +74,9 @@ _TYPES = {
 
 
 def check(kind: str, file: str, value: Json) -> list[Refusal]:
-    """What `schemas/<kind>.json` has against the value of `file`, each violation at its keys.
+    """Return refusals for the violations of `schemas/<kind>.json` in `value`.
 
-    An empty file (None) counts as an empty map, or list where the schema wants one. Raises `ValueError`
-    for a kind that is not one of `KINDS`.
+    An empty file (None) counts as an empty map or list. Raises `ValueError` if `kind` is not in `KINDS`.
     """
     if value is None:
         value = [] if schema(kind).get("type") == "array" else {}
@@ -96,7 +94,7 @@ def check(kind: str, file: str, value: Json) -> list[Refusal]:
 
 @cache
 def schema(kind: str) -> dict[str, Any]:
-    """The JSON Schema of a kind of file, whole in itself. Raises `ValueError` for an unknown kind."""
+    """Return the self-contained JSON Schema for `kind`. Raises `ValueError` for an unknown kind."""
     if kind not in KINDS:
         raise ValueError(f"unknown file kind {kind!r}")
     text = (asset("schemas") / f"{kind}.json").read_text("utf-8")
@@ -131,11 +129,11 @@ def _pattern(_validator: Any, pattern: str, instance: Json, _schema: Any) -> Ite
         yield ValidationError("does not match the expected format")
 
 
-# --- in words ------------------------------------------------------------------------------------------
+# --- messages ---
 
 
 def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
-    """The refusals that one error stands for; a choice of several forms is narrowed to the one meant."""
+    """Yield the refusals for one violation, narrowing alternatives to the intended form."""
     keys = tuple(error.absolute_path)
     message = error.schema.get("errorMessage") if isinstance(error.schema, Mapping) else None
     match error.validator:
@@ -179,7 +177,7 @@ def _refusal(
 
 
 def _unknown_key(file: str, keys: tuple[str | int, ...], close: str | None, known: Sequence[str]) -> Refusal:
-    """The same key in several jobs, containers or requirements is one mistake."""
+    """Return an unknown-key refusal. Repeats of the key within the file share one root cause."""
     message, answer = "unknown key", compose_key_hint(keys)
     edits: tuple[Respell | Drop, ...] = () if answer else (Drop(),)
     if answer is None and close:
@@ -192,13 +190,13 @@ def _unknown_key(file: str, keys: tuple[str | int, ...], close: str | None, know
 
 
 def _about_key(error: Violation) -> bool:
-    """Whether the error is about a key's own text; `propertyNames` may also be a property's name."""
+    """Return whether the `propertyNames` keyword failed, rather than a property with that name."""
     path = ["", *map(str, error.absolute_schema_path)]
     return any(part == "propertyNames" and before != "properties" for before, part in pairwise(path))
 
 
 def _missing(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterator[Refusal]:
-    """One error names one missing key, in its message only; so they are found again here."""
+    """Yield the refusal for a missing key, which jsonschema identifies only in its message."""
     known = error.schema.get("properties", {})
     for key in error.validator_value:
         if key in error.instance or f"'{key}' " not in error.message:
@@ -213,7 +211,7 @@ def _missing(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterat
 
 
 def _missing_beside(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterator[Refusal]:
-    """A key that another one needs; a misspelt one is refused as an unknown key."""
+    """Yield refusals for missing keys that another key requires, unless they are only misspelt."""
     meanings = {intended_key(each, error) for each in unknown_keys(error)}
     for key, needed in error.validator_value.items():
         for each in needed if key in error.instance else ():
@@ -227,7 +225,7 @@ def _all_required(error: Violation) -> bool:
 
 
 def _choice(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterator[Refusal]:
-    """Of several keys just one has to stand: a misspelt one is named, else the choice."""
+    """Yield the refusal for a map that needs exactly one of several keys, naming a typo if found."""
     choices = [branch["required"][0] for branch in error.validator_value]
     message = str(error.schema.get("errorMessage", f"needs one of {_listed(choices)}"))
     if not isinstance(error.instance, Mapping):
@@ -252,7 +250,7 @@ def _one_of(file: str, keys: tuple[str | int, ...], error: Violation, message: s
 
 
 def _fillable(answer: str | Fix | None, error: Violation) -> str | Fix | None:
-    """With a placeholder for a scalar whose own schema says all that it may be, and refuses that."""
+    """Add a placeholder edit to the fix if the scalar's schema is narrow enough to reject it."""
     known = error.schema if isinstance(error.schema, Mapping) else {}
     is_narrow = known.get("type") == "string" and not re.search(known.get("pattern", ""), TEXT)
     is_narrow = is_narrow or known.get("type") in ("integer", "boolean") or "enum" in known
@@ -309,8 +307,8 @@ def _answer(file: str, keys: tuple[str | int, ...], error: Violation) -> str | F
 
 
 def _example(keys: tuple[str | int, ...], value: Json) -> str:
-    """A value of the right form as it stands in a file, with its key if it has one."""
-    from gitmesh.repo.yaml.edit import render  # here, since only a mistake needs it
+    """Return `value` as YAML, preceded by its key if it has one."""
+    from gitmesh.repo.yaml.edit import render  # lazy: loads the slow YAML parser
 
     return f"{keys[-1]}: {render(value)}" if keys and isinstance(keys[-1], str) else render(value)
 
@@ -321,7 +319,7 @@ def _names(types: Any) -> list[str]:
 
 def _expected(types: Any) -> str:
     names = _names(types)
-    # That a section may be empty helps nobody who has written something there.
+    # Omit "or nothing", which does not help a user who has filled in the section.
     names = names[:1] if names in (["object", "null"], ["array", "null"]) else names
     return " or ".join(_TYPES.get(each, each) for each in names)
 
