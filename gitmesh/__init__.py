@@ -1,3 +1,3 @@
-"""A module requires, and the mesh resolves."""
+"""Deploy and connect services on plain Linux machines from a git repository."""
 
 __version__ = "0.3.0"

@@ -1,4 +1,4 @@
-"""Where the folders lie that gitmesh ships beside its code."""
+"""Locate the data directories that ship with gitmesh."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ ASSETS = ("schemas", "mesh-repo-template", "hooks")
 
 
 def asset(name: str) -> Path:
-    """The folder `schemas`, `mesh-repo-template` or `hooks`: inside an installed package, or at the top
-    of a checkout. Raises `ValueError` for another name, `FileNotFoundError` for a broken installation."""
+    """Return the path of one of `ASSETS`, in the installed package or at the top of a checkout.
+
+    Raises `ValueError` for an unknown name and `FileNotFoundError` for a broken installation.
+    """
     if name not in ASSETS:
         raise ValueError(f"unknown asset {name!r}; expected one of {', '.join(ASSETS)}")
     for base in (_PACKAGE / "_assets", _PACKAGE.parent):

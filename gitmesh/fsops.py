@@ -1,9 +1,9 @@
-"""Every durable write, in one module so that a test can fail or kill each of them in turn.
+"""All durable writes, in one module so that tests can inject a failure or kill at each step.
 
-A file is staged beside its target under a hidden name that others can't read, gets its owner and mode on
-the descriptor, is synced and renamed, and its directory is synced. A directory is made the same way. So
-after a kill or a power cut the old one or the new one is there, whole, and the next write in that directory
-sweeps up what was staged (S38). No mode depends on the umask (S55).
+A file or directory is staged next to its target under a private, hidden name. Its owner and mode are set by
+descriptor, it is synced and renamed, and its parent is synced. A kill or power cut therefore leaves the
+complete old or new version, and the next write in that directory removes staged leftovers (S38). Modes never
+depend on the umask (S55).
 """
 
 from __future__ import annotations
@@ -19,28 +19,27 @@ from pathlib import Path
 from typing import Self
 
 STAGED = ".gitmesh-"
-"""What the name of everything staged begins with."""
+"""The name prefix of staged files and directories."""
 
 LIMIT = 64 << 20
-"""The longest file that is read, in bytes, where the caller names no other limit."""
+"""The default read limit in bytes."""
 
 Owner = tuple[int, int]
-"""A user id and a group id, as numbers."""
+"""A numeric (uid, gid) pair."""
 
 
 def _no_fault(operation: str, path: str) -> None:
-    """Nothing goes wrong by itself."""
+    """Inject no fault. This is the default `fault` hook."""
 
 
 FAILPOINTS = (
     "open", "write", "fchown", "fchmod", "fsync", "rename", "fsyncdir",
     "mkdir", "unlink", "rmdir", "rmtree",
 )  # fmt: skip
-"""Every operation by which a file or a directory comes, changes or goes."""
+"""Every operation that creates, changes or removes a file or directory."""
 
 fault: Callable[[str, str], None] = _no_fault
-"""Called before each operation with its name, one of `FAILPOINTS`, and the path it is for; tests fail or kill
-here."""
+"""A test hook, called with (operation, path) before each of the `FAILPOINTS`."""
 
 
 class ExposedFileError(PermissionError):
@@ -48,26 +47,26 @@ class ExposedFileError(PermissionError):
 
 
 class PathEscapeError(ValueError):
-    """A path that would leave its root: `..`, or a name that is none."""
+    """A path is invalid or would leave its root directory."""
 
 
-# --- any path ------------------------------------------------------------------------------------------
+# --- arbitrary paths ---
 
 
 def write(path: Path, content: bytes, mode: int = 0o644, owner: Owner | None = None) -> bool:
-    """Put `content` at `path`, whole or not at all, in a directory that exists.
+    """Write `content` atomically into an existing directory, replacing any link at `path`.
 
-    A link at `path` is replaced, never followed. Returns False where `owner` could not be set, which needs
-    root: the file is then there, owned by who runs. Raises OSError, naming `path`.
+    Returns False if `owner` could not be set, which needs root; the file then belongs to the current user.
+    Raises `OSError` with `path`.
     """
     with _named(path), _opened(path.parent) as directory:
         return _put_at(directory, path.name, content, mode, owner, str(path))
 
 
 def make_directory(path: Path, mode: int = 0o755, owner: Owner | None = None) -> bool:
-    """Make the directory, or give the one that is there this mode and owner; parents are made 0755.
+    """Create a directory or update its mode and owner. Missing parents get mode 0755.
 
-    Returns False where `owner` could not be set. Raises OSError, naming `path`.
+    Returns False if `owner` could not be set. Raises `OSError` with `path`.
     """
     if not path.parent.is_dir():
         make_directory(path.parent)
@@ -76,16 +75,15 @@ def make_directory(path: Path, mode: int = 0o755, owner: Owner | None = None) ->
 
 
 def remove(path: Path) -> bool:
-    """Remove the file or the link at `path`; returns whether there was one. Raises OSError."""
+    """Remove a file or link, and return whether it existed. Raises `OSError`."""
     with _named(path), _opened(path.parent) as directory:
         return _remove_at(directory, path.name, str(path))
 
 
 def read_private(path: Path, limit: int = 1 << 16) -> bytes:
-    """The content of a file that only its owner, who runs this, may read: a key (S57).
+    """Read a file, such as a key, that must be private to the current user (S57).
 
-    Opened once, and checked on that descriptor. Raises `ExposedFileError`, FileNotFoundError and other
-    OSErrors.
+    The check and the read use one descriptor. Raises `ExposedFileError` or another `OSError`.
     """
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
     with _named(path), _closing(os.open(path, flags)) as descriptor:
@@ -97,15 +95,15 @@ def read_private(path: Path, limit: int = 1 << 16) -> bytes:
         return _read_all(descriptor, limit)
 
 
-# --- one at a time -------------------------------------------------------------------------------------
+# --- locking ---
 
 
 @contextmanager
 def exclusive_lock(path: Path, on_wait: Callable[[str], None] | None = None) -> Iterator[None]:
-    """Whoever comes second waits until the first is done; `on_wait` is then called once with who that is.
+    """Hold an exclusive lock. If it is taken, call `on_wait` once with the holder's name and wait.
 
-    `path` is a directory that is there, or a file that says who has its turn, made where it is missing. A
-    killed one gives its turn back. Raises OSError, naming `path`.
+    `path` is an existing directory, or a lock file that is created on demand and records the holder. A killed
+    process releases the lock. Raises `OSError` with `path`.
     """
     with _named(path):
         flags = os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT
@@ -126,15 +124,14 @@ def exclusive_lock(path: Path, on_wait: Callable[[str], None] | None = None) -> 
         yield
 
 
-# --- under a root --------------------------------------------------------------------------------------
+# --- paths below a root directory ---
 
 
 class RootDir:
-    """A directory under which everything is reached by descriptor, and never through a link (S36).
+    """A directory whose contents are accessed by descriptor, never through links (S36).
 
-    Paths are as seen from inside, `var/lib/mesh` or `/var/lib/mesh`. Use it in a `with` statement, or
-    `close` it. All methods raise OSError, naming the whole path (ELOOP: a link stands in it), and
-    `PathEscapeError`.
+    `var/lib/mesh` and `/var/lib/mesh` are both relative to this directory. Use `with`, or call `close`.
+    Methods raise `PathEscapeError`, or `OSError` with the full path (ELOOP if it contains a link).
     """
 
     def __init__(self, path: Path) -> None:
@@ -148,25 +145,25 @@ class RootDir:
         self.close()
 
     def close(self) -> None:
-        """Give the descriptor back."""
+        """Close the directory descriptor."""
         os.close(self._descriptor)
 
     def shown(self, relative: str) -> str:
-        """The whole path, for a message."""
+        """Return the full path, for use in messages."""
         return str(self.path / relative.lstrip("/"))
 
     def write(self, relative: str, content: bytes, mode: int = 0o644, owner: Owner | None = None) -> bool:
-        """As `fsops.write`; parents are made, 0755, where they are missing."""
+        """Write atomically like `fsops.write`, creating missing parents with mode 0755."""
         with self._entry(relative, make=True) as (directory, name):
             return _put_at(directory, name, content, mode, owner, self.shown(relative))
 
     def make_directory(self, relative: str, mode: int = 0o755, owner: Owner | None = None) -> bool:
-        """As `fsops.make_directory`."""
+        """Create a directory or update its mode and owner. Return False if `owner` could not be set."""
         with self._entry(relative, make=True) as (directory, name):
             return _make_at(directory, name, mode, owner, self.shown(relative))
 
     def read(self, relative: str, limit: int = LIMIT) -> bytes:
-        """The content of a regular file. Raises FileNotFoundError and other OSErrors."""
+        """Return the content of a regular file of at most `limit` bytes."""
         with (
             self._entry(relative) as (directory, name),
             _closing(_open_at(directory, name, os.O_RDONLY | os.O_NONBLOCK)) as descriptor,
@@ -174,27 +171,27 @@ class RootDir:
             return _read_all(descriptor, limit)
 
     def read_if_there(self, relative: str) -> bytes | None:
-        """As `read`; None where there is no such file."""
+        """Return a file's content, or None if it does not exist."""
         try:
             return self.read(relative)
         except FileNotFoundError:
             return None
 
     def update(self, relative: str, content: bytes, mode: int = 0o644) -> bool:
-        """As `write`, unless the file has that content already; returns whether it was written."""
+        """Write the file if its content differs, and return whether it was written."""
         differs = self.read_if_there(relative) != content
         if differs:
             self.write(relative, content, mode)
         return differs
 
     def remove(self, relative: str) -> bool:
-        """Remove a file or a link; returns whether there was one."""
+        """Remove a file or link, and return whether it existed."""
         with suppress(FileNotFoundError), self._entry(relative) as (directory, name):
             return _remove_at(directory, name, self.shown(relative))
         return False
 
     def remove_directory(self, relative: str) -> bool:
-        """Remove an empty directory; returns False where it is not there or holds anything (E5)."""
+        """Remove an empty directory. Return False if it is missing or not empty (E5)."""
         try:
             with self._entry(relative) as (directory, name):
                 with _closing(_open_at(directory, name, os.O_RDONLY | os.O_DIRECTORY)) as inside:
@@ -211,9 +208,11 @@ class RootDir:
         return True
 
     def remove_tree(self, relative: str) -> bool:
-        """Remove a directory with everything in it; returns whether there was one. Its links are removed, and
-        what they lead to stays. One that is nested too deeply fails, in part removed."""
-        import shutil  # here, since it loads three compressors, and most commands remove no tree
+        """Remove a directory recursively without following links, and return whether it existed.
+
+        A tree that is nested too deeply raises `OSError` and is left partly removed.
+        """
+        import shutil  # lazy: it loads three compression libraries
 
         with suppress(FileNotFoundError), self._entry(relative) as (directory, name):
             fault("rmtree", self.shown(relative))
@@ -226,15 +225,14 @@ class RootDir:
         return False
 
     def stat(self, relative: str) -> os.stat_result | None:
-        """What stands there, a link as a link; None where nothing does."""
+        """Return a path's status without following links, or None if it does not exist."""
         with suppress(FileNotFoundError), self._entry(relative) as (directory, name):
             return os.stat(name, dir_fd=directory, follow_symlinks=False)
         return None
 
     @contextmanager
     def socket_address(self, relative: str) -> Iterator[str]:
-        """An address of the unix socket there, which is short whatever its path, and stays that socket's
-        whatever is put in its place meanwhile."""
+        """Yield a short address for a Unix socket that stays valid if its path is replaced."""
         with self._entry(relative) as (directory, name):
             descriptor = _open_at(directory, name, os.O_PATH)
         with _closing(descriptor):
@@ -247,28 +245,29 @@ class RootDir:
             yield f"/proc/self/fd/{descriptor}"
 
     def exists(self, relative: str) -> bool:
-        """Whether anything stands there."""
+        """Return whether the path exists, without following links."""
         return self.stat(relative) is not None
 
     def entries(self, relative: str) -> list[str]:
-        """The names in a directory, sorted, without what is staged; empty where it is not there."""
+        """Return a directory's sorted names without staged files, or [] if it is missing."""
         with _named(self.shown(relative)):
             try:
                 with self._reached(_components(relative)) as directory:
-                    names = os.listdir(directory)  # noqa: PTH208 - of a descriptor, which pathlib has not
+                    names = os.listdir(directory)  # noqa: PTH208 - pathlib takes no descriptors
                     return sorted(name for name in names if not name.startswith(STAGED))
             except FileNotFoundError:
                 return []
 
     @contextmanager
     def _entry(self, relative: str, make: bool = False) -> Iterator[tuple[int, str]]:
-        """The directory that a path lies in, and its name there. Errors name the whole path meanwhile."""
+        """Yield (parent descriptor, base name), adding the full path to errors in the block."""
         *parents, name = _components(relative)
         with _named(self.shown(relative)), self._reached(parents, make) as directory:
             yield directory, name
 
     @contextmanager
     def _reached(self, components: list[str], make: bool = False) -> Iterator[int]:
+        """Yield a descriptor for the directory at `components`, creating missing ones if `make`."""
         descriptor = os.dup(self._descriptor)
         try:
             for position, name in enumerate(components):
@@ -286,7 +285,7 @@ class RootDir:
             os.close(descriptor)
 
 
-# --- the steps -----------------------------------------------------------------------------------------
+# --- descriptor operations ---
 
 
 def _components(relative: str) -> list[str]:
@@ -298,7 +297,7 @@ def _components(relative: str) -> list[str]:
 
 @contextmanager
 def _named(path: Path | str) -> Iterator[None]:
-    """Errors name the whole path, not the last component."""
+    """Set `path` as the file name of any `OSError` raised in the block."""
     try:
         yield
     except OSError as error:
@@ -324,7 +323,7 @@ def _open_at(directory: int, name: str, flags: int) -> int:
     try:
         return os.open(name, flags | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)
     except NotADirectoryError:
-        # Linux says ENOTDIR of a link that O_NOFOLLOW did not follow.
+        # Linux reports ENOTDIR for a link that O_NOFOLLOW did not follow.
         if stat.S_ISLNK(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
             raise OSError(
                 errno.ELOOP, "the path contains a symbolic link, which gitmesh does not follow"
@@ -337,7 +336,7 @@ def _read_all(descriptor: int, limit: int) -> bytes:
     if not stat.S_ISREG(found.st_mode):
         raise OSError(errno.EINVAL, "expected a regular file")
     with open(descriptor, "rb", closefd=False) as file:
-        # Room for `limit` bytes costs more than reading a small file. One that has grown is read on.
+        # Allocating `limit` bytes costs more than reading a small file. Read more only if it grew.
         content = file.read(min(found.st_size, limit) + 1)
         if len(content) > found.st_size:
             content += file.read(limit + 1 - len(content))
@@ -349,7 +348,7 @@ def _read_all(descriptor: int, limit: int) -> bytes:
 def _put_at(
     directory: int, name: str, content: bytes | None, mode: int, owner: Owner | None, shown: str
 ) -> bool:
-    """Stage a file with that `content`, or for None a directory, and give it its `name`."""
+    """Stage and rename a file, or a directory if `content` is None. Return whether `owner` was set."""
     create, discard = (_create_directory, os.rmdir) if content is None else (_create, os.unlink)
     _sweep(directory)
     staged, descriptor = _stage(directory, shown, create)
@@ -366,7 +365,7 @@ def _put_at(
         fault("rename", shown)
         os.rename(staged, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
-        # The error that is under way says more than one of the removal, and a later sweep removes it too.
+        # Keep the original error. A later write removes the staged entry if this fails.
         with suppress(OSError):
             discard(staged, dir_fd=directory)
         raise
@@ -413,7 +412,7 @@ def _create_directory(parent: int, staged: str, shown: str) -> int:
 
 
 def _stage(directory: int, shown: str, create: Callable[[int, str, str], int]) -> tuple[str, int]:
-    """A new hidden name and its descriptor, locked, so that no other's sweep takes it for a left-over."""
+    """Create a hidden entry and return (name, descriptor), locked against concurrent cleanup."""
     while True:
         staged = STAGED + os.urandom(8).hex()
         descriptor = create(directory, staged, shown)
@@ -431,7 +430,7 @@ def _locked(descriptor: int) -> bool:
 
 
 def _sweep(directory: int) -> None:
-    """Remove what a killed run left staged in `directory`."""
+    """Remove the staged entries that killed processes left in `directory`."""
     for name in os.listdir(directory):
         if name.startswith(STAGED):
             _sweep_one(directory, name)
@@ -439,7 +438,7 @@ def _sweep(directory: int) -> None:
 
 def _sweep_one(directory: int, name: str) -> None:
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-    # Another run may be sweeping too, or have staged this one: what can't be had is left to it.
+    # Another process may be writing or removing this entry, so errors are ignored.
     with suppress(OSError), _closing(os.open(name, flags, dir_fd=directory)) as descriptor:
         if not _locked(descriptor):
             return
@@ -450,7 +449,7 @@ def _sweep_one(directory: int, name: str) -> None:
 
 
 def _own(descriptor: int, owner: Owner | None, shown: str) -> bool:
-    """Set the owner; False where that is not permitted (not root, or no such id in the user namespace)."""
+    """Set the owner. Return False if that needs root or the id is not in the user namespace."""
     if owner is None:
         return True
     fault("fchown", shown)
