@@ -7,7 +7,6 @@ must equal the requested value.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 
@@ -16,13 +15,11 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.headings import column, end_of, headings, indent_of
 from gitmesh.repo.yaml.parse import INVISIBLE, YamlNode, parse
-from gitmesh.repo.yaml.strict import PASTED, format_keys, is_plain_text, strictly_equal
+from gitmesh.repo.yaml.render import reads_as_string, render_string
+from gitmesh.repo.yaml.render import render as render
+from gitmesh.repo.yaml.strict import PASTED, format_keys, strictly_equal
 
 _BOM = b"\xef\xbb\xbf"
-_PLAIN_START = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_/.+")
-_PLAIN = _PLAIN_START | frozenset("-@:")
-_OLD_WORDS = frozenset(("yes", "no", "on", "off", "y", "n"))
-"""Words that YAML 1.1 reads as booleans."""
 
 
 class UneditableError(Exception):
@@ -71,7 +68,7 @@ def put_apart(blob: bytes, section: str, key: str, value: Json, before: str | No
             start = text.find("\n", end_of(text, last, len(indent) + 1)) + 1 or len(text)
     elif root is not None and not root.empty:
         return put(blob, [section, key], value)
-    lines = f"{indent}{section}:{eol}{indent}  {_scalar(key)}: {render(value)}"
+    lines = f"{indent}{section}:{eol}{indent}  {render_string(key)}: {render(value)}"
     lines = lines + eol if text[:start][-1:] in ("", "\n") else eol + lines
     return _closed(blob, text[:start] + lines + text[start:], _with(document, (section, key), value))
 
@@ -87,7 +84,7 @@ def add(blob: bytes, section: str, item: str) -> bytes:
     if node is None or node.kind == "map" or not (below := _below(text, key, node, item)):
         return put(blob, [section], [*items, item])
     items.insert(sum(each.start < below[0] for each in node.items), item)
-    return _closed(blob, _line_after(text, *below, f"- {_scalar(item)}"), {**document, section: items})
+    return _closed(blob, _line_after(text, *below, f"- {render_string(item)}"), {**document, section: items})
 
 
 def with_headings(blob: bytes, keys: Sequence[str], names: Mapping[str, str]) -> bytes:
@@ -124,7 +121,7 @@ def put_below_headings(blob: bytes, section: str, values: Mapping[str, Json]) ->
         return blob, set()
     eol = _eol(text)
     lines = (
-        (places[name].end, f"{eol}{' ' * places[name].indent}{_scalar(name)}: {render(value)}")
+        (places[name].end, f"{eol}{' ' * places[name].indent}{render_string(name)}: {render(value)}")
         for name, value in added.items()
     )
     return _closed(blob, _spliced(text, lines), {**document, section: present | added}), set(added)
@@ -149,7 +146,7 @@ def _with_section(blob: bytes, keys: Sequence[str]) -> bytes:
     if above is None or not (above.empty or above.kind == "map"):
         return blob
     indent = _indent(text, key, above)
-    text = _line_after(text, end_of(text, above, indent + 1), indent, f"{_scalar(keys[-1])}:")
+    text = _line_after(text, end_of(text, above, indent + 1), indent, f"{render_string(keys[-1])}:")
     return _closed(blob, text, _with(document, tuple(keys), None))
 
 
@@ -302,7 +299,7 @@ def _without(before: Json, keys: tuple[str, ...]) -> Json:
 def _begun(text: str, keys: Sequence[str], value: Json) -> str:
     """Return `text`, which has no content yet, with its first value added."""
     if keys:
-        lines = [f"{_scalar(keys[0])}: {render(_nest(keys[1:], value))}"]
+        lines = [f"{render_string(keys[0])}: {render(_nest(keys[1:], value))}"]
         if below := _below(text, None, YamlNode("scalar", len(text), len(text), plain=True), keys[0]):
             return _line_after(text, *below, lines[0])
     elif isinstance(value, list) and value:
@@ -330,11 +327,13 @@ def _put(text: str, root: YamlNode, keys: tuple[str, ...], value: Json, before: 
             # Keep block style, because git may merge an entry in below any heading.
             below = next(((each.end, each.indent) for each in reversed(headings(text, key_node, node))), None)
         if below:
-            return _line_after(text, *below, f"{_scalar(key)}: {render(_nest(keys[index + 1 :], value))}")
+            return _line_after(
+                text, *below, f"{render_string(key)}: {render(_nest(keys[index + 1 :], value))}"
+            )
         if node.kind != "map":
             return _replace(text, key_node, node, _nest(keys[index:], value), before)
         if found is None:
-            return _insert(text, node, f"{_scalar(key)}:", render(_nest(keys[index + 1 :], value)))
+            return _insert(text, node, f"{render_string(key)}:", render(_nest(keys[index + 1 :], value)))
         key_node, node = node.entries[found]
         before = before[key]
     return _replace(text, key_node, node, value, before)
@@ -355,7 +354,7 @@ def _replace(text: str, key_node: YamlNode | None, node: YamlNode, value: Json, 
     if not isinstance(value, str):
         return text[: node.start] + render(value) + text[node.end :]
     quote = node.style if node.style in ("'", '"') else ""
-    new = value if _stays_plain(text, node, value) else _scalar(value, quote)
+    new = value if _stays_plain(text, node, value) else render_string(value, quote)
     return text[: node.start] + new + text[node.end :]
 
 
@@ -363,7 +362,7 @@ def _stays_plain(text: str, node: YamlNode, value: str) -> bool:
     """Return whether `value` can replace `node` unquoted. This depends on context, so reparse."""
     if not node.plain or not value or "\n" in value or "\r" in value or INVISIBLE.search(value):
         return False
-    if not _is_text(value) or not PASTED.keys().isdisjoint(value):
+    if not reads_as_string(value) or not PASTED.keys().isdisjoint(value):
         return False
     found = _found(text[: node.start] + value + text[node.end :], node)
     return found is not None and found.plain and found.value == value
@@ -462,42 +461,6 @@ def _cut(text: str, node: YamlNode, ends: list[tuple[int, int]], index: int) -> 
 
 
 # --- text ----------------------------------------------------------------------------------------------
-
-
-def render(value: Json) -> str:
-    """Return a JSON value as one line of YAML, quoting strings only if necessary."""
-    if isinstance(value, dict):
-        return "{" + ", ".join(f"{_scalar(key)}: {render(each)}" for key, each in value.items()) + "}"
-    if isinstance(value, list):
-        return "[" + ", ".join(map(render, value)) + "]"
-    return _scalar(value) if isinstance(value, str) else json.dumps(value)
-
-
-def _scalar(text: str, quote: str = "") -> str:
-    """Return `text` as a YAML scalar, using the `quote` style if given and possible."""
-    if not quote and _is_plain(text):
-        return text
-    if (
-        quote != '"'
-        and "\n" not in text
-        and "\r" not in text
-        and "\t" not in text
-        and not INVISIBLE.search(text)
-    ):
-        return "'" + text.replace("'", "''") + "'"
-    quoted = json.dumps(text, ensure_ascii=False)
-    return INVISIBLE.sub(lambda match: f"\\u{ord(match[0]):04x}", quoted)
-
-
-def _is_plain(text: str) -> bool:
-    if not text or text[0] not in _PLAIN_START or text[-1] == ":" or not _PLAIN.issuperset(text):
-        return False
-    return _is_text(text)
-
-
-def _is_text(text: str) -> bool:
-    """Return whether all parsers, including YAML 1.1 ones, read unquoted `text` as a string."""
-    return is_plain_text(text) and text.lower() not in _OLD_WORDS
 
 
 def _nest(keys: Sequence[str], value: Json) -> Json:

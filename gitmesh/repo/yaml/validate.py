@@ -308,7 +308,7 @@ def _answer(file: str, keys: tuple[str | int, ...], error: Violation) -> str | F
 
 def _example(keys: tuple[str | int, ...], value: Json) -> str:
     """Return `value` as YAML, preceded by its key if it has one."""
-    from gitmesh.repo.yaml.edit import render  # lazy: loads the slow YAML parser
+    from gitmesh.repo.yaml.render import render  # lazy: loads the slow YAML parser
 
     return f"{keys[-1]}: {render(value)}" if keys and isinstance(keys[-1], str) else render(value)
 
