@@ -1,4 +1,4 @@
-"""Says at the end how many crash points were tried."""
+"""Report the number of crash points tried."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """One line; the processes that share the tests send what each has counted."""
+    """Print the total of the counts recorded by all worker processes."""
     passed = terminalreporter.stats.get("passed", [])
     points = sum(value for each in passed for name, value in each.user_properties if name == "points")
     if points:

@@ -1,4 +1,4 @@
-"""The life of a small node, step by step, and what it must be after each, whatever happened in between."""
+"""The lifecycle of a small node as a sequence of steps for crash tests."""
 
 from __future__ import annotations
 
@@ -33,44 +33,43 @@ SCRIPT = "var/lib/gitmesh/files/app@athens/web/opt/run.sh"
 
 
 Tree = dict[str, tuple[object, ...]]
-"""By path what stands there: its kind, mode, owner and content."""
+"""The type, mode, owner and content of each path."""
 DATA = "/kept"
-"""How the path of a container's data ends."""
+"""The path suffix of a container's data file."""
 ACCEPTED = f"root/{state.ACCEPTED}/"
-"""Where the deploys are that a node keeps."""
+"""The path prefix of the node's accepted bundles."""
 
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """A node in a folder: its disk, what runs on it, and which data was ever made."""
+    """A simulated node: its disk, its containers and a record of the data ever created."""
 
     folder: Path
 
     @property
     def root(self) -> Path:
-        """Its `/`."""
+        """The node's root directory."""
         return self.folder / "root"
 
     @property
     def runs(self) -> Path:
-        """Its containers."""
+        """The directory with one file per running container."""
         return self.folder / "runs"
 
     @classmethod
     def new(cls, folder: Path) -> Machine:
-        """An empty one."""
         made = cls(folder)
         made.root.mkdir(parents=True)
         made.runs.mkdir()
         return made
 
     def copy(self, folder: Path) -> Machine:
-        """The same once more, with owners and modes."""
+        """Copy the machine to `folder`, preserving owners and modes."""
         subprocess.run(["cp", "-a", str(self.folder), str(folder)], check=True)
         return Machine(folder)
 
     def everything(self) -> Tree:
-        """What is on its disk and what runs; of its records not since when, which an error may change."""
+        """Return all files and containers, without record timestamps, which a fault may change."""
         return {path: _timeless(path, held) for path, held in content(self.folder).items()}
 
 
@@ -79,13 +78,13 @@ def _timeless(path: str, held: tuple[object, ...]) -> tuple[object, ...]:
         return held
     said = held[-1]
     assert isinstance(said, bytes)
-    json.loads(said)  # a record is whole at any time
+    json.loads(said)  # a record must always be valid JSON
     return (*held[:-1], re.sub(rb'"since":\d+', b'"since":0', said))
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A pull's apply: of the deploy `seq` at the time `now`, after something `happened` to the machine."""
+    """An apply of deploy `seq` at time `now`, after the event `happened` has changed the machine."""
 
     name: str
     seq: int
@@ -123,7 +122,7 @@ class Step:
 
 
 def _tampered(machine: Machine) -> None:
-    """Somebody edits a file and starts its reader again; opens a secret; ends a container."""
+    """Edit a file and restart its reader, loosen a secret's mode and stop a container."""
     (machine.root / SCRIPT).write_text("#!/bin/sh\nexec something else\n")
     runs = machine.runs / "app@athens.web"
     said = json.loads(runs.read_text())
@@ -134,14 +133,14 @@ def _tampered(machine: Machine) -> None:
 
 
 def _rebooted(machine: Machine) -> None:
-    """What lies in memory is gone, and so are the containers."""
+    """Simulate a reboot by removing /run and all containers."""
     shutil.rmtree(machine.root / "run")
     for each in machine.runs.iterdir():
         each.unlink()
 
 
 def life() -> tuple[Step, ...]:
-    """A deploy; one that does not work and is put back; drift; a boot; a goodbye; a return; a purge."""
+    """Return the steps: deploy, failure, rollback, drift, boot, removal, reassignment and purge."""
     tcp = {"health": {"tcp": 80, "within": "60s"}}
     first = with_container(DECLARATION, "app@athens", "web", **tcp)
     worse = with_container(first, "app@athens", "web", command=("serve", "--worse"))
@@ -163,7 +162,7 @@ def life() -> tuple[Step, ...]:
         Step("it is put back", 2, 2060, worse, new, ill),
         Step("one that works", 3, 3000, reloads, new),
         Step("a file that is reloaded", 4, 4000, reloaded, new),
-        # From here on it is what a later failure goes back to, also where a start fails meanwhile.
+        # After this step, this version is the rollback target, even if a later start fails.
         Step("it has worked for its time", 4, 4060, reloaded, new),
         Step("somebody changed things", 4, 4120, reloaded, new, happened=_tampered),
         Step("a boot", 4, 5000, reloaded, new, happened=_rebooted),
@@ -174,10 +173,10 @@ def life() -> tuple[Step, ...]:
 
 
 def is_record(path: str) -> bool:
-    """Whether it is one of the node's own records, which say what went wrong, too."""
+    """Return whether `path` is a state record of the node, which may also list past errors."""
     return path.rpartition("/")[0] == f"root/{HOME}" and path.endswith(".json")
 
 
 def is_staged(path: str) -> bool:
-    """Whether it is, or lies in, what a killed run has not put in its place."""
+    """Return whether `path` is, or is inside, a staged file or directory."""
     return any(part.startswith(fsops.STAGED) for part in path.split("/"))

@@ -1,7 +1,7 @@
-"""Containers that go on when whoever started them is killed: a runtime that keeps what runs in a folder.
+"""A runtime that stores its containers as files, so that they outlive a killed pull.
 
-A container remembers what stood in its files when it was started, as a program does that read them then. So
-one that a killed pull left with old files is seen, however right the files are by now.
+Each container records the content of its files at start. This reveals a container that still uses old files,
+even if the files on disk are correct.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from gitmesh.host.runtimes.base import files_of
 from gitmesh.host.runtimes.files import FilesRuntime
 
 VERBS = ("fetch", "stop", "stopped", "start", "started", "reload", "reloaded")
-"""Its failpoints."""
+"""The runtime's failpoints."""
 ILL = Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 STOPPED = Health(HealthState.UNHEALTHY, "it does not run")
 
 
 class OutsideRuntime(FilesRuntime):
-    """See the module; a `Runtime`. Containers whose command is in `ill` do not work.
+    """A file-backed runtime in which containers whose command is in `ill` are unhealthy.
 
-    Each step is a failpoint twice: before it does anything, and when it is done and nobody knows yet.
+    Stop, start and reload each have a failpoint before the action and another after it.
     """
 
     def __init__(self, root: RootDir, outside: Path, ill: frozenset[tuple[str, ...]] = frozenset()) -> None:
@@ -40,7 +40,7 @@ class OutsideRuntime(FilesRuntime):
         return self._outside / f"{assignment}.{container}"
 
     def observe(self, assignment: str) -> Mapping[str, str]:
-        """What runs, whoever started it."""
+        """Return the identities of running containers, including those started by other processes."""
         found = (file for file in self._outside.iterdir() if file.name.startswith(f"{assignment}."))
         return {
             file.name.removeprefix(f"{assignment}."): json.loads(file.read_text())["identity"]
@@ -48,18 +48,17 @@ class OutsideRuntime(FilesRuntime):
         }
 
     def fetch(self, filled: FilledAssignment, container: str) -> None:
-        """An image is there at once, or not at all."""
+        """Simulate an atomic image fetch."""
         fsops.fault("fetch", f"{filled.id}.{container}")
 
     def stop(self, assignment: str, container: str) -> None:
-        """End it."""
         file = self._file(assignment, container)
         fsops.fault("stop", file.name)
         file.unlink(missing_ok=True)
         fsops.fault("stopped", file.name)
 
     def start(self, filled: FilledAssignment, container: str) -> None:
-        """Let it run, read its files, and write into its directories when it runs for the first time."""
+        """Start the container, record its files and create its data on the first run."""
         name = self._file(filled.id, container).name
         fsops.fault("start", name)
         self._keep_data(filled)
@@ -67,14 +66,13 @@ class OutsideRuntime(FilesRuntime):
         fsops.fault("started", name)
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
-        """Let it read its files again."""
+        """Record the current content of the container's files."""
         name = self._file(filled.id, container).name
         fsops.fault("reload", name)
         self._run(filled, container)
         fsops.fault("reloaded", name)
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
-        """What its command makes of it."""
         if not self._file(filled.id, container).exists():
             return STOPPED
         return ILL if filled.containers[container].command in self._ill else Health(HealthState.HEALTHY)
@@ -86,7 +84,7 @@ class OutsideRuntime(FilesRuntime):
         self._file(filled.id, container).write_text(json.dumps(runs, sort_keys=True))
 
     def _keep_data(self, filled: FilledAssignment) -> None:
-        """Data is made once: what is lost of it stays lost."""
+        """Create each directory's data only once, so that data loss remains visible."""
         known = self._outside.with_name("data")
         known.mkdir(exist_ok=True)
         for name, directory in filled.directories.items():

@@ -1,4 +1,4 @@
-"""Crash points: an operation of a pull at which it is killed, or the disk fails or is full."""
+"""Inject a kill, an I/O error or a full disk at one operation of a pull."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from enum import StrEnum
 from gitmesh import fsops
 
 WANTED = int(os.environ.get("GITMESH_CRASHES", "0"))
-"""So many points a long run tries in all; none is the fixed sample."""
+"""The total number of crash points for a long run; 0 selects the fixed sample."""
 
 
 class How(StrEnum):
-    """What happens at an operation: kill -9; one I/O error; no space, from there on."""
+    """The kind of fault: SIGKILL, a single I/O error, or a disk that stays full."""
 
     KILL = "kill"
     EIO = "EIO"
@@ -24,11 +24,11 @@ class How(StrEnum):
 
 
 NEEDS_SPACE = frozenset({"open", "write", "mkdir", "fsync"})
-"""The operations that a full disk refuses."""
+"""The operations that fail on a full disk."""
 
 
 class Fault:
-    """Stands for `fsops.fault`: lets the operation number `at` go wrong; `met` is it, once it was reached."""
+    """An `fsops.fault` hook that fails operation number `at` and records that operation in `met`."""
 
     def __init__(self, at: int, how: How) -> None:
         self.left = at
@@ -49,7 +49,7 @@ class Fault:
 
 @contextmanager
 def faults(fault: Callable[[str, str], None]) -> Iterator[None]:
-    """While `fault` is asked before each operation."""
+    """Install `fault` as the `fsops.fault` hook within the block."""
     before = fsops.fault
     fsops.fault = fault
     try:
@@ -59,7 +59,7 @@ def faults(fault: Callable[[str, str], None]) -> Iterator[None]:
 
 
 def operations(run: Callable[[], object]) -> list[str]:
-    """Every operation of `run`, as `rename /path`."""
+    """Call `run` and return its operations, such as `rename /path`."""
     seen: list[str] = []
     with faults(lambda operation, path: seen.append(f"{operation} {path}")):
         run()
@@ -67,9 +67,9 @@ def operations(run: Callable[[], object]) -> list[str]:
 
 
 def disturbed(run: Callable[[], object], at: int, how: How) -> bool:
-    """Run it, and let its operation number `at` go wrong; whether it came that far.
+    """Call `run` with a fault at operation `at` and return whether that operation was reached.
 
-    It is killed in a child. An error that comes out of it is an OSError; another is a defect.
+    Kills happen in a forked child. For other faults, any exception except OSError is a bug.
     """
     fault = Fault(at, how)
     if how is How.KILL:
@@ -90,6 +90,6 @@ def disturbed(run: Callable[[], object], at: int, how: How) -> bool:
 
 
 def spread(count: int, wanted: int) -> list[int]:
-    """The first, the last and some between of so many operations."""
+    """Return about `wanted` evenly spaced numbers from 1 to `count`, including both ends."""
     wanted = max(2, min(count, wanted))
     return sorted({1 + place * (count - 1) // (wanted - 1) for place in range(wanted)})

@@ -1,4 +1,4 @@
-"""A life that nothing disturbed: what each step begins with, does and ends with, to hold others against."""
+"""A fault-free run of the lifecycle, recorded as the reference for runs with faults."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.crash.points import How, disturbed, faults, operations
 
 @dataclass(frozen=True, slots=True)
 class Recorded:
-    """One step; `versions` has by path everything that ever stood there, each of it whole."""
+    """The reference for one step. `versions` holds every valid intermediate state of each path."""
 
     step: Step
     before: Machine
@@ -23,8 +23,10 @@ class Recorded:
     versions: Mapping[str, set[tuple[object, ...]]]
 
     def disturb(self, machine: Machine, at: int, how: How) -> bool:
-        """Let the step go wrong at its operation `at`; whether it came that far. No file is torn by it, and
-        no data lost."""
+        """Apply with a fault at operation `at` and return whether it was reached.
+
+        Assert that no file is partially written and no data is lost.
+        """
         met = disturbed(lambda: self.step.apply(machine), at, how)
         found = machine.everything()
         assert self.data.items() <= found.items(), "data was lost"
@@ -34,14 +36,14 @@ class Recorded:
         return met
 
     def ends_right(self, machine: Machine) -> None:
-        """The next run that completes makes it what an undisturbed one makes it: then nothing is new."""
+        """Assert that a fault-free apply reaches the reference state."""
         self.step.apply(machine)
         found = machine.everything()
         differing = dict(found.items() ^ self.after.items())
         assert not differing, differing
 
     def follows(self, machine: Machine) -> None:
-        """This step makes a machine right on which the one before never ended; its records may tell."""
+        """Assert that this step converges after an unfinished previous step, ignoring state records."""
         self.step.happened(machine)
         self.step.apply(machine)
         differing = dict(machine.everything().items() ^ self.after.items())
@@ -50,7 +52,7 @@ class Recorded:
 
 
 def record(folder: Path) -> dict[str, Recorded]:
-    """Live the whole life in `folder`, by step."""
+    """Run the lifecycle in `folder` and return the recorded steps by name."""
     found = {}
     machine = Machine.new(folder / "undisturbed")
     for number, step in enumerate(life()):

@@ -1,6 +1,6 @@
-"""Killed, or failed by its disk, at any operation an apply tears no file, loses no data, and ends right (E2).
+"""A kill or disk fault during apply tears no file and loses no data; the next apply recovers (E2).
 
-Here a fixed sample of the operations; `GITMESH_CRASHES=10000` tries all of them and so many points in all.
+The default is a fixed sample. `GITMESH_CRASHES=10000` tries every operation and 10,000 points in total.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ FOUND = (
     (8, How.EIO), (12, How.EIO), (5, How.EIO), (8, How.EIO), (3, How.EIO), (12, How.KILL), (8, How.EIO),
     (12, How.EIO), (11, How.ENOSPC), (10, How.EIO), (5, How.KILL), (1, How.EIO),
 )  # fmt: skip
-"""What a long run found once: a file fails, its next write is killed, and then an image is missing."""
+"""A sequence from a long run: a write fails, its retry is killed, and then an image is missing."""
 CHAIN = 12
-"""So many runs in a row go wrong at most."""
+"""The maximum number of consecutive faulty runs."""
 SHARDS = 16
-"""The random points are shared out among so many tests, for as many processes."""
+"""The number of tests that share the random crash points, for parallel runs."""
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +69,7 @@ def test_row_41_disturbed_again_and_again_it_ends_right(
     tmp_path: Path,
     record_property: Callable[[str, object], None],
 ) -> None:
-    """As on a machine that keeps crashing, each time in another way; at times a newer deploy ends it."""
+    """Inject a chain of random faults, sometimes followed by a newer deploy."""
     wanted = max(2, (WANTED - len(How) * sum(len(each.operations) for each in recorded.values())) // SHARDS)
     chance = random.Random(shard)
     points = 0
@@ -104,6 +104,6 @@ def test_row_38_a_write_cut_short_is_swept_up_also_after_an_apply_that_lacked_an
 
 @pytest.mark.rule("E2")
 def test_every_kind_of_failpoint_is_met(recorded: dict[str, Recorded]) -> None:
-    """A point that no run meets proves nothing."""
+    """A failpoint that is never reached would go untested."""
     met = {each.partition(" ")[0] for step in recorded.values() for each in step.operations}
     assert met == {*fsops.FAILPOINTS, *VERBS}

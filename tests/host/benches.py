@@ -1,4 +1,4 @@
-"""What the table of adapters runs on: each adapter with a backend, and the consumer's view of it."""
+"""Benches for the adapter conformance tests: an adapter, its backend and a consumer's client."""
 
 from __future__ import annotations
 
@@ -42,34 +42,34 @@ _numbers = itertools.count()
 
 
 class Bench(Protocol):
-    """An adapter with a backend, and the consumer's own view of that backend."""
+    """An adapter and its backend, with methods to access the backend as a consumer."""
 
     adapter: Adapter
     backend: Backend
 
     def consumer(self, as_: str | None = None) -> Consumer:
-        """A consumer that asks for what this backend gives, as `consumer` below."""
+        """Return a new consumer whose parameters suit this backend."""
 
     def given(self, consumer: Consumer) -> Credential | None:
-        """Its first credential, where its contract has any."""
+        """Return the consumer's first credential, or None if the contract has no credentials."""
 
     def rows(self, consumer: Consumer, credential: Credential | None) -> list[str]:
-        """Reach the resource as the consumer does, and read."""
+        """Connect as the consumer and return the rows in its resource."""
 
     def put(self, consumer: Consumer, credential: Credential | None, row: str) -> None:
-        """Reach the resource as the consumer does, and write."""
+        """Connect as the consumer and write a row to its resource."""
 
     def authenticate(self, consumer: Consumer, credential: Credential | None) -> None:
-        """What the reader's node does to confirm."""
+        """Run the login check that the consumer's node performs."""
 
     def down(self) -> Backend:
-        """A backend that nobody answers at."""
+        """Return an unreachable backend."""
 
     def slow(self) -> Slowed:
-        """A backend that takes the request and never answers, and an adapter with a short limit."""
+        """Return a backend that never responds, with an adapter that times out quickly."""
 
     def rebuild(self) -> Backend:
-        """A backend in its place that remembers nothing."""
+        """Replace the backend with an empty one and return it."""
 
 
 @dataclass
@@ -79,7 +79,7 @@ class Slowed:
 
 
 class LoginBench:
-    """What the benches of adapters that give logins have in common."""
+    """Base class for benches of adapters that create logins."""
 
     def consumer(self, as_: str | None = None) -> Consumer:
         return consumer(as_)
@@ -121,7 +121,7 @@ class FakeBench(LoginBench):
 
 
 class ServerBench(Generic[Kind]):
-    """What the benches of real servers have in common. They use the one that the tests of a module share."""
+    """Base class for benches that use a real server, shared by the tests of a module."""
 
     def __init__(
         self,
@@ -146,7 +146,7 @@ class ServerBench(Generic[Kind]):
         return Slowed(self._adapter(limit=0.2), replace(self.backend, address="127.0.0.1", port=port))
 
     def rebuild(self) -> Backend:
-        """A new server, which lives as long as the test."""
+        """Switch to a new server that is stopped when the test ends."""
         running = ExitStack()
         self._request.addfinalizer(running.close)
         self._use(running.enter_context(thrown_away(self._make)))
@@ -186,7 +186,7 @@ class PostgresBench(ServerBench[PostgresServer], LoginBench):
 
 
 def consumer(as_: str | None = None, **asks: object) -> Consumer:
-    """A consumer that no other test uses."""
+    """Return a consumer, by default with an identity that no other test uses."""
     as_ = as_ or f"app{next(_numbers)}_athens"
     return Consumer(f"{as_}@athens.database", as_, asks, {"tls": "disable"})
 

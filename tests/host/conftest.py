@@ -1,4 +1,4 @@
-"""What tests of the host share."""
+"""Fixtures shared by the host tests."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.world import World
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
-    """A node of the test's own; no fault outlives it."""
+    """Yield a fake node, and reset fault injection afterwards."""
     made = Node(tmp_path)
     yield made
     fsops.fault = fsops._no_fault
@@ -30,7 +30,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:
-    """A node whose directories are looked at, before its first pull."""
+    """Yield a node for directory checks that has not pulled yet."""
     made = Machine(tmp_path)
     yield made
     made.root.close()
@@ -38,25 +38,25 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 @pytest.fixture
 def athens(world: World) -> Path:
-    """The machine of athens in it."""
+    """Return the root directory of the node athens."""
     return world.root("athens")
 
 
 @pytest.fixture(scope="module")
 def servers() -> Iterator[Servers]:
-    """Real servers for the tests of one module; those of another may change an administrator's password."""
+    """Yield real servers, separate for each module because tests change administrator passwords."""
     with Servers() as running:
         yield running
 
 
 @pytest.fixture
 def podman(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Podman]:
-    """podman, whose containers end with the test."""
+    """Yield a podman wrapper whose containers are removed after the test."""
     require(shutil.which("podman"), "no podman is installed here (Debian: podman)")
     require(os.geteuid() == 0, "podman's own store is root's here")
     (tmp_path / "containers.conf").write_text(CONFIGURATION)
     monkeypatch.setenv("CONTAINERS_CONF", str(tmp_path / "containers.conf"))
-    folder = Path(tempfile.mkdtemp(prefix="p-"))  # podman takes no longer path than 50 characters
+    folder = Path(tempfile.mkdtemp(prefix="p-"))  # podman limits this path to 50 characters
     here = Podman(folder)
     yield here
     here.end()

@@ -1,4 +1,4 @@
-"""A real container for the tests of what runs in one, made of this machine's own programs: no image."""
+"""Real containers that run the host's programs, so that tests need no image."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ events_logger = "file"
 
 
 class Podman:
-    """podman with a store of its own, as `command`."""
+    """A podman wrapper with a private store; `command` is the command prefix."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.command = ("podman", "--root", str(folder / "store"), "--runroot", str(folder / "run"))
 
     def run(self, *arguments: str, given: str = "") -> str:
-        """What podman prints; it reads what is `given`."""
+        """Run podman with `given` as standard input and return its output."""
         done = subprocess.run([*self.command, *arguments], capture_output=True, text=True, input=given)
         assert done.returncode == 0, done.stderr
         return done.stdout.strip()
@@ -39,8 +39,10 @@ class Podman:
         environment: Mapping[str, str] | None = None,
         options: Sequence[str] = (),
     ) -> None:
-        """Start a container with this machine's /usr, whose user is 1001, without a network. It may write to
-        what is `kept`, and only read what it `mounts`."""
+        """Start a container with the host's /usr, as user 1001 and without a network.
+
+        `kept` lists writable mounts and `mounts` lists read-only mounts.
+        """
         root = self.folder / name
         for each in ("usr", "etc", "tmp", "proc", "sys", "dev", "run", "opt"):
             (root / each).mkdir(parents=True)
@@ -54,8 +56,10 @@ class Podman:
         self.run("run", "--detach", f"--name={name}", *options, "--rootfs", str(root), *program)
 
     def end(self) -> None:
-        """End every container, and let go of the folder. For each that ends podman is started once more, and
-        where two of them meet, its store stays mounted."""
+        """Remove all containers and unmount the store.
+
+        Each exiting container starts a podman cleanup process. If two overlap, the store stays mounted.
+        """
         self.run("rm", "--all", "--force", "--time=0")
         while subprocess.run(["pgrep", "-f", str(self.folder)], capture_output=True).stdout:
             time.sleep(0.05)

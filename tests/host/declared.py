@@ -1,4 +1,4 @@
-"""A small declaration for the host's tests: a store, an app that logs in to it, and one with an answer."""
+"""A sample declaration: a database, an app that logs in to it, and a site that needs an answer."""
 
 from __future__ import annotations
 
@@ -141,18 +141,18 @@ VALUES = Values(
 
 
 def rotated(secret: str, value: str, slot: Slot = "b", version: int = 2) -> Values:
-    """`VALUES` with another version of one secret."""
+    """Return `VALUES` with a new version of one secret."""
     return replace(VALUES, secrets={**VALUES.secrets, secret: SecretValue(slot, version, Secret(value))})
 
 
 def with_container(declaration: Declaration, assignment: str, name: str, **changes: Any) -> Declaration:
-    """The declaration with one container changed."""
+    """Return the declaration with one container changed."""
     spec = declaration.assignments[assignment]
     container = replace(spec.containers[name], **changes)
     return with_assignment(declaration, assignment, containers={**spec.containers, name: container})
 
 
 def with_assignment(declaration: Declaration, assignment: str, **changes: Any) -> Declaration:
-    """The declaration with one assignment changed."""
+    """Return the declaration with one assignment changed."""
     spec = replace(declaration.assignments[assignment], **changes)
     return replace(declaration, assignments={**declaration.assignments, assignment: spec})

@@ -1,4 +1,4 @@
-"""An adapter whose backend is a few dictionaries: the real seam, for tests that need no server."""
+"""An in-memory implementation of the adapter protocol, for tests that need no server."""
 
 from __future__ import annotations
 
@@ -30,9 +30,11 @@ from gitmesh.trust.secret import Secret
 
 @dataclass
 class FakeServer:
-    """What a server holds: rows by resource, each login's resource and secret, and the logins with open
-    `sessions`. Set `state` to `down` or `slow`; `refuse` names logins whose new secret it rejects (S46), and
-    `trouble` what it says to those who sign in."""
+    """An in-memory server: rows by resource, each login's resource and secret, and open sessions.
+
+    To inject faults, set `state` to `down` or `slow`, add logins whose new secret is rejected to `refuse`
+    (S46), or map logins to sign-in errors in `trouble`.
+    """
 
     admin: Secret
     state: str = "up"
@@ -43,14 +45,14 @@ class FakeServer:
     trouble: dict[str, Exception] = field(default_factory=dict)
 
     def answer(self) -> None:
-        """As every request: what is down or slow says so."""
+        """Raise the matching backend error if the server is down or slow."""
         if self.state == "down":
             raise BackendDownError("the server can't be reached")
         if self.state == "slow":
             raise BackendTimeoutError("the server gave no answer within the limit")
 
     def sign_in(self, login: str, secret: Secret, resource: str) -> list[str]:
-        """The rows of `resource`, for its own logins."""
+        """Authenticate the login and return the rows of `resource`."""
         self.answer()
         reaches, password = self.logins.get(login, ("", Secret("")))
         if password != secret or reaches != resource:
@@ -63,8 +65,7 @@ class FakeServer:
 
 
 class FakeAdapter:
-    """Makes resources in `server`; `said` lists the verbs in the order they came, but for the `inventory`
-    that each pull begins with."""
+    """An adapter for `FakeServer`. `said` records every call except `inventory`, in order."""
 
     rotation: Rotation = "two"
 
@@ -130,8 +131,10 @@ def _login(name: str) -> Login:
 
 
 class FakeIssuer(FakeAdapter):
-    """As `FakeAdapter`, with a server that issues the secrets itself: `GMCANARY` and a number. Its tokens
-    have no login; the second of a consumer is kept with a mark. It does not tell who may sign in."""
+    """An adapter whose server issues the secrets (`GMCANARY` and a number) and has no inventory.
+
+    Tokens have no login of their own, so a consumer's second token is stored with a suffix.
+    """
 
     def inventory(self, backend: Backend) -> Inventory | None:
         return None

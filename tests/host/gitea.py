@@ -1,4 +1,4 @@
-"""Gitea itself for the tests, in containers as the template's module starts them, with SQLite in its data."""
+"""A real Gitea with SQLite, run in containers the way the template module runs it."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ INSTALL_LOCK = true
 DISABLE_REGISTRATION = true
 """
 _GITEA = '#!/bin/sh\nexec /opt/gitea --config /etc/gitea/app.ini "$@"\n'
-"""The image has such a one in its path too."""
+"""A wrapper script like the one on the PATH of the Gitea image."""
 _ENVIRONMENT = {"PATH": "/opt/bin:/usr/bin", "HOME": "/var/lib/gitea", "USER": "git"} | dict.fromkeys(
     ("GITEA_WORK_DIR", "GITEA_CUSTOM"), "/var/lib/gitea"
 )
 
 
 class Gitea:
-    """One Gitea, whose data and configuration outlive its containers. `admin` is what the vault made."""
+    """A Gitea whose data and configuration outlive its containers. `admin` is the vault's password."""
 
     def __init__(self, podman: Podman, folder: Path, admin: str) -> None:
         program = shutil.which("gitea")
@@ -66,42 +66,42 @@ class Gitea:
         self._started = 0
 
     def start(self, *program: str) -> str:
-        """A container of it that runs `program`, by its name."""
+        """Start a container that runs `program` and return its name."""
         self._started += 1
         name = f"gitea{self._started}"
         self.podman.start(name, *program, mounts=self._mounts, kept=self._kept, environment=_ENVIRONMENT)
         return name
 
     def serve(self) -> str:
-        """Start its server, and wait until it answers."""
+        """Start the server, wait until it is healthy and return the container name."""
         name = self.start("gitea", "web")
         patiently = "retry = 300\nretry-delay = 1\nretry-all-errors\nfail"
         assert self.asked(name, "/api/healthz", patiently).endswith("200")
         return name
 
     def end(self, name: str) -> None:
-        """End a container as a service of systemd's is ended."""
+        """Stop a container gracefully, as systemd would."""
         self.podman.run("stop", name)
 
     def first_start(self) -> None:
-        """Run the module's job, which comes before each start."""
+        """Run the module's init job, which precedes each start."""
         name = self.start("sh", "-c", "exec /opt/mesh/first-start 2>&1")
         ended, said = self.podman.run("wait", name), self.podman.run("logs", name)
         assert ended == "0", said
 
     def users(self, name: str) -> str:
-        """Its own list of them, asked in a container that runs."""
+        """Return Gitea's user list from the running container `name`."""
         return self.podman.run("exec", name, "sh", "-c", "gitea admin user list 2>&1; true")
 
     def backend(self, name: str) -> Backend:
-        """How the adapter exec reaches the container of that name."""
+        """Return the exec adapter's backend for the container `name`."""
         options = {"in": "gitea", "command": ["/opt/mesh/provision"]}
         return Backend(
             options=options, reads_as=(1001, 1001), enter=lambda _: enter_container(name, self.podman.command)
         )
 
     def asked(self, name: str, path: str, options: str = "") -> str:
-        """The status that its server answers; `options` are curl's, a line each."""
+        """Request `path` and return the HTTP status. `options` has one curl option per line."""
         shown = (
             f'url = "http://127.0.0.1:3000{path}"\nsilent\noutput = /dev/null\nwrite-out = "%{{http_code}}"'
         )

@@ -1,4 +1,4 @@
-"""A node whose root is a folder of the test, and whose containers are only said to run."""
+"""A fake node with a temporary root directory and simulated containers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PASSWORD_FILE = f"{SECRETS}/app@athens/web/run/secrets/password"
 
 
 class FakeRuntime(FilesRuntime):
-    """Keeps what runs in `running` and what was asked of it in `asked`; `broken` containers do not start."""
+    """A runtime that tracks containers in `running` and calls in `asked`. `broken` ones fail to start."""
 
     def __init__(self, root: RootDir) -> None:
         super().__init__(root)
@@ -59,7 +59,7 @@ class FakeRuntime(FilesRuntime):
 
 
 class Node:
-    """A node whose root is a folder of the test."""
+    """A node rooted in a temporary directory."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -76,7 +76,7 @@ class Node:
         return str(self.path / path)
 
     def tree(self) -> dict[str, tuple[int, bytes]]:
-        """Every path with its mode and content, the record of when aside."""
+        """Return the mode and content of every path except the timestamped `applied.json`."""
         found = {}
         for each in sorted(self.path.rglob("*")):
             mode = stat.S_IMODE(each.lstat().st_mode)

@@ -1,4 +1,4 @@
-"""`gitmesh` as a program, on a node that is the folder `CONTAINERS` and has only its declaration."""
+"""Run `gitmesh` on a simulated node: the directory `$CONTAINERS`, which holds only a declaration."""
 
 import os
 import pickle

@@ -1,7 +1,7 @@
-"""A module's own program, as the adapter `exec` calls it: `provisioner.py STATE VERB FOLDER`.
+"""A sample provisioner for the exec adapter: `provisioner.py STATE VERB FOLDER`.
 
-Its server is the folder STATE: the rows of each consumer and the digests of logins' secrets, a file each. It
-is not ready while `down` stands there, and never done while `slow` does.
+The directory STATE acts as the server, with one file per row and per password digest. The program reports
+"not ready" while STATE/down exists and hangs while STATE/slow exists.
 """
 
 import hashlib
@@ -38,7 +38,7 @@ def main() -> None:
             rows.mkdir(parents=True, exist_ok=True)
             logins.mkdir(parents=True, exist_ok=True)
             secret = given["secret"]
-            if given["login"] and not secret:  # it issues one itself
+            if given["login"] and not secret:  # the server issues the secret
                 secret = "GM" + "CANARY" + secrets.token_hex(16)
                 (folder / "answer" / "token").write_text(secret)
             (logins / given["login"]).write_text(digest(secret))

@@ -1,4 +1,4 @@
-"""The benches of redis, mariadb, rabbitmq, edge and exec (see `benches`)."""
+"""Benches for the redis, mariadb, rabbitmq, edge and exec adapters (see `adapter_benches`)."""
 
 from __future__ import annotations
 
@@ -61,13 +61,13 @@ from tests.host.servers import (
 
 
 class RedisBench(ServerBench[Server], LoginBench):
-    """Rows are a list under the consumer's prefix, in its own database."""
+    """A bench that stores rows in a list under the consumer's key prefix."""
 
     def __init__(self, request: pytest.FixtureRequest) -> None:
         super().__init__(request, Redis, redis_in, redis_backend)
 
     def number(self, consumer: Consumer) -> int:
-        """The database that was answered."""
+        """Return the database number allocated to the consumer."""
         with self.session("default", self.backend.admin) as admin:
             return int(admin.run("HGET", NUMBERS, consumer.as_) or 0)
 
@@ -124,7 +124,7 @@ class MariaDBBench(ServerBench[Server], LoginBench):
 
 
 class RabbitMQBench(ServerBench[Server], LoginBench):
-    """Rows are the messages of a queue, which are read and left there."""
+    """A bench that stores rows as queue messages, which reading does not consume."""
 
     def __init__(self, request: pytest.FixtureRequest) -> None:
         super().__init__(request, RabbitMQ, rabbitmq_in, rabbitmq_backend)
@@ -135,7 +135,7 @@ class RabbitMQBench(ServerBench[Server], LoginBench):
     def asked(
         self, method: str, path: str, value: Json = None, signed_in: tuple[str, Secret] | None = None
     ) -> Any:
-        """What the management API answers, to the administrator or another; its status where it refuses."""
+        """Call the management API, by default as administrator. Return the body, or the status on error."""
         assert self.backend.port is not None
         assert self.backend.admin is not None
         who = signed_in or ("mesh", self.backend.admin)
@@ -145,7 +145,7 @@ class RabbitMQBench(ServerBench[Server], LoginBench):
 
     @contextmanager
     def queue(self, consumer: Consumer, credential: Credential | None) -> Iterator[amqp.Channel]:
-        """Where the consumer's queue is there; what is not acknowledged goes back to it."""
+        """Yield a channel with the consumer's queue declared. Unacknowledged messages are requeued."""
         credential = require_credential(consumer, credential)
         login, secret = credential.login, credential.secret
         with (
@@ -171,7 +171,7 @@ class RabbitMQBench(ServerBench[Server], LoginBench):
 
 
 class Upstream(BaseHTTPRequestHandler):
-    """A consumer's own web server, which shows its rows."""
+    """A consumer's web server, which serves its rows."""
 
     rows: list[str]
     protocol_version = "HTTP/1.1"
@@ -187,7 +187,7 @@ class Upstream(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def _echo(self) -> None:
-        """A stream, such as a WebSocket, that gives back each byte."""
+        """Upgrade the connection, as for a WebSocket, and echo each byte."""
         self.send_response(101)
         self.send_header("Upgrade", self.headers["Upgrade"])
         self.send_header("Connection", "Upgrade")
@@ -197,11 +197,11 @@ class Upstream(BaseHTTPRequestHandler):
         self.close_connection = True
 
     def log_message(self, format: str, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 class PatientEdge(CaddyEdge):
-    """Confirms a route once Caddy has made the certificate, as a later pull would."""
+    """An edge adapter that retries `confirm` until the certificate is ready, as later pulls would."""
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
         while True:
@@ -212,7 +212,7 @@ class PatientEdge(CaddyEdge):
 
 
 class EdgeBench(ServerBench[Server]):
-    """Rows are what the consumer's web server shows, read by its public name over HTTPS."""
+    """A bench that reads rows from the consumer's web server through Caddy over HTTPS."""
 
     def __init__(self, request: pytest.FixtureRequest, make: Make[Server] = caddy_in) -> None:
         super().__init__(request, PatientEdge, make, caddy_backend)
@@ -241,14 +241,14 @@ class EdgeBench(ServerBench[Server]):
         return body.splitlines()
 
     def connected(self, name: str, address: str = ADDRESS) -> ssl.SSLSocket:
-        """A browser's connection to it."""
+        """Open a TLS connection to Caddy for the site `name`."""
         port = int((self.server.folder / "https").read_text())
         trusting = ssl.create_default_context()
         trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
         return trusting.wrap_socket(socket.create_connection((address, port), 10), server_hostname=name)
 
     def fetched(self, name: str, address: str = ADDRESS) -> tuple[int, str]:
-        """What a browser gets there; 0 where nobody has a certificate for the name."""
+        """Return the site's HTTP status and body. The status is 0 if no TLS connection can be made."""
         try:
             with self.connected(name, address) as session:
                 session.sendall(f"GET / HTTP/1.0\r\nHost: {name}\r\n\r\n".encode())
@@ -256,7 +256,7 @@ class EdgeBench(ServerBench[Server]):
                     head, _, body = answer.read().partition(b"\r\n\r\n")
         except (ssl.SSLError, ConnectionRefusedError):
             return 0, ""
-        except ConnectionResetError:  # at the listener of the configuration before
+        except ConnectionResetError:  # a reload closed the previous listener
             return self.fetched(name, address)
         return int(head.split()[1]), body.decode()
 
@@ -268,7 +268,7 @@ class EdgeBench(ServerBench[Server]):
 
 
 class ExecBench(LoginBench):
-    """Rows are files of the small server that `provisioner.py` has, which runs here and in no container."""
+    """A bench that runs `provisioner.py` outside a container and stores rows as files."""
 
     ADMIN = "GMCANARYadmin"
 

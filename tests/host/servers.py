@@ -1,6 +1,6 @@
-"""Real servers for the tests: private, not as root, on free ports, and thrown away.
+"""Temporary real servers that run unprivileged on free ports.
 
-A test asks for them with the fixture `servers` (conftest.py).
+Tests request them through the `servers` fixture.
 """
 
 from __future__ import annotations
@@ -32,15 +32,17 @@ from tests.real import PROJECT, require
 
 ADDRESS = "127.0.0.6"
 HOST = "sparta.example.internal"
-"""What consumers call it."""
+"""The host name that consumers use for `ADDRESS`."""
 ADMIN = "GMCANARYadmin'\\ 100%"
 _SBIN = "/usr/sbin:/usr/bin:/bin"
 
 
 @dataclass
 class Server:
-    """A program with a folder of its own, run as `user` where that can be chosen; `port` is open when it is
-    ready. `stop` and `start` as often as you like: what lies in the folder stays."""
+    """A server process that listens on `port` and keeps its data in `folder` across restarts.
+
+    It runs as `user` if the tests run as root.
+    """
 
     command: tuple[str, ...]
     folder: Path
@@ -49,11 +51,11 @@ class Server:
     environment: Mapping[str, str] = field(default_factory=dict)
     running: subprocess.Popen[bytes] | None = None
     before: Server | None = None
-    """what has to run as long as this one does"""
+    """A supporting server that is started first and stopped last."""
     patience: float = 30.0
-    """seconds that it may take to start or to stop"""
+    """The timeout for starting or stopping, in seconds."""
     ready: str = ""
-    """what it logs once it takes requests, if it opens its port before that"""
+    """The log text that signals readiness, for servers that open their port earlier."""
 
     @property
     def log(self) -> str:
@@ -92,19 +94,19 @@ class Server:
             self.before.stop()
 
     def die(self) -> None:
-        """End at once and unasked; what the server had written to its files is there."""
+        """Kill the server with SIGKILL and keep its files."""
         assert self.running is not None
         os.killpg(self.running.pid, signal.SIGKILL)
         self.running.wait(self.patience)
         self.running = None
-        # A broker outlives its script by a moment, and `start` would take its port for the next one's.
+        # RabbitMQ briefly outlives its script, and `start` would mistake its port for the new server's.
         until = time.monotonic() + self.patience
         while is_open(self.port) and time.monotonic() < until:
             time.sleep(0.02)
 
 
 def is_open(port: int) -> bool:
-    """Whether somebody listens there."""
+    """Return whether the port accepts connections."""
     try:
         socket.create_connection((ADDRESS, port), 1).close()
     except OSError:
@@ -113,7 +115,7 @@ def is_open(port: int) -> bool:
 
 
 def free_port(address: str = ADDRESS) -> int:
-    """A port that nobody has now, at any address: Caddy listens at all of them."""
+    """Return a port that is free on all addresses, because Caddy binds all of them."""
     while True:
         with socket.socket() as probe:
             probe.bind((address, 0))
@@ -125,12 +127,12 @@ def free_port(address: str = ADDRESS) -> int:
 
 Kind = TypeVar("Kind", bound=Server | PostgresServer)
 Make = Callable[[Path], Kind]
-"""Makes a server, not started yet, in a folder: one of the functions below."""
+"""A factory that sets up a server in a directory without starting it."""
 
 
 @contextmanager
 def thrown_away(make: Make[Kind]) -> Iterator[Kind]:
-    """A server that runs, in a folder that its user may enter; pytest's own is closed to others."""
+    """Yield a running server in a new directory, since its user cannot enter pytest's."""
     with TemporaryDirectory(prefix="gitmesh-server-") as folder:
         Path(folder).chmod(0o755)
         server = make(Path(folder))
@@ -142,14 +144,14 @@ def thrown_away(make: Make[Kind]) -> Iterator[Kind]:
 
 
 class Servers(ExitStack):
-    """The servers that run until this is closed, one of each kind."""
+    """A pool with one server of each kind, stopped when the pool is closed."""
 
     def __init__(self) -> None:
         super().__init__()
         self._running: dict[Make[Any], Any] = {}
 
     def shared(self, make: Make[Kind]) -> Kind:
-        """What `make` makes, started when it is first asked for; each test uses its own identities."""
+        """Return the factory's server, starting it on first use. Tests must use unique identities."""
         if make not in self._running:
             self._running[make] = self.enter_context(thrown_away(make))
         server: Kind = self._running[make]
@@ -170,7 +172,7 @@ _LOUD = (
 
 
 def postgres_in(folder: Path) -> PostgresServer:
-    """A PostgreSQL with every statement in its log; its data lie in `data`."""
+    """Set up a PostgreSQL server that logs every statement."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
     assert binaries is not None
@@ -183,7 +185,6 @@ def postgres_in(folder: Path) -> PostgresServer:
 
 
 def postgres_backend(server: PostgresServer) -> Backend:
-    """How an adapter reaches it."""
     return Backend(server.address, server.port, "postgres", Secret(ADMIN))
 
 
@@ -191,7 +192,7 @@ def postgres_backend(server: PostgresServer) -> Backend:
 
 
 def redis_in(folder: Path) -> Server:
-    """A Redis whose users stand in a file, as the module of the template has it."""
+    """Set up a Redis server with an ACL file, like the template module."""
     program = shutil.which("redis-server")
     require(program, "no Redis server is installed here (Debian: redis-server)")
     digest = hashlib.sha256(ADMIN.encode()).hexdigest()
@@ -206,7 +207,6 @@ def redis_in(folder: Path) -> Server:
 
 
 def redis_backend(server: Server) -> Backend:
-    """How an adapter reaches it."""
     return Backend(ADDRESS, server.port, "default", Secret(ADMIN))
 
 
@@ -214,7 +214,7 @@ def redis_backend(server: Server) -> Backend:
 
 
 def mariadb_in(folder: Path) -> Server:
-    """A MariaDB with everything in its logs, and two administrators of one name, as its image makes them."""
+    """Set up a MariaDB server with full logging and the two root accounts that the image creates."""
     require(
         shutil.which("mariadbd", path=_SBIN), "no MariaDB server is installed here (Debian: mariadb-server)"
     )
@@ -224,7 +224,7 @@ def mariadb_in(folder: Path) -> Server:
     made = subprocess.run(
         ["mariadb-install-db", "--no-defaults", *user, f"--datadir={folder}/data", "--skip-test-db"],
         capture_output=True,
-        env={**os.environ, "TMPDIR": f"{folder}/tmp"},  # two at once are in each other's way
+        env={**os.environ, "TMPDIR": f"{folder}/tmp"},  # concurrent installs need separate directories
     )
     assert made.returncode == 0, made.stderr
     stored = digest(Secret(ADMIN))
@@ -240,14 +240,13 @@ def mariadb_in(folder: Path) -> Server:
         "general-log": 1, "general-log-file": folder / "general", "skip-name-resolve": 1,
         "slow-query-log": 1, "slow-query-log-file": folder / "slow", "long-query-time": 0,
         "innodb-flush-log-at-trx-commit": 2, "performance-schema": 1, "log-bin-trust-function-creators": 1,
-        "tmpdir": folder / "tmp",  # one that starts removes the temporary tables that it finds there
+        "tmpdir": folder / "tmp",  # a starting server deletes temporary tables here
     }  # fmt: skip
     said = (f"--{name}={value}" for name, value in settings.items())
     return Server(("mariadbd", "--no-defaults", *said), folder, "mysql", port)
 
 
 def mariadb_backend(server: Server) -> Backend:
-    """How an adapter reaches it."""
     return Backend(ADDRESS, server.port, "root", Secret(ADMIN))
 
 
@@ -255,10 +254,10 @@ def mariadb_backend(server: Server) -> Backend:
 
 
 def rabbitmq_in(folder: Path) -> Server:
-    """A RabbitMQ of its own name, with its management API; `api` in its folder holds that one's port."""
+    """Set up a uniquely named RabbitMQ node. The file `api` holds the management API port."""
     programs = Path("/usr/lib/rabbitmq/bin")
     require(programs.is_dir(), "no RabbitMQ server is installed here (Debian: rabbitmq-server)")
-    # Erlang looks for its nodes at the machine's own address, and takes ports on all of them.
+    # Erlang looks up nodes at the host's address and binds its ports on all addresses.
     names, distribution = free_port("0.0.0.0"), free_port("0.0.0.0")
     port, api = free_port(), free_port()
     (folder / "api").write_text(str(api))
@@ -283,7 +282,7 @@ def rabbitmq_in(folder: Path) -> Server:
         "RABBITMQ_CONFIG_FILE": folder / "rabbitmq.conf", "RABBITMQ_ENABLED_PLUGINS_FILE": folder / "plugins",
         "RABBITMQ_MNESIA_BASE": folder / "data", "RABBITMQ_LOG_BASE": folder / "logs",
     }  # fmt: skip
-    # Else the server starts it, and leaves it behind.
+    # Otherwise RabbitMQ starts epmd itself and leaves it running.
     epmd = Server(("epmd", "-port", str(names), "-address", ADDRESS), folder, "rabbitmq", names)
     said = {name: str(value) for name, value in environment.items()}
     command = (str(programs / "rabbitmq-server"),)
@@ -291,7 +290,6 @@ def rabbitmq_in(folder: Path) -> Server:
 
 
 def rabbitmq_backend(server: Server) -> Backend:
-    """How an adapter reaches it."""
     api = int((server.folder / "api").read_text())
     return Backend(ADDRESS, api, "mesh", Secret(ADMIN), hosts={HOST: ADDRESS})
 
@@ -314,21 +312,21 @@ _CADDYFILE = """{{
 
 
 def caddy_in(folder: Path) -> Server:
-    """Debian's Caddy."""
+    """Set up Debian's Caddy."""
     program = shutil.which("caddy")
     require(program, "no Caddy is installed here (Debian: caddy)")
     return _caddy(program or "", folder)
 
 
 def newer_caddy_in(folder: Path) -> Server:
-    """One as new as the template's."""
+    """Set up a Caddy as recent as the template's."""
     program = PROJECT / ".venv/forge/bin/caddy"
     require(program.exists(), "no Caddy from conda-forge is here (./dev test gets it)")
     return _caddy(str(program), folder)
 
 
 def _caddy(program: str, folder: Path) -> Server:
-    """A Caddy that starts as the template's does, with certificates of its own making."""
+    """Set up a Caddy that starts like the template's but issues its own certificates."""
     names = ("port", "http", "https", "metrics")
     ports = dict(zip(names, (free_port() for _ in names), strict=True))
     (folder / "Caddyfile").write_text(_CADDYFILE.format(address=ADDRESS, **ports))
@@ -339,5 +337,4 @@ def _caddy(program: str, folder: Path) -> Server:
 
 
 def caddy_backend(server: Server) -> Backend:
-    """How an adapter reaches it."""
     return Backend(ADDRESS, server.port, hosts={"athens.hellas.internal": ADDRESS})

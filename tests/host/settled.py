@@ -1,4 +1,4 @@
-"""A mesh whose nodes have pulled until nothing was new, copied for each test; and what a node's files are."""
+"""A converged mesh that is copied for each test, and helpers to inspect its nodes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.host.fake_adapter import FakeAdapter, FakeServer
 from tests.world import DATABASE, World, git
 
 STATS = "gitea@athens.stats"
-"""What umami on sparta answers gitea on athens."""
+"""The requirement of gitea on athens that umami on sparta satisfies."""
 SITE = "0f0e0d0c-0b0a-4090-8807-060504030201"
 FRESH = "refs/gitmesh/fresh"
 UMAMI = "pins: {database: postgres@sparta}\nvalues: {web.name: stats.example.org}\n"
@@ -38,7 +38,7 @@ GITEA = "uses: [stats]\npins: {database: postgres@sparta}\nvalues: {web.name: gi
 
 @contextmanager
 def settled_mesh(folder: Path) -> Iterator[World]:
-    """`settle`, where nobody listens at the mesh's addresses, whatever else runs on this machine."""
+    """Yield a converged mesh whose database servers are unreachable, whatever runs on this host."""
     with servers_down():
         yield settle(folder)
 
@@ -62,7 +62,7 @@ def _down(*_: object, **__: object) -> None:
 
 
 def settle(folder: Path) -> World:
-    """A mesh where everything is delivered: sparta's confirm and its answer are played."""
+    """Create a fully deployed mesh, simulating sparta's confirms and answers."""
     world = World.begin(folder)
     world.write("assignments/sparta/umami.yaml", UMAMI)
     world.write("assignments/athens/gitea.yaml", GITEA)
@@ -80,7 +80,7 @@ def settle(folder: Path) -> World:
 def answer(
     world: World, fields: Mapping[str, Json], seq: int, by: str = "sparta", epoch: int = 1, **other: str
 ) -> bytes:
-    """Play a node's answers to athens; `other` replaces what the document says of itself."""
+    """Sign, publish and return sparta's answers to athens. `other` overrides header fields."""
     document = Answers(
         other.get("mesh", world.trusted_root().mesh),
         world.now,
@@ -97,7 +97,7 @@ def answer(
 
 
 def copy_of(world: World, folder: Path) -> World:
-    """The same mesh in another folder, owners and modes included."""
+    """Copy the mesh to `folder`, preserving owners and modes."""
     folder.mkdir(exist_ok=True)
     subprocess.run(["cp", "-a", f"{world.folder}/.", str(folder)], check=True)
     copied = World(folder, world.now)
@@ -108,7 +108,7 @@ def copy_of(world: World, folder: Path) -> World:
 
 
 def content(root: Path, *below: str) -> dict[str, tuple[object, ...]]:
-    """Every file and folder below, or the whole machine: what it is and what is in it, but not when."""
+    """Return the type, mode, owner and content of each path under `below` (default: all of `root`)."""
     return {
         str(path.relative_to(root)): _content(path)
         for part in below or ("",)
@@ -123,12 +123,12 @@ def _content(path: Path) -> tuple[object, ...]:
 
 
 def running(root: Path) -> dict[str, tuple[object, ...]]:
-    """What a node runs: its containers' files and its directories."""
+    """Return the file tree of the node's container files, secrets and data directories."""
     return content(root, "var/lib/gitmesh/files", "run/gitmesh/secrets", "var/lib/mesh")
 
 
 def stamps(root: Path) -> dict[str, tuple[int, ...]]:
-    """Of every file and folder, what changes with any write."""
+    """Return each path's inode, timestamps and size, to detect any write."""
     return {
         str(path): (found.st_ino, found.st_mtime_ns, found.st_ctime_ns, found.st_size)
         for path in sorted(root.rglob("*"))
@@ -137,26 +137,26 @@ def stamps(root: Path) -> dict[str, tuple[int, ...]]:
 
 
 def reboot(root: Path) -> None:
-    """Lose what lies on the tmpfs."""
+    """Simulate a reboot by deleting /run."""
     shutil.rmtree(root / "run")
 
 
 def command(world: World, node: str, *more: str) -> Result:
-    """`gitmesh pull` as it is typed, at the world's time."""
+    """Run `gitmesh pull` through the CLI at the world's current time."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.time", lambda: float(world.now))
         return CliRunner().invoke(cli, ["pull", "--root", str(world.root(node)), *more])
 
 
 def flipped(blob: bytes, count: int = 8) -> Iterator[bytes]:
-    """The bytes with one of them changed, at places spread over all of it."""
+    """Yield `count` copies of `blob`, each with one bit flipped, at evenly spaced offsets."""
     for number in range(count):
         place = number * (len(blob) - 1) // (count - 1)
         yield blob[:place] + bytes([blob[place] ^ 1]) + blob[place + 1 :]
 
 
 def files_at(world: World, ref: str, **changed: bytes | None) -> None:
-    """Put a ref back with some files changed; `_json` ends the name, None takes the file away."""
+    """Republish a ref with changed files. In names, `__` is `/` and `_json` is `.json`. None deletes."""
     held: dict[str, bytes] = dict(world.files(ref))
     for key, blob in changed.items():
         name = key.replace("__", "/").replace("_json", ".json")
@@ -168,7 +168,7 @@ def files_at(world: World, ref: str, **changed: bytes | None) -> None:
 
 @contextmanager
 def gone(world: World) -> Iterator[None]:
-    """While origin can't be reached."""
+    """Make origin unreachable within the block."""
     away = world.bare.with_name("away.git")
     world.bare.rename(away)
     try:
@@ -179,7 +179,7 @@ def gone(world: World) -> Iterator[None]:
 
 @contextmanager
 def counting() -> Iterator[list[str]]:
-    """Every durable operation, as `rename /path`."""
+    """Yield a list that collects durable operations, such as `rename /path`."""
     seen: list[str] = []
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(fsops, "fault", partial(_note, seen))
@@ -191,12 +191,11 @@ def _note(seen: list[str], operation: str, path: str) -> None:
 
 
 def report_of(node: str) -> str:
-    """The ref of a node's report."""
     return ref_of("report", node)
 
 
 class Faults:
-    """Stands for `fsops.fault`: at the operation `at` it kills its program, or stops it as Ctrl-C does."""
+    """An `fsops.fault` hook that sends SIGKILL or raises KeyboardInterrupt at operation `at`."""
 
     def __init__(self, at: int, killed: bool) -> None:
         self.left = at

@@ -1,8 +1,7 @@
-"""A consumer that signs in anew many times a second, and counts what it was refused and what got lost.
+"""A consumer that reconnects continuously during a rotation and counts refusals and lost rows.
 
-It runs beside a rotation. Its credential stands in a file, which it reads before each connection, as an
-application does that is started anew; while there is no file, it does not run. Each connection writes one row
-with the next number.
+It reads its credential file before each connection, like a restarted application, and pauses while the file
+is missing. Each connection writes one numbered row.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, Cr
 from gitmesh.trust.secret import Secret
 
 PATIENCE = 120.0
-"""Seconds after which a consumer that gets nowhere is given up."""
+"""How long to wait for the consumer to make progress."""
 
 
 def hand_over(credential: Credential, file: Path) -> None:
-    """Put a credential into the consumer's file, whole at any moment."""
+    """Write the consumer's credential file atomically."""
     staged = file.with_suffix(".new")
     staged.touch(mode=0o600)
     staged.write_text(json.dumps({"user": credential.login, "password": credential.secret.text()}))
@@ -38,12 +37,11 @@ def hand_over(credential: Credential, file: Path) -> None:
 
 @dataclass
 class Steady:
-    """Runs in a `with` statement. `check` and `fields` say what it reaches, as for `authenticate`; `rate` is
-    in connections a second, fewer where the machine can't.
+    """A context manager that runs the consumer in a thread.
 
-    `refused` are the logins that were refused, in the server's words; `unreached` counts connections that
-    nobody took or that broke, which is no refusal: a server may be started anew. `written` are the numbers
-    of the rows that the server took.
+    `check` and `fields` identify the resource, as for `authenticate`. `rate` is the maximum number of
+    connections per second. `refused` collects the server's login errors. `unreached` counts failed or broken
+    connections separately, because a server may restart. `written` holds the acknowledged rows.
     """
 
     check: str
@@ -54,7 +52,7 @@ class Steady:
     unreached: int = 0
     written: set[int] = field(default_factory=set)
     by: dict[str, int] = field(default_factory=dict)
-    """how often each login was used"""
+    """The number of successful connections per login."""
     _over: Event = field(default_factory=Event)
     _thread: Thread | None = None
 
@@ -73,15 +71,15 @@ class Steady:
         self._thread.join()
 
     def goes_on(self, times: int = 3) -> None:
-        """Return when it has written so many more rows."""
+        """Wait until the consumer has written `times` more rows."""
         self._wait(lambda: len(self.written), times)
 
     def moves_to(self, login: str) -> None:
-        """Return when it has signed in with `login`, which it was handed: it uses the one before no more."""
+        """Wait until the consumer has switched to `login`."""
         self._wait(lambda: self.by.get(login, 0), 1)
 
     def lost(self) -> set[int]:
-        """The rows that the server took and does not have."""
+        """Return the acknowledged rows that the server no longer has."""
         with self._opened() as rows:
             return self.written - rows.all()
 
@@ -101,8 +99,10 @@ class Steady:
         return said["user"], Secret(said["password"])
 
     def _runs_with(self, login: str, secret: Secret) -> bool:
-        """Whether the application still has this credential: started anew meanwhile, the process that signed
-        in with it has ended, however long this machine let it wait."""
+        """Return whether this credential is still current.
+
+        If not, a real application would have been restarted, so a delayed attempt does not count as refused.
+        """
         try:
             return self._credential() == (login, secret)
         except FileNotFoundError:
@@ -130,25 +130,25 @@ class Steady:
                 self.by[login] = self.by.get(login, 0) + 1
 
 
-# --- a row for each kind of server ---------------------------------------------------------------------
+# --- row storage for each kind of server ---------------------------------------------------------------
 
 
 class Rows(Protocol):
-    """Where the consumer's rows are, over one connection."""
+    """Access to the consumer's rows over one connection."""
 
     def make(self) -> None:
-        """See that there is such a place."""
+        """Create the storage if it is missing."""
 
     def add(self, number: int) -> None:
-        """Write a row, and have the server say that it is written."""
+        """Write a row and wait for the server's acknowledgement."""
 
     def all(self) -> set[int]:
-        """The rows that are there."""
+        """Return all stored rows."""
 
 
 @contextmanager
 def opened(check: str, fields: Mapping[str, str], login: str, secret: Secret) -> Iterator[Rows]:
-    """The rows over a new connection. Raises what signing in raises."""
+    """Open a new connection and yield its rows. Login errors propagate."""
     at = fields["host"], int(fields["port"])
     match check:
         case "postgres":
@@ -187,7 +187,7 @@ class Members:
     key: str
 
     def make(self) -> None:
-        """Nothing: the first member makes the set."""
+        """Do nothing, because Redis creates the set with its first member."""
 
     def add(self, number: int) -> None:
         self.session.run("SADD", self.key, number)
@@ -208,5 +208,5 @@ class Queue:
         self.channel.basic_publish_confirm(amqp.Message(str(number), delivery_mode=2), routing_key="steady")
 
     def all(self) -> set[int]:
-        """None is acknowledged, so that they all go back to the queue."""
+        """Return all messages without acknowledging them, so that they are requeued."""
         return {int(each.body) for each in iter(lambda: self.channel.basic_get("steady"), None)}

@@ -1,4 +1,4 @@
-"""One table of what every adapter must do, run against the real servers and the fake one."""
+"""Conformance tests for every adapter, run against real servers and the fake one."""
 
 from __future__ import annotations
 
@@ -65,11 +65,11 @@ EXCEPTIONS: Mapping[str, Mapping[str, str]] = {
         "the_backend_itself_tells_who_may_sign_in": _NOT_LISTED,
     },
 }
-"""By adapter, the rows of the table that can't hold for it, and why."""
+"""The tests that do not apply to each adapter, with the reason."""
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Every row with every adapter, but for the exceptions."""
+    """Parametrise each test with every adapter, except as listed in `EXCEPTIONS`."""
     if "bench" not in metafunc.fixturenames:
         return
     row = metafunc.function.__name__.removeprefix("test_")
@@ -81,7 +81,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture
 def silent_port() -> Iterator[int]:
-    """A port where connections are taken and nothing is ever said."""
+    """Yield a port that accepts connections but never responds."""
     with socket.socket() as listening:
         listening.bind(("127.0.0.1", 0))
         listening.listen()
@@ -296,7 +296,7 @@ def test_no_login_reaches_what_is_not_its_own(bench: Bench, apart: str) -> None:
 
 
 def _two(bench: Bench, apart: str) -> tuple[Consumer, Consumer]:
-    """Two consumers, or two requirements of one, both served."""
+    """Provision and return two consumers, or two requirements of one consumer."""
     one = bench.consumer()
     other = bench.consumer() if apart == "consumers" else bench.consumer(f"{one.as_}_q")
     for each in (one, other):
@@ -349,10 +349,10 @@ def test_the_administrators_own_secret_is_changed_once(bench: Bench) -> None:
     app, new = bench.consumer(), Secret("GMCANARY new 'admin'")
     bench.adapter.apply(bench.backend, new)
     try:
-        bench.adapter.apply(bench.backend, new)  # a kill came before the new value was recorded
+        bench.adapter.apply(bench.backend, new)  # as if killed before the new value was recorded
         with pytest.raises(RejectedError):
             bench.adapter.ensure(bench.backend, app, credential(app))
-        if not isinstance(bench.adapter, Exec):  # which has no inventory
+        if not isinstance(bench.adapter, Exec):  # exec has no inventory
             with pytest.raises(SignInError):
                 bench.adapter.inventory(bench.backend)
         bench.adapter.ensure(replace(bench.backend, admin=new), app, credential(app))
@@ -363,7 +363,7 @@ def test_the_administrators_own_secret_is_changed_once(bench: Bench) -> None:
         bench.adapter.apply(replace(bench.backend, admin=new), bench.backend.admin)
 
 
-# --- the reader's side ---------------------------------------------------------------------------------
+# --- login checks on the consumer's node ---------------------------------------------------------------
 
 
 def test_a_check_of_a_later_version_is_named() -> None:

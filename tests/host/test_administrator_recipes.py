@@ -1,6 +1,6 @@
-"""The manual's blocks for a restored Redis and MariaDB whose administrator has an older password, as written.
+"""Run the documented recipes that reset the administrator of a restored Redis or MariaDB.
 
-The servers are real. What systemd and podman would do with them is played, with the template's names.
+The servers are real. systemd and podman are simulated, using the template's names.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ ASKING = """\
 systemctl() { echo systemctl "$@"; read -r; }
 gitmesh() { echo gitmesh "$@"; read -r; }
 """
-"""Commands that the test carries out, while the shell waits."""
+"""Shell functions that pass a command to the test and wait until it has been handled."""
 PODMAN = """\
 podman() {{
   case "$*" in
@@ -54,7 +54,7 @@ podman() {{
 
 
 def follow(module: str, server: Server, data: Path, start: Callable[[], None], podman: str = "") -> None:
-    """Type the block for that module, whose directory is `data`, up to its pull."""
+    """Run the module's recipe on the directory `data`, up to the final pull."""
     unit = f"hellas.{module}.{module}"
     (block,) = (each for each in recipes()["Restore a database"] if unit in each)
     script = ASKING + podman + block.replace(f"/var/lib/mesh/{module}/data", str(data))
@@ -70,7 +70,7 @@ def follow(module: str, server: Server, data: Path, start: Callable[[], None], p
 
 
 def recovers(adapter: Adapter, older: Backend, recipe: Callable[[], None]) -> None:
-    """Today's password is refused before the recipe. Then it alone counts, and finds a consumer's data."""
+    """Assert that the recipe replaces the old password with the current one and keeps consumer data."""
     app, today = consumer(), replace(older, admin=Secret(TODAY))
     adapter.ensure(older, app, credential(app))
     with pytest.raises(RejectedError):
@@ -83,7 +83,7 @@ def recovers(adapter: Adapter, older: Backend, recipe: Callable[[], None]) -> No
 
 
 def given(root: Path, name: str) -> Path:
-    """The folder that is a container's /run/secrets, with today's password under that name."""
+    """Write the current password to the file `name` and return the simulated /run/secrets."""
     folder = root / "run/gitmesh/secrets/server@sparta"
     folder.mkdir(parents=True)
     (folder / name).write_text(TODAY)
@@ -105,7 +105,7 @@ def test_a_restored_redis_gets_the_administrator_of_today(tmp_path: Path) -> Non
             session.run("ACL", "SETUSER", "mine")
             session.run("ACL", "SAVE")
         server.stop()
-        start()  # the job leaves users that are there
+        start()  # the job keeps existing users
         recovers(Redis(), redis_backend(server), lambda: follow("redis", server, server.folder, start))
         assert "user mine" in (server.folder / "users.acl.before").read_text()
 

@@ -32,7 +32,7 @@ INSERT INTO repository (name) VALUES ('hellas');
 
 
 def program(name: str, *arguments: str, given: str = "") -> None:
-    """One of PostgreSQL's programs, as the server's user."""
+    """Run a PostgreSQL program as the server's user."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
     user = () if os.geteuid() else ("setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups")
@@ -44,7 +44,7 @@ def program(name: str, *arguments: str, given: str = "") -> None:
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A folder of the server's user; pytest's own is closed to others."""
+    """Yield a directory owned by the server's user, who cannot enter pytest's."""
     made = Path(tempfile.mkdtemp(prefix="gitmesh-adopted-"))
     if not os.geteuid():
         shutil.chown(made, "postgres")
@@ -72,7 +72,7 @@ def test_the_database_of_a_superuser_gets_an_owner_who_is_none(folder: Path, sup
         with pytest.raises(AssertionError, match='"other" does not exist'):
             program("psql", *reached[:3], "gitea", given=script.replace("DATABASE gitea", "DATABASE other"))
         program("psql", *reached[:3], "gitea", given=script)
-        if superuser == "postgres":  # as it is now, with a password of its own
+        if superuser == "postgres":  # the role now exists; give it a different password
             given = f"ALTER ROLE postgres PASSWORD 'its own';\n{password_alone}"
             program("psql", *reached, "--username=postgres", given=given)
     (folder / "data/pg_hba.conf").write_text("host all all 127.0.0.0/8 scram-sha-256\n")

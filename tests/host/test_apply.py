@@ -1,4 +1,4 @@
-"""Apply converges from any state, touches nothing that is right, and removes only what it made."""
+"""Apply converges from any state, skips correct files and removes only files that it created."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ def test_row_38_killed_anywhere_the_next_apply_ends_where_it_should(tmp_path: Pa
             os._exit(0)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 77
         if number % 2:
-            # What a killed run wrote for an assignment that then leaves is known, and removed.
+            # Files written by a killed run are tracked, so they are removed with their assignment.
             node.apply(fewer)
             assert not [path for path in node.tree() if "store@athens/" in path]
         node.apply()
@@ -153,7 +153,7 @@ def test_row_39_a_full_disk_at_any_operation_ends_well_once_there_is_space(tmp_p
     whole.root.close()
 
 
-# --- what is restarted ---------------------------------------------------------------------------------
+# --- restarts ------------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("D6")
@@ -333,7 +333,7 @@ def test_row_36_a_placement_out_of_the_root_fails(node: Node, location: str) -> 
 
 
 class WritingRuntime(FakeRuntime):
-    """Writes a unit for each container, in the words of its release; some images can't be had."""
+    """A runtime whose unit text depends on `release`. Images of `lacking` containers fail to fetch."""
 
     release = "1"
     lacking: frozenset[str] = frozenset()
@@ -398,11 +398,11 @@ def test_row_69_one_of_forty_that_cannot_be_applied_is_named_and_tried_again_alo
     assert node.runtime.take() == ["start c7"]
 
 
-# --- the machine has another name ------------------------------------------------------------------------
+# --- node rename ---------------------------------------------------------------------------------------
 
 
 class Units(FakeRuntime):
-    """Has a unit for each container, whose name does not tell the node's, as podman's units have."""
+    """A runtime whose unit names omit the node name, as podman's do."""
 
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
         module = filled.id.partition("@")[0]
@@ -419,7 +419,7 @@ class Units(FakeRuntime):
 
 
 def on_corinth(declaration: Declaration) -> Declaration:
-    """What a mesh says of the same machine once it calls it so."""
+    """Return the declaration after renaming athens to corinth."""
     text = json.dumps(encode(declaration)).replace("@athens", "@corinth")
     return replace(decode(Declaration, json.loads(text)), node="corinth")
 

@@ -1,4 +1,4 @@
-"""What an apply leaves alone: data, and whatever gitmesh did not make (E5, G8, G12)."""
+"""Apply preserves data and files that gitmesh did not create (E5, G8, G12)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What somebody changed on the machine is found, reported and repaired (E3)."""
+"""Apply detects, reports and repairs manual changes (E3)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_a_file_that_was_changed_is_found_reported_and_repaired(
     outcome = node.apply()["app@athens"]
     assert outcome.drifted == (node.shown(name), "container web") and outcome.result == "applied"
     assert node.tree() == before
-    # A container sees a replaced file once it is made anew.
+    # A container sees a replaced file only after it is recreated.
     assert node.runtime.take() == ["stop web", "start web"]
     assert node.apply()["app@athens"].drifted == ()
 

@@ -1,4 +1,4 @@
-"""A boot takes the secrets from memory; `gitmesh boot` puts them back without a network."""
+"""`gitmesh boot` restores the in-memory secrets after a reboot, without a network."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ MEMORY = "run/gitmesh/secrets"
 
 @pytest.fixture
 def world(settled: World, tmp_path: Path) -> World:
-    """After a boot without a network."""
+    """Return a converged mesh whose origin is unreachable."""
     world = copy_of(settled, tmp_path / "world")
     shutil.rmtree(world.bare)
     return world
 
 
 def secrets(root: Path) -> dict[str, tuple[int, int, bytes]]:
-    """What lies in memory, with its mode and owner."""
+    """Return the mode, owner and content of each secret file."""
     found = {}
     for path in (root / MEMORY).rglob("*"):
         if path.is_file():

@@ -1,4 +1,4 @@
-"""Data that comes along to another provider: its consumer rests, and the command that is shown brings it."""
+"""Moving a database between providers: the consumer stops and the printed command copies the data."""
 
 from __future__ import annotations
 
@@ -133,15 +133,14 @@ def test_of_a_move_that_was_taken_back_both_places_are_named() -> None:
 
 _SSH = '#!/bin/sh\ncase $1 in root@*) shift; exec sh -c "$*" ;; esac\n'
 _PODMAN = '#!/bin/sh\n. "$CONTAINERS/$3"\nshift 3\nexec "$@"\n'
-"""What a program of this machine needs to be in the place of the one in a container stands in a file."""
+"""A fake `podman exec` that sources the container's environment file and runs the program locally."""
 _DOCKER = '#!/bin/sh\necho "$1 $2" >>"$CONTAINERS/asked"\n[ "$1" != exec ] || exec podman - "$@"\n'
 _MARIADB = '#!/bin/sh\nexec /usr/bin/"${0##*/}" --no-defaults --socket="$SOCKET" "$@"\n'
 _GITMESH = f'#!/bin/sh\nPYTHONPATH={PROJECT} exec {sys.executable} -m tests.host.played_node "$@"\n'
 
 
 def played(folder: Path, specs: Mapping[str, AssignmentSpec]) -> dict[str, str]:
-    """The environment of a shell in which ssh, the engines and the node delphi, with its part of `specs`,
-    are played in `folder`."""
+    """Simulate ssh, the container engines and the node delphi in `folder`; return the environment."""
     (folder / "var/lib/gitmesh").mkdir(parents=True, exist_ok=True)
     its_own = {id_: each for id_, each in specs.items() if id_.endswith("@delphi")}
     declaration = replace(DECLARATION, name="hellas", node="delphi", assignments=its_own)
@@ -192,7 +191,7 @@ def without_progress(stderr: str) -> str:
 
 @dataclass(frozen=True)
 class Two:
-    """An `old` server and a `new` one, at both of which `who` has a database; `server` runs the new one."""
+    """An old and a new server that both have the consumer's database. `server` runs the new one."""
 
     specs: Mapping[str, AssignmentSpec]
     old: Backend
@@ -202,14 +201,14 @@ class Two:
     environment: Mapping[str, str]
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
-        """Both containers have one name, on two machines; here they are on one."""
+        """Run a shell command, suffixing container names with their node because both share this host."""
         command = re.sub(r'(ssh root@(\w+) "podman exec --interactive \S+)', r"\1.\2", command)
         return subprocess.run(
             ["bash", "-c", command], cwd=self.folder, env=self.environment, capture_output=True, text=True
         )
 
     def copy(self) -> subprocess.CompletedProcess[str]:
-        """The command of a first move."""
+        """Run the copy command for a first move."""
         return self.run(copy_commands("hellas", self.specs, APP, self.specs[APP].moving)["database"])
 
 
@@ -256,7 +255,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         specs, old, new = two.specs, two.old, two.new
         ask(old, given.login, given.secret, "CREATE TABLE kept (n int)")
         ask(old, given.login, given.secret, "INSERT INTO kept VALUES (7)")
-        # The new server is one that it was at before.
+        # The consumer has used the new server before.
         ask(new, given.login, given.secret, "CREATE TABLE kept (n int PRIMARY KEY)")
         ask(
             new,
@@ -290,7 +289,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
 
         assert sorted(has(new)) == ["7", "8"]
         ask(new, given.login, given.secret, "ALTER TABLE kept ADD COLUMN m int")
-        # What was there before stays, and all of it where nothing comes.
+        # The previous database is saved, and a failed copy changes nothing.
         assert kept_aside(two.server, new, who.as_) == 1
         adapter.purge(old, who)
         done = two.run(command)
@@ -301,7 +300,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
 
 
 def as_administrator(backend: Backend, *statements: str) -> Any:
-    """The answer to the last."""
+    """Run the statements as administrator and return the last result."""
     assert backend.address and backend.port and backend.admin and backend.login
     at = (backend.address, backend.port, backend.login, backend.admin)
     with MariadbSession(*at) if backend.login == "root" else PostgresSession(*at, "postgres") as session:
@@ -337,7 +336,7 @@ def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
         as_administrator(two.old, "CREATE DATABASE elsewhere", "CREATE TABLE elsewhere.t (n int)", far)
         fails()  # the load
         ask("DROP VIEW far")
-        # Whatever runs the load is killed in the middle of it.
+        # Kill the parent process in the middle of the load.
         cut = f'case "$*" in *{who.as_}) sed /large/Q | real "$@"; kill -9 $PPID; exit ;; esac\n'
         real = _MARIADB.replace('exec /usr/bin/"${0##*/}"', "real() { /usr/bin/mariadb").rstrip() + "; }\n"
         (two.folder / "mariadb").write_text(f'{real}{cut}real "$@"\n')
@@ -408,7 +407,7 @@ _NAMING_THEIR_DATABASE = (
     "CREATE TRIGGER earlier BEFORE INSERT ON counted FOR EACH ROW SET NEW.m = 7",
     "ALTER DATABASE old COLLATE utf8mb4_unicode_ci",
 )
-"""What MariaDB's dump writes with the database's name in it."""
+"""Statements whose MariaDB dump contains the database name."""
 _COMMENT_AND_OWNERS = (
     "SELECT DISTINCT obj_description('kept'::regclass), pg_get_userbyid(extowner)::text FROM pg_extension"
 )
@@ -417,7 +416,7 @@ _COMMENT_AND_OWNERS = (
 @pytest.mark.real
 @pytest.mark.parametrize("kind", SERVERS)
 def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
-    """It had another name and another owner there, who is gone afterwards."""
+    """The source has a different name and owner, and that owner is dropped afterwards."""
     adapter, make, backend_of, inside, ask = SERVERS[kind]
     who = replace(consumer(), asks={"extensions": ["cube", "earthdistance", "uuid-ossp"]})
     before = replace(who, to="old@athens.database", as_="old")
@@ -469,7 +468,7 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
 
 
 def kept_aside(server: Any, backend: Backend, as_: str) -> int:
-    """How many copies a server has of what a database was before another took its place."""
+    """Return how many replaced versions of the database the server has saved."""
     if isinstance(backend.login, str) and backend.login == "root":
         files = Path(server.folder).glob(f"**/{as_}_until_*/dump.*")
         return sum("since_dropped" in each.read_text() for each in files)

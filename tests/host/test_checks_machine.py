@@ -1,4 +1,4 @@
-"""What doctor makes of a machine's own answers: those of systemd 252 and podman 4.3, as they were given."""
+"""Doctor's machine checks, against output recorded from systemd 252 and podman 4.3."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NO_TIMER = "LastTriggerUSec=\nLoadState=not-found\nActiveState=inactive\nUnitFil
 
 
 class Machine:
-    """Athens, on a machine whose programs answer as they are told to."""
+    """The node athens, with fake system programs."""
 
     def __init__(self, world: World, programs: Path) -> None:
         self.patient = DoctorContext(world.root("athens"), world.now)
@@ -35,20 +35,20 @@ class Machine:
         self.systemd()
 
     def says(self, program: str, *answers: str, code: int = 0) -> None:
-        """A program that answers the same to everything; systemctl's answers are by its question."""
+        """Install a fake program with fixed output and exit code."""
         path = self.programs / program
         path.write_text(f"#!/bin/sh\ncat <<'END'\n{''.join(answers)}\nEND\nexit {code}\n")
         path.chmod(0o755)
 
     def systemd(self, timer: str = TIMER_SAID, service: str = SERVICE_SAID, failed: str = "") -> None:
-        """What systemctl says of the timer, of the service, and of units that failed."""
+        """Set systemctl's output for the timer, the service and the list of failed units."""
         answers = {f"show\\ {TIMER}*": timer, f"show\\ {SERVICE}*": service, "list-units*": failed}
         cases = "".join(f"{key}) cat <<'END'\n{text}\nEND\n;;\n" for key, text in answers.items())
         (self.programs / "systemctl").write_text(f'#!/bin/sh\ncase "$*" in\n{cases}esac\n')
         (self.programs / "systemctl").chmod(0o755)
 
     def found(self, *subjects: str) -> dict[str, tuple[str, str, str]]:
-        """What is not well, by subject: the verdict, the message and the command."""
+        """Return the verdict, message and fix command of each problem, by subject."""
         return {
             each.subject: (str(each.verdict), each.message, each.command)
             for each in examine(self.patient, {name: CHECKS[name] for name in subjects or CHECKS})

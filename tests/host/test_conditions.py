@@ -1,4 +1,4 @@
-"""How a node comes by its conditions: knocks, the journal, the clock, and what it keeps to itself."""
+"""How a node derives conditions from port probes, the journal and the clock, and redacts them."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ def test_a_server_does_not_see_that_it_was_asked() -> None:
                 seen += 1
             except BlockingIOError:
                 pass
-        # A machine that stalls for a fifth of a second lets one through.
+        # If the host stalls for 0.2 seconds, the server sees that probe.
         assert seen < 5
 
 
-# --- since when ----------------------------------------------------------------------------------------
+# --- start times ---------------------------------------------------------------------------------------
 
 DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "does not answer any more")
 
@@ -80,7 +80,7 @@ def test_three_hundred_nodes_that_began_together_push_five_a_minute() -> None:
     first = {node: next_heartbeat(node, nodes, began) for node in nodes}
     assert all(began < each <= began + REPORT_EVERY for each in first.values())
     assert set(Counter(each // 60 for each in first.values()).values()) == {5}
-    # Each pulls at a second of its own in that minute.
+    # Each node pulls at a different second of that minute.
     assert all(next_heartbeat(node, nodes, at + 49) == at + REPORT_EVERY for node, at in first.items())
 
 
@@ -90,7 +90,7 @@ APP = "app@athens"
 
 
 def told(found, errors, paused=()):
-    """The conditions and the list `failed` of a first pull that finds these."""
+    """Return the conditions and the `failed` list that a first pull reports for these findings."""
     found = list(with_errors(DECLARATION, found, errors, paused))
     conditions = with_start_times((each.condition for each in found), [], 1000)
     return [(each.subject, each.reason, each.severity) for each in conditions], to_format1.failed(
@@ -169,7 +169,7 @@ def test_what_the_guard_of_a_start_refuses_is_missing_data(said: str) -> None:
     assert ended(refused, "a.service").reason is Reason.DATA_MISSING
 
 
-# --- what a report keeps to itself ---------------------------------------------------------------------
+# --- redaction -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("C10")
@@ -218,7 +218,7 @@ def test_what_was_put_back_keeps_the_lines_that_it_ended_with() -> None:
 
 
 def test_a_folder_on_a_real_node_keeps_off_that_nodes_servers(tmp_path, monkeypatch) -> None:
-    """They are at its own addresses, and those that are `local` at 127.0.0.1."""
+    """The real node's servers listen on its own addresses, or on 127.0.0.1 if `local`."""
     addresses = ("10.7.0.12", "127.0.0.1", "localhost", "0.0.0.0", "::1", "127.0.0.12")
     monkeypatch.setattr(isolation, "is_local_address", lambda _: True)
     monkeypatch.setattr(isolation, "REAL_NODE", tmp_path / "keys")

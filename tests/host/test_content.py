@@ -1,4 +1,4 @@
-"""Nothing is started on a directory whose content is gone, and what is found there is left as it is (G8)."""
+"""No service starts on a directory whose data is missing, and the directory is not modified (G8)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NEWER = replace(DECLARATION, gitmesh="0.2.0")
 
 
 class Running(Looked):
-    """Its containers run on the folders that lie at the locations `on`."""
+    """A runtime whose containers are using the directories listed in `on`."""
 
     on: frozenset[str] = frozenset()
 
@@ -40,7 +40,7 @@ class Running(Looked):
 
 
 class Machine(Settling):
-    """A node that settled once on a directory with content."""
+    """A fake node with helpers for the app's data directory."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -52,7 +52,7 @@ class Machine(Settling):
         return self.path / DATA
 
     def pull(self, declaration: Declaration = NEWER) -> str:
-        """Settle; why nothing is started on the directory, or nothing."""
+        """Apply the declaration and return the app's first failure, or an empty string."""
         self.now += 60
         done = self.settle(1, declaration, self.now)
         (app,) = (each for each in done.outcomes if each.assignment == APP)
@@ -60,7 +60,7 @@ class Machine(Settling):
         return next(iter(app.failed.values()), "")
 
     def fresh(self, begun: int) -> Declaration:
-        """As a commit that says that the directory begins anew has it declared."""
+        """Return the declaration after a commit marks the directory as fresh."""
         directories = DECLARATION.assignments[APP].directories
         anew = {"data": replace(directories["data"], begun=begun)}
         return with_assignment(NEWER, APP, directories=anew)
@@ -68,7 +68,7 @@ class Machine(Settling):
 
 @pytest.fixture
 def machine(machine: Machine) -> Machine:
-    """Here it has settled on a directory with content."""
+    """Return the node after it has run with data and marked the directory."""
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
@@ -215,7 +215,7 @@ def test_a_mesh_in_older_formats_begins_anew_by_a_command_on_the_machine(machine
 
 @pytest.mark.rule("G8", "E5")
 def test_what_an_earlier_release_made_is_marked_where_it_has_content(machine: Machine) -> None:
-    """`machine` as it was before it knew of markers."""
+    """Simulate a node from before markers existed."""
     shutil.rmtree(machine.path / "var/lib/gitmesh/content")
     (machine.data / MARKER).unlink()
     assert machine.pull() == "" and marker_in(machine.root, DATA) == MINE
@@ -227,7 +227,7 @@ def test_what_an_earlier_release_made_is_marked_where_it_has_content(machine: Ma
 
 @pytest.mark.rule("G8")
 def test_what_was_said_to_be_here_and_is_not_is_waited_for(machine: Machine) -> None:
-    """A copy from another node that failed, and a commit that says that it is here."""
+    """The copy from another node failed, but a commit marks the data as moved."""
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin("delphi", "/srv/app"))
     moving = with_assignment(NEWER, APP, directories={"data": place})
     assert "rsync" in machine.pull(moving)
@@ -244,7 +244,7 @@ def test_what_was_said_to_be_here_and_is_not_is_waited_for(machine: Machine) -> 
 
 @pytest.mark.rule("G8")
 def test_data_that_comes_back_takes_the_place_of_the_copy_that_stayed(machine: Machine) -> None:
-    """As after a move there and back, where the first place was never emptied."""
+    """The data moved away and back, and the original location was never emptied."""
     here = DECLARATION.assignments[APP].directories["data"]
 
     def back(node: str) -> str:
@@ -268,7 +268,7 @@ def test_data_that_comes_back_takes_the_place_of_the_copy_that_stayed(machine: M
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("marked", [True, False])
 def test_the_copy_that_is_shown_mixes_nothing_and_loses_nothing(machine: Machine, marked: bool) -> None:
-    """`precious` stands for what was deleted since, and for the `-wal` of a database that was cut off."""
+    """`precious` represents a file deleted since, or the `-wal` file of an interrupted database."""
     require(shutil.which("rsync"), "no rsync is installed here (Debian: rsync)")
     here = DECLARATION.assignments[APP].directories["data"]
     moving = replace(here, moving=DataOrigin("delphi", "/srv/app"))
@@ -322,7 +322,7 @@ def test_what_was_purged_is_missed_by_nobody(machine: Machine) -> None:
 @pytest.mark.parametrize("settled", ["never", "with its data", "and waited for it"])
 def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Machine, settled: str) -> None:
     def called(name: str) -> str:
-        """Settle on the module by another name, whose data nobody has said to be there; why it waits."""
+        """Apply the module under `name` without confirming the move, and return its failure."""
         place = DirectorySpec(f"/srv/{name}", "1000:1000", "0750", moving=DataOrigin("athens", f"/{DATA}"))
         declared = with_container(NEWER, APP, "web", mounts={"/data": MountSpec(f"/srv/{name}")})
         declared = with_assignment(declared, APP, directories={"data": place})
@@ -349,7 +349,7 @@ def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Mac
 
 
 def may_start_says(machine: Machine, quiet: str = "30 seconds ago") -> str:
-    """What systemd is told before a start, where what was written before `quiet` counts as finished."""
+    """Run the start guard and return its output. Writes older than `quiet` count as finished."""
     script = may_start.TEXT.replace("30 seconds ago", quiet)
     command = ["sh", "-c", script, "sh", str(machine.data), str(machine.path / KEPT)]
     done = subprocess.run(command, capture_output=True, text=True)
@@ -368,7 +368,7 @@ def test_systemd_is_asked_for_time_before_a_restored_directory_is_walked(
         monkeypatch.setenv("NOTIFY_SOCKET", f"@{systemd.getsockname()[1:].decode()}")
         backup = machine.data.rename(machine.path / "backup")
         assert "not there" in may_start_says(machine)
-        time.sleep(0.02)  # the times of files are coarse
+        time.sleep(0.02)  # file timestamps are coarse
         shutil.copytree(backup, machine.data)
         assert "being restored" in may_start_says(machine)
         assert systemd.recv(100).startswith(b"EXTEND_TIMEOUT_USEC=")
@@ -378,7 +378,7 @@ def test_systemd_is_asked_for_time_before_a_restored_directory_is_walked(
 def test_nothing_starts_while_a_backup_is_copied_in(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """rsync brings the marker first."""
+    """rsync copies the marker first."""
     monkeypatch.setattr(machine.runtime, "starts_containers", True)
     backup = machine.data.rename(machine.path / "backup")
     assert "not there" in may_start_says(machine)
@@ -386,7 +386,7 @@ def test_nothing_starts_while_a_backup_is_copied_in(
     assert may_start_says(machine) == "", "a disk that is back is whole"
     machine.data.rename(backup)
     assert "missing since" in machine.pull()
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     shutil.copytree(backup, machine.data)
     machine.now = int(time.time()) - 60
     assert "being restored" in may_start_says(machine)
@@ -404,7 +404,7 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
     backup = machine.data.rename(machine.path / "backup")
     machine.data.mkdir()
     assert "empty" in machine.pull()
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     shutil.copy2(backup / MARKER, machine.data)
     time.sleep(0.02)
     (machine.data / "precious").write_text("da")
@@ -432,12 +432,12 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("marker_done", [False, True])
 def test_nothing_starts_on_a_restore_that_lacks_times_and_modes(machine: Machine, marker_done: bool) -> None:
-    """restic makes every file for root alone, fills them in any order, and gives times and modes last."""
+    """restic creates root-only files, fills them in any order, and sets times and modes last."""
     require(os.geteuid() == 0 or not marker_done, "needs root")
     backup = machine.data.rename(machine.path / "backup")
     machine.data.mkdir()
     assert "empty" in machine.pull()
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     for name, content in (("precious", bytes(4)), (MARKER, (backup / MARKER).read_bytes())):
         (machine.data / name).touch(0o600)
         (machine.data / name).write_bytes(content)

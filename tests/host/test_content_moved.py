@@ -1,4 +1,4 @@
-"""A directory whose data a person was to bring, and did not, or not to the right place (G8)."""
+"""Directory moves whose data is missing, incomplete or in the wrong place (G8)."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def upgrading(to: str = "/srv/app") -> Declaration:
 
 
 def old_one_starts(machine: Machine) -> bool:
-    """What systemd finds at a boot, or after a crash."""
+    """Return whether the start guard lets the old version start after a boot or crash."""
     kept = machine.path / folder_of(MINE.as_, MINE.directory)
     asked = ["sh", "-c", may_start.TEXT, "-", str(machine.data), str(kept)]
     return subprocess.run(asked, capture_output=True).returncode == 0
@@ -254,7 +254,7 @@ def test_nobody_is_told_to_copy_into_what_is_anothers(machine: Machine) -> None:
 
 
 def comes_back(machine: Machine, *, lost: bool = False) -> None:
-    """It worked here, moved away, and is to come back from delphi."""
+    """Leave a stale copy on the node and declare a move back from delphi."""
     assert machine.pull() == ""
     (machine.data / "precious").write_text("old")
     assert machine.pull() == ""
@@ -339,7 +339,7 @@ def test_the_word_that_this_is_it_counts_for_one_wait(machine: Machine) -> None:
 def test_a_copy_that_broke_off_can_be_run_again(machine: Machine) -> None:
     (copy,) = (each[0] for each in GUARDED.finditer(machine.pull(came(1))))
     machine.data.mkdir(parents=True, exist_ok=True)
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     (machine.data / MARKER).write_bytes(marker_blob(MINE))
     os.utime(machine.data / MARKER, (0, 0))
     time.sleep(0.02)
@@ -348,14 +348,14 @@ def test_a_copy_that_broke_off_can_be_run_again(machine: Machine) -> None:
     assert "interrupted" in says and copy in says
 
 
-# --- from one disk of the machine to another -----------------------------------------------------------
+# --- moves between local disks -------------------------------------------------------------------------
 
 Mount = Callable[[str, str], None]
 
 
 @pytest.fixture
 def mount(machine: Machine) -> Iterator[Mount]:
-    """Gives a place of the machine a disk of that size, or with `bind` mounts it on itself."""
+    """Yield a function that mounts a tmpfs of a given size, or bind-mounts a path on itself."""
     require(os.geteuid() == 0 and shutil.which("rsync"), "needs root and rsync")
     mounted = []
 
@@ -373,13 +373,13 @@ def mount(machine: Machine) -> Iterator[Mount]:
 
 
 def placed(to: str, *, said: bool = False) -> Declaration:
-    """`said`: a commit has said `moved`."""
+    """Return a declaration that moves the directory to `to`. `said` confirms the move."""
     place = DirectorySpec(to, "1000:1000", "0750", moving=None if said else DataOrigin("athens", f"/{DATA}"))
     return with_assignment(NEWER, APP, directories={"data": place})
 
 
 def with_files(machine: Machine) -> dict[str, bytes]:
-    """Let it run on a directory of 400 kB; returns that."""
+    """Run the app with 400 kB of data and return the files by name."""
     files = {name: os.urandom(100_000) for name in "abcd"}
     assert machine.pull() == ""
     for name, content in files.items():
@@ -393,14 +393,14 @@ def files_in(folder: Path) -> dict[str, bytes]:
 
 
 def ends_well(says: str) -> bool:
-    """Run its first command."""
+    """Run the first command in the message and return whether it succeeded."""
     command = next(GUARDED.finditer(says))["command"]
     return not subprocess.run(["sh", "-c", command], capture_output=True).returncode
 
 
 @pytest.mark.real
 def test_a_move_to_another_disk_takes_nothing_from_the_old_place(machine: Machine, mount: Mount) -> None:
-    """Else a move that is cut off leaves a part there, which the next one takes for all of it."""
+    """Otherwise a retry would mistake the remains of an interrupted move for the complete data."""
     files = with_files(machine)
     mount("mnt", "200k")
     assert not ends_well(machine.pull(placed("/mnt/new/app")))
@@ -427,7 +427,7 @@ def test_half_a_copy_is_not_started_on_where_moved_was_said_before_it(machine: M
     mount("mnt", "1m")
     said = placed("/mnt", said=True)
     assert "its data is still in" in machine.pull(said)
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     shutil.copy2(machine.data / MARKER, machine.path / "mnt")
     time.sleep(0.02)
     (machine.path / "mnt/a").write_text("half")
@@ -445,11 +445,11 @@ def test_a_copy_that_filled_the_disk_is_not_started_on_where_moved_is_said_after
     (machine.data / MARKER).write_bytes(marker_blob(MINE))
     (machine.data / "deep/large").write_bytes(os.urandom(4_000_000))
     for each in (machine.data, machine.data / "deep"):
-        os.utime(each, (0, 0))  # rsync leaves a folder's time as it is where the second is the same
+        os.utime(each, (0, 0))  # rsync skips a directory's time if the second matches
     mount("mnt", "1m")
     place = DirectorySpec("/mnt", "1000:1000", "0750", moving=DataOrigin(node, f"/{DATA}"))
     assert machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
-    time.sleep(0.02)  # the times of files are coarse
+    time.sleep(0.02)  # file timestamps are coarse
     copy = ["rsync", "-a", "--bwlimit=8m", f"{machine.data}/", f"{machine.path}/mnt/"]
     assert subprocess.run(copy, capture_output=True).returncode
     assert "interrupted" in machine.pull(placed("/mnt", said=True))
@@ -460,7 +460,7 @@ def test_a_copy_that_filled_the_disk_is_not_started_on_where_moved_is_said_after
 
 @pytest.mark.real
 def test_a_bind_mount_counts_as_another_disk(machine: Machine, mount: Mount) -> None:
-    """Nothing is renamed across one, so `mv` would copy and remove there too."""
+    """rename() fails across bind mounts, so `mv` would copy and delete there too."""
     files = with_files(machine)
     mount("mnt", "bind")
     assert ends_well(machine.pull(placed("/mnt/app")))

@@ -1,4 +1,4 @@
-"""A directory whose place is changed again before its node has seen the data at the last one (G8)."""
+"""A directory is moved again before its node has seen the data at the previous location (G8)."""
 
 from __future__ import annotations
 

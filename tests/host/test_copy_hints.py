@@ -1,4 +1,4 @@
-"""What a person is told to type to bring a directory's data fits what lies there by now (G8)."""
+"""Suggested copy commands match the current content of the directories (G8)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What lies in a container's directories against its image: looked at before anything is stopped (E6, G8)."""
+"""Stored data is checked against the new image before any container is stopped (E6, G8)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def refused(
     jobs: dict[str, JobSpec] | None = None,
     begun: int = 0,
 ) -> str:
-    """Why the container is not started on what lies below `root`; empty where it is."""
+    """Return why the container may not start on the data under `root`, or an empty string."""
     directory = DirectorySpec(DATA, "0:0", "0700", moving=moving, begun=begun)
     spec = AssignmentSpec("store_athens", {"data": directory}, {"db": container}, jobs or {})
     declared = Declaration(

@@ -1,4 +1,4 @@
-"""Caddy's own: whose routes are touched, where they lead, and that they outlive a restart."""
+"""The edge adapter against Caddy: route ownership, upstreams, certificates and restarts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,6 @@ from tests.host.servers import ADDRESS, Server, caddy_in, free_port, newer_caddy
 from tests.real import require
 
 NOBODY = {"module": "acme", "ca": "http://127.0.0.1:1/"}
-"""A certificate authority that is not there."""
 THERE = Backend(hosts={"athens.hellas.internal": "10.7.0.11", "sparta.hellas.internal": "10.7.0.12"})
 APP = Consumer(
     "gitea@athens.web",
@@ -56,7 +55,7 @@ def asking(**asks: object) -> Consumer:
 
 @pytest.fixture(params=[caddy_in, newer_caddy_in], ids=["debian", "newer"])
 def alone(request: pytest.FixtureRequest) -> EdgeBench:
-    """A Caddy that no other test uses."""
+    """Return a bench with a Caddy that no other test uses."""
     bench = EdgeBench(request, request.param)
     bench.rebuild()
     return bench
@@ -64,19 +63,19 @@ def alone(request: pytest.FixtureRequest) -> EdgeBench:
 
 @pytest.fixture
 def newer(request: pytest.FixtureRequest) -> EdgeBench:
-    """The same, of a release that keeps streams open across a reload."""
+    """Return a bench with a private Caddy that is recent enough to keep streams open on reload."""
     bench = EdgeBench(request, newer_caddy_in)
     bench.rebuild()
     return bench
 
 
 def said(bench: EdgeBench, method: str, path: str, value: object = None) -> Any:
-    """What Caddy's admin API answers."""
+    """Call Caddy's admin API and return the decoded response."""
     connection = HTTPConnection(ADDRESS, bench.server.port, timeout=30)
     try:
         connection.request(method, path, json.dumps(value), {"Content-Type": "application/json"})
         response = connection.getresponse()
-    except (ConnectionResetError, BrokenPipeError):  # at the listener of the configuration before
+    except (ConnectionResetError, BrokenPipeError):  # a reload closed the previous listener
         return said(bench, method, path, value)
     text = response.read()
     assert response.status == 200, text
@@ -127,12 +126,12 @@ def test_there_is_no_administrator_to_change() -> None:
 
 
 def servers(**listening: str) -> dict[str, Any]:
-    """A configuration with a server for each address."""
+    """Return a Caddy configuration with one server per address."""
     return {"apps": {"http": {"servers": {name: {"listen": [at]} for name, at in listening.items()}}}}
 
 
 def ids(config: dict[str, Any]) -> dict[str, list[str]]:
-    """By server the ids of its routes."""
+    """Return the route ids by server."""
     found = config["apps"]["http"]["servers"]
     return {name: [each["@id"] for each in server.get("routes", ())] for name, server in found.items()}
 
@@ -156,7 +155,7 @@ ROUTES: dict[str, dict[str, Any]] = {"a": {"match": [{"host": ["a.example.org"]}
     ],
 )
 def test_a_route_is_wherever_visitors_may_come_in(config: Any, into: dict[str, list[str]]) -> None:
-    """Not in the one server that a person has bound to a private address."""
+    """A server that an operator bound to a private address must not be the only one with the route."""
     routed = with_routes(config, ROUTES)
     assert ids(routed) == into
     assert with_routes(routed, ROUTES) == routed
@@ -165,7 +164,7 @@ def test_a_route_is_wherever_visitors_may_come_in(config: Any, into: dict[str, l
 
 
 def test_a_route_moves_from_where_visitors_do_not_come() -> None:
-    """As 0.1.0 had put it there."""
+    """Release 0.1.0 added routes to such servers."""
     config = servers(srv0="10.77.0.13:443", srv1="localhost:443")
     for server in config["apps"]["http"]["servers"].values():
         server["routes"] = [{"@id": "gitmesh-a"}, {"@id": "a person's"}]
@@ -179,7 +178,7 @@ def test_a_route_moves_from_where_visitors_do_not_come() -> None:
 @pytest.mark.real
 @pytest.mark.rule("G12")
 def test_only_its_own_route_is_touched(alone: EdgeBench) -> None:
-    """Where a person has a site for every other name, it stays, and hides none."""
+    """An operator's catch-all site is kept and does not shadow managed routes."""
     port = (alone.server.folder / "https").read_text()
     everything = {"handle": [{"handler": "static_response", "body": "a person's\n"}]}
     site = {"listen": [f":{port}"], "routes": [everything], "tls_connection_policies": [{}]}
@@ -201,7 +200,7 @@ def test_only_its_own_route_is_touched(alone: EdgeBench) -> None:
 @pytest.mark.real
 @pytest.mark.rule("G12")
 def test_all_changes_are_one_request(alone: EdgeBench) -> None:
-    """Caddy begins anew for each. What it can't be asked for is left out, and `ensure` says why."""
+    """Each request reloads Caddy. Invalid routes are skipped, and `ensure` reports the reason."""
     its = CaddyEdge()
 
     def changes() -> int:
@@ -212,7 +211,7 @@ def test_all_changes_are_one_request(alone: EdgeBench) -> None:
     before = changes()
     its.ensure_all(alone.backend, [stays, *come])
     its.ensure_all(alone.backend, [stays, *come])
-    # An older one is asked once more, without what it does not know.
+    # An older Caddy needs a second request without the fields that it does not support.
     assert changes() - before <= 2
     assert changes() - before == 1 or "unknown field" in alone.server.log
     assert its.inventory(alone.backend).resources == {each.as_ for each in (stays, *come)}
@@ -288,7 +287,7 @@ def test_an_encrypted_consumer_hears_the_name_that_its_visitor_asked_for(alone: 
 
 @pytest.mark.real
 def test_a_site_that_is_bound_to_one_address_takes_no_route_away(alone: EdgeBench) -> None:
-    """A person's `bind` of a private address: the others' visitors come in at all of them."""
+    """An operator binds a site to a private address, but other sites must be served on all addresses."""
     port = (alone.server.folder / "https").read_text()
     site = {"listen": [f"127.0.0.7:{port}"], "routes": [{"handle": [{"handler": "static_response"}]}]}
     said(alone, "PUT", "/config/apps/http/servers/site", site)
@@ -300,7 +299,7 @@ def test_a_site_that_is_bound_to_one_address_takes_no_route_away(alone: EdgeBenc
 
 @pytest.mark.real
 def test_a_route_counts_once_it_answers(alone: EdgeBench) -> None:
-    """Caddy has it at once, and gets the certificate later; a site without one answers nobody."""
+    """Caddy accepts a route immediately but cannot serve it until it has the certificate."""
     said(alone, "POST", "/config/apps/tls", {"automation": {"policies": [{"issuers": [NOBODY]}]}})
     app, its = alone.consumer(), CaddyEdge()
     its.ensure(alone.backend, app, None)
@@ -311,7 +310,7 @@ def test_a_route_counts_once_it_answers(alone: EdgeBench) -> None:
 
 @pytest.mark.real
 def test_a_visit_that_meets_a_closing_listener_is_made_again(alone: EdgeBench, monkeypatch) -> None:
-    """With a new configuration Caddy closes its old listener, which resets who waits there."""
+    """A reload closes Caddy's old listener, which resets pending connections."""
     app, connect = alone.consumer(), socket.create_connection
     alone.adapter.ensure(alone.backend, app, None)
     alone.adapter.confirm(alone.backend, app, None)
@@ -330,7 +329,7 @@ def test_a_visit_that_meets_a_closing_listener_is_made_again(alone: EdgeBench, m
 
 @pytest.mark.real
 def test_a_route_whose_certificate_has_expired_does_not_count(alone: EdgeBench) -> None:
-    """Caddy goes on handing out one that it could not renew."""
+    """Caddy keeps serving a certificate that it could not renew."""
     app, its, key = alone.consumer(), CaddyEdge(), ec.generate_private_key(ec.SECP256R1())
     name, nobody = str(app.asks["name"]), x509.Name([])
     old = x509.CertificateBuilder(
@@ -350,7 +349,7 @@ def test_a_route_whose_certificate_has_expired_does_not_count(alone: EdgeBench) 
 
 @pytest.mark.real
 def test_a_route_that_is_shown_with_the_certificate_of_another_name_does_not_count(alone: EdgeBench) -> None:
-    """A site of one's own at `:443` with a certificate from a file gives it to every name."""
+    """A custom `:443` site with a certificate file serves that certificate for every name."""
     app, its, key = alone.consumer(), CaddyEdge(), ec.generate_private_key(ec.SECP256R1())
     nobody = x509.Name([])
     own = x509.CertificateBuilder(
@@ -400,7 +399,7 @@ def test_what_is_no_caddy_says_so(request: pytest.FixtureRequest) -> None:
 @pytest.mark.real
 @pytest.mark.rule("E2", "E3")
 def test_a_pull_gives_a_caddy_what_it_lost_and_takes_what_left(newer: EdgeBench) -> None:
-    """All that a pull changes is one request."""
+    """A pull sends all its changes in one request."""
     apps = [newer.consumer() for _ in range(3)]
     for each in apps:
         newer.put(each, None, each.as_)
@@ -408,7 +407,7 @@ def test_a_pull_gives_a_caddy_what_it_lost_and_takes_what_left(newer: EdgeBench)
     hosts = newer.backend.hosts
 
     def pulled(served: ServedConsumers, *consumers: ConsumerSpec) -> tuple[ServedConsumers, int]:
-        """Whom it serves then, and how often Caddy began anew."""
+        """Provision the consumers. Return the served consumers and the number of Caddy reloads."""
         provision = ProvisionSpec("edge", ADDRESS, newer.server.port, consumers=consumers)
         assignments = {"caddy@delphi": AssignmentSpec("caddy_delphi", provides={"route": provision})}
         declared = Declaration("0" * 32, "hellas", "delphi", ADDRESS, "/", hosts, assignments)
@@ -436,7 +435,7 @@ def test_a_pull_gives_a_caddy_what_it_lost_and_takes_what_left(newer: EdgeBench)
 
 
 def started_as_shipped(server: Server) -> Server:
-    """That Caddy, by the command of the template's module."""
+    """Return the server with the start command of the template module."""
     path = "modules/caddy/module.yaml"
     module = read(path, (asset("mesh-repo-template") / path).read_bytes())[0]
     command = (
@@ -455,7 +454,7 @@ def test_a_certificate_that_can_not_be_read_is_its_own_sites_trouble(request: py
     for each in (hit, other):
         bench.adapter.ensure(bench.backend, each, None)
         bench.adapter.confirm(bench.backend, each, None)
-    for _ in range(2):  # it saves what it resumed
+    for _ in range(2):  # Caddy saves the resumed configuration again
         server.stop()
         server.start()
         assert bench.adapter.inventory(bench.backend).resources == {hit.as_, other.as_}

@@ -1,4 +1,4 @@
-"""Caddy's admin API at a socket in a directory of its module, which its container may write to."""
+"""Caddy's admin API on a Unix socket in a directory that the container can write to."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.host.server_benches import EdgeBench
 from tests.host.servers import ADDRESS, Server, caddy_in, newer_caddy_in
 
 LONG = "/" + "deep" * 30
-"""More than the address of a socket holds."""
+"""A path that exceeds the length limit of a socket address."""
 
 
 @pytest.fixture(params=[caddy_in, newer_caddy_in], ids=["debian", "newer"])
@@ -32,7 +32,7 @@ def bench(request: pytest.FixtureRequest) -> EdgeBench:
     def at_a_socket(folder: Path) -> Server:
         server: Server = request.param(folder)
         (folder / LONG[1:]).mkdir(mode=0o700)
-        (folder / "config").symlink_to(LONG[1:])  # as short as the container sees it
+        (folder / "config").symlink_to(LONG[1:])  # a short path, as inside the container
         text = (folder / "Caddyfile").read_text()
         rest = text.partition("  }\n")[2].rpartition("}\n:")[0]
         admin = f"admin unix/{folder}/config/admin.sock"
@@ -77,7 +77,7 @@ def test_routes_are_set_and_taken_there_also_after_a_crash(bench: EdgeBench) -> 
     assert bench.adapter.inventory(bench.backend).resources == {second.as_}
     bench.server.die()
     left.unlink()
-    left.touch()  # as some backups bring it back
+    left.touch()  # some backup tools restore a socket as a regular file
     bench.server.start()
     assert pulled(served) == ServedConsumers()
     assert not bench.adapter.inventory(bench.backend).resources
@@ -85,7 +85,7 @@ def test_routes_are_set_and_taken_there_also_after_a_crash(bench: EdgeBench) -> 
 
 @pytest.fixture
 def listening(tmp_path: Path) -> Iterator[socket.socket]:
-    """At `other/admin.sock`."""
+    """Yield a socket that listens at `other/admin.sock`."""
     (tmp_path / "other").mkdir()
     with socket.socket(socket.AF_UNIX) as server:
         with chdir(tmp_path / "other"):

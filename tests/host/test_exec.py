@@ -1,4 +1,4 @@
-"""exec's own: what its program is given, may answer and shows, and the same in a real container."""
+"""The exec adapter: the provisioner's inputs, answers and errors, also in a real container."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def bench(request: pytest.FixtureRequest) -> ExecBench:
 
 
 def shell(bench: ExecBench, script: str) -> Backend:
-    """A backend whose program is a line of shell, with the verb as $1 and the folder as $2."""
+    """Return a backend that runs `script` with the verb as $1 and the folder as $2."""
     return replace(bench.backend, options={"in": "app", "command": ["sh", "-ec", script, "sh"]})
 
 
@@ -117,8 +117,10 @@ def test_what_is_known_by_its_answer_alone_is_found_again_and_purged(
 
 
 class Forge:
-    """A provider with one consumer and one that has left. Its program notes each call in `calls`, and has
-    each consumer's resource as a file that it makes whatever `begins` says."""
+    """A provider with one current and one former consumer.
+
+    Its provisioner logs to the file `calls` and creates each resource as a file, ignoring `begins`.
+    """
 
     def __init__(self, folder: Path, logins: tuple[str, str] | None = None, **options: str) -> None:
         self.folder, self.before = folder, PreviousProvision()
@@ -139,7 +141,7 @@ class Forge:
         )
 
     def pull(self, value: SecretValue) -> tuple[ProvisionResult, list[str]]:
-        """What came of it, and the calls that take something back."""
+        """Provision once and return the result with the `retire` and `remove` calls."""
         (self.folder / "calls").write_text("")
         left = {"forge@sparta/api/old": ServedRequirement("old@athens.api", login=True, left=1, closed=True)}
         with RootDir(Path("/")) as root:
@@ -287,7 +289,7 @@ UMAMIS_ADMIN = own_secret()
 
 
 def umami(podman: Podman) -> Backend:
-    """The stand-in for umami, running, with the module's own program beside it."""
+    """Start a fake umami with the module's real provisioner and return its backend."""
     require(Path("/usr/bin/node").exists(), "no Node.js is installed here (Debian: nodejs)")
     program = asset("mesh-repo-template") / "modules/umami/provision.mjs"
     server = Path(__file__).with_name("umami.mjs")
@@ -301,7 +303,7 @@ def umami(podman: Podman) -> Backend:
 
 
 def patiently(attempt: partial[EnsureResult]) -> Answers:
-    """What it answers, once its server is up."""
+    """Retry `attempt` until the server is up and return the answers."""
     for _ in range(100):
         try:
             return attempt().answers

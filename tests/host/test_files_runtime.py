@@ -1,4 +1,4 @@
-"""The runtime that writes what would run and starts nothing."""
+"""The files runtime, which writes container descriptions and starts nothing."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_what_would_run_is_described_without_secrets(tmp_path: Path) -> None:
     assert said["command"] == ["serve", "--port=80"]
     assert said["mounts"] == {"/data": {"location": "/var/lib/mesh/app/data/sub"}}
     assert said["env-file"] == "/run/gitmesh/secrets/app@athens/web.env-file"
-    # Each path said is where the file is, below the root.
+    # Paths in the description are relative to the root directory.
     where = said["files"]["/run/secrets/password"]
     assert (tmp_path / where.lstrip("/")).read_text() == PASSWORD
     assert said["identity"] == fill(DECLARATION, VALUES).assignments["app@athens"].containers["web"].identity
@@ -137,6 +137,6 @@ def test_without_root_owners_that_cannot_be_set_are_listed_and_nothing_is_writte
     assert in_child(run) == 0
     data = tmp_path / "var/lib/mesh/store/data"
     assert data.stat().st_uid == NOBODY
-    # Root then sets them.
+    # An apply as root then sets the owners.
     outcome = applied(tmp_path)["store@athens"]
     assert outcome.unset_owners == () and (data.stat().st_uid, data.stat().st_gid) == (70, 70)

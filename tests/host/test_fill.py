@@ -1,4 +1,4 @@
-"""Holes are filled with what fits, and what has nothing waits (B11, B12)."""
+"""Holes are filled with valid values, and assignments with missing values wait (B11, B12)."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_no_repr_shows_a_secret() -> None:
 @pytest.mark.rule("B11")
 def test_what_waits_holds_back_its_assignment_alone() -> None:
     filled = fill(DECLARATION, Values({ADMIN: VALUES.secrets[ADMIN]}))
-    # The store's entry for its consumer has no value yet, which does not hold the store back.
+    # The consumer's credential is still missing, which does not block the store.
     assert set(filled.assignments) == {"store@athens"}
     assert filled.waiting == (
         Dependency("app@athens", "store@athens", DATABASE),

@@ -1,5 +1,4 @@
-"""What is certain of a firewall, and what is doubted. The real ones are in
-tests/runtimes/test_somebodys_machine.py."""
+"""Analysis of firewall rules. Real firewalls are tested in `test_manual_changes.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ships lets nobody in before its operator: the first administrators, with the software itself."""
+"""The template's Gitea and umami modules admit nobody before their administrator is set up."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ def gitea(podman: Podman, tmp_path: Path) -> Gitea:
 
 
 USERS = "/api/v1/admin/users"
-"""For administrators alone."""
+"""An endpoint that only administrators can access."""
 SIGNING_UP = 'data = "user_name=eve&email=e@example.org&password=GMCANARYeve&retype=GMCANARYeve"'
 
 
 @pytest.mark.rule("C10")
 def test_gitea_begins_with_an_administrator_and_lets_nobody_sign_up(gitea: Gitea) -> None:
-    """Its password is the vault's, which is no program's argument, and then whatever a person says."""
+    """The vault's password never appears in program arguments, and a manual change is kept."""
     with watched() as seen:
         gitea.first_start()
     assert any(b"/opt/gitea\0" in each and b"create" in each for each in seen)
@@ -80,7 +80,7 @@ def test_gitea_takes_a_password_as_a_person_handed_it_over(podman: Podman, tmp_p
 
 
 def test_a_gitea_that_restarts_on_an_empty_database_lets_nobody_in(gitea: Gitea) -> None:
-    """After a crash no job comes first: neither its installer nor its sign-up makes an administrator."""
+    """No init job runs after a crash, so neither installer nor sign-up may create an administrator."""
     declared = compose(resolve(load(template())[0], Record()))["athens"].assignments["gitea@athens"]
     env = declared.containers["gitea"].env
     assert env["GITEA__security__INSTALL_LOCK"] == env["GITEA__service__DISABLE_REGISTRATION"] == "true"
@@ -111,7 +111,7 @@ def test_gitea_forgets_the_bucket_that_the_module_gave_it_and_keeps_a_persons_ma
 
 
 def test_a_gitea_with_users_and_no_administrator_gets_one(gitea: Gitea) -> None:
-    """Such as the users of its consumers; nobody can sign up to become one."""
+    """The users may belong to consumers, and nobody can sign up to become administrator."""
     bot = "gitea admin user create --username bot_athens --email b@example.org --random-password"
     assert gitea.podman.run("wait", gitea.start("sh", "-c", f"gitea migrate && {bot}")) == "0"
     gitea.first_start()
@@ -119,7 +119,7 @@ def test_a_gitea_with_users_and_no_administrator_gets_one(gitea: Gitea) -> None:
 
 
 def test_a_first_start_that_was_killed_is_finished_by_the_next(gitea: Gitea) -> None:
-    """Between the administrator and its password."""
+    """The job is killed after creating the administrator but before setting the password."""
     begun = gitea.start("/opt/mesh/first-start")
     while "admin@" not in gitea.users(begun):
         time.sleep(0.05)
@@ -130,7 +130,7 @@ def test_a_first_start_that_was_killed_is_finished_by_the_next(gitea: Gitea) -> 
 
 @pytest.mark.rule("C5")
 def test_giteas_token_is_issued_once_and_what_is_gone_is_done(gitea: Gitea) -> None:
-    """As its module's own program does it: a token that works is never made anew."""
+    """The module's provisioner never replaces a working token."""
     gitea.first_start()
     backend, its = gitea.backend(gitea.start("gitea", "web")), Exec()
     while True:
@@ -158,7 +158,7 @@ def test_giteas_token_is_issued_once_and_what_is_gone_is_done(gitea: Gitea) -> N
 
 
 class Umami:
-    """The stand-in in containers, started as the module starts the image."""
+    """A fake umami in containers, started the way the module starts the real image."""
 
     def __init__(self, podman: Podman, folder: Path) -> None:
         require(Path("/usr/bin/node").exists(), "no Node.js is installed here (Debian: nodejs)")
@@ -194,12 +194,12 @@ class Umami:
         return name
 
     def first_start(self) -> str:
-        """Run the job; answers the digest of the password that there is then."""
+        """Run the init job and return the stored password digest."""
         assert self.podman.run("wait", self._start(self._job)) == "0"
         return (self.kept / "password").read_text()
 
     def lets_in(self, password: str) -> bool:
-        """Start the container without the job, as after a crash; whether `admin` can sign in."""
+        """Start without the init job, as after a crash, and return whether `admin` can sign in."""
         curl = ("curl", "--silent", "--retry", "60", "--retry-delay", "1", "--retry-connrefused")
         login = ("--data", "@-", "http://127.0.0.1:3000/api/auth/login")
         body = json.dumps({"username": "admin", "password": password})

@@ -1,4 +1,4 @@
-"""Every durable write, failed and killed at each of its operations."""
+"""Durable file operations, with an error or a kill injected at each step."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def no_space() -> None:
 
 
 def in_child(run: Callable[[], None]) -> int:
-    """The exit status of a forked child that runs `run`: 0 if it returned, 1 if it raised."""
+    """Call `run` in a forked child and return its exit status: 0 on return, 1 on an exception."""
     child = os.fork()
     if child == 0:
         status = 1
@@ -74,7 +74,7 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.lstat().st_mode)
 
 
-# --- what is written -----------------------------------------------------------------------------------
+# --- content, modes and owners -------------------------------------------------------------------------
 
 
 @pytest.mark.rule("S55")
@@ -157,7 +157,7 @@ def become_nobody() -> None:
 
 
 def reach(path: Path) -> None:
-    """Let everybody pass through the test's own folders."""
+    """Let all users traverse the parent directories of `path`."""
     for parent in path.parents:
         if parent.stat().st_uid == os.geteuid() and parent != Path("/"):
             parent.chmod(parent.stat().st_mode | 0o011)
@@ -305,7 +305,7 @@ def test_row_55_another_user_never_reads_a_secret(tmp_path: Path) -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
-# --- never through a link ------------------------------------------------------------------------------
+# --- path traversal and symbolic links -----------------------------------------------------------------
 
 
 @pytest.mark.rule("S36")
@@ -364,7 +364,7 @@ def test_row_36_a_racer_who_swaps_a_parent_for_a_link_gains_nothing(tmp_path: Pa
     written = refused = 0
     try:
         with RootDir(inside) as root:
-            # On a busy machine one of the two may wait long for its first.
+            # On a busy host, either outcome may take many attempts to occur.
             while min(written, refused) < 20 and written + refused < 100_000:
                 try:
                     root.write("real/f", b"1")

@@ -1,4 +1,4 @@
-"""Accounts of nodes on the mesh's bare repository: what is asked, what is written, and what a key opens."""
+"""Node accounts on the mesh's bare repository: declarations, authorized_keys and access control."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def accounts(**nodes: str) -> AccountsSpec:
 
 @pytest.fixture
 def root(tmp_path: Path) -> Iterator[RootDir]:
-    """A machine with a bare repository and the folder of its account's keys."""
+    """Yield a root directory with a bare repository and an .ssh directory."""
     (tmp_path / SSH[1:]).mkdir(parents=True, mode=0o700)
     git(tmp_path, "init", "-q", "--bare", str(tmp_path / REPO[1:]))
     with RootDir(tmp_path) as root:
@@ -66,14 +66,14 @@ def written(root: RootDir) -> str:
     return root.read(f"{SSH}/{FILE}").decode()
 
 
-# --- what the mesh asks --------------------------------------------------------------------------------
+# --- declared accounts ---------------------------------------------------------------------------------
 
 GIT_ASSIGNMENT = b"holds: [mesh-git]\nplace: {repo: /srv/git/hellas.git, ssh: /srv/git/.ssh}\n"
 NODE = "keys:\n  sign: ed25519:{0}\n  seal: x25519:{0}\n  epoch: 1\n"
 
 
 def mesh_of(**nodes: str) -> dict[str, bytes]:
-    """The template, with `gitmesh-git` on delphi, and what is appended to each node's file."""
+    """Return the template with `gitmesh-git` on delphi and extra text appended to each node file."""
     files = template() | {"assignments/delphi/gitmesh-git.yaml": GIT_ASSIGNMENT}
     for number, (node, more) in enumerate(sorted(nodes.items())):
         keys = NODE.format("ABCDEF"[number] * 42 + "A=")
@@ -138,7 +138,7 @@ def test_row_64_the_machines_own_policy_has_a_say_in_where_accounts_are_written(
     assert Policy(roots=("/srv",)).vetoed(declaration) == {}
 
 
-# --- what is written -----------------------------------------------------------------------------------
+# --- authorized_keys -----------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("C6", "F7")
@@ -157,7 +157,7 @@ def test_each_node_has_a_line_and_who_is_gone_has_none(root: RootDir) -> None:
 
 @pytest.mark.rule("G12")
 def test_what_others_wrote_stays_after_the_block_which_is_first(root: RootDir) -> None:
-    """The first line with a key is the one that counts: none by hand makes more of a node's."""
+    """sshd uses the first line with a key, so a manual line cannot widen a node's access."""
     own = OPERATOR.encode() + b"\xff\x85 no line of ours\r\n" + KEYS["athens"].encode()
     root.write(f"{SSH}/{FILE}", own, 0o640)
     grant(root, REPO, accounts(**KEYS), HOOK)
@@ -254,12 +254,12 @@ def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root:
     assert grant_accounts(root, declaration, set()).failed == []
 
 
-# --- what a key opens ----------------------------------------------------------------------------------
+# --- access control ------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class Granted:
-    """A mesh whose git is on delphi, where a real sshd serves what gitmesh wrote to authorized_keys."""
+    """A mesh hosted on delphi, behind a real sshd that uses the generated authorized_keys."""
 
     world: World
     server: Server
@@ -269,7 +269,7 @@ class Granted:
         return self.world.root("delphi")
 
     def pull(self) -> None:
-        """A pull of delphi, after which its sshd knows the accounts. The server's paths are the machine's."""
+        """Pull on delphi and install its authorized_keys in sshd, with paths adjusted for the test."""
         assert self.world.pull("delphi").failed == []
         lines = (self.machine / SSH[1:] / FILE).read_text()
         served = lines.replace("/srv/git", str(self.machine / "srv/git"))
@@ -281,7 +281,7 @@ class Granted:
         self.pull()
 
     def pushes(self, node: str, ref: str, files: dict[str, bytes] | None = None) -> bool:
-        """Whether the node's key may put one commit to `ref`."""
+        """Return whether the node's key can push a commit to `ref`."""
         own = self.world.folder / f"{node}-own.git"
         init_bare(own)
         new = write_commit(own, files or {"x.json": os.urandom(8)}, (), "x", 1, node)
@@ -327,7 +327,7 @@ def granted(tmp_path: Path) -> Iterator[Granted]:
             settings = f"IdentityFile {server.folder / node}\nIdentitiesOnly yes\nConnectTimeout 5\n"
             known = f"UserKnownHostsFile {server.folder / 'known_hosts'}\nGlobalKnownHostsFile none\n"
             (world.root(node) / "etc/gitmesh/ssh_config").write_text(settings + known)
-        found.deploy()  # the first: delphi reads its own disk, and lets the others in
+        found.deploy()  # delphi reads its own disk, then grants the others access
         for node in NODES:
             file = world.root(node) / "etc/gitmesh/node.yaml"
             file.write_text(file.read_text().replace(world.origin, found.url))

@@ -1,4 +1,4 @@
-"""The node that holds the repository reports a disk on which the account of git has no room (G10)."""
+"""The node that hosts the repository can report even if the git account has no disk space (G10)."""
 
 from __future__ import annotations
 

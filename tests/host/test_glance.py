@@ -1,4 +1,4 @@
-"""A glance at a node: it ends a pull early only where a whole one would have found nothing new."""
+"""The idle-pull shortcut (glance) applies only if a full pull would change nothing."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ DATA = "var/lib/mesh/gitea/data"
 
 @pytest.fixture
 def world(world: World) -> World:
-    """The settled mesh, after a pull of athens that had nothing to do."""
+    """Return the converged mesh after an idle pull on athens."""
     require(os.geteuid() == 0, "this mesh reaches the idle-pull shortcut only as root")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sign_in, "authenticate", lambda *_, **__: None)
@@ -46,7 +46,6 @@ def world(world: World) -> World:
 
 
 def is_new(world: World) -> bool:
-    """Whether a glance leaves the pull to find out."""
     return glance(world.root("athens"), world.now) is None
 
 
@@ -54,7 +53,7 @@ def is_new(world: World) -> bool:
 def test_it_says_what_a_whole_pull_says_and_writes_nothing(
     world: World, form: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    command(world, "athens", "--format", "journal")  # which says once an hour what stands
+    command(world, "athens", "--format", "journal")  # this format repeats ongoing problems hourly
     whole = command(world, "athens", "--format", form)
     monkeypatch.setattr("time.time", lambda: float(world.now))
     monkeypatch.setattr(
@@ -152,7 +151,7 @@ def test_another_runtime_looks_at_everything(world: World, monkeypatch: pytest.M
 
 
 class FlagSnapshot(Struct, frozen=True):
-    """Of a runtime that is as it was while a file is there."""
+    """A runtime snapshot that is valid while the file at `path` exists."""
 
     path: str
 
@@ -185,7 +184,7 @@ def test_without_origin_and_beside_another_pull_it_leaves_it_to_a_whole_one(worl
 
 def test_what_a_pull_has_to_wait_for_is_not_taken_for_another_pull(tmp_path: Path) -> None:
     with pytest.raises(BlockingIOError), apply_lock(tmp_path):
-        raise BlockingIOError  # as a fork does where no process may be added
+        raise BlockingIOError  # as fork() does at the process limit
 
 
 def test_a_damaged_note_says_nothing_wrong(world: World) -> None:

@@ -1,4 +1,4 @@
-"""Jobs and programs that hang share one allowance of a pull, however many they are."""
+"""Hanging jobs and provisioners share one time budget per pull."""
 
 from __future__ import annotations
 

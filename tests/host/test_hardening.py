@@ -1,4 +1,4 @@
-"""When the controller's job has its sandbox, and what is said where secrets may be swapped out."""
+"""The sandbox of the controller's job, and the warning about secrets in swap."""
 
 from __future__ import annotations
 

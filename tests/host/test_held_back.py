@@ -26,7 +26,7 @@ CANARY = 7003
 def goes_by(
     site: int | None, before: AcceptedAnswers, spec: AnswersSpec = SPEC
 ) -> tuple[AcceptedAnswers, tuple[str, ...], Json]:
-    """What is taken, what is remarked, and the id that the site is filled with; None while it waits."""
+    """Return the accepted answers, the remarks and the site id in use (None while the site waits)."""
     answered = {} if site is None else {STATS: {"id": site}}
     taken, remarks = hold_changed_answers({STATS: spec}, answered, before)
     filled = fill(

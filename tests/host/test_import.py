@@ -1,4 +1,4 @@
-"""What an application had at its old server without knowing it, and needs after its database is imported."""
+"""A database import preserves behaviour that the application implicitly relied on."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
 
 
 def imported(two: Two, database: str) -> str:
-    """From the old server, as its administrator."""
+    """Import a database from the old server as its administrator and return the output."""
     old = (two.folder / "hellas.store.db.sparta").read_text()
     (two.folder / "db-1").write_text(f"{old}export ROOT_FILE={two.folder}/password\n")
     source = SourceDatabase("sparta", "podman", "db-1", database, str(two.old.login), "ROOT_FILE", ())
@@ -37,7 +37,7 @@ def imported(two: Two, database: str) -> str:
 
 
 def test_text_comes_whole_from_a_dump_that_speaks_three_byte_utf8() -> None:
-    """As that of MySQL 5.7 does, and any whose option file says so."""
+    """Dumps use three-byte UTF-8 with MySQL 5.7, or if an option file selects it."""
     who = consumer()
     given = credential(who)
     with two_servers("mariadb", who, given) as two:

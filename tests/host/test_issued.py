@@ -1,4 +1,4 @@
-"""Secrets that a backend issues, on its node: issued, delivered sealed to the vault, and confirmed (C5)."""
+"""Secrets issued by a backend are sealed to the vault and then confirmed (C5)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def to_vault(of: str, value: Secret) -> str:
 
 
 def delivered(confirm: Confirm) -> str:
-    """What the vault finds in it."""
+    """Decrypt the issued secret in `confirm`, as the vault does."""
     assert confirm.issued is not None
     return open_issued(confirm.issued, MESH, "sparta", 1, TO, VAULT).text()
 
@@ -58,14 +58,14 @@ ISSUES = replace(
 
 @pytest.fixture
 def its(monkeypatch: pytest.MonkeyPatch) -> FakeIssuer:
-    """The adapter of the provision, whose backend is this test's own."""
+    """Install and return a fake issuing adapter."""
     made = FakeIssuer(FakeServer(secret(0).value), answers={"page": "/api"})
     monkeypatch.setattr(backends, "adapter", lambda _: made)
     return made
 
 
 def value_of(confirm: Confirm, version: int) -> SecretValue:
-    """What comes back from the vault, once it has taken what was delivered."""
+    """Return the value that the vault sends back after storing the issued secret."""
     return SecretValue("a", version, Secret(delivered(confirm)))
 
 
@@ -100,7 +100,7 @@ def test_a_backend_that_was_rebuilt_issues_another(its: FakeIssuer) -> None:
     assert provide(ISSUES, RUNNING, came, PreviousProvision(anew), to_vault).confirms == anew, (
         "until the vault has taken it"
     )
-    # A vault that knew greater numbers gives it a greater one.
+    # A vault that has seen higher versions assigns a higher one.
     came = GIVEN | {TO: value_of(anew[TO], 5)}
     assert provide(ISSUES, RUNNING, came, PreviousProvision(anew), to_vault).confirms == {
         TO: Confirm("a", 5, applied=True)
@@ -144,12 +144,12 @@ def test_nothing_that_a_node_says_or_keeps_has_it_in_the_clear(its: FakeIssuer) 
     assert provided.confirms and "GMCANARY" not in repr(provided)
 
 
-# --- the table of adapters, for those that issue -------------------------------------------------------
+# --- conformance of issuing adapters -------------------------------------------------------------------
 
 
 @dataclass
 class Issuer:
-    """An adapter whose backend issues the secrets, that backend, and how to make it fall silent."""
+    """An issuing adapter, its backend, and a function that takes the backend down."""
 
     its: IssuingAdapter
     backend: Backend

@@ -1,4 +1,4 @@
-"""What is done where a consumer has left: its logins go when it has stopped, its data by a purge (D5)."""
+"""A removed consumer loses its logins once it has stopped, and its data only by a purge (D5)."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def its(monkeypatch: pytest.MonkeyPatch) -> FakeAdapter:
 
 
 def without(*consumers: str, **changes: Any) -> Declaration:
-    """The declaration without some consumers."""
+    """Return the declaration without the given consumers."""
     provision = STORE.provides[CONTRACT]
     left = tuple(each for each in provision.consumers if each.to not in consumers)
     store = replace(STORE, provides={CONTRACT: replace(provision, consumers=left)})
@@ -43,7 +43,7 @@ def without(*consumers: str, **changes: Any) -> Declaration:
 def pull(
     declaration: Declaration, served: ServedConsumers, seq: int, stopped: Collection[str] = ()
 ) -> tuple[ServedConsumers, ProvisionResult]:
-    """What a pull does for consumers; `stopped` are those whose nodes reported it."""
+    """Provision and deprovision as a pull does. `stopped` lists consumers reported as stopped."""
     served = replace(served, consumers=with_new_consumers(declaration, RUNNING, served.consumers))
     provided = provide(declaration, RUNNING, APPLYING, PreviousProvision(served=served.consumers), to_vault)
     asked: list[tuple[str, int]] = []
@@ -226,7 +226,7 @@ def test_a_provider_that_left_itself_removes_logins_if_it_comes_back(its: FakeAd
 @pytest.mark.rule("D5")
 def test_a_route_goes_at_once(its: FakeAdapter, monkeypatch: pytest.MonkeyPatch) -> None:
     class Routes(FakeAdapter):
-        """As the real one: without a credential."""
+        """An adapter without credentials, like the edge adapter."""
 
         def inventory(self, backend: Backend) -> None:
             return None

@@ -1,4 +1,4 @@
-"""What a node says to others: when it is due, what is kept of it, and what goes into each document."""
+"""A node's outgoing documents: when they are due, how they are stored and what they contain."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def root(tmp_path: Path) -> Iterator[RootDir]:
         (SentDocument(1, 100, {"a": 1}, True), {"a": 2}, 101, True),
         (SentDocument(1, 100, {"a": 1}, True), {}, 101, True),
         (SentDocument(1, 100, {"a": 1}), {"a": 1}, 101, True),
-        (SentDocument(1, 34_000_000, {"a": 1}, True), {"a": 1}, 101, True),  # by a clock that ran ahead
+        (SentDocument(1, 34_000_000, {"a": 1}, True), {"a": 1}, 101, True),  # sent while the clock was ahead
     ],
 )
 def test_what_is_new_or_was_not_pushed_is_due(sent: SentDocument, said: Json, now: int, due: bool) -> None:

@@ -33,7 +33,7 @@ class Apart:
         return self.world.folder / "mailbox.git"
 
     def pull(self, node: str) -> PullResult:
-        """A pull by the node's own key: what a forge takes for its name."""
+        """Pull with the node's identity, which a forge would derive from its key."""
         with self.patch.context() as patch:
             patch.setenv("GITMESH_NODE", node)
             return self.world.pull(node)
@@ -42,12 +42,12 @@ class Apart:
         return self.world.deploy(self.world.pass_time(60))
 
     def refs(self) -> set[str]:
-        """Every ref of the mailbox."""
+        """Return all refs of the mailbox."""
         return set(git(self.mailbox, "for-each-ref", "--format=%(refname)").splitlines())
 
 
 def take_apart(world: World, mailbox: str) -> None:
-    """Say everywhere that the mailbox is another repository than origin."""
+    """Configure the mesh and every node to use `mailbox` instead of origin."""
     world.edit("mesh.yaml", ["mailbox"], mailbox)
     world.commit_push()
     for node in NODES:
@@ -100,7 +100,7 @@ def test_a_vault_hears_nodes_in_the_mailbox_and_nowhere_else(apart: Apart) -> No
     apart.deploy()
     apart.pull("delphi")
     before = git(apart.mailbox, "rev-parse", "refs/gitmesh/sealed/athens")
-    world.confirm("sparta", {DATABASE: 1})  # into origin, where nobody listens
+    world.confirm("sparta", {DATABASE: 1})  # pushed to origin, where the vault ignores it
     apart.pull("delphi")
     assert git(apart.mailbox, "rev-parse", "refs/gitmesh/sealed/athens") == before
     confirms = "refs/gitmesh/confirms/sparta"
@@ -155,13 +155,13 @@ def test_a_main_that_does_not_resolve_is_renewed_in_both_layouts(
 
 @dataclass(frozen=True)
 class Counted:
-    """A mesh over ssh whose server writes down each connection."""
+    """A mesh served over ssh by a server that logs each connection."""
 
     world: World
     log: Path
 
     def pulls(self, node: str) -> list[str]:
-        """What the node asked of the server in one pull, a line for each connection."""
+        """Pull and return the git command of each connection."""
         self.log.write_text("")
         assert self.world.pull(node).stale == ""
         return [line.split()[0] for line in self.log.read_text().splitlines()]
@@ -198,8 +198,10 @@ def _by_ssh(world: World, server: Server, node: str, mailbox: Path) -> None:
 @pytest.mark.real
 @pytest.mark.rule("E1", "E7")
 def test_a_pull_makes_at_most_two_connections_to_fetch_and_one_to_say_something(counted: Counted) -> None:
-    """Before anything is sealed or answered as well: what is not there costs no connection. Only a deploy
-    that brings a new directory or consumer costs one more, for the node's own last report."""
+    """A pull needs at most two fetches and one push, even while some refs do not exist yet.
+
+    A deploy that adds a directory or consumer needs one more fetch, for the node's last report.
+    """
     fetches, said = "git-upload-pack", "git-receive-pack"
     for node, more in (("athens", 1), ("sparta", 1), ("athens", 0), ("sparta", 0)):
         asked = counted.pulls(node)
@@ -213,7 +215,7 @@ def test_a_pull_makes_at_most_two_connections_to_fetch_and_one_to_say_something(
 
 
 def test_a_ref_beyond_those_asked_for_does_not_come_in(tmp_path: Path) -> None:
-    """Names that begin with a node's are other nodes', and strange ones are nobody's."""
+    """Refs that start with a node's name belong to other nodes or are invalid."""
     served, own = tmp_path / "served.git", tmp_path / "own.git"
     for each in (served, own):
         init_bare(each)

@@ -1,4 +1,4 @@
-"""MariaDB's own: whose what a login made is, what a login may do, and what the server keeps of passwords."""
+"""The MariaDB adapter: object ownership, privileges and password handling."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def as_admin(bench: MariaDBBench) -> MariadbSession:
 
 
 def served(bench: MariaDBBench, as_: str | None = None) -> Consumer:
-    """A consumer with both logins."""
+    """Return a new consumer with both logins provisioned."""
     app = bench.consumer(as_)
     for slot in ("a", "b"):
         bench.adapter.ensure(bench.backend, app, credential(app, slot))
@@ -173,7 +173,7 @@ def test_a_user_of_somebody_else_stays(real: MariaDBBench) -> None:
 
 @pytest.mark.real
 def test_what_waited_too_long_is_not_done_later(real: MariaDBBench) -> None:
-    """A backup may hold the whole server."""
+    """A backup may lock the whole server."""
     app = real.consumer()
     with as_admin(real) as backup:
         backup.run("FLUSH TABLES WITH READ LOCK")
@@ -189,7 +189,7 @@ def test_what_waited_too_long_is_not_done_later(real: MariaDBBench) -> None:
 @pytest.mark.real
 @pytest.mark.rule("D5", "E2")
 def test_what_a_restored_backup_runs_as_is_there(real: MariaDBBench) -> None:
-    """A dump names the login that was in use when it was made; the new server was given the other one."""
+    """A dump names the login that was active then, but the new server has only the other login."""
     app = real.consumer()
     real.adapter.ensure(real.backend, app, credential(app, "a"))
     b = login_of(app, "b")
@@ -210,7 +210,7 @@ def test_what_a_restored_backup_runs_as_is_there(real: MariaDBBench) -> None:
 @pytest.mark.real
 @pytest.mark.rule("D2", "E2")
 def test_a_whole_server_from_a_dump_has_the_logins_of_today(real: MariaDBBench) -> None:
-    """A dump writes the tables of users, which the server reads at its next start only."""
+    """A dump overwrites the user tables, which the server only reads at its next start."""
     tables, older = ("global_priv", "db"), Secret("GMCANARYolder")
     today = real.rebuild()
     app = served(real)
@@ -309,7 +309,7 @@ def test_a_plugin_that_checks_passwords_refuses_no_consumer(real: MariaDBBench) 
 def test_no_login_of_the_mesh_ends_by_a_servers_rule_for_passwords(
     real: MariaDBBench, shuts_out: int
 ) -> None:
-    """Such as it gave to logins of an earlier release."""
+    """Logins created by an earlier release inherit the server's password lifetime."""
     as_before = "JSON_REMOVE(Priv, '$.password_lifetime')"
     a_year_old = f"JSON_SET({as_before}, '$.password_last_changed', UNIX_TIMESTAMP() - 366 * 86400)"
     app = served(real)

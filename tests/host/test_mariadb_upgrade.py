@@ -1,4 +1,4 @@
-"""The template's MariaDB goes through its consumers' tables at an upgrade, which its image leaves out."""
+"""The template's MariaDB upgrades consumer tables, which the image alone skips."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MODULE = read("modules/mariadb/module.yaml", template()["modules/mariadb/module.
 @pytest.mark.real
 @pytest.mark.rule("G8")
 def test_an_upgrade_reaches_the_tables_of_consumers() -> None:
-    """Debian has one version, whose tables need no rebuild: its log shows that each is asked."""
+    """Debian has only one version, so no table needs a rebuild. The log shows that each is checked."""
     script = MODULE["containers"]["mariadb"]["files"]["/usr/local/bin/mariadb-upgrade"]["text"]
     with thrown_away(mariadb_in) as server:
         folder = server.folder
@@ -34,7 +34,7 @@ def test_an_upgrade_reaches_the_tables_of_consumers() -> None:
 
         as_administrator(mariadb_backend(server), "CREATE TABLE app.`a b` (n int) WITH SYSTEM VERSIONING")
         assert subprocess.run(as_the_image, capture_output=True).returncode == 0
-        # What a later server says of such a table after a rebuild that found no room.
+        # Simulate a newer server's output after a rebuild ran out of disk space.
         as_the_image[2] = script.replace("grep", "echo Needs upgrade | grep")
         done = subprocess.run(as_the_image, capture_output=True, text=True)
         assert done.returncode and "app.a b was not rebuilt" in done.stdout

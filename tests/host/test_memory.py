@@ -1,4 +1,4 @@
-"""A command's memory stays its own: no core dump, whatever ends it, and no swap (S54, S59)."""
+"""Commands that handle secrets disable core dumps and swapping (S54, S59)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ main.main([sys.argv[1]])
 
 
 def crashed(folder: Path, command: str, by: str = "SIGSEGV") -> list[int]:
-    """The core limit, whether it may be dumped, and the locked KiB of a command that then crashed."""
+    """Crash a command and return its core limit, dumpable flag and locked memory in KiB."""
     done = subprocess.run(
         [sys.executable, "-c", CRASH, command, by],
         cwd=folder,
@@ -63,7 +63,7 @@ def test_row_54_nor_when_it_aborts(tmp_path: Path) -> None:
 @pytest.mark.real
 @pytest.mark.rule("S54")
 def test_row_54_another_command_would(tmp_path: Path) -> None:
-    """So that the tests above see something: where cores go into the working folder, this one is there."""
+    """Positive control: the tests above would notice a core file."""
     require(Path("/proc/sys/kernel/core_pattern").read_text().strip() == "core", "cores go elsewhere here")
     require(resource.getrlimit(resource.RLIMIT_CORE)[1] != 0, "no cores are allowed here")
     assert crashed(tmp_path, "check")[:2] != [0, 0]
@@ -86,7 +86,7 @@ def test_row_59_what_a_pull_holds_is_locked_in_memory_where_that_is_allowed(tmp_
     assert crashed(tmp_path, "pull")[2] > 0
 
 
-# --- where secrets lie ---------------------------------------------------------------------------------
+# --- storage of secrets --------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("S59")

@@ -1,4 +1,4 @@
-"""What a plan says of containers is what an apply of the same two declarations does."""
+"""A plan predicts the container actions that apply performs."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_rotation_is_planned_as_it_is_done(secret: str, tmp_path: Path) -> Non
 
 
 def _why(planned: tuple[AssignmentPlan, ...]) -> set[tuple[str, str, tuple[str, ...]]]:
-    """What the plan recreates or reloads, and why."""
+    """Return (assignment, container, reasons) for each planned recreate or reload."""
     verbs = (Verb.RECREATE, Verb.RELOAD)
     return {
         (each.assignment, step.subject, step.why)
@@ -72,7 +72,7 @@ def _why(planned: tuple[AssignmentPlan, ...]) -> set[tuple[str, str, tuple[str, 
 
 
 def _asked(old: Declaration, new: Declaration) -> list[str]:
-    """What a runtime is asked for by the plan."""
+    """Return the runtime calls that the plan predicts."""
     asked = []
     for each in plan(old, new):
         for step in each.steps:

@@ -1,4 +1,4 @@
-"""The node's own veto: what it refuses whatever was approved."""
+"""The node policy, which can veto approved assignments."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PLAIN = AssignmentSpec("x", containers={"x": ContainerSpec(IMAGE)})
 
 
 def vetoed(policy: Policy, spec: AssignmentSpec) -> str:
-    """What stands against `spec`; another assignment beside it is never touched."""
+    """Return the veto reason for `spec`, and assert that another assignment is unaffected."""
     assignments = {"bad@athens": spec, "fine@athens": PLAIN}
     found = policy.vetoed(Declaration("0" * 32, "hellas", "athens", "::1", "/", assignments=assignments))
     assert found.keys() <= {"bad@athens"}

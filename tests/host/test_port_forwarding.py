@@ -1,4 +1,4 @@
-"""Whether a published port leads to its container."""
+"""Detection of published ports that are not forwarded to their container."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is PostgreSQL's own: whose things are, what it records, what its adapter will not touch."""
+"""The PostgreSQL adapter: object ownership, password handling and unmanaged roles."""
 
 from __future__ import annotations
 
@@ -223,7 +223,7 @@ def test_tls_encrypts_where_the_server_has_it(real: PostgresBench) -> None:
 
 
 def _changes_where_all_is_encrypted(real: PostgresBench, session: PostgresSession) -> None:
-    """The administrator's password, also while no consumer says that the server wants it so."""
+    """Change the administrator password on a TLS-only server, even if no consumer requires TLS."""
     rules = real.server.log.parent / "data/pg_hba.conf"
     before, new = rules.read_text(), Secret("GMCANARYnew")
     rules.write_text("hostssl all all all scram-sha-256\n")
@@ -246,7 +246,7 @@ def _refuses_plain(real: PostgresBench) -> bool:
 
 
 def _certificate(folder: Path) -> None:
-    """One for the server, of its own making."""
+    """Create a self-signed server certificate in `folder`."""
     require(shutil.which("openssl"), "no openssl is installed here")
     names = ["-keyout", str(folder / "server.key"), "-out", str(folder / "server.crt")]
     kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=postgres"]
@@ -269,7 +269,7 @@ def test_a_server_that_is_busy_past_the_limit_is_slow(real: PostgresBench) -> No
 
 
 def forms(secret: str) -> set[str]:
-    """How a secret may show in a log."""
+    """Return the encodings in which a secret could appear in a log."""
     raw = secret.encode()
     return {
         secret,

@@ -1,4 +1,4 @@
-"""What somebody else did in a PostgreSQL server, such as a restore or a right, is put right or named."""
+"""Manual changes to a PostgreSQL server, such as restores and grants, are repaired or reported."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ CREATE EXTENSION citext VERSION '1.4'
 
 
 def restored(real: PostgresBench, app: Consumer, owner: str = "postgres") -> None:
-    """The database dropped, created and loaded by a superuser, as most people restore one."""
+    """Drop, create and load the database as superuser, as in a typical manual restore."""
     with as_admin(real) as session:
         session.run(f"DROP DATABASE IF EXISTS {app.as_} WITH (FORCE)")
         session.run(f"CREATE DATABASE {app.as_} OWNER {owner}")
@@ -172,7 +172,7 @@ def _remarks_of(real: PostgresBench, app: Consumer) -> list[str]:
 @pytest.mark.real
 @pytest.mark.rule("E2", "G9")
 def test_what_can_not_be_put_right_holds_up_nothing_else(real: PostgresBench) -> None:
-    """Here a trigger of a person's refuses one table, and one extension its update."""
+    """An event trigger rejects changes to one table and the update of one extension."""
     app = consumer()
     given = credential(app)
     real.adapter.ensure(real.backend, app, given)
@@ -194,7 +194,7 @@ def test_what_can_not_be_put_right_holds_up_nothing_else(real: PostgresBench) ->
         assert session.run(owners, owner=app.as_) == [["theirs"]]
         versions = dict(session.run("SELECT extname, extversion FROM pg_extension"))
         assert versions["citext"] == "1.4" != versions["hstore"]
-    # Some extensions take an update as the first statement of a session alone.
+    # Some extensions can only be updated by the first statement of a session.
     said = [line for line in real.server.log.read_text().splitlines() if "statement: " in line]
     (updates,) = (line for line in said if 'ALTER EXTENSION "hstore" UPDATE' in line)
     session_id = re.search(r"\[\d+\]", updates)
@@ -371,7 +371,7 @@ def test_rights_taken_by_hand_are_given_again(real: PostgresBench, taken: str) -
 @pytest.mark.real
 @pytest.mark.rule("C2")
 def test_an_event_trigger_made_by_hand_stays_the_superusers(real: PostgresBench) -> None:
-    """Its function runs with the rights of whoever changes a table, the administrator's too."""
+    """The function runs with the privileges of whoever alters a table, including the administrator."""
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real, app.as_) as session:
@@ -389,7 +389,7 @@ def test_an_event_trigger_made_by_hand_stays_the_superusers(real: PostgresBench)
 def test_a_rotation_loses_nothing_where_the_server_ignores_whom_a_login_is_to_act_as(
     real: PostgresBench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As 17.1 and 15.9 do: the setting stands, and each session begins as the login itself."""
+    """PostgreSQL 17.1 and 15.9 keep the setting but start each session as the login itself."""
     sign_in = PostgresSession.__init__
 
     def as_itself(session: PostgresSession, *given: Any, **more: Any) -> None:
@@ -434,7 +434,7 @@ def test_what_was_set_for_a_login_holds_for_the_next(real: PostgresBench) -> Non
         assert settings(b) == ['own, "Odd, one"', "7MB"]
         admin.run(f"ALTER ROLE {b.login} IN DATABASE {app.as_} RESET work_mem")
         assert settings(b)[1] == usual, "a login that is in use keeps its own"
-        admin.run(f"ALTER ROLE {a.login} NOLOGIN")  # as one that was retired and still has a session
+        admin.run(f"ALTER ROLE {a.login} NOLOGIN")  # like a retired login with an open session
     assert settings(a) == ['own, "Odd, one"', usual]
 
 
@@ -460,7 +460,7 @@ def test_a_server_that_asks_no_password_or_takes_no_writes_says_so(real: Postgre
     assert "superuser" in found.remarks[0], "trust may have hidden that it has no password"
     rules.write_text("host all all all scram-sha256\n")
     assert f"line 1 of {rules} in the container is invalid" in real.adapter.inventory(real.backend).remarks[0]
-    time.sleep(1)  # the server tells a file's time in whole seconds
+    time.sleep(1)  # the server reports file times in whole seconds
     rules.write_text("host all all all scram-sha-256\n")
     (unread,) = real.adapter.inventory(real.backend).remarks
     with as_admin(real) as admin:

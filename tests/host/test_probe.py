@@ -1,4 +1,4 @@
-"""One try of a container's port, against real servers: good ones, broken ones and hostile ones."""
+"""Container health probes against healthy, broken and hostile servers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ HOST = "127.0.0.1"
 
 @contextmanager
 def server(answer: Callable[[socket.socket], object]) -> Iterator[int]:
-    """A port at which each connection is given to `answer`."""
+    """Yield the port of a server that passes each connection to `answer`."""
     listening = socket.create_server((HOST, 0))
 
     def serve() -> None:
@@ -44,7 +44,7 @@ def server(answer: Callable[[socket.socket], object]) -> Iterator[int]:
 
 
 def says(text: bytes) -> Callable[[socket.socket], object]:
-    """Answers a request for /up of localhost with `text`, and anything else with an error."""
+    """Return a handler that sends `text` for localhost/up and HTTP 400 for other requests."""
 
     def answer(connection: socket.socket) -> None:
         port = connection.getsockname()[1]

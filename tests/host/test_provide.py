@@ -1,4 +1,4 @@
-"""What a node does with credentials, at a backend of a few dictionaries (D2)."""
+"""Provisioning and checking credentials against an in-memory backend (D2)."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ APPLYING = {TO: secret(1), OTHER: secret(2), ADMIN: secret(0)}
 
 @pytest.fixture
 def its(monkeypatch: pytest.MonkeyPatch) -> FakeAdapter:
-    """The adapter `postgres`, whose backend is this test's own."""
+    """Replace the postgres adapter with a fake and return it."""
     made = FakeAdapter(FakeServer(secret(0).value), answers={"database": "gitea"})
 
     def adapter(name: str) -> FakeAdapter:
@@ -111,7 +111,7 @@ def its(monkeypatch: pytest.MonkeyPatch) -> FakeAdapter:
 
 
 def said(provided: ProvisionResult) -> PreviousProvision:
-    """What a later pull knows of it."""
+    """Convert a provisioning result to the state that the next pull starts from."""
     return PreviousProvision(dict(provided.confirms), dict(provided.answers), dict(provided.served))
 
 
@@ -218,7 +218,7 @@ def test_a_rebuilt_backend_gets_every_credential_again(its: FakeAdapter) -> None
 
 
 def declared(**said: Any) -> Declaration:
-    """The declaration with something said of gitea's database."""
+    """Return the declaration with fields of gitea's consumer changed."""
     store = DECLARATION.assignments["postgres@sparta"]
     provision = store.provides["postgres-database"]
     anew = replace(provision.consumers[0], **said)
@@ -398,7 +398,7 @@ def test_a_restored_backup_brings_no_retired_login_back(its: FakeAdapter) -> Non
 def test_a_rotation_ends_a_login_that_the_backend_does_not_list(
     its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Changed by hand, it may not look like one of the mesh's any more."""
+    """After manual changes, a login may no longer be recognised as managed."""
     before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
     monkeypatch.setattr(its, "inventory", lambda _: Inventory())
     retiring = APPLYING | {TO: replace(secret(1, 2, "b"), phase=Phase.RETIRE)}
@@ -418,7 +418,7 @@ def test_the_sessions_of_a_retired_login_go_on_for_a_day(its: FakeAdapter, urgen
         provided = provide(DECLARATION, RUNNING, retiring, before, to_vault, now=now, urgent=hurry)
         assert provided.confirms[TO].stopped, "nobody signs in with it"
         assert "gitea_athens_a" not in its.server.logins
-        # The pull that follows the one which retired it is the first to find that it has sessions.
+        # Open sessions are first noticed one pull after the login is retired.
         assert its.server.sessions == ({"gitea_athens_a"} if hours < 25 and not urgent else set())
         before = said(provided)
 
@@ -468,7 +468,7 @@ def test_an_adapter_of_a_later_version_is_named_once(its: FakeAdapter) -> None:
     ]
 
 
-# --- the reader's side ---------------------------------------------------------------------------------
+# --- login checks on the consumer's node ---------------------------------------------------------------
 
 READER = Declaration(
     "0" * 32,
@@ -547,7 +547,7 @@ def test_a_reader_that_can_not_sign_in_confirms_nothing(monkeypatch: pytest.Monk
 
 @pytest.mark.rule("G12")
 def test_what_answers_at_the_port_of_a_provider_that_is_down_is_not_asked(its: FakeAdapter) -> None:
-    """It would take the password here, as one does that trusts its own machine."""
+    """Another server on that port might accept the password, for example if it trusts local clients."""
     provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault, down=RUNNING)
     assert not (its.said or provided.found or provided.confirms or provided.failed)
     assert [each.requirement for each in provided.waiting] == [TO, OTHER]

@@ -1,4 +1,4 @@
-"""What leaves a node: everything may, and what can't be removed is tried again."""
+"""All assignments can be removed from a node, and failed removals are retried."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's pull on a real small mesh: nothing new, drift, no network, a reboot, time, pauses, state."""
+"""Pulls on a small real mesh: idle pulls, drift, outages, reboots, clocks, pauses and local state."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_everything_is_delivered(athens: Path) -> None:
     assert (athens / "var/lib/gitmesh/files/gitea@athens/gitea.json").exists()
 
 
-# --- nothing new ---------------------------------------------------------------------------------------
+# --- idle pulls ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.smoke
@@ -60,7 +60,7 @@ def test_with_nothing_new_nothing_is_written_and_nothing_pushed(world: World, no
     if os.geteuid() != 0:
         # The report lists files whose owner could not be set, and copying the mesh changed their paths.
         world.pull(node)
-    world.pull(node)  # it notes by what it had nothing to do
+    world.pull(node)  # writes the note for the idle-pull shortcut
     before, refs = stamps(world.root(node)), world.refs()
     with counting() as operations:
         pulled = world.pull(node)
@@ -73,7 +73,7 @@ def test_with_nothing_new_nothing_is_written_and_nothing_pushed(world: World, no
 @pytest.mark.rule("E1")
 def test_the_report_is_said_again_after_an_hour(world: World) -> None:
     world.now += 600
-    world.pull("athens")  # it says that its wait is overdue
+    world.pull("athens")  # reports that its wait is overdue
     said = world.refs()
     world.now += REPORT_EVERY - 120
     world.pull("athens")
@@ -90,7 +90,7 @@ def test_the_command_says_that_nothing_is_new(world: World) -> None:
     assert done.exit_code == 0 and '"changed": false' in done.output and '"no changes' in done.output
 
 
-# --- what another node answers -------------------------------------------------------------------------
+# --- answers from other nodes --------------------------------------------------------------------------
 
 
 @pytest.mark.smoke
@@ -303,7 +303,7 @@ def test_a_pause_in_git_counts_without_a_network_and_ends_by_itself(world: World
     assert pulled.paused is None and [each for each in pulled.waiting if each.assignment == "miniflux@athens"]
 
 
-# --- who it is -----------------------------------------------------------------------------------------
+# --- node identity -------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("F1")
@@ -387,7 +387,7 @@ def test_another_mesh_on_origin_is_refused(world: World, athens: Path, tmp_path:
     assert running(athens) == before
 
 
-# --- its own state -------------------------------------------------------------------------------------
+# --- local state ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("E1")
@@ -429,7 +429,7 @@ def test_row_42_cut_counters_are_as_good_as_lost(world: World, athens: Path, blo
 def test_row_40_a_damaged_bundle_is_fetched_again(world: World, athens: Path, name: str) -> None:
     before = running(athens)
     folder = athens / "var/lib/gitmesh/accepted"
-    # The bundle before it may lie there too.
+    # The directory may also contain the previous bundle.
     bundle = folder / json.loads((folder / "current.json").read_bytes())["name"] / name
     kept = bundle.read_bytes()
     bundle.write_bytes(kept[:-1])
@@ -457,7 +457,7 @@ def test_row_32_a_damaged_cache_heals_by_itself(world: World, athens: Path) -> N
         if not path.exists():
             continue
         left = path.read_bytes()[:7]
-        # A new file: cut short, one that this process still has mapped would end it.
+        # Replace the file, because truncating one that is still memory-mapped would crash this process.
         path.unlink()
         path.write_bytes(left)
         pulled = world.pull("athens")
@@ -467,7 +467,7 @@ def test_row_32_a_damaged_cache_heals_by_itself(world: World, athens: Path) -> N
         assert running(athens) == before
 
 
-# --- what it says --------------------------------------------------------------------------------------
+# --- reports -------------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G9")

@@ -1,4 +1,4 @@
-"""A hostile git host, CI or node against a pull: what is changed, moved or rolled back is refused."""
+"""A pull refuses documents that a hostile git host, CI or node has altered, swapped or replayed."""
 
 from __future__ import annotations
 
@@ -54,13 +54,13 @@ CHAIN = {
 
 
 def put(world: World, ref: str, name: str, blob: bytes | None) -> None:
-    """Put one file of a ref, or take it away."""
+    """Replace one file of a ref, or delete it if `blob` is None."""
     held = {path: each for path, each in world.files(ref).items() if path != name}
     world.send(ref, held if blob is None else {**held, name: blob})
 
 
 def changed(blob: bytes) -> Iterator[bytes]:
-    """The document broken in several ways; none of them touches a signature's hint alone."""
+    """Yield corrupted copies of a document, skipping changes to only the signature's key hint."""
     hint = blob.find(b'"keyid"')
     for each in flipped(blob):
         if hint < 0 or each[:hint] != blob[:hint] or each[hint + 28 :] != blob[hint + 28 :]:
@@ -81,7 +81,7 @@ def deployer(world: World) -> SigningKey:
 
 
 def said_stale(world: World) -> str | None:
-    """Why athens takes nothing newer, as its report tells people."""
+    """Return why athens reports its deployment as stale, or None."""
     blob, key = world.files("refs/gitmesh/report/athens")["report.json"], world.installed("athens").sign()
     report, _ = read_signed(Report, blob, world.trusted_root().mesh, [key.public])
     return report.stale
@@ -133,13 +133,13 @@ def test_row_14_a_changed_root_is_refused(world: World, athens: Path) -> None:
         assert running(athens) == before
     put(world, FRESH, "trust/2.root.json", None)
     assert world.pull("athens").stale == ""
-    # The first root was pinned long ago: what stands there now counts for nothing.
+    # The first root is already pinned, so the published copy is ignored.
     put(world, FRESH, "trust/1.root.json", b"{}")
     assert world.pull("athens").stale == ""
 
 
 def _next(world: World, domain: str = "forge.example.org") -> dict[str, dict[str, bytes]]:
-    """The published refs before a change that is then deployed and pulled."""
+    """Deploy and pull a change, and return the files of the previously published refs."""
     old = {ref: world.files(ref) for ref in (FRESH, SHARD, MINE, SEALED)}
     text = (world.mesh / "assignments/athens/gitea.yaml").read_text()
     world.write("assignments/athens/gitea.yaml", text.replace("git.example.org", domain))
@@ -233,11 +233,11 @@ def test_an_approval_signed_by_anyone_else_is_refused(world: World, athens: Path
     assert running(athens) == before
 
 
-# --- what the vault wrote ------------------------------------------------------------------------------
+# --- vault documents -----------------------------------------------------------------------------------
 
 
 def withheld_alone(world: World, athens: Path, before: object, named: str) -> PullResult:
-    """The pull names `named` and goes on; even a reboot takes nothing away that was given before."""
+    """Assert that only `named` fails and that deployed files are unchanged, even after a reboot."""
     pulled = world.pull("athens")
     assert (pulled.stale, pulled.seq, subjects(pulled)) == ("", 1, {named})
     assert running(athens) == before
@@ -356,7 +356,7 @@ def test_row_03_an_older_version_under_a_newer_index_is_refused(world: World, at
 
 
 def _sealed(world: World, value: str, key: SigningKey | None = None, **other: Any) -> bytes:
-    """A value for athens, as the vault would seal version 1 of `KEY`; `other` says what is otherwise."""
+    """Seal `value` for athens as version 1 of `KEY`. `other` overrides header fields."""
     header = SealedHeader(
         mesh=world.trusted_root().mesh,
         node="athens",
@@ -440,7 +440,7 @@ def test_a_value_outside_its_contract_is_not_delivered(world: World, athens: Pat
     assert running(athens) == before
 
 
-# --- what another node answered ------------------------------------------------------------------------
+# --- answers from other nodes --------------------------------------------------------------------------
 
 
 @pytest.mark.rule("F4", "G9", "S28")
@@ -514,7 +514,7 @@ def test_row_60_a_provider_that_floods_its_ref_holds_up_nobody_else(world: World
     assert running(athens) == before
 
 
-# --- what is kept of it --------------------------------------------------------------------------------
+# --- stored files and counters -------------------------------------------------------------------------
 
 
 @pytest.mark.rule("F6")

@@ -1,4 +1,4 @@
-"""A pull that is killed, or stopped by Ctrl-C, at any durable operation: the next one ends right (E2)."""
+"""If a pull is killed or interrupted at any durable operation, the next pull recovers (E2)."""
 
 from __future__ import annotations
 
@@ -35,33 +35,32 @@ pytestmark = pytest.mark.integration
 SAMPLES = {How.KILL: 6, How.EIO: 3, How.ENOSPC: 3}
 HOME = "var/lib/gitmesh"
 RUNS = "srv/runs"
-"""Where a node's containers go on, whatever becomes of the pull that started them."""
+"""The directory for simulated containers, which outlive the pull that started them."""
 STORE = "var/lib/mesh/gitmesh-vault"
 MINIFLUX = "pins: {database: postgres@sparta}\nvalues: {web.name: news.example.org}\n"
 
 
 @dataclass(frozen=True)
 class Start:
-    """A node before a pull that has something to do, and how it is after it: what runs, and its counters."""
+    """A node with pending work, and the files and counters expected after its pull."""
 
     world: World
     node: str
     root: Path
     failpoints: tuple[str, ...]
-    """every durable operation of the pull, as `rename /path`"""
+    """The pull's durable operations, such as `rename /path`."""
     runs: dict[str, tuple[object, ...]]
     counters: Counters
     backup: str
-    """the commit of the vault's backup on origin"""
+    """The commit of the vault's backup on origin."""
 
     @property
     def operations(self) -> int:
-        """How many there are."""
         return len(self.failpoints)
 
     def copy(self, folder: Path) -> Path:
-        """The node as it was before, in a folder of its own; origin is everybody's."""
-        # Else an earlier copy's backup would tell this one that its store went back.
+        """Copy the node's initial state to `folder`. All copies share origin."""
+        # Otherwise an earlier copy's backup would make this copy's store look rolled back.
         git(self.world.bare, "update-ref", BACKUP, self.backup)
         return copied(self.root, folder)
 
@@ -83,7 +82,7 @@ def mesh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("gitmesh.host.runtimes.files.create", outside)
-        # The copies of a node share origin, where one's report would tell the next that it has lost its disk.
+        # Copies share origin, so one copy's report would make the next believe it had lost its disk.
         patch.setattr("gitmesh.host.providers.peer_reports.Reports.own_deploy", lambda *_: 0)
         with settled_mesh(tmp_path_factory.mktemp("settled")) as world:
             yield world
@@ -112,7 +111,7 @@ def start(mesh: World, tmp_path_factory: pytest.TempPathFactory, request: pytest
     backup = git(mesh.bare, "rev-parse", BACKUP)
     begun = Start(mesh, node, root, (), {}, Counters(root_version=1), backup)
     pulls(begun, begun.copy(tmp_path_factory.mktemp("first")))
-    # Origin has by now what every further copy finds there.
+    # Origin is now in the state that all later copies will see.
     done = begun.copy(tmp_path_factory.mktemp("done"))
     with counting() as operations:
         pulls(begun, done)
@@ -122,19 +121,19 @@ def start(mesh: World, tmp_path_factory: pytest.TempPathFactory, request: pytest
 
 
 def runs(root: Path) -> dict[str, tuple[object, ...]]:
-    """What is to be the same after every way there; what the vault makes is random."""
+    """Return the deployed files and containers, excluding the vault's random secrets."""
     found = running(root) | content(root, RUNS)
     return {path: held for path, held in found.items() if not path.startswith(f"{STORE}/")}
 
 
 def versions(root: Path) -> set[int]:
-    """Every version in the vault's store."""
+    """Return the secret versions in the vault's store."""
     states = [json.loads(path.read_bytes()) for path in root.glob(f"{STORE}/*/_state.json")]
     return {each["version"] for state in states for each in state["secrets"].values()}
 
 
 def counters(root: Path) -> Counters:
-    """The node's counters; none where it has none yet."""
+    """Return the node's counters, or initial counters if none are stored."""
     path = root / HOME / "trust/state.json"
     return (
         decode_document(Counters, json.loads(path.read_bytes()), "counters", strict=True)
@@ -144,7 +143,7 @@ def counters(root: Path) -> Counters:
 
 
 def numbers(root: Path) -> dict[str, tuple[int, int]]:
-    """Everything that never goes back."""
+    """Return every counter that must never decrease, as (epoch, number)."""
     seen = counters(root)
     marks = {"approval": seen.approval, "deploy": seen.deploy, "vault": seen.vault}
     marks |= {f"answers of {node}": mark for node, mark in seen.answers.items()}
@@ -164,7 +163,7 @@ def staged(root: Path) -> list[Path]:
 
 
 def ends_right(start: Start, root: Path, before: dict[str, tuple[int, int]]) -> None:
-    """The next pull makes the node what an undisturbed one makes it, and the one after it does nothing."""
+    """Assert that the next pull reaches the reference state and that a further pull is idle."""
     stopped = numbers(root)
     assert no_less(before, stopped)
     pulled = pulls(start, root)
@@ -204,7 +203,7 @@ WRITES = {
     "athens changed": ("trust/state", "accepted/current", "answers", "applied", "mailbox"),
     "delphi": ("trust/state", "accepted/current", "mailbox", "_state"),
 }
-"""What each start writes at least, in this order: root, counters, bundle, what is applied, what is said."""
+"""Files that each scenario must write, in order: root, counters, bundle, applied state, outbox."""
 
 
 @pytest.mark.rule("S41")
@@ -227,7 +226,7 @@ def test_row_41_every_step_that_writes_is_among_the_failpoints(
 def test_row_41_a_disturbed_pull_is_finished_by_the_next(
     start: Start, how: How, tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
-    """At every operation in a long run (`GITMESH_CRASHES`), else at some."""
+    """Test every operation if `GITMESH_CRASHES` is set, otherwise a sample."""
     places = spread(start.operations, start.operations if WANTED else SAMPLES[how])
     for at in places:
         folder = tmp_path / "node"

@@ -1,4 +1,4 @@
-"""A node that pulls over ssh with an account of its own, from a bare repo under our hook (F7)."""
+"""Nodes pull over ssh with separate accounts, from a bare repository with the gitmesh hook (F7)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Served:
     server: Server
 
     def account(self, node: str, account: str) -> None:
-        """Give the node's ssh the key of `account`, by the node's own configuration."""
+        """Configure the node's ssh to use the key of `account`."""
         folder = self.server.folder
         text = (
             f"IdentityFile {folder / account}\nIdentitiesOnly yes\nConnectTimeout 5\n"

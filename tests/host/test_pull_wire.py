@@ -1,4 +1,4 @@
-"""A pull from a hostile or broken server: it ends, it says so, what runs keeps running, and it heals."""
+"""A pull from a hostile or broken server terminates, reports it, keeps services and later recovers."""
 
 from __future__ import annotations
 
@@ -55,16 +55,16 @@ while True:
     out.write(b"\\xb0\\xfa\\x01" + zlib.compress(b"%04000d" % number, 0))  # a blob of 4000 bytes
     number += 1
 """
-"""A git server of the oldest protocol, whose pack never ends: objects each whole and of its own."""
+"""A protocol v0 git server that sends an endless pack of valid, distinct objects."""
 
 
 def limited(patch: pytest.MonkeyPatch, **lower: int) -> None:
-    """Lower what a fetch may use, so that a test need not send a gigabyte."""
+    """Lower the fetch limits, so that a test need not send a gigabyte."""
     patch.setattr(transport, "ResourceLimits", partial(ResourceLimits, **lower))
 
 
 def keeps_running(world: World, said: str) -> None:
-    """athens pulls, says what is wrong with exit 75, and changes nothing that runs."""
+    """Assert that a pull exits with 75, prints the pattern and leaves deployed files unchanged."""
     before = running(world.root("athens"))
     done = command(world, "athens")
     assert done.exit_code == 75, done.output
@@ -91,7 +91,7 @@ def test_row_31_a_pack_bomb_stops_no_node_for_long(world: World, monkeypatch: py
 
 
 def commit_of(repo: Path, name: str, content: Path) -> str:
-    """A commit of one file in the repository; one of 400 MB takes half a megabyte there."""
+    """Commit one file and return the commit id. 400 MB of zeros compress to half a megabyte."""
     blob = git(repo, "-c", "core.bigFileThreshold=1m", "hash-object", "-w", "--no-filters", str(content))
     entry = f"100644 blob {blob}\t{name}\n"
     made = subprocess.run(
@@ -102,7 +102,7 @@ def commit_of(repo: Path, name: str, content: Path) -> str:
 
 @pytest.fixture
 def hostile(world: World, tmp_path: Path) -> Iterator[tuple[Server, Path]]:
-    """A server whose answer to athens is whatever the program at the path does."""
+    """Yield an ssh server and the path of the program that it runs for athens."""
     program = tmp_path / "answers"
     with serve(tmp_path / "sshd", {"athens": f"exec {program};"}) as server:
         known = f"UserKnownHostsFile {server.folder / 'known_hosts'}\nGlobalKnownHostsFile none\n"
@@ -181,7 +181,7 @@ def test_row_30_a_pull_runs_nothing_of_the_server_and_writes_nowhere_else(world:
         "core.sshCommand",
         "core.alternateRefsCommand",
     ):
-        # A push is received by the server's own program, which obeys this one of its own settings.
+        # The server's own receive-pack would run this command during a push.
         if key != "core.alternateRefsCommand":
             git(world.bare, "config", key, str(trap))
         git(cache, "config", key, str(trap))
@@ -228,7 +228,7 @@ def test_row_30_a_pull_runs_nothing_of_the_server_and_writes_nowhere_else(world:
 def test_row_60_what_a_node_did_to_a_mailbox_without_the_hook_is_put_right(
     settled: World, tmp_path: Path
 ) -> None:
-    """On a forge a node's key may write anywhere in the mailbox: owners say it again, and all converge."""
+    """On a forge, any node can write any mailbox ref. The owners republish and all nodes converge."""
     world = copy_of(settled, tmp_path / "world")
     mailbox = tmp_path / "world/mailbox.git"
     git(tmp_path, "clone", "-q", "--mirror", world.origin, str(mailbox))
@@ -264,8 +264,7 @@ def test_row_60_what_a_node_did_to_a_mailbox_without_the_hook_is_put_right(
 
 
 def without_backup(root: Path) -> dict[str, tuple[object, ...]]:
-    """What a node runs; of the vault's state not the number of its backup, which it makes again, nor what it
-    has heard of nodes."""
+    """Return the deployed files, ignoring the vault's backup counter and received confirms."""
     held = running(root)
     for path in [each for each in held if each.endswith("/_state.json")]:
         *kind, text = held[path]
@@ -280,7 +279,7 @@ def names(repo: Path) -> set[str]:
 
 
 def test_the_servers_own_refs_are_asked_for_by_name(world: World) -> None:
-    """Nothing else of a repository comes to a node, main and the other nodes' refs among it."""
+    """In particular, a node fetches neither main nor the refs of other nodes."""
     cache = world.root("athens") / "var/lib/gitmesh/git"
     held = names(cache)
     assert FRESH in held and NODE_REF in held

@@ -1,4 +1,4 @@
-"""Orphaned data goes where an operator named it, once, and nothing beside it (D5, E5, G12)."""
+"""A purge deletes only the orphaned data that an operator listed, and only once (D5, E5, G12)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OLD = "/var/lib/mesh/old/data"
 
 @pytest.fixture
 def root(tmp_path: Path) -> Iterator[RootDir]:
-    """A node with an old directory, a neighbour of it, and one in use."""
+    """Yield a root with an orphaned directory, its sibling and a directory in use."""
     for path in ("old/data", "old/data/deep/er", "old/kept", "app/data"):
         (tmp_path / "var/lib/mesh" / path).mkdir(parents=True, exist_ok=True)
         (tmp_path / "var/lib/mesh" / path / "precious").write_text("data")
@@ -55,7 +55,7 @@ def test_exactly_what_is_named_is_removed_and_once(root: RootDir) -> None:
     assert root.entries("var/lib/mesh/old") == ["kept"] and root.entries("var/lib/mesh/old/kept") == [
         "precious"
     ]
-    # What lies there later is another's, as long as the line stands.
+    # Data created there later is kept, even though the purge is still declared.
     root.write(f"{OLD}/new", b"data")
     again = run(root, OLD, before=("o3",))
     assert (again.ids, again.done) == (["o3"], []) and root.read(f"{OLD}/new") == b"data"

@@ -1,4 +1,4 @@
-"""What does not work is put back by a real pull, from what the node accepted before, and named in status."""
+"""A real pull rolls an unhealthy assignment back to an earlier bundle, and status reports it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ KEY = "run/gitmesh/secrets/web@athens/web/run/secrets/key"
 
 
 class Ill(FilesRuntime):
-    """Whoever is greeted badly does not work."""
+    """A runtime whose containers are unhealthy if GREETING is `bad`."""
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
         works = filled.containers[container].env.get("GREETING") != "bad"
@@ -47,7 +47,7 @@ def ill(root: RootDir, *_: object) -> Runtime:
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    """web on athens, which has its secret and works."""
+    """Yield a mesh in which web@athens has its secret and is healthy."""
     monkeypatch.setattr(apply, "runtime_of", ill)
     world = World.begin(tmp_path)
     world.write("assignments/athens/web.yaml", "")
@@ -59,14 +59,14 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
 
 
 def greet(world: World, greeting: str) -> None:
-    """Deploy another greeting."""
+    """Deploy web with a new GREETING."""
     world.write("modules/web/module.yaml", WEB % ("a" * 64, greeting))
     world.commit_push()
     assert world.deploy().refusals == ()
 
 
 def greeting(world: World) -> str:
-    """The one that web runs with."""
+    """Return the GREETING that web currently runs with."""
     said = (world.root("athens") / "var/lib/gitmesh/files/web@athens/web.environment").read_text()
     return next(line for line in said.splitlines() if line.startswith("GREETING=")).partition("=")[2]
 
@@ -76,7 +76,7 @@ def test_a_bad_deploy_is_put_back_from_what_was_accepted_and_named(world: World)
     greet(world, "bad")
     world.pull("athens")
     assert greeting(world) == "bad"
-    for port in range(31500, 31503):  # deploys of others come and go
+    for port in range(31500, 31503):  # unrelated deploys
         world.edit("assignments/sparta/postgres.yaml", ["place"], {"sql": port})
         world.commit_push()
         world.deploy()

@@ -1,4 +1,4 @@
-"""RabbitMQ's own: what a user may do, whose a queue is, and what the server keeps of passwords."""
+"""The RabbitMQ adapter: permissions, queue ownership and password handling."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def real(request: pytest.FixtureRequest) -> RabbitMQBench:
 
 
 def served(bench: RabbitMQBench) -> Consumer:
-    """A consumer with both logins."""
+    """Return a new consumer with both logins provisioned."""
     app = bench.consumer()
     for slot in ("a", "b"):
         bench.adapter.ensure(bench.backend, app, credential(app, slot))
@@ -179,7 +179,7 @@ def test_row_53_the_server_keeps_no_password(real: RabbitMQBench) -> None:
 
 
 class Recorder(BaseHTTPRequestHandler):
-    """Knows nobody, takes everything, and keeps what it was told."""
+    """A fake API that returns 404 for GET, accepts every PUT and records the request bodies."""
 
     heard: list[bytes]
 
@@ -193,7 +193,7 @@ class Recorder(BaseHTTPRequestHandler):
         self.end_headers()
 
     def log_message(self, format: str, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 @pytest.mark.rule("C10")
@@ -211,7 +211,7 @@ def test_no_password_of_a_consumer_is_sent() -> None:
 
 @pytest.mark.rule("D5")
 def test_a_server_that_tells_no_hashes_tells_who_has_a_password(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As RabbitMQ answers from 4.4 on."""
+    """RabbitMQ omits password hashes from version 4.4."""
     app, changes = consumer(), []
     users = [{"name": login_of(app, each), "tags": [], "has_password": each == "a"} for each in ("a", "b")]
     answers: dict[str, Any] = {
@@ -232,7 +232,7 @@ def test_a_server_that_tells_no_hashes_tells_who_has_a_password(monkeypatch: pyt
     RabbitMQ().retire(backend, app, "a", at_once=False)
     RabbitMQ().retire(backend, app, "b", at_once=False)
     assert changes == ["PUT", "DELETE"]
-    answers.clear()  # as its port for metrics does
+    answers.clear()  # behave like the metrics port
     with pytest.raises(RejectedError, match="does not serve the RabbitMQ management API"):
         RabbitMQ().inventory(backend)
 
@@ -253,7 +253,7 @@ def test_a_user_of_somebody_else_stays(real: RabbitMQBench) -> None:
 
 @contextmanager
 def answering(answer: bytes) -> Iterator[int]:
-    """The port of somebody who says `answer` to whatever is said first, and then listens."""
+    """Yield the port of a server that replies once with `answer` and then stays silent."""
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def serve() -> None:

@@ -1,4 +1,4 @@
-"""Redis's own: what a consumer's user may do, where its keys are, and what the server keeps of passwords."""
+"""The Redis adapter: ACLs, database numbers and password handling."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_a_user_reaches_its_own_keys_and_lists_no_others(real: RedisBench) -> No
 
 
 def test_a_login_of_an_earlier_release_is_bounded_anew(real: RedisBench) -> None:
-    """It was made with rights that concern everybody."""
+    """Earlier releases allowed commands that affect all consumers."""
     app = served(real)
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), "+script|flush")
@@ -127,7 +127,7 @@ def test_a_server_that_takes_no_writes_has_its_logins_changed(real: RedisBench, 
     app = served(real)
     settings = {"maxmemory": ("1", "0")}
     if refused == "MISCONF":
-        (real.server.folder / "dump.rdb").mkdir()  # no snapshot can take its place
+        (real.server.folder / "dump.rdb").mkdir()  # makes saving a snapshot fail
         settings = {"appendonly": ("no", "yes"), "save": ("3600 1", "")}
     with real.session("default", real.backend.admin) as admin:
         for name, (now, _) in settings.items():
@@ -207,7 +207,7 @@ def test_keys_that_went_while_their_users_stayed_are_named(real: RedisBench) -> 
 
 @pytest.mark.rule("C2")
 def test_a_server_that_gives_new_users_all_channels_gives_them_their_own(real: RedisBench) -> None:
-    """As Redis 6 does, and the settings that people kept of it."""
+    """This is the default in Redis 6 and in configurations kept from it."""
     setting = ("CONFIG", "SET", "acl-pubsub-default")
     with real.session("default", real.backend.admin) as session:
         session.run(*setting, "allchannels")
@@ -249,7 +249,7 @@ def test_users_outlive_a_restart(real: RedisBench) -> None:
         try:
             assert real.rows(app, credential(app)) == ["kept"]
             break
-        except BackendDownError:  # it is reading its data
+        except BackendDownError:  # Redis is still loading its data
             time.sleep(0.02)
 
 
@@ -380,7 +380,7 @@ def test_a_database_number_that_the_server_no_longer_has_is_named(real: RedisBen
 
 
 def without_config(bench: RedisBench) -> None:
-    """Start its server again as guides to hardening have it."""
+    """Restart the server with CONFIG disabled, as hardening guides recommend."""
     bench.server.stop()
     bench.server.command = (*bench.server.command, "--rename-command", "CONFIG", "")
     bench.server.start()
@@ -417,7 +417,7 @@ def test_the_administrators_password_counts_once_it_is_saved():
         backend, new = redis_backend(server), Secret("GMCANARY new")
         users, aside = server.folder / "users.acl", server.folder / "aside"
         users.rename(aside)
-        users.mkdir()  # no file can take its place
+        users.mkdir()  # makes saving the ACL file fail
         with pytest.raises(RejectedError):
             Redis().apply(backend, new)
         assert not Redis().inventory(backend).failures, "the one before is in force"

@@ -1,4 +1,4 @@
-"""A Redis that has a snapshot alone goes on with it: the template's module loads that first (E6)."""
+"""The template's Redis module loads a snapshot that has no append-only file before starting (E6)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.real
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """The container's /data, at a path that is short enough for a socket."""
+    """Yield a simulated container root whose path is short enough for a socket."""
     require(shutil.which("redis-server"), "no Redis server is installed here (Debian: redis-server)")
     made = Path(tempfile.mkdtemp(prefix="redis-", dir="/tmp"))
     (made / "bin").mkdir()
@@ -37,7 +37,7 @@ def folder() -> Iterator[Path]:
 
 
 def begin(folder: Path, job: str = "snapshot") -> int:
-    """Run a job of the module, as its container would; answers how it ended."""
+    """Run one of the module's jobs in `folder` and return its exit status."""
     shell, flag, script = MODULE["jobs"][job]["command"]
     script = re.sub(r"/(data|tmp|run)\b", rf"{folder}/\1", script)
     path = f"{folder}/bin:/usr/bin:/bin"
@@ -45,7 +45,7 @@ def begin(folder: Path, job: str = "snapshot") -> int:
 
 
 def run(folder: Path, *more: str, ask: str, end: str = "nosave") -> str:
-    """Start a server on the folder, ask it something and end it."""
+    """Start a server, run the command `ask`, shut down and return the reply."""
     socket = f"{folder}/server.sock"
     server = subprocess.Popen(
         ["redis-server", "--dir", f"{folder}/data", "--port", "0", "--unixsocket", socket, *more],
@@ -74,7 +74,7 @@ def test_a_snapshot_alone_is_loaded_once(folder: Path) -> None:
     run(folder, ask="set page one", end="save")
     assert (folder / "data/dump.rdb").exists() and not (folder / "data/appendonlydir").exists()
 
-    (folder / "data/appendonlydir").mkdir()  # a job that was killed has left that much
+    (folder / "data/appendonlydir").mkdir()  # left behind by a killed job
     assert begin(folder) == 0
     assert run(folder, "--appendonly", "yes", ask="get page") == "one"
     run(folder, "--appendonly", "yes", ask="set page two")

@@ -1,4 +1,4 @@
-"""A node takes another release of gitmesh, as its approved declaration says: real wheels, real pip."""
+"""A node upgrades to the declared gitmesh release, using real wheels and pip."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ LATER = "9.0.0"
 
 @pytest.fixture(scope="module")
 def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder of wheels with this gitmesh as a later release, and all that it needs."""
+    """Return a directory of wheels: this gitmesh relabelled as a later release, and its dependencies."""
     folder = tmp_path_factory.mktemp("wheels")
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "wheel", "--quiet"]
     done = subprocess.run([*pip, "--wheel-dir", folder, PROJECT], capture_output=True, text=True, check=False)
@@ -45,7 +45,7 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def installed(world: World, version: str, script: str) -> Path:
-    """A release that was installed on athens to its end, and is this shell script."""
+    """Install a fake release on athens that runs `script`, and return its directory."""
     folder = world.root("athens") / RELEASES / version
     (folder / "bin").mkdir(parents=True)
     (folder / "whole").touch()
@@ -56,7 +56,7 @@ def installed(world: World, version: str, script: str) -> Path:
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh of now, since other programs go by the real clock, whose athens is set up as enrolment does."""
+    """Return a mesh with units installed on athens. It uses the real time, as subprocesses do."""
     world = World.begin(tmp_path / "world", now=int(time.time()))
     world.deploy()
     world.pull("delphi")
@@ -65,7 +65,7 @@ def world(tmp_path: Path) -> World:
 
 
 def declare(world: World, version: str, releases: Path | None) -> None:
-    """Deploy that nodes run this release, which athens takes from `releases`."""
+    """Deploy `version` as the mesh's release and let athens install it from `releases`."""
     world.edit("mesh.yaml", ["gitmesh"], version)
     world.commit_push()
     world.now = int(time.time())
@@ -75,20 +75,20 @@ def declare(world: World, version: str, releases: Path | None) -> None:
 
 
 def pull(world: World, *program: str | Path) -> subprocess.CompletedProcess[str]:
-    """A pull of athens, by this gitmesh or by another one."""
+    """Pull on athens in a subprocess, using `program` (default: this gitmesh)."""
     command = [*(program or (sys.executable, "-m", "gitmesh")), "pull", "--root", world.root("athens")]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 def reported(world: World) -> Report:
-    """What athens said last."""
+    """Return the latest report of athens."""
     blob = world.files("refs/gitmesh/report/athens")["report.json"]
     mesh, key = world.trusted_root().mesh, world.installed("athens").sign().public
     return read_signed(Report, blob, mesh, [key])[0]
 
 
 def started(world: World) -> str:
-    """What the service starts."""
+    """Return the program in the pull service's ExecStart."""
     lines = (world.root("athens") / UNITS / SERVICE).read_text().splitlines()
     return next(line for line in lines if line.startswith("ExecStart=")).split()[0].removeprefix("ExecStart=")
 
@@ -98,7 +98,7 @@ def started(world: World) -> str:
 def test_a_node_takes_the_declared_release_and_its_pull_ends_first(world: World, releases: Path) -> None:
     declare(world, LATER, releases)
     folder = world.root("athens") / RELEASES
-    (folder / LATER / "bin").mkdir(parents=True)  # what a killed install left
+    (folder / LATER / "bin").mkdir(parents=True)  # left behind by a killed install
     (folder / "8.0.0").mkdir()
     done = pull(world)
     assert (done.returncode, done.stdout.splitlines()[1]) == (0, "  new: accepted deploy 2"), done.stderr
@@ -142,7 +142,7 @@ def test_one_that_does_not_work_leaves_everything_as_it_was(world: World, tmp_pa
     done = pull(world)
     assert (done.returncode, done.stderr) == (1, f"<3>gitmesh {LATER}: {why}\n")
     assert "  new: accepted deploy 2" in done.stdout and started(world) == before
-    # It is said from now on, and not tried again each minute, but after an hour.
+    # Every pull reports the failure, but the upgrade is only retried after an hour.
     asked = (folder / "asked").read_text()
     again = pull(world)
     said = f"failed: gitmesh: {LATER} is declared, but {__version__} is still running: {why}"

@@ -1,4 +1,4 @@
-"""`gitmesh restore` at real servers, with what their own programs dump."""
+"""`gitmesh restore` against real servers, with dumps made by their own tools."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ INSIDE = 'MYSQL_PWD="$(cat password)" PGUSER=postgres podman exec -i hellas.stor
 
 @dataclass(frozen=True)
 class Served:
-    """A consumer with its database at the new one of `two` servers, beside one that is called `other`."""
+    """A consumer whose database is on the new server of `two`, next to a database named `other`."""
 
     kind: str
     two: Two
@@ -60,7 +60,7 @@ class Served:
         return self.who.as_
 
     def ask(self, *statements: str, at: Backend | None = None) -> list[list[Any]]:
-        """As the consumer, and without a pull before."""
+        """Run statements as the consumer, without pulling first, and return the last result."""
         ask, at = SERVERS[self.kind][-1], at or self.two.new
         rows = [ask(at, self.given.login, self.given.secret, each) for each in statements][-1]
         return [list(each) for each in rows or ()]
@@ -71,15 +71,16 @@ class Served:
         return done.stdout
 
     def restore(self, dump: str, options: str = "") -> subprocess.CompletedProcess[str]:
-        """From a file with what a command in the container writes."""
+        """Run the `dump` command in the container and restore from its output."""
         self.inside(f"{dump} >backup")
         return self.two.run(f"gitmesh restore app backup {options}")
 
     def with_a_full_disk(self, command: str, begun: str) -> str:
-        """What a command complains of. The disk is nearly full once the server has `begun` to work."""
+        """Run `command`, nearly fill the disk once the command `begun` succeeds, and return stderr."""
         fill = f"until {begun}; do sleep 0.1; done; head -c 900k /dev/zero >var/lib/gitmesh/full"
         small = f"mount -t tmpfs -o size=1m none var/lib/gitmesh; ({fill}) & {command}; kill $!"
-        own = "-rm" if os.geteuid() else "-m"  # the root of a user namespace can't write in a server's folder
+        # Root in a user namespace cannot write to the server's directory.
+        own = "-rm" if os.geteuid() else "-m"
         return self.two.run(f"unshare {own} sh -c {shlex.quote(small)}").stderr
 
     def beside(self) -> list[str]:
@@ -281,7 +282,7 @@ def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
 
 
 def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -> None:
-    """No dump could put it back: one has six digits of a FLOAT."""
+    """Reloading a dump could not undo a change, because dumps round a FLOAT to six digits."""
     with served("mariadb") as it:
         it.ask("CREATE TABLE t (n float) AS SELECT 16777215 AS n")
         made = (
@@ -421,7 +422,7 @@ def test_the_disk_that_is_watched_is_that_of_the_data() -> None:
 
 
 def test_large_rows_and_history_of_mariadb_are_copied() -> None:
-    """Its dump has neither unless it is asked, and the page asks for the same."""
+    """mariadb-dump needs options for both, and the documentation must use the same options."""
     page = " ".join((PROJECT / "docs/how-to/restore-database.md").read_text().split())
     assert f"mariadb-dump --user=root {WHOLE_MARIADB} --databases" in page
     with served("mariadb") as it:
@@ -439,7 +440,7 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
         assert it.ask("SELECT @@max_allowed_packet") == [[16777216]]
         all_ = "SELECT length(n) FROM large UNION SELECT n FROM past FOR SYSTEM_TIME ALL ORDER BY 1"
         assert (it.ask(all_), it.ask("SELECT n FROM past")) == ([[1], [2], [26000000]], [[2]])
-        # No dump carries a history by transaction.
+        # Transaction-precise history cannot be dumped.
         columns = "s bigint unsigned AS ROW START, e bigint unsigned AS ROW END, PERIOD FOR SYSTEM_TIME(s, e)"
         made = f"CREATE TABLE t (n int, {columns}) WITH SYSTEM VERSIONING"
         it.ask("DROP TABLE large", made, "INSERT INTO t (n) VALUES (7)", at=it.two.old)
@@ -452,8 +453,10 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
 
 
 def test_rows_of_an_earlier_mariadb_stay_current_at_a_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A current row ends at the last moment that its server knows, which is later from 11.5 on. Debian has
-    one version, so the dump is made earlier: its rows end a second before the server's last."""
+    """A current row ends at the server's maximum timestamp, which is later from MariaDB 11.5.
+
+    Debian has only one version, so the test moves the dump's end timestamps back by one second.
+    """
     last, earlier = "2038-01-19 03:14:07.999999", "2038-01-19 03:14:06.999999"
     for name in ("_LAST_MOMENT", "_STILL_CURRENT"):
         later = getattr(mariadb_dump, name).replace(last, earlier).replace("4294967295.", "2147483647.")

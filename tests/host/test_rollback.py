@@ -1,4 +1,4 @@
-"""What does not work is put back to what did, remembered and left in peace; nothing waits for it."""
+"""Unhealthy versions are rolled back, remembered and not retried, without blocking other work."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ THIRD = with_container(FIRST, "app@athens", "web", command=("serve", "--newer"))
 
 
 class Looked(FakeRuntime):
-    """Containers whose command is in `ill` do not work, nor do those that are not there."""
+    """A runtime whose containers are unhealthy if they are missing or their command is in `ill`."""
 
     ill: frozenset[tuple[str, ...]] = frozenset()
     jobs: Mapping[str, str] = {}
-    """those of app that failed, and why"""
+    """The app's failed jobs, with the reason."""
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         return self.jobs if filled.id == "app@athens" else {}
@@ -53,7 +53,7 @@ class Looked(FakeRuntime):
 
 
 class Settling(Node):
-    """A node that keeps what it was declared, by bundle."""
+    """A node that keeps each bundle's declaration, so that it can roll back."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -81,7 +81,7 @@ class Settling(Node):
         )
 
     def bundle(self) -> str:
-        """The bundle that app runs from."""
+        """Return the name of the bundle that the app runs from."""
         return StateStore(self.root).applied().assignments["app@athens"].bundle
 
 
@@ -111,7 +111,7 @@ def test_what_does_not_become_healthy_is_put_back_remembered_and_not_tried_again
     assert node.runtime.take() == ["stop web", "start web"] and node.bundle() == "1-x"
     for now in (220, 9999):
         assert node.settle(2, SECOND, now).failing == (failing,)
-    # A later deploy that says the same of it is no new try.
+    # A later deploy with the same assignment does not trigger a retry.
     assert node.settle(3, SECOND, 99999).failing == (failing,)
     assert node.runtime.take() == []
     ill(node)
@@ -167,7 +167,7 @@ def test_what_is_put_back_has_the_newest_secret(node: Settling) -> None:
     assert node.settle(2, SECOND, 160, newest).failing[0].put_back
     assert node.bundle() == "1-x"
     assert (node.path / PASSWORD_FILE).read_bytes() == b"GMCANARYnewest"
-    # And so has whatever comes while it runs.
+    # The rolled-back version also receives later rotations.
     node.settle(2, SECOND, 200, rotated(DATABASE, "GMCANARYnewer", version=3))
     assert (node.path / PASSWORD_FILE).read_bytes() == b"GMCANARYnewer"
 
@@ -336,7 +336,7 @@ def test_what_left_is_forgotten(node: Settling) -> None:
 
 @pytest.mark.rule("G10")
 def test_a_first_job_that_fails_in_the_place_of_what_worked_is_no_wait(node: Settling) -> None:
-    """At a first start and after a boot it may only be early, before its database."""
+    """On a first start or after a boot, the job may only have run before its database was ready."""
 
     def severities(seq: int, declaration: Declaration, now: int) -> list[Severity]:
         app = declaration.assignments["app@athens"]

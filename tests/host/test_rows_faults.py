@@ -1,4 +1,4 @@
-"""A node that was away or was set back: it catches up through each root, and guesses nothing (S42, S43)."""
+"""A node that was offline or restored catches up through every trust root (S42, S43)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def counters(root: Path) -> Counters:
 
 
 def renew_root(world: World, old: SigningKey) -> SigningKey:
-    """The next root: another key has its role from now on. Deployed, with a change of what athens runs."""
+    """Rotate the root key, deploy a change to athens and return the new key."""
     new, root = SigningKey.generate(), world.trusted_root()
     roles = replace(root.roles, root=Role((new.public_text,), 1))
     version = root.version + 1
@@ -50,7 +50,7 @@ def three_roots(world: World) -> None:
         world.pull("delphi")
 
 
-# --- row 43: away for three roots ----------------------------------------------------------------------
+# --- row 43: offline during three root rotations -------------------------------------------------------
 
 
 @pytest.mark.rule("S43", "F4")
@@ -90,11 +90,11 @@ def test_row_43_a_new_node_reaches_the_newest_root_from_the_first(world: World, 
     assert counters(athens).root_version == 4
 
 
-# --- row 42: state that is lost, cut, or a year old ------------------------------------------------------
+# --- row 42: lost, truncated or outdated state ---------------------------------------------------------
 
 
 def set_back(athens: Path, kept: Path) -> None:
-    """What a restore of an old backup leaves: everything that the node keeps, as it was then."""
+    """Replace the node's state with the backup in `kept`."""
     shutil.rmtree(athens / HOME)
     shutil.copytree(kept, athens / HOME, symlinks=True)
 

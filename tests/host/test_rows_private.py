@@ -1,4 +1,4 @@
-"""What a whole pull lets another user of the machine see of its secrets: nothing, at no instant."""
+"""A pull never exposes secrets to other users of the machine, even briefly."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SEEN, UNSEEN, READ_NOTHING = 3, 0, 4
 
 @pytest.fixture
 def world(settled: World, tmp_path: Path) -> World:
-    """A mesh whose athens has lost all that it runs from, so that the next pull writes every file again."""
+    """Return a mesh in which athens has lost /run and /var, so that a pull rewrites every file."""
     world = copy_of(settled, tmp_path / "world")
     for name in ("run", "var"):
         shutil.rmtree(world.root("athens") / name)
@@ -45,7 +45,7 @@ def umask(value: int) -> Iterator[None]:
 
 
 def read_by_nobody(folder: Path, stop: int) -> int:
-    """As uid 65534: read whatever can be read below `folder` until `stop` is closed."""
+    """Scan `folder` for secrets as uid 65534 until `stop` is closed, and return an exit status."""
     become_nobody()
     os.set_blocking(stop, False)
     unseen = READ_NOTHING
@@ -63,7 +63,7 @@ def read_by_nobody(folder: Path, stop: int) -> int:
 
 @contextmanager
 def reader(folder: Path) -> Iterator[Callable[[], int]]:
-    """A process of uid 65534 that reads all the time; what is given ends it and says what it saw."""
+    """Start a process that scans for secrets. Yield a function that stops it and returns its status."""
     stop, hold = os.pipe()
     child = os.fork()
     if child == 0:
@@ -98,7 +98,7 @@ def test_row_55_another_user_reads_no_secret_during_a_pull(world: World, mask: i
 @pytest.mark.rule("S55")
 @pytest.mark.real
 def test_row_55_the_reader_sees_what_is_open(tmp_path: Path) -> None:
-    """So that the test above sees something."""
+    """Positive control for the test above."""
     require(os.geteuid() == 0, "reading as another user needs root")
     reach(tmp_path / "x")
     tmp_path.chmod(0o755)
@@ -141,7 +141,7 @@ def test_row_55_no_file_that_holds_one_is_open_to_others_at_any_operation(
 
 @pytest.mark.rule("S57")
 def test_row_57_what_was_checked_is_what_is_read(tmp_path: Path) -> None:
-    """Two files change places all the time; one that others may read never counts."""
+    """A private and an exposed file are swapped continuously. The exposed one must never be read."""
     key, other = tmp_path / "key", tmp_path / "other"
     fsops.write(key, b"private", 0o600)
     fsops.write(other, b"exposed", 0o644)
@@ -170,8 +170,8 @@ def test_row_57_what_was_checked_is_what_is_read(tmp_path: Path) -> None:
 
 
 def children() -> Iterator[tuple[str, bytes, bytes]]:
-    """Of every program below this one, as the kernel shows it: its name, its arguments, its environment."""
-    # Few files are read, since a program may have ended before a look at all of this machine's is over.
+    """Yield the name, arguments and environment of each child process."""
+    # Scanning all of /proc would be slow enough to miss short-lived processes.
     for thread in Path("/proc", str(os.getpid()), "task").iterdir():
         with suppress(OSError):
             for number in (thread / "children").read_text().split():
@@ -202,7 +202,7 @@ def test_row_58_no_program_that_a_pull_starts_shows_a_secret(
     sampler = threading.Thread(target=sample)
     sampler.start()
     try:
-        # Without its state the vault opens what it has stored and encrypts it again.
+        # Without its state, the vault decrypts and re-encrypts its stored secrets.
         for store in world.store().glob("*/_state.json"):
             store.unlink()
         for node in ("athens", "delphi"):

@@ -1,4 +1,4 @@
-"""A file with a secret lies in /run, from which Debian lets nothing be run."""
+"""Scripts that contain secrets can be executed although Debian mounts /run with noexec."""
 
 from __future__ import annotations
 

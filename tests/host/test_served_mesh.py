@@ -1,4 +1,4 @@
-"""Providers and consumers on a real small mesh: an answer that reaches its reader, a consumer that leaves."""
+"""The consumer lifecycle on a small real mesh: logins, answers, removal and purge."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HEADER = "var/lib/gitmesh/files/gitea@athens/gitea/opt/gitea/custom/templates/cu
 
 
 class Store(FakeAdapter):
-    """A PostgreSQL that takes its administrator's word."""
+    """A fake PostgreSQL that accepts any administrator password."""
 
     def _administer(self, backend: Backend, verb: str, subject: str) -> None:
         self.server.admin = backend.admin or Secret("")
@@ -38,7 +38,7 @@ class Store(FakeAdapter):
 
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> Store:
-    """What stands for the PostgreSQL on sparta; every login that came is one that works."""
+    """Replace sparta's PostgreSQL with a fake and make all login checks succeed."""
     its = Store(FakeServer(Secret("")))
 
     def adapter(name: str) -> Adapter:
@@ -108,7 +108,7 @@ def test_the_only_copy_is_not_purged_while_its_new_place_waits_for_it(store: Sto
     rounds(world, 1)
     old, new = (world.root(node) / "var/lib/mesh/postgres/data" for node in ("sparta", "athens"))
     (old / "precious").write_text("data")
-    world.pull("sparta")  # which marks it
+    world.pull("sparta")  # writes the marker
     world.edit(f"assignments/{moved(world)}/postgres.yaml", ["moved"], ["data"])
     world.commit_push("said too early")
     assert world.deploy().refusals == ()
@@ -124,7 +124,7 @@ def test_the_only_copy_is_not_purged_while_its_new_place_waits_for_it(store: Sto
 
 
 def replaced(world: World) -> str:
-    """sparta is another machine, which has nothing of the one before; answers where PostgreSQL runs."""
+    """Replace sparta with an empty machine and return the node that runs PostgreSQL."""
     shutil.rmtree(world.root("sparta"))
     world.enrol("sparta")
     world.edit("nodes/sparta.yaml", ["keys", "epoch"], 2)
@@ -132,7 +132,7 @@ def replaced(world: World) -> str:
 
 
 def moved(world: World) -> str:
-    """PostgreSQL moves to athens."""
+    """Move PostgreSQL to athens and return that node's name."""
     (world.mesh / "assignments/sparta/postgres.yaml").unlink()
     world.write("assignments/athens/postgres.yaml", "as: postgres_sparta\nholds: [mesh-store]\n")
     world.write("assignments/athens/gitea.yaml", "values: {web.name: git.example.org}\n")
@@ -210,7 +210,7 @@ def test_a_server_from_a_backup_on_another_machine_lets_in_nobody_who_left(
 def test_what_was_purged_and_is_back_on_another_machine_is_closed_and_named(
     store: Store, tmp_path: Path, release: str
 ) -> None:
-    """The formats of 0.1.0 can't tell a node who was purged: there it is named alone."""
+    """The 0.1.0 formats do not list purged consumers, so the login is reported but not removed."""
     world = World.begin(tmp_path)
     if release == "0.1.0":
         world.name_first_release()

@@ -1,4 +1,4 @@
-"""Modules as they are written, at real servers: what is declared is what the adapter and the check need."""
+"""Unmodified modules declare everything that their adapter and login check need on real servers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ containers:
 
 
 def with_a_wiki() -> dict[str, bytes]:
-    """The template with a consumer of its MariaDB."""
+    """Return the template with a MariaDB consumer added."""
     return template() | {
         "modules/wiki/module.yaml": WIKI.encode(),
         "assignments/sparta/mariadb.yaml": b"",
@@ -46,8 +46,10 @@ def with_a_wiki() -> dict[str, bytes]:
 
 
 def declared(files: dict[str, bytes], ports: Mapping[int, int]) -> dict[str, Declaration]:
-    """Each node's declaration, where sparta is at the address of the tests' servers and has their `ports`, by
-    what the module listens on."""
+    """Return the declarations with sparta pointed at the test servers.
+
+    `ports` maps container ports to the ports of the test servers.
+    """
     mesh, refusals = load(files)
     resolution = resolve(mesh, Record())
     assert [*refusals, *resolution.refusals] == []
@@ -62,7 +64,7 @@ def declared(files: dict[str, bytes], ports: Mapping[int, int]) -> dict[str, Dec
 
 
 def served(declarations: Mapping[str, Declaration], provider: str, consumer: str, admin: str) -> None:
-    """One pull of the provider's node, and one of the consumer's."""
+    """Assert that provisioning and the consumer's login check both succeed."""
     value = SecretValue("a", 1, Secret("GMCANARY0abcdefghij0123456789abcdefghij01"))
     applying = {f"{provider}.{admin}": SecretValue("a", 1, Secret(ADMIN)), consumer: value}
 

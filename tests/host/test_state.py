@@ -1,4 +1,4 @@
-"""What a node keeps for itself: whole after a kill, and named where it is damaged (E2)."""
+"""A node's local state survives a kill, and damage is reported (E2)."""
 
 from __future__ import annotations
 

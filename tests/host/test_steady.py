@@ -1,4 +1,4 @@
-"""Rotations by hand, with the verbs of each adapter, while a consumer signs in anew all the time."""
+"""Rotate credentials through each adapter while a consumer reconnects continuously."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ Real = PostgresBench | MariaDBBench | RedisBench | RabbitMQBench
 BENCHES: dict[str, type[Real]] = {
     "postgres": PostgresBench, "mariadb": MariaDBBench, "redis": RedisBench, "amqp": RabbitMQBench,
 }  # fmt: skip
-"""By the check of their contracts."""
+"""The benches by the name of their contract's login check."""
 
 
 def fields_of(bench: Real, app: Consumer) -> dict[str, str]:
-    """What the consumer is told of its resource."""
+    """Return the connection fields that the consumer receives."""
     at = {"host": ADDRESS, "port": str(bench.backend.port)}
     match bench:
         case RedisBench():
@@ -39,7 +39,7 @@ def fields_of(bench: Real, app: Consumer) -> dict[str, str]:
 
 
 def logins_of(bench: Real, app: Consumer) -> set[str]:
-    """Who may sign in at the server for this consumer, as the server has it."""
+    """Query the server directly for the consumer's enabled logins."""
     match bench:
         case PostgresBench():
             with as_admin(bench) as session:
@@ -59,7 +59,7 @@ def logins_of(bench: Real, app: Consumer) -> set[str]:
 
 @pytest.fixture
 def memory() -> Iterator[Path]:
-    """Where a consumer's secrets lie."""
+    """Yield an in-memory directory for the consumer's secrets."""
     with TemporaryDirectory(dir="/dev/shm") as folder:
         yield Path(folder)
 

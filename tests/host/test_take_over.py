@@ -1,4 +1,4 @@
-"""What waits for `gitmesh pull --take-over` has not failed, in conditions and in the lists of format 1."""
+"""An assignment that needs `gitmesh pull --take-over` is reported as waiting, also in format 1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service and the timer of a node's pulls, as systemd itself reads them."""
+"""The pull service and timer, checked with systemd-analyze."""
 
 from __future__ import annotations
 
@@ -13,24 +13,23 @@ from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, enable_units, ins
 from tests.real import require
 
 MOST = 79
-"""Tenths of systemd's own measure of exposure. What is left open is said in the unit, with its reason."""
+"""systemd's exposure score, in tenths. The unit explains each remaining exposure."""
 
 
 @pytest.fixture
 def units(tmp_path: Path) -> Path:
-    """The folder with both units."""
+    """Install both units and return their directory."""
     require(shutil.which("systemd-analyze"), "systemd-analyze is not here")
     assert [each.name for each in install_units(tmp_path)] == [SERVICE, TIMER]
     return tmp_path / UNITS
 
 
 def said_of_ours(done: subprocess.CompletedProcess[str]) -> list[str]:
-    """What systemd says of these units: others of the machine may have their own faults."""
+    """Return the warnings about gitmesh units, ignoring the host's other units."""
     return [line for line in done.stderr.splitlines() if "gitmesh" in line]
 
 
 def analyze(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    """One question to systemd-analyze."""
     return subprocess.run(
         ["systemd-analyze", *arguments, *["--man=no"] * (arguments[0] == "verify")],
         capture_output=True,
@@ -72,7 +71,7 @@ def test_it_runs_the_gitmesh_that_wrote_it(
         (folder / program).chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(folder / "python"))
     install_units(tmp_path)
-    # systemd says which program it does not find, as it reads the line.
+    # The error for a non-executable program shows how systemd parsed the path.
     assert said_of_ours(analyze("verify", tmp_path / UNITS / SERVICE)) == []
     (folder / "gitmesh").chmod(0o644)
     assert f"{folder}/gitmesh is not executable" in analyze("verify", tmp_path / UNITS / SERVICE).stderr

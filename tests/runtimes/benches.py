@@ -1,4 +1,4 @@
-"""What the table of runtimes runs on: each runtime with a machine of its own."""
+"""Benches for the runtime conformance tests, each with its own machine."""
 
 from __future__ import annotations
 
@@ -27,40 +27,40 @@ NOW = 1_800_000_000
 
 
 class NothingRuns(Exception):
-    """What a runtime that starts nothing can't show."""
+    """Raised if a test needs a running container but the runtime starts none."""
 
 
 class Bench(Protocol):
-    """A runtime, and what one sees of its containers from outside and from within."""
+    """A runtime, with methods to inspect its containers from inside and outside."""
 
     starts_containers: bool
-    """as its runtime says; where False, `inside`, `first` and `machine` raise `NothingRuns`"""
+    """If False, `inside`, `first` and `machine` raise `NothingRuns`."""
     root: Path
     image: str
-    """an image that is there, with its digest"""
+    """A locally available image, with its digest."""
     hub: str
-    """one that has to be pulled"""
+    """An image that must be pulled."""
     health: Mapping[str, str]
-    """by assignment/container, as the last apply left it"""
+    """The health states after the last apply, by `assignment/container`."""
 
     def apply(self, declaration: Declaration, values: Values) -> dict[str, ApplyResult]:
-        """One apply; outcomes by assignment."""
+        """Apply the declaration and return the results by assignment."""
 
     def inside(self, assignment: str, container: str, *command: str) -> str:
-        """What a program in a container prints, run there as root."""
+        """Run a command as root in a container and return its output."""
 
     def first(self, assignment: str, container: str) -> str:
-        """The first process of a container, by its number on the machine."""
+        """Return the host PID of the container's first process."""
 
     def machine(self, *command: str) -> str:
-        """What a program beside the containers prints."""
+        """Run a command on the machine and return its output."""
 
     def reboot(self) -> None:
         """Switch the machine off and on again."""
 
 
 class FolderBench:
-    """Any runtime that starts nothing, with a folder for its machine. `request.param` is its name."""
+    """A directory-based bench for runtimes that start nothing. `request.param` names the runtime."""
 
     starts_containers = False
 
@@ -86,11 +86,11 @@ class FolderBench:
         raise NothingRuns
 
     def reboot(self) -> None:
-        """Nothing of it lies in memory."""
+        """Do nothing, because this bench has no volatile state."""
 
 
 class PodmanBench:
-    """Podman on a booted machine, by Quadlet's files or by services that run podman."""
+    """Podman on a booted machine, using Quadlet files or plain systemd services."""
 
     starts_containers = True
 
@@ -109,7 +109,7 @@ class PodmanBench:
     def apply(
         self, declaration: Declaration, values: Values, ending: Sequence[str] = (), looks: bool = False
     ) -> dict[str, ApplyResult]:
-        """`ending`: what runs here and may be taken over. `looks`: for `obstacles` too."""
+        """Apply, allowing takeover of the containers in `ending`. If `looks`, also collect `obstacles`."""
         self._first = {}
         secrets = {id_: (each.version, each.value.text()) for id_, each in values.secrets.items()}
         said = {"declaration": codec.encode(declaration), "secrets": secrets, "now": NOW, "ending": ending}
@@ -122,13 +122,13 @@ class PodmanBench:
         return {each.assignment: each for each in outcomes}
 
     def inside(self, assignment: str, container: str, *command: str) -> str:
-        # As `podman exec` does, in a twentieth of its time.
+        # nsenter is equivalent to `podman exec` here and twenty times faster.
         number = self.first(assignment, container)
         spaces = ("--mount", "--net", "--pid", "--uts", "--ipc", "--root", "--wd")
         try:
             return self.booted.run("nsenter", "--target", number, *spaces, "--", *command).said
         except pytest.fail.Exception:
-            # Its process may be another by now.
+            # The cached PID may be outdated.
             self._first = {}
             raise
 
@@ -153,7 +153,7 @@ class PodmanBench:
 
 
 def with_image(machine: Machine) -> str:
-    """Import the small image on a machine; answers its name with the digest."""
+    """Import the test image and return its name with the digest."""
     machine.run("podman", "import", "--quiet", "-", IMAGE, given=image_root())
     digest = machine.run("podman", "image", "inspect", "--format={{.Digest}}", IMAGE).said.strip()
     return f"{IMAGE}@{digest}"
@@ -167,7 +167,7 @@ BENCHES: Mapping[str, Callable[[pytest.FixtureRequest], Bench]] = {
 
 
 def bench_of(runtime: str) -> Callable[[pytest.FixtureRequest], Bench]:
-    """What makes the bench of a runtime of the table; fails, saying what to write, where it has none."""
+    """Return the runtime's bench factory, or fail with instructions for adding one."""
     if runtime not in BENCHES:
         pytest.fail(
             f"the runtime `{runtime}` has no bench. In tests/runtimes/benches.py add its line to BENCHES: "

@@ -1,4 +1,4 @@
-"""A declaration with everything that a container and a job can say, and what becomes of it."""
+"""A declaration that uses every container and job setting."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ ADDRESS = f"{lab.MESH}.11"
 """The node's private address."""
 APP, OTHER = "app@athens", "other@athens"
 KEY, ADMIN = f"{APP}.key", f"{APP}.admin"
-"""One that is read at start, and one that is applied: nothing restarts for it."""
+"""A secret that is read at start, and one that is applied without a restart."""
 HUB = "mesh@athens.hub"
-"""What signs in to the registry that images are pulled from."""
+"""The secret that holds the registry credential."""
 DATA = "/var/lib/mesh/app/data"
 SHARED = "/srv/shared"
 """An operator's folder, which gitmesh neither makes nor changes."""
@@ -43,29 +43,27 @@ ODD = (
     "tab\tand\nline", "--flag=x y", ";", "#no comment", "é 日本 \U0001f600", "trailing ", "{{.Names}}", "[x]",
     "*", "~", "`id`", "\x01\x7f",
 )  # fmt: skip
-"""Arguments that some reader between here and a container would like to read in another way."""
+"""Arguments that a shell, systemd or podman could misinterpret."""
 ODD_VALUES = {f"ODD_{n}": each for n, each in enumerate(ODD) if not any(c < " " or c == "\x7f" for c in each)}
 HOSTS = {"athens.hellas.internal": ADDRESS, "sparta.hellas.internal": f"{lab.MESH}.12"}
 
 
 def text(content: str, mode: str = "0444", owner: str = "0:0") -> FileSpec:
-    """A file of text."""
     return FileSpec("text", owner, mode, text=content)
 
 
 def secret(id_: str, owner: str = "1000:1000") -> FileSpec:
-    """A file that holds one secret."""
     return FileSpec("text", owner, "0400", text=TextWithHoles((SecretHole(id_),)), secret=True)
 
 
 def box(image: str, **more: Any) -> ContainerSpec:
-    """A container that waits until it is stopped, which takes no time."""
+    """Return a container that sleeps forever and stops immediately."""
     plain: dict[str, Json] = {"stop": {"signal": "KILL"}, **more.pop("plain", {})}
     return ContainerSpec(image, **{"command": ("sleep", "inf"), **more}, plain=plain)
 
 
 def containers(image: str) -> dict[str, ContainerSpec]:
-    """The containers of app."""
+    """Return the app's containers."""
     told = "trap 'cat /etc/app.conf >> /tmp/told' HUP; while :; do sleep 0.2; done"
     return {
         "web": box(
@@ -130,7 +128,7 @@ def containers(image: str) -> dict[str, ContainerSpec]:
 
 
 def jobs(image: str) -> dict[str, JobSpec]:
-    """The jobs of app: each leaves a line in its data."""
+    """Return the app's jobs, each of which writes a line to the data directory."""
     mounts = {"/data": MountSpec(DATA)}
     line = "echo $WHO $(id -u) >> /data/"
     return {
@@ -177,7 +175,7 @@ def jobs(image: str) -> dict[str, JobSpec]:
 
 
 def everything(image: str, **changed: ContainerSpec) -> Declaration:
-    """The declaration; `changed` are containers that are otherwise than in `containers`."""
+    """Return the full declaration. `changed` adds or replaces containers."""
     directory = DirectorySpec(DATA, "1000:1000", "0750", ("logs",))
     app = AssignmentSpec("app_athens", {"data": directory}, {**containers(image), **changed}, jobs(image))
     other = AssignmentSpec("other_athens", containers={"web": box(image)})
@@ -185,7 +183,7 @@ def everything(image: str, **changed: ContainerSpec) -> Declaration:
 
 
 def declaration(assignments: Mapping[str, AssignmentSpec]) -> Declaration:
-    """A declaration of the node athens."""
+    """Return a declaration for athens with the given assignments."""
     secrets = {
         KEY: SecretSpec(APP, "value", {"type": "string"}, "own", "start"),
         ADMIN: SecretSpec(APP, "value", {"type": "string"}, "own", "apply"),
@@ -207,7 +205,7 @@ def declaration(assignments: Mapping[str, AssignmentSpec]) -> Declaration:
 
 
 def values(admin: int = 1) -> Values:
-    """Its secrets; `admin` is the version of the one that is applied."""
+    """Return the declaration's secrets, with version `admin` of the applied secret."""
     given = {
         KEY: SecretValue("a", 1, Secret("GMCANARYkey")),
         HUB: SecretValue("a", 1, Secret(":".join(SIGN_IN))),
@@ -216,6 +214,6 @@ def values(admin: int = 1) -> Values:
 
 
 def with_app(declared: Declaration, **changes: Any) -> Declaration:
-    """The declaration with the assignment app changed."""
+    """Return the declaration with the app assignment changed."""
     app = replace(declared.assignments[APP], **changes)
     return replace(declared, assignments={**declared.assignments, APP: app})

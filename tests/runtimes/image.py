@@ -21,7 +21,7 @@ _FILES = {
 
 
 def image_root() -> bytes:
-    """Its files, as `podman import` takes them."""
+    """Return the image's files as a tar archive for `podman import`."""
     require(_BUSYBOX.exists(), "busybox-static is not installed")
     made = io.BytesIO()
     with tarfile.open(fileobj=made, mode="w") as tar:

@@ -1,4 +1,4 @@
-"""Run on a booted machine: applies the declaration that it reads, and prints the outcomes."""
+"""A program for booted machines that applies a declaration from stdin and prints the results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gitmesh.trust.secret import Secret
 
 
 def main() -> None:
-    """With the runtime that the first argument names."""
+    """Apply with the runtime named by the first argument."""
     given = json.load(sys.stdin)
     declaration = codec.decode(Declaration, given["declaration"])
     secrets = {

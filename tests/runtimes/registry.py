@@ -1,4 +1,4 @@
-"""A registry on a machine that asks who pulls, and stands for docker.io's mirror."""
+"""A registry with authentication that acts as a docker.io mirror on a booted machine."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ insecure = true
 
 
 def with_registry(machine: Machine, image: str) -> str:
-    """Start it with a copy of `image`, which is then nowhere else; answers the name of that on docker.io."""
+    """Start the registry with a variant of `image` that must be pulled. Return its docker.io name."""
     name, word = SIGN_IN
     machine.write(
         "etc/registry.users", f"{name}:{bcrypt.hashpw(word.encode(), bcrypt.gensalt(4)).decode()}\n"
@@ -35,7 +35,7 @@ def with_registry(machine: Machine, image: str) -> str:
     machine.run("systemd-run", "--quiet", "--unit=registry", "docker-registry", "serve", "/etc/registry.yaml")
     machine.shell("until ss -Hlnt | grep -q :5000; do sleep 0.1; done")
     there = f"{MIRROR}/library/tool:1"
-    # Another image than the one that is there already.
+    # The label makes this image differ from the local one.
     machine.shell(
         f"c=$(podman create {image} true) && podman commit --quiet --change LABEL=tool=1 $c {there}\n"
         "podman rm $c"

@@ -1,4 +1,4 @@
-"""Run on a booted machine: settles the newest of the declarations that it reads, and prints how it stands."""
+"""A program for booted machines that applies or rolls back the newest declaration from stdin."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from gitmesh.host.runtimes.create import runtime_of
 
 
 def main() -> None:
-    """With the runtime that the first argument names."""
+    """Apply with the runtime named by the first argument."""
     start_rounds.PATIENCE = podman.PATIENCE = 2
     given = json.load(sys.stdin)
     declared = {name: codec.decode(Declaration, each) for name, each in given["declared"].items()}

@@ -1,5 +1,7 @@
-"""What ran before gitmesh, by podman or by docker: its plan is empty, it is left alone until a person lets it
-be taken over, and then its data goes on where it lies (E6, G12, G13)."""
+"""Adoption of existing podman and Docker containers (E6, G12, G13).
+
+The plan is empty, containers run until an operator allows the takeover, and data stays in place.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +45,7 @@ containers:
 
 
 def mesh_on(bench: PodmanBench, folder: Path) -> Path:
-    """A mesh whose module is what runs, and whose athens is the machine."""
+    """Create a mesh whose module matches the existing container and whose athens is the bench."""
     shutil.copytree(asset("mesh-repo-template"), folder)
     shutil.rmtree(folder / "assignments/athens")
     node = folder / "nodes/athens.yaml"
@@ -55,11 +57,11 @@ def mesh_on(bench: PodmanBench, folder: Path) -> Path:
 
 
 def podman(bench: PodmanBench) -> None:
-    """It is there, with the image."""
+    """Do nothing, because podman and the image are already set up."""
 
 
 def docker(bench: PodmanBench) -> None:
-    """Start Docker's engine beside podman, and give it the image."""
+    """Start the Docker engine and import the image."""
     require(shutil.which("dockerd", path="/usr/sbin:/usr/bin"), "no Docker here (Debian: docker.io)")
     layers = ("--storage-driver=vfs", "--data-root=/var/lib/containers/docker")
     bench.machine("systemd-run", "--quiet", "--unit=engine", "dockerd", *layers)
@@ -158,7 +160,7 @@ def test_nothing_is_ended_for_a_server_that_can_not_read_its_data(request: pytes
 
 
 def adopted(bench: PodmanBench, folder: Path, engine: str) -> Declaration:
-    """What `gitmesh node adopt` makes of it, the same on the machine itself and where the mesh repo is."""
+    """Run `gitmesh node adopt` on and off the node, compare the results and return the declaration."""
     there, here = bench.root / "srv/mesh", mesh_on(bench, folder / "mesh")
     shutil.copytree(here, there)
     on_it = bench.machine("gitmesh", "node", "adopt", "athens", "--repo", "/srv/mesh")
@@ -176,5 +178,5 @@ def adopted(bench: PodmanBench, folder: Path, engine: str) -> Declaration:
 
 
 def running(bench: PodmanBench, engine: str) -> set[str]:
-    """The numbers of an engine's containers that run."""
+    """Return the ids of the engine's running containers."""
     return set(bench.machine(engine, "ps", "--quiet", "--no-trunc").split())

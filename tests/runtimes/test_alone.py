@@ -1,4 +1,4 @@
-"""A machine that nobody looks at: its gitmesh breaks, images and jobs take long, its network goes wrong."""
+"""An unattended node copes with a broken gitmesh, slow images and jobs, and network faults."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ def test_all_else_is_applied_while_an_image_comes_and_a_jobs_image_comes_back(ma
         until(lambda: sh(machine, has_it))
 
 
-# --- jobs at init --------------------------------------------------------------------------------------
+# --- init jobs -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G9", "G10")

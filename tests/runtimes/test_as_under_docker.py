@@ -1,4 +1,4 @@
-"""What images count on under Docker: an address that stays, a terminal, their own /etc/hosts."""
+"""Docker behaviour that images rely on: a stable address, a terminal and a custom /etc/hosts."""
 
 import time
 

@@ -1,7 +1,7 @@
-"""The table of runtimes: what each has to do, on a machine of its own.
+"""Conformance tests for every runtime, each on its own machine.
 
-One declaration says everything that a container and a job can say. It is applied; then changed, spoilt and
-dropped, once each, and every row looks at one thing that has to hold after that.
+One declaration uses every container and job setting. Fixtures apply, change, damage, rename and remove it in
+turn, and each test checks one property after one of these steps.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ from tests.runtimes.everything import (
 )
 
 NEED_NO_CONTAINER = ("test_everything_starts", "test_a_second_apply_does_nothing")
-"""The rows that a runtime which starts nothing passes. Each other one holds for it up to a `NothingRuns`."""
+"""Tests that pass without containers. For such a runtime, all others must raise `NothingRuns`."""
 
 
 @dataclass
 class Step:
-    """A bench after an apply, and what that did, by assignment."""
+    """A bench and the results of its last apply, by assignment."""
 
     bench: Bench
     outcomes: Mapping[str, ApplyResult]
@@ -212,7 +212,7 @@ def test_health_by_port_by_command_and_by_none(applied: Step) -> None:
 
 
 def lines(step: Step, name: str) -> list[str]:
-    """What a job left in the data; of a job that runs at times, once it did."""
+    """Wait for a job's output file and return its lines, or an empty list on timeout."""
     path = step.bench.root / DATA.lstrip("/") / name
     for _ in range(200):
         if path.exists() and path.read_text():
@@ -255,23 +255,23 @@ PULLED = "pulled@athens"
 
 @dataclass
 class Changed(Step):
-    """With the containers' ids of before, by name."""
+    """A step that also records the previous container ids, by name."""
 
     ids: Mapping[str, str]
 
     def anew(self) -> set[str]:
-        """The containers that were made anew, or that are new."""
+        """Return the names of new or recreated containers."""
         return {name for name, id_ in ids(self.bench).items() if self.ids.get(name) != id_}
 
 
 def ids(bench: Bench) -> dict[str, str]:
-    """By name the id of each container that runs."""
+    """Return the ids of running containers, by name."""
     said = bench.machine("podman", "ps", "--format={{.Names}} {{.ID}}")
     return dict(line.split() for line in said.splitlines() if not line.startswith("hellas.app.first.job"))
 
 
 def second(image: str, hub: str) -> Declaration:
-    """Some files are other, one variable, one machine more; what is new lacks a folder, or its image."""
+    """Return a declaration with changed files, variables and hosts, a missing folder and image."""
     was = containers(image)
     conf = {"/etc/app.conf": text("two\n")}
     first = everything(
@@ -359,13 +359,12 @@ def test_an_image_comes_from_the_mirror_with_its_credential(changed: Changed) ->
     assert not changed.bench.machine("find", "/run/gitmesh/downloads", "-name", "*.json")
 
 
-# --- spoilt --------------------------------------------------------------------------------------------
+# --- drift ---------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
 def spoilt(changed: Changed) -> Changed:
-    """A container is down, somebody stopped a timer, edited a unit and a file, and runs something of his
-    own."""
+    """Apply after stopping a container and a timer, editing files and adding unmanaged resources."""
     bench = changed.bench
     try:
         for command in (
@@ -415,7 +414,7 @@ _BOOT = """\
 ExecStart=
 ExecStart=/bin/cp --archive /root/secrets/. /run/gitmesh/secrets
 """
-"""This machine has accepted no bundle, from which `gitmesh boot` would take the secrets."""
+"""A drop-in that restores the secrets, since this machine has no bundle for `gitmesh boot`."""
 
 
 def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
@@ -434,7 +433,7 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
             break
         time.sleep(1)
     assert ids(bench).keys() == before
-    # The first pull comes while one still waits for its turn.
+    # The first pull runs while one unit's start is still queued.
     late = f"{max(before)}.service"
     bench.machine("systemctl", "stop", late)
     bench.machine("systemd-run", "--no-block", "-pType=oneshot", f"-pBefore={late}", "sleep", "5")
@@ -443,7 +442,7 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
         assert (each.changed, each.started, each.drifted) == ((), (), ())
 
 
-# --- on a machine that has another name -----------------------------------------------------------------
+# --- node rename ---------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")

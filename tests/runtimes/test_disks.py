@@ -1,5 +1,8 @@
-"""A disk that is missing after a boot, with real systemd and podman: nothing starts on the empty folder that
-it leaves, though no pull has run and gitmesh is broken; and all starts by itself once the disk is back."""
+"""A disk is missing after a boot, with real systemd and podman.
+
+Nothing starts on the empty mount point, even without a pull and with a broken gitmesh. Services start
+automatically when the disk returns.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ STORE, READER = "hellas.store.db", "hellas.reader.web"
 
 
 def declared(image: str) -> Declaration:
-    """A database with jobs of three kinds, and one that reads its files from beside."""
+    """Return a declaration of a database with three kinds of job and a reader of its files."""
     writes = ("sh", "-c", 'echo "$0" >> /data/$0')
     data = {"/data": MountSpec(DATA)}
     spec = ContainerSpec(image, mounts=data)

@@ -1,4 +1,4 @@
-"""Whether a timed job takes its turn, with stand-ins for systemd and podman."""
+"""The condition that skips a scheduled job, with fake systemctl and podman commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Limits hold: on this machine itself, since a booted one of the lab has no controllers."""
+"""Resource limits are enforced. Runs on the host, since lab machines have no cgroup controllers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _SEEN = "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/cpu/cpu.
 
 @pytest.fixture
 def store() -> Iterator[Path]:
-    """A place for images and containers, whose name podman finds short enough."""
+    """Yield a storage directory whose path is short enough for podman."""
     with TemporaryDirectory(prefix="gm") as folder:
         yield Path(folder)
 
@@ -50,7 +50,7 @@ def test_memory_and_processors_are_limited(store: Path) -> None:
     declared = everything(IMAGE, bounded=box(IMAGE, command=("sh", "-c", _SEEN), plain=LIMITS))
     units = units_of(MeshOwner(MESH, "hellas"), fill(declared, values()).assignments[APP])
     made = next(unit.made for unit in units if unit.whose == "bounded")
-    # Its /etc/hosts is written by an apply, and this machine may have no journal.
+    # No apply has written the container's /etc/hosts, and the host may have no journal.
     left_out = ("volume", "no-hosts", "log-driver")
     options = [f"--{name}={value}" for name, value in made.options if name not in left_out]
     assert run("run", "--rm", *options, made.image, *made.command).split() == [str(64 << 20), "50000"]

@@ -1,4 +1,4 @@
-"""A directory that says neither owner nor mode has those that its image needs (A13)."""
+"""A directory without a declared owner and mode gets them from the image (A13)."""
 
 import io
 import os
@@ -28,11 +28,11 @@ CASES = {
     "full": (None, "/data", (0, 5, 0o711)),
     "nobody": ("unknown", "/data", None),
 }
-"""The container's user, where it mounts its directory, and the owner and mode that this gets."""
+"""The container's user, the mount path, and the expected (uid, gid, mode)."""
 
 
 def image_of_app(bench):
-    """An image that starts as `app`, with a folder that is another's, as PostgreSQL's has."""
+    """Import an image that runs as `app` and, like PostgreSQL's, has a folder owned by another user."""
     files = io.BytesIO(image_root())
     with tarfile.open(fileobj=files, mode="a") as tar:
         folder = tarfile.TarInfo("cluster")

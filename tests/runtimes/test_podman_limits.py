@@ -65,7 +65,7 @@ def test_check_and_lint_warn_once_about_an_inherited_value(tmp_path: Path) -> No
 
 @pytest.fixture(scope="module")
 def podman() -> Iterator[Podman]:
-    """Runs podman with a temporary store that contains `IMAGE`."""
+    """Yield a function that runs podman with a temporary store that contains `IMAGE`."""
     require(os.geteuid() == 0 and shutil.which("podman"), "podman needs root, and to be there")
     with TemporaryDirectory(prefix="gm") as store:
         Path(store, "conf").write_text(_CONTAINERS)

@@ -1,7 +1,6 @@
-"""A node is somebody's machine: they stop and edit its units, and its jobs, its firewall and its network go
-wrong.
+"""Manual changes to a node's units, and failures of its jobs, firewall and network.
 
-One booted machine; each test leaves it as it found it.
+The tests share one booted machine, and each restores its state.
 """
 
 from __future__ import annotations
@@ -57,7 +56,7 @@ def until(holds) -> None:
         time.sleep(0.5)
 
 
-# --- a person's word -----------------------------------------------------------------------------------
+# --- manual changes ------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G7")
@@ -330,8 +329,7 @@ def test_a_check_of_one_word_needs_no_shell_and_a_missing_one_is_named(machine: 
 
 
 def doctor(machine: Machine, check: str) -> dict:
-    """What that check of doctor's says. No bundle was accepted here, so it is given the
-    declaration."""
+    """Return one doctor finding. The declaration is passed in because the node has no bundle."""
     program = f"""
 import json, sys
 from gitmesh.core.model import codec
@@ -346,7 +344,7 @@ print(json.dumps(codec.encode(found)))
 
 
 def follow(machine: Machine, check: str) -> None:
-    """Type what doctor says."""
+    """Assert that the check fails, run its fix command and assert that it then passes."""
     found = doctor(machine, check)
     assert found["verdict"] == "wrong"
     sh(machine, f'sudo() {{ "$@"; }}\n{found["command"]}')
@@ -407,13 +405,13 @@ FIREWALLS = {
     ),
     "nft": (f"echo 'flush ruleset\n{STRICT}' | nft -f -", "nft delete table inet filter"),
     "dockerd": (
-        # As at a boot where it starts first.
+        # Simulate a boot in which Docker starts first.
         "echo 0 > /proc/sys/net/ipv4/ip_forward && systemd-run --quiet --unit=engine -pType=notify dockerd "
         "--storage-driver=vfs --data-root=/var/lib/containers/docker",
         "systemctl stop engine && iptables -P FORWARD ACCEPT",
     ),
 }
-"""By its program, how each is switched on and off."""
+"""The commands that enable and disable each firewall, by program."""
 
 
 @pytest.mark.rule("G10")
@@ -439,7 +437,7 @@ def test_a_firewall_in_the_way_is_named_and_doctors_rule_lets_through(machine: M
             sh(machine, "ufw route prepend deny to any port 8080")
             assert not from_outside(machine), "the owner's own rule counts"
         if program == "dockerd":
-            # As the podman of Debian 13 has it, which this one can't.
+            # Simulate the rules of Debian 13's podman, which this version cannot create.
             sh(machine, "iptables -F NETAVARK_FORWARD && nft add table inet netavark")
             assert "blocks connections from containers" in machine.settle()["conditions"]["firewall-drops"]
             follow(machine, "firewall")

@@ -1,4 +1,4 @@
-"""A pull may meet a container that systemd is just starting, as after a boot."""
+"""A pull may stop a container that systemd is still starting, for example after a boot."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The table of runtimes names code that is there, and all of it has a bench."""
+"""Every entry in the runtime table can be imported and has a bench."""
 
 import subprocess
 import sys

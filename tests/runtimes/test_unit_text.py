@@ -1,4 +1,4 @@
-"""Whatever a module says arrives in the program: held against systemd and podman's own generator."""
+"""Arguments and variables pass unchanged through real systemd and the Quadlet generator."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _FEW = settings(
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-"""Each example has many commands, since systemd has to read them all anew."""
+"""Few examples with many commands each, because every example reloads systemd."""
 _DUMP = """\
 #!/bin/sh
 name=$1
@@ -47,7 +47,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
 
 
 def arrived(machine: Machine, services: list[str]) -> list[list[str]]:
-    """The arguments that systemd gives a program, DUMP in the lines of each service."""
+    """Start the services and return the arguments that the program DUMP receives from each."""
     names = [f"said{number:03}" for number in range(len(services))]
     for name, lines in zip(names, services, strict=True):
         text = lines.replace("DUMP", "/usr/local/bin/dump %N")
@@ -73,7 +73,7 @@ def test_c119_every_argument_and_variable_arrives_through_quadlet(machine: Machi
     @_FEW
     @given(_COMMANDS)
     def holds(commands: list[list[str]]) -> None:
-        # A variable of a container has no line breaks, which `fill` sees to.
+        # `fill` guarantees that environment variables contain no line breaks.
         variables = ["X=" if breaks_a_line(each[0]) else f"X={each[0]}" for each in commands]
         made = [
             Options((("env", variable),), "a.b/c:1", tuple(command))
@@ -88,7 +88,7 @@ def test_c119_every_argument_and_variable_arrives_through_quadlet(machine: Machi
 
 
 def generated(folder: Path, made: list[Options]) -> list[str]:
-    """What podman's generator makes of containers: the lines that say how each is run, DUMP for `podman`."""
+    """Run the Quadlet generator and return each service's command lines, with DUMP for podman."""
     for number, options in enumerate(made):
         unit = Unit(UnitKind.CONTAINER, f"x{number:03}", "x", closed=False, unit=(), service=(), made=options)
         path, text = quadlet(unit)

@@ -1,4 +1,4 @@
-"""The units of a declaration: both printers say the same of a container, and podman's generator takes all."""
+"""Quadlet files and plain systemd units are valid and describe the same containers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.runtimes.everything import APP, DATA, MESH, box, everything, values, 
 IMAGE = f"docker.io/library/box:1@sha256:{'1' * 64}"
 OWNED = MeshOwner(MESH, "hellas", expectations(everything(IMAGE)))
 SINCE_4_4 = {"ContainerName", "Image", "Exec", "Environment", "Label", "PodmanArgs"}
-"""Keys that the first Quadlet has. It makes nothing of a file with one that it does not know."""
+"""Keys that the first Quadlet release supports. It rejects files with unknown keys."""
 LIMITS = {"limits": {"memory": "256m", "cpus": "1.5", "nofile": 1024}, "shm": 1048576}
 
 
@@ -42,7 +42,7 @@ def test_limits_stand_in_the_unit() -> None:
 
 @pytest.mark.rule("G8")
 def test_whoever_uses_a_directory_asks_first_whether_it_has_its_content() -> None:
-    """Its containers and jobs, with the disks below; one that uses a part of it, and none that has all."""
+    """Containers and jobs that mount the directory or part of it are guarded; parent mounts are not."""
     declared = everything(
         IMAGE,
         part=box(IMAGE, mounts={"/x": MountSpec("/srv/theirs/data/books", kind="access")}),
@@ -71,7 +71,7 @@ def test_a_job_waits_for_an_operators_disk_as_its_container_does() -> None:
 
 
 def _asked(text: str) -> str:
-    """What a unit gives to the program that holds a directory against what is expected there."""
+    """Return the arguments that the unit passes to the start guard."""
     lines = (line for line in text.splitlines() if line.startswith("ExecStartPre=+/bin/sh "))
     return next(lines, "").partition("may-start ")[2]
 
@@ -107,7 +107,6 @@ def _run(text: str) -> list[str]:
 
 @pytest.mark.real
 def test_systemd_takes_every_unit(tmp_path: Path) -> None:
-    """`systemd-analyze verify` reads them as systemd does."""
     names = []
     written = [systemd(unit) for unit in units_of(OWNED, filled())]
     written += [(path, text) for path, text, _ in job_files(OWNED, filled())]
@@ -136,7 +135,7 @@ def test_a_short_name_is_docker_hubs() -> None:
 
 
 def test_jobs_at_init_keep_a_pulls_order_at_a_boot() -> None:
-    """Those that need no container come first, so that nothing waits in a circle."""
+    """Jobs that need no container run first, which prevents ordering cycles."""
     early = JobSpec("init", "like", "web", box(IMAGE))
     late = replace(early, spec=box(IMAGE, plain={"after": ["peer"]}))
     jobs = {"a": late, "b": early, "c": early, "d": replace(early, schedule="daily")}

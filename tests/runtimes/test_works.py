@@ -1,4 +1,4 @@
-"""Health and rollback with real containers: what fails is put back, a crash loop ends, the rest goes on."""
+"""Health checks, rollback and job failures with real containers."""
 
 from __future__ import annotations
 
@@ -29,27 +29,27 @@ SERVE = ("httpd", "-f", "-p", "8080", "-h", "/srv")
 
 @dataclass
 class Machine:
-    """A booted machine and what it was declared, newest last; `now` is what its pulls take for the time."""
+    """A booted machine, its declarations (newest last) and the simulated time of its pulls."""
 
     bench: PodmanBench
     declared: dict[str, Json]
     now: int
 
     def settle(self, declaration: Declaration | None = None) -> Any:
-        """One pull's worth, of a new deploy or of the same again."""
+        """Apply a new declaration, or reapply the latest, and return the summary."""
         if declaration is not None:
             self.declared[f"{len(self.declared) + 1}-x"] = codec.encode(declaration)
         given = json.dumps({"declared": self.declared, "now": self.now})
         return json.loads(self.python("-m", "tests.runtimes.settling", self.bench.runtime, given=given))
 
     def python(self, *arguments: str, given: str = "") -> str:
-        """What this Python prints on the machine."""
+        """Run this Python interpreter on the machine and return its output."""
         return self.bench.booted.run(
             "env", f"PYTHONPATH={PROJECT}", sys.executable, *arguments, given=given
         ).said
 
     def still(self, seen: Json) -> bool:
-        """Whether what a pull saw is so now, as the next one's glance finds it."""
+        """Return whether the runtime snapshot `seen` is still current."""
         program = "import json, sys; print(codec.decode(Snapshot, json.load(sys.stdin)).still())"
         imports = (
             "from gitmesh.core.model import codec; "
@@ -59,8 +59,7 @@ class Machine:
         return self.python("-c", f"{imports}; {program}", given=json.dumps(seen)).strip() == "True"
 
     def until(self, what: str, declaration: Declaration | None = None, who: str = "web@athens") -> Any:
-        """The same again until `who` is among `what`: a container takes a moment, at most a minute and a
-        half."""
+        """Reapply until the summary field `what` mentions `who`, for at most 90 seconds."""
         found = self.settle(declaration)
         end = time.monotonic() + 90
         while time.monotonic() < end:
@@ -77,7 +76,7 @@ def machine(request: pytest.FixtureRequest) -> Machine:
 
 
 def declared(machine: Machine, **web: Any) -> Declaration:
-    """web, which answers over HTTP, and one beside it."""
+    """Return a declaration with an HTTP server and an unrelated assignment."""
     image = machine.bench.image
     files = {"/srv/index.html": text("hello\n")}
     container = ContainerSpec(
@@ -91,7 +90,7 @@ def declared(machine: Machine, **web: Any) -> Declaration:
 
 
 def command(machine: Machine) -> str:
-    """What runs in the container. One that was put back this moment may have no process yet."""
+    """Return the container's command line, retrying because a rollback may still be starting it."""
     for _ in range(20):
         with suppress(pytest.fail.Exception):
             return machine.bench.inside("web@athens", "web", "cat", "/proc/1/cmdline")
@@ -103,7 +102,7 @@ def command(machine: Machine) -> str:
 @pytest.mark.real
 def test_a_real_container_is_put_back(machine: Machine) -> None:
     machine.until("works", declared(machine))
-    # The clock jumps from here on: one that still starts would have had its time.
+    # The clock jumps below, so a container that is still starting would miss its deadline.
     machine.until("works", who="other@athens")
     deaf = declared(machine, command=("sleep", "inf"))
     machine.now = 2000
@@ -161,7 +160,7 @@ def test_a_glance_sees_what_befalls_a_container(machine: Machine) -> None:
     seen = machine.settle()["seen"]
     assert machine.still(seen)
     machine.bench.machine("podman", "kill", "--signal=STOP", "hellas.web.web")
-    assert not machine.still(seen)  # it runs as before, and does not answer
+    assert not machine.still(seen)  # still running, but unresponsive
     machine.bench.machine("podman", "kill", "--signal=CONT", "hellas.web.web")
     assert machine.still(seen)
     machine.bench.machine("podman", "kill", "hellas.other.other")
