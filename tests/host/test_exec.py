@@ -41,7 +41,7 @@ from tests.host.server_benches import ExecBench
 from tests.host.test_provide import ADMIN, APPLYING, DECLARATION, TO, said, secret, to_vault
 from tests.host.test_provide import spec as secret_spec
 from tests.processes import own_secret, watched
-from tests.real import require
+from tests.real import PROJECT, require
 
 APP = Consumer("gitea@athens.stats", "gitea_athens", {"domain": "git.example.org", "size": 3}, {"page": "/x"})
 
@@ -292,7 +292,7 @@ def umami(podman: Podman) -> Backend:
     """Start a fake umami with the module's real provisioner and return its backend."""
     require(Path("/usr/bin/node").exists(), "no Node.js is installed here (Debian: nodejs)")
     program = asset("mesh-repo-template") / "modules/umami/provision.mjs"
-    server = Path(__file__).with_name("umami.mjs")
+    server = PROJECT / "tests/host/umami.mjs"
     mounts = {program: "/opt/provision.mjs", server: "/opt/umami.mjs"}
     podman.start(UMAMI, "node", "/opt/umami.mjs", mounts=mounts)
     options = {"in": "umami", "command": ["node", "/opt/provision.mjs"], "first": "umami"}

@@ -29,7 +29,7 @@ from gitmesh.trust.secret import Secret
 from tests.host.containers import Podman
 from tests.host.gitea import Gitea
 from tests.processes import own_secret, watched
-from tests.real import require
+from tests.real import PROJECT, require
 from tests.test_template import template
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
@@ -170,7 +170,7 @@ class Umami:
         start.write_text('#!/bin/sh\ntest "$1" = start-docker && exec node /opt/umami.mjs /kept/password\n')
         start.chmod(0o755)
         program = asset("mesh-repo-template") / "modules/umami/provision.mjs"
-        server = Path(__file__).with_name("umami.mjs")
+        server = PROJECT / "tests/host/umami.mjs"
         self._mounts = {start: "/opt/bin/pnpm", server: "/opt/umami.mjs", program: "/opt/mesh/provision.mjs"}
         umami = compose(resolve(load(template())[0], Record()))["athens"].assignments["umami@athens"]
         self._job = spec = umami.jobs["first-start"].spec

@@ -20,7 +20,7 @@ from tests.cli.begun import gitmesh
 from tests.host.containers import Podman
 from tests.host.fake_adapter import FakeAdapter, FakeServer
 from tests.host.settled import GITEA, UMAMI
-from tests.real import require
+from tests.real import PROJECT, require
 from tests.world import DATABASE, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -264,7 +264,7 @@ def test_umamis_answer_comes_signed_from_its_container_and_reaches_gitea(
 ) -> None:
     require(Path("/usr/bin/node").exists(), "no Node.js is installed here (Debian: nodejs)")
     program = asset("mesh-repo-template") / "modules/umami/provision.mjs"
-    mounts = {program: "/opt/mesh/provision.mjs", Path(__file__).with_name("umami.mjs"): "/opt/umami.mjs"}
+    mounts = {program: "/opt/mesh/provision.mjs", PROJECT / "tests/host/umami.mjs": "/opt/umami.mjs"}
     podman.start("umami", "node", "/opt/umami.mjs", mounts=mounts)
 
     def enter(self: FilesRuntime, assignment: str, container: str) -> object:
