@@ -6,22 +6,12 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import UsageError
-from gitmesh.app.keys.leavers import check_vault_stays
-from gitmesh.app.keys.next_root import load_root_chain, with_vault_renamed
-from gitmesh.app.keys.node_token import NodeFile, check_name
-from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.node_rename import node_rename_edit
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.app.workspace.save_edits import Edit, edit_errors
 from gitmesh.cli import completers
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.trust_options import root_signing, signing_options
-from gitmesh.core.model.ids import node_of, renamed_id
-from gitmesh.core.model.record import Record
-from gitmesh.repo.yaml.edit import put
 
 
 @click.command("rename", epilog="Example: gitmesh node rename athens corinth")
@@ -42,45 +32,4 @@ def rename_node(old: str, new: str, keys: tuple[Path, ...], yes: bool, repo: Pat
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo, fetch=True)
-        changes = _node_file(checkout, old, new)
-        names = assignment_renames(checkout, lambda id_: renamed_id(id_, {old: new}))
-        changes |= rename_in_files(checkout, names, {old: new})
-        dropped = list(checkout.mesh.allow_drop)
-        if old in dropped:
-            blob = changes.get("mesh.yaml") or checkout.files["mesh.yaml"]
-            with edit_errors("mesh.yaml"):
-                changes["mesh.yaml"] = put(
-                    blob, ["allow", "drop"], [new if each == old else each for each in dropped]
-                )
-        notes: list[str] = []
-        if old in (checkout.mesh.vault, checkout.mesh.next_vault):
-            otherwise = "renaming the node would make its keys trusted again"
-            check_vault_stays(checkout, load_root_chain(checkout), otherwise, new)
-            root, notes = with_vault_renamed(
-                checkout.with_files(changes), old, new, root_signing(keys, yes, form)
-            )
-            changes |= root
-        notes.append(f"after this is deployed, run on the node: sudo gitmesh enrol {new} --renamed")
-        save_and_print(Edit(checkout, changes, list(names.values()), notes), form)
-
-
-def _node_file(checkout: Checkout, old: str, new: str) -> Changes:
-    """The node's file under its new name, which says the one that it was deployed with. Raises UsageError."""
-    before, path = f"nodes/{old}.yaml", f"nodes/{new}.yaml"
-    check_name(checkout, new)
-    if before in checkout.files and path in checkout.files:
-        raise UsageError(f"node `{new}` already exists")
-    if before not in checkout.files and path not in checkout.files:
-        known_node(checkout.mesh, old)
-    file = NodeFile(new, checkout.files.get(before) or checkout.files[path])
-    standing = checkout.mesh.nodes.get(old) or checkout.mesh.nodes.get(new)
-    was = old if old in _recorded_nodes(checkout.record) or standing is None else standing.was or old
-    file = file.drop("was") if was == new else file.put({"was": was})
-    return {before: None, path: file.blob} if before in checkout.files else {path: file.blob}
-
-
-def _recorded_nodes(record: Record) -> set[str]:
-    """The names under which anything is kept: a machine that runs nothing may have orphaned data."""
-    orphans = (*record.orphans.values(), *record.purging.values())
-    assignments = (*record.assignments, *(each.assignment for each in orphans))
-    return {node_of(id_) for id_ in assignments} | {each.node for each in orphans} | set(record.renamed)
+        save_and_print(node_rename_edit(checkout, old, new, root_signing(keys, yes, form)), form)
