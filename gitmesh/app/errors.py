@@ -1,4 +1,4 @@
-"""How a command fails: a message, the command that may mend it, and an exit code."""
+"""The application layer's errors, which carry a message, a suggested command and an exit code."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ _PRIVATE_KEY = (
 
 
 def hide_private_keys(text: str) -> str:
-    """An error repeats what was typed, and people type a private key in the place of its file (C10)."""
+    """Redact private keys and tokens, which users sometimes pass instead of a file path (C10)."""
     return re.sub(_PRIVATE_KEY, "[private key or token hidden; pass the path of its file instead]", text)
 
 
 class CommandError(Exception):
-    """What a person has to know and a program ends for: `message`, and the command that may mend it."""
+    """An expected failure. `command` is a shell command that may fix it."""
 
     exit_code = 1
     word = "error"
@@ -30,13 +30,13 @@ class CommandError(Exception):
 
 
 class UsageError(CommandError):
-    """A command that was called with what is not there; nothing was done."""
+    """An argument is invalid or names something that does not exist. Nothing was done."""
 
     exit_code = 2
 
 
 class RefusedError(CommandError):
-    """What the mesh's rules forbid; nothing was written."""
+    """The mesh's rules forbid the change. Nothing was written."""
 
     exit_code = 3
     word = "refused"
@@ -47,18 +47,18 @@ class MeshNotFoundError(CommandError):
 
 
 class ConcurrentEditError(Exception):
-    """Somebody else changed a file that was to be edited. Nothing was written, and it begins anew."""
+    """A file changed after it was read. Nothing was written, so the edit can be retried."""
 
 
 @contextmanager
 def expected_errors() -> Iterator[None]:
-    """Inside, an error that names its own way out is a CommandError. Every command runs inside."""
+    """Convert repository, key and node state errors to CommandError. Every command runs in this block."""
     try:
         yield
     except CommandError:
         raise
     except Exception as wrong:
-        # Here, since importing them would slow every command that needs none.
+        # Imported late to keep startup fast.
         from gitmesh.host.node.home import DamagedStateError
         from gitmesh.repo.git.run import RepoError
         from gitmesh.trust.keys import InvalidKeyError
@@ -73,21 +73,20 @@ def expected_errors() -> Iterator[None]:
 
 
 def did_you_mean(word: str, known: Sequence[str]) -> str:
-    """What `word` may have been meant to be, as the end of a message; empty where nothing is near."""
-    from gitmesh.core.model.wording import nearest  # here, since a command's start loads only click
+    """Return a "did you mean" suffix with the closest match to `word`, or "" if none is close."""
+    from gitmesh.core.model.wording import nearest  # imported late to keep startup fast
 
     near = nearest(word, known)
     return f"; did you mean `{near}`?" if near else ""
 
 
 def not_found_error(message: str, refused: Collection[object], command: str | None = None) -> UsageError:
-    """That something is not there, as `message` says. Where files or requirements of the mesh are `refused`,
-    it may hang on them, and the first thing to do is to mend these."""
+    """Return a UsageError for a missing object, suggesting `gitmesh check` if anything is `refused`."""
     if not refused:
         return UsageError(message, command)
     return UsageError(f"{message}\nthe mesh does not resolve, which may be the cause", "gitmesh check")
 
 
 def unknown_name_error(kind: str, name: str, known: Iterable[str], refused: Collection[object]) -> UsageError:
-    """The same where no `kind` of thing among the `known` is called `name`."""
+    """Return a `not_found_error` for `name`, with the closest of the `known` names."""
     return not_found_error(f"unknown {kind} `{name}`{did_you_mean(name, list(known))}", refused)

@@ -28,7 +28,7 @@ Lookup = Callable[[ImageLine, Mesh], ImageUpdate]
 
 
 class ImageLookups(Struct):
-    """What the registries answered, and what they did not."""
+    """The successful and the failed registry lookups."""
 
     updates: list[ImageUpdate] = field(default_factory=list)
     errors: list[tuple[ImageLine, RegistryError]] = field(default_factory=list)
@@ -58,13 +58,13 @@ def look_up_images(
             except RegistryError as error:
                 found.errors.append((line, error))
     finally:
-        # Else Ctrl-C would wait for every question that was not asked yet.
+        # Otherwise Ctrl-C would wait for every queued lookup.
         pool.shutdown(cancel_futures=True)
     return found
 
 
 def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
-    """The images of `modules`, or of all that are the mesh's own. Raises CommandError."""
+    """Yield the images of `modules`, or all images that the mesh itself defines. Raises CommandError."""
     defined = {found[1]: path for path in checkout.files if (found := _DEFINITION.fullmatch(path))}
     for name in dict.fromkeys(modules or defined):
         if name not in defined:
@@ -74,7 +74,7 @@ def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
                     "to use a specific tag, set it in the module and pin the image",
                     "gitmesh image pin MODULE",
                 )
-            # People give an assignment, `gitea@athens`, or an image, `gitea/gitea:1.24`.
+            # Users often pass an assignment (`gitea@athens`) or an image (`gitea/gitea:1.24`).
             meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
             raise UsageError(f"unknown module `{name}`{did_you_mean(meant, list(defined))}")
         file, override = defined[name], f"modules/{name}/{OVERRIDE}"
@@ -97,7 +97,10 @@ def _read(checkout: Checkout, file: str) -> Json:
 
 
 def updated_definitions(checkout: Checkout, found: ImageLookups) -> dict[str, bytes]:
-    """The files anew. A module's images go on together or not at all: server and worker have to fit."""
+    """Return the updated definition files by path.
+
+    A module is skipped if any of its lookups failed, because its server and worker versions must match.
+    """
     failed = {line.module for line, _ in found.errors}
     changes: dict[str, bytes] = {}
     for each in found.updates:

@@ -38,7 +38,7 @@ def node_rename_edit(checkout: Checkout, old: str, new: str, signing: RootSignin
 
 
 def _node_file(checkout: Checkout, old: str, new: str) -> Changes:
-    """The node's file under its new name, which says the one that it was deployed with. Raises UsageError."""
+    """Return the changes that rename a node's file and set `was` to its deployed name. Raises UsageError."""
     before, path = f"nodes/{old}.yaml", f"nodes/{new}.yaml"
     check_name(checkout, new)
     if before in checkout.files and path in checkout.files:
@@ -53,7 +53,7 @@ def _node_file(checkout: Checkout, old: str, new: str) -> Changes:
 
 
 def _recorded_nodes(record: Record) -> set[str]:
-    """The names under which anything is kept: a machine that runs nothing may have orphaned data."""
+    """Return every node name in the record, including nodes that only have orphaned data."""
     orphans = (*record.orphans.values(), *record.purging.values())
     assignments = (*record.assignments, *(each.assignment for each in orphans))
     return {node_of(id_) for id_ in assignments} | {each.node for each in orphans} | set(record.renamed)

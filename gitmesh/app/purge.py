@@ -43,7 +43,7 @@ def find_orphans(checkout: Checkout) -> OrphanedData:
 
 
 def _assigned(checkout: Checkout, orphan: Orphan) -> bool:
-    """Whether what had this data is assigned, readable or not."""
+    """Return whether the orphan's former assignment exists, even as an invalid file."""
     module, _, node = orphan.assignment.partition("@")
     return (
         orphan.assignment in checkout.mesh.assignments
@@ -63,7 +63,7 @@ def check_orphan_ids(checkout: Checkout, found: OrphanedData, ids: Iterable[str]
 
 
 def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
-    """What nodes report that their servers have and no id stands for, such as what a backup brought back."""
+    """Return the nodes' remarks about server data without an orphan ID, such as restored databases."""
     from gitmesh.app.nodes.mesh_status import fetch_remarks
 
     try:

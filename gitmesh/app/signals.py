@@ -1,4 +1,4 @@
-"""What a signal does to a command, for a while."""
+"""Temporary signal handlers."""
 
 from __future__ import annotations
 

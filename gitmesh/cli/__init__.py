@@ -1,1 +1,1 @@
-"""The command line: it begins in `entry_point.py`; each command is a module in `commands/`."""
+"""The command line. It starts in `entry_point.py`, and each command is a module in `commands/`."""

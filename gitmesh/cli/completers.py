@@ -1,4 +1,4 @@
-"""What a shell completes in the editing commands: names of the mesh repo that the command would edit."""
+"""Shell completion for the names in a mesh repository."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def _completing(names: Names) -> Completer:
-    """A callback for click that offers the `names` of the working tree beginning with what was typed."""
+    """Turn `names` into a Click callback that opens the working tree and filters by the typed prefix."""
 
     def complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
         try:
@@ -29,14 +29,14 @@ def _completing(names: Names) -> Completer:
 
             mesh = open_mesh(ctx.params.get("repo")).mesh
             return sorted({name for name in names(mesh, ctx) if name.startswith(incomplete)})
-        except Exception:  # a mesh repo that does not load offers nothing: Tab is no place for an error
+        except Exception:  # shell completion must never print an error
             return []
 
     return complete
 
 
 def _module(mesh: Mesh, ctx: click.Context) -> Module:
-    """The module that the command line speaks of so far."""
+    """Return the module of the MODULE or ASSIGNMENT argument that was already typed."""
     name = ctx.params.get("module") or module_of(ctx.params["assignment"])
     return mesh.modules[name]
 
@@ -85,7 +85,7 @@ def anything(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completing
 def placeable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
-    """Host requirements that an assignment may place."""
+    """Complete the host requirements that have a path or port."""
     requires = _module(mesh, ctx).requires
     return (
         name for name, each in requires.items() if each.kind is ProviderKind.HOST and each.contract in PLACED
@@ -94,7 +94,7 @@ def placeable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
 
 @_completing
 def pinnable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
-    """Requirements that a provider of the mesh answers; a shared secret is the vault's, and takes no pin."""
+    """Complete the requirements that a module satisfies, except secrets, which cannot be pinned."""
     requires = _module(mesh, ctx).requires
     return (
         name
@@ -105,13 +105,13 @@ def pinnable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
 
 @_completing
 def providers(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
-    """Assignments of modules that provide what the requirement asks."""
+    """Complete the assignments that can satisfy the typed requirement."""
     return _providing(mesh, _module(mesh, ctx).requires[ctx.params["requirement"]].contract)
 
 
 @_completing
 def contracts(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    """Contracts that some module of the mesh provides."""
+    """Complete the contracts that a module of the mesh provides."""
     return (name for module in mesh.modules.values() for name in module.provides if name != "secret")
 
 
@@ -130,7 +130,7 @@ def _providing(mesh: Mesh, contract: str) -> Iterable[str]:
 
 @_completing
 def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
-    """Operator requirements, and the asks that an operator answers."""
+    """Complete the requirements and parameters whose values an operator sets."""
     for name, each in _module(mesh, ctx).requires.items():
         if each.kind is ProviderKind.OPERATOR:
             yield name
@@ -141,7 +141,7 @@ def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
 
 @_completing
 def _requirements(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    """Each requirement of each assignment, as `explain` takes it."""
+    """Complete ASSIGNMENT.REQUIREMENT."""
     for each in mesh.assignments.values():
         module = mesh.modules.get(each.module)
         yield from (f"{each.id}.{name}" for name in (module.requires if module is not None else ()))
@@ -149,7 +149,7 @@ def _requirements(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completing
 def _fields(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    """Each field of each requirement of each assignment."""
+    """Complete ASSIGNMENT.REQUIREMENT.FIELD."""
     for each in mesh.assignments.values():
         module = mesh.modules.get(each.module)
         for requirement in module.requires.values() if module is not None else ():
@@ -161,7 +161,7 @@ def _fields(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completing
 def handed(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    """The names under which operators hand over values: those asked for, and those handed over before."""
+    """Complete the names of handed secrets, both required and already supplied."""
     from gitmesh.core.resolve.resolver import resolve
 
     asked = (each.handed for each in resolve(mesh, Record()).secrets.values())
@@ -170,21 +170,21 @@ def handed(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completing
 def secrets(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    """The id of every secret of the mesh."""
+    """Complete the IDs of the mesh's secrets."""
     from gitmesh.core.resolve.resolver import resolve
 
     return resolve(mesh, Record()).secrets
 
 
 def explain_topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Codes of refusals; assignments, and after a dot their requirements, and after another the fields."""
+    """Complete refusal codes, status reasons and ASSIGNMENT[.REQUIREMENT[.FIELD]]."""
     parts = (assignments, _requirements, _fields)
     named = parts[min(incomplete.count("."), 2)](ctx, param, incomplete)
     return [each.value for each in (*Code, *Reason) if each.value.startswith(incomplete)] + named
 
 
 def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Branches, tags and HEAD of the mesh repo."""
+    """Complete branches, tags and HEAD."""
     from gitmesh.repo.git.run import environment, in_repository
 
     where = in_repository(Path(ctx.params.get("repo") or "."))

@@ -1,7 +1,7 @@
-"""Where the command `gitmesh` begins.
+"""The entry point of the `gitmesh` executable.
 
-A node pulls each minute, and mostly nothing is new. To load what reads a command line takes longer than to
-find that out, so a plain pull begins with a glance, and the rest is loaded where that leaves something to do.
+A node pulls every minute and usually finds nothing new. Detecting that is faster than importing Click, so a
+plain pull checks first, and the CLI is loaded only if there is work to do.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from gitmesh.cli.exits import exit_broken_pipe, exit_interrupted
 
 def main() -> NoReturn:
     """Run one command and exit."""
-    # Python looks for cycles to free while it imports, and through all that was read once more as it ends.
+    # Skip garbage collection during imports, and the final collection at exit.
     gc.disable()
     atexit.register(gc.freeze)
     asked = plain_pull(sys.argv[1:])
@@ -36,7 +36,7 @@ def main() -> NoReturn:
 
 
 def plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
-    """The root and the format of a `gitmesh pull` that nothing else was said to; None for anything else."""
+    """Return (root, format) for a `gitmesh pull` with no other options, or None for any other command."""
     if arguments[:1] != ["pull"]:
         return None
     from gitmesh.cli.output.pull_output import FORMS
@@ -49,7 +49,7 @@ def plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
 
 
 def _glance(root: Path, form: str) -> None:
-    """End here where nothing is new."""
+    """Print the pull's result and exit if there is nothing new."""
     from gitmesh.cli.output.pull_output import print_pull
     from gitmesh.host.pull.glance import glance
 

@@ -1,7 +1,7 @@
-"""The command `gitmesh`: one group whose commands are imported when they are used.
+"""The root command group.
 
-A node runs `gitmesh pull` every minute, so that starting must cost little: nothing but click is imported
-here, and each command's module imports what it needs.
+A node runs `gitmesh pull` every minute, so startup must be fast: Click is the only library imported here, and
+each command's module is imported on use.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ KEEP_PRIVATE = frozenset(
         "node",
     )
 )
-"""The commands that hold a private key or a secret: what they have in memory is kept to them (C10)."""
+"""The commands that handle private keys or secrets, and therefore protect their memory (C10)."""
 
 _WHERE = {name: where for commands in COMMANDS.values() for name, where in commands.items()}
 
@@ -142,11 +142,11 @@ class Commands(click.Group):
     """The group of all commands; a command's module is imported when it is used, or for the whole help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Every command's name, in the order of the help."""
+        """Return the command names in the order of the help."""
         return list(_WHERE)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """The command, imported now; None where there is none of that name."""
+        """Import and return the command, or None if the name is unknown."""
         if cmd_name not in _WHERE:
             return None
         module, _, attribute = _WHERE[cmd_name].partition(":")
@@ -203,9 +203,9 @@ def cli() -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
-    """Run one command and exit. What can be expected to go wrong ends in a line, never in a traceback."""
-    # A command lives for a second or two and holds what it reads to its end: looking for cycles to free
-    # takes a third of a large check and finds none.
+    """Run one command and exit. Expected errors print a message instead of a traceback."""
+    # Commands are short-lived and keep their data until exit. Garbage collection takes a third of a large
+    # check and frees nothing.
     gc.disable()
     if KEEP_PRIVATE.intersection((sys.argv[1:] if arguments is None else arguments)[:1]):
         from gitmesh.host.node.memory import keep_private
@@ -234,7 +234,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
 
 
 def _run(arguments: Sequence[str] | None) -> Any:
-    """Run one command, again where another edit of the same file came first."""
+    """Run a command, retrying if another process edited the same file first."""
     for _ in range(9):
         with suppress(ConcurrentEditError):
             return cli.main(arguments, prog_name="gitmesh", standalone_mode=False)

@@ -53,7 +53,7 @@ restored_option = click.option(
 
 
 def make_format_option(*forms: str, help_: str = "Output format.") -> Callable[[Command], Command]:
-    """`--format`, which is one of `forms`, the first unless said; `help_` is its help."""
+    """Return a `--format` option with the choices `forms`. The first is the default."""
     choice = click.Choice(forms)
     return click.option("--format", "form", type=choice, default=forms[0], show_default=True, help=help_)
 
@@ -62,7 +62,7 @@ format_option = make_format_option("text", "json")
 
 
 def module_alone(ctx: click.Context, _: click.Parameter, module: str) -> str:
-    """For MODULE before NODE, where one may type an assignment as most other commands take it."""
+    """Reject MODULE@NODE in a command that takes MODULE and NODE as separate arguments."""
     if "@" in (module or "") and not ctx.resilient_parsing:
         command = f"gitmesh {ctx.info_name} {shlex.join(module.split('@', 1))}"
         raise UsageError("this command takes MODULE and NODE as separate arguments", command)

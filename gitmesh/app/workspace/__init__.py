@@ -1,1 +1,1 @@
-"""A person's clone of the mesh repo, as commands read and edit it."""
+"""Read, check and edit an operator's clone of the mesh repository."""

@@ -17,7 +17,7 @@ from gitmesh.repo.yaml.strict import PASTED
 
 
 def known_module(mesh: Mesh, name: str) -> Module:
-    """The module called `name`. Raises UsageError."""
+    """Return the named module. Raises UsageError if it is unknown, and CommandError if it is invalid."""
     if name in mesh.modules:
         return mesh.modules[name]
     if f"modules/{name}" in mesh.broken:
@@ -28,13 +28,13 @@ def known_module(mesh: Mesh, name: str) -> Module:
 
 
 def known_node(mesh: Mesh, name: str) -> None:
-    """Raise UsageError where no node is called `name`."""
+    """Raise UsageError if the node is unknown. A node with an invalid file is accepted."""
     if name not in mesh.nodes and f"nodes/{name}" not in mesh.broken:
         raise unknown_name_error("node", name, mesh.nodes, mesh.broken)
 
 
 def readable_node(mesh: Mesh, name: str) -> Node:
-    """The node called `name`. Raises UsageError, and CommandError where its file is refused."""
+    """Return the named node. Raises UsageError if it is unknown, and CommandError if it is invalid."""
     known_node(mesh, name)
     if name not in mesh.nodes:
         raise CommandError(f"nodes/{name}.yaml is invalid", "gitmesh check")
@@ -42,7 +42,7 @@ def readable_node(mesh: Mesh, name: str) -> Node:
 
 
 def known_assignment(checkout: Checkout, id_: str) -> Assignment:
-    """The assignment `module@node`. Raises UsageError."""
+    """Return the assignment `module@node`, or raise UsageError."""
     mesh = checkout.mesh
     if id_ in mesh.assignments:
         return mesh.assignments[id_]
@@ -55,14 +55,14 @@ def known_assignment(checkout: Checkout, id_: str) -> Assignment:
         )
     known_module(mesh, module)
     known_node(mesh, node)
-    if len(elsewhere) == 1:  # assigning it would make a second one
+    if len(elsewhere) == 1:  # suggesting `assign` would create a second instance
         raise UsageError(f"`{module}` is not assigned to `{node}`; did you mean `{elsewhere[0]}`?")
     near = did_you_mean(id_, elsewhere)
     raise UsageError(f"`{module}` is not assigned to `{node}`{near}", f"gitmesh assign {module} {node}")
 
 
 def known_requirement(module: Module, name: str) -> Requirement:
-    """The requirement of `module` called `name`. Raises UsageError."""
+    """Return the module's named requirement, or raise UsageError."""
     if name in module.requires:
         return module.requires[name]
     hint = did_you_mean(name, list(module.requires)) or f"; available: {_list(module.requires) or 'none'}"
@@ -70,8 +70,7 @@ def known_requirement(module: Module, name: str) -> Requirement:
 
 
 def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
-    """Raise UsageError where the requirement `name` of `module` can't be pinned to `provider` (A7, B1,
-    B6)."""
+    """Raise UsageError if the requirement `name` cannot be pinned to `provider` (A7, B1, B6)."""
     requirement = known_requirement(module, name)
     if requirement.kind is not ProviderKind.MODULE:
         raise UsageError(f"`{name}` is satisfied by the {requirement.kind.value} and has no provider to pin")
@@ -87,7 +86,7 @@ def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
 
 
 def is_pinnable(requirement: Requirement) -> bool:
-    """Whether a pin may say who answers: not a secret, the vault's (A7), nor what names a seat (B1)."""
+    """Return whether a pin can select the provider. Secrets (A7) and seats (B1) have a fixed provider."""
     return (
         requirement.kind is ProviderKind.MODULE
         and requirement.contract != "secret"
@@ -96,7 +95,7 @@ def is_pinnable(requirement: Requirement) -> bool:
 
 
 def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
-    """Raise UsageError where `provider` is no assignment that provides `contract`."""
+    """Raise UsageError unless `provider` is an assignment that provides `contract`."""
     able = [
         each.id
         for each in mesh.assignments.values()
@@ -112,7 +111,7 @@ def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
 
 
 def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
-    """Raise UsageError where `module` can't hold `seat` (A15)."""
+    """Raise UsageError if `module` cannot hold `seat` (A15)."""
     if seat not in mesh.seats:
         raise not_found_error(
             f"`{seat}` is not a seat of this mesh{did_you_mean(seat, list(mesh.seats))}", mesh.broken
@@ -123,7 +122,7 @@ def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
 
 
 def check_grant(module: Module, grant: str) -> None:
-    """Raise UsageError where `grant` is nothing that `module` could need (S64)."""
+    """Raise UsageError if `module` can never need `grant` (S64)."""
     could = possible_grants(module)
     if grant not in could:
         hint = did_you_mean(grant, could) or f"; it needs {_list(could) or 'none'}"
@@ -131,12 +130,12 @@ def check_grant(module: Module, grant: str) -> None:
 
 
 def check_key(mesh: Mesh, module: Module, key: str) -> None:
-    """Raise UsageError where `key` names no value that an operator gives `module`."""
+    """Raise UsageError unless `key` is a setting of `module`."""
     _schema(mesh, module, key)
 
 
 def placeable_requirement(module: Module, name: str) -> Requirement:
-    """The requirement `name`, which has a place on its node. Raises UsageError where it has none."""
+    """Return the requirement `name`. Raises UsageError if it has no host path or port."""
     wanted = known_requirement(module, name)
     if wanted.kind is ProviderKind.HOST and wanted.contract in PLACED:
         return wanted
@@ -147,7 +146,7 @@ def placeable_requirement(module: Module, name: str) -> Requirement:
 
 
 def parse_place(module: Module, name: str, text: str) -> Json:
-    """The place that `text` says for it: a directory's path, a port's number. Raises UsageError."""
+    """Parse `text` as the directory path or port number of the requirement `name`. Raises UsageError."""
     wanted = placeable_requirement(module, name)
     if wanted.contract == "port":
         if text.isascii() and text.isdigit() and 1 <= int(text) <= 65535:
@@ -165,10 +164,10 @@ def parse_place(module: Module, name: str, text: str) -> Json:
 
 
 def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
-    """The value that `text` stands for, held against the type of `key`: `workers`, `web.name` (B5).
+    """Parse `text` as strict YAML and validate it for a setting such as `workers` or `web.name` (B5).
 
-    It is read as strict YAML; where the type is text, what reads as something else is taken as it stands.
-    Raises UsageError, which does not repeat a secret that somebody gives in place of its name (C10).
+    For a string setting, text that parses as another type is used literally. Raises UsageError, which never
+    repeats a secret that was passed instead of its name (C10).
     """
     schema = _schema(mesh, module, key)
     _check_handed_name(mesh, module, key, text)
@@ -212,7 +211,7 @@ def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> Non
 
 
 def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
-    """The type of an operator's value."""
+    """Return the JSON Schema of the setting `key`. Raises UsageError if there is no such setting."""
     settable = value_schemas(mesh, module)
     if key in settable:
         return settable[key]

@@ -40,7 +40,7 @@ from gitmesh.report.terminal import render
 
 
 class Wishes(Struct, frozen=True):
-    """What a command line says of an assignment, as it was typed."""
+    """The repeatable options of `assign` and `add`, as typed on the command line."""
 
     pins: tuple[str, ...] = ()
     values: tuple[str, ...] = ()
@@ -91,12 +91,14 @@ def draft_assignment(
     wishes: Wishes,
     typed_values: Mapping[str, Json] | None = None,
 ) -> tuple[AssignmentDraft, list[str]]:
-    """The assignment's file with what `wishes` say, and what is left to do for data that begins anew.
-    Nobody is asked. Raises CommandError."""
+    """Apply the options to the assignment's file without prompting. Raises CommandError.
+
+    Return the draft, and notes about the remaining steps for `--fresh`.
+    """
     known_node(checkout.mesh, node)
     draft = AssignmentDraft.of(checkout, module.name, node)
     id_, is_new = f"{module.name}@{node}", not draft.blob
-    # Headings touch a whole file, and would let what an option changes conflict with every other branch.
+    # Headings touch the whole file, so adding them to a small edit would conflict with other branches.
     if is_new or draft.spread or (wishes == Wishes() and not typed_values):
         add_assignment_headings(draft, module)
     if wishes.moved and id_ not in checkout.mesh.assignments:
@@ -132,8 +134,10 @@ def draft_assignment(
 def complete_assignment(
     draft: AssignmentDraft, module: Module, id_: str, prompter: AssignPrompter | None
 ) -> list[str]:
-    """Name its routes, and pin who answers; a person who can be `asked` makes choices and gives values.
-    Returns what they should know besides. Raises RefusedError for a choice that stays open."""
+    """Set default public names, prompt for missing input, pin the providers, and return notes.
+
+    Raises RefusedError if a provider is ambiguous and there is no `prompter`.
+    """
     named = name_routes(draft, id_)
     _choose_all(draft, id_, prompter)
     if prompter:
@@ -149,7 +153,7 @@ def complete_assignment(
 
 
 def assignable_module(checkout: Checkout, module: str) -> Module:
-    """The module of that name. Raises CommandError, with what its own files are refused for."""
+    """Return the named module, or raise CommandError with the refusals of its files."""
     own = [each for each in checkout.refused if is_of_module(each, module)]
     if own and module not in checkout.mesh.modules:
         report = render(
@@ -175,8 +179,10 @@ def _put_values(
 def _check_names_stay(
     checkout: Checkout, module: Module, id_: str, values: Sequence[tuple[str, str, Json]]
 ) -> None:
-    """Refuse another public name for what is assigned already: whoever asks that of `assign` most often
-    wants a second one, and would rename the first. A default that was never deployed is nobody's yet."""
+    """Refuse `values` (key, typed text, parsed value) that change an assignment's public name.
+
+    The user most likely wants a second instance. A default name that was never deployed may change.
+    """
     mesh = checkout.mesh
     if id_ not in mesh.assignments:
         return
@@ -197,7 +203,7 @@ def _check_names_stay(
 
 
 def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequence[str]) -> None:
-    """Refuse `--moved` for a node that has no such assignment while another has: it would add one."""
+    """Reject `--moved` if it would add a second instance of a module that runs on another node."""
     others = checkout.assignments_of(module)
     if others and not orphans_of(checkout.record.orphans, f"{module}@{node}"):
         raise UsageError(
@@ -209,7 +215,7 @@ def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequ
 
 
 def _go_on(draft: AssignmentDraft, module: Module, node: str, uses: Collection[str]) -> None:
-    """Let an assignment that comes back have what it had (G8)."""
+    """Restore the settings with which a reassigned module finds its orphaned data (G8)."""
     has = {name: each for name, each in module.requires.items() if name in uses or not each.optional}
     left = orphans_of(draft.checkout.record.orphans, f"{module.name}@{node}")
     machine = readable_node(draft.checkout.mesh, node)
@@ -220,7 +226,7 @@ def _go_on(draft: AssignmentDraft, module: Module, node: str, uses: Collection[s
 
 
 def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> None:
-    """Raise UsageError where a requirement has no data of its own."""
+    """Raise UsageError if the requirement stores no data."""
     able = with_content(module, draft.checkout.mesh.contracts)
     known_requirement(module, name)
     if name not in able:
@@ -231,8 +237,10 @@ def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> Non
 
 
 def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) -> list[str]:
-    """Say that the data of a requirement begins anew, which counts once (G8): what a deploy has counted is
-    taken out first. Returns what is left to do then."""
+    """Mark a requirement's data to start empty, and return notes about the remaining steps.
+
+    A `fresh` entry applies once (G8), so an entry that was already deployed is removed first.
+    """
     _check_has_content(draft, module, name)
     id_ = f"{module.name}@{node}"
     standing = draft.checkout.mesh.assignments.get(id_)
@@ -249,7 +257,7 @@ def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) ->
         and is_fixed_secret(module.requires[name])
         and draft.checkout.record.of(id_).as_
     ):
-        # `true` speaks of its beginning, and of no secret since.
+        # `fresh: true` covers only the first deploy, and does not reset a secret later.
         draft.put(["fresh"], [name])
     else:
         return [
@@ -260,7 +268,7 @@ def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) ->
 
 
 def _check_counted(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> None:
-    """Refuse to say that data begins anew where it is, in formats that can't count it: no node would hear."""
+    """Raise CommandError if the mesh's formats are too old to tell a node to reset data in place."""
     resolution, _ = draft.after().resolve()
     if can_read(resolution.formats, V0_2):
         return
@@ -288,8 +296,7 @@ def _pair(text: str, option: str, form: str, *, may_be_empty: bool = False) -> t
 
 
 def _choose_all(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:
-    """Ask for every choice that is a person's, and pin each (B4). Raises RefusedError if nobody is
-    `asked`."""
+    """Prompt for each ambiguous provider and pin it (B4). Raises RefusedError without a `prompter`."""
     _, refusals = draft.after().resolve()
     mine = [each for each in refusals if each.subject == id_ or each.subject.startswith(f"{id_}.")]
     open_choices = {
@@ -304,12 +311,11 @@ def _choose_all(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | Non
 
 
 def _open_values(refusals: Iterable[Refusal], id_: str) -> list[str]:
-    """The keys that the assignment gives no value for."""
     return [each.subject.removeprefix(f"{id_}.") for each in refusals if each.code is Code.VALUE_MISSING]
 
 
 def _ask_values(draft: AssignmentDraft, module: Module, id_: str, prompter: AssignPrompter) -> None:
-    """Ask for each value that is missing; an empty answer leaves it, to be said as still to answer (B5)."""
+    """Prompt for each missing value. Skipped values are reported as refusals later (B5)."""
     after = draft.after()
     known = value_schemas(after.mesh, module)
     mine = [each for each in after.resolve()[1] if each.subject.startswith(f"{id_}.")]
@@ -324,7 +330,7 @@ def _ask_values(draft: AssignmentDraft, module: Module, id_: str, prompter: Assi
 
 
 def _candidates(refusal: Refusal) -> dict[str, str]:
-    """Who could answer, the holder of a fitting seat first, with the words of the refusal's own answer."""
+    """Return the descriptions of a refusal's candidate providers by ID, with a seat holder first."""
     return {fix.option.provider: fix.option.label for fix in refusal.answers if fix.option}
 
 

@@ -1,4 +1,4 @@
-"""An assignment's file while a command edits it; `app.workspace.save_edits` writes it."""
+"""Edit an assignment's file in memory."""
 
 from __future__ import annotations
 
@@ -21,12 +21,11 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_apart, put_below_headings
 
 _APART = ("pins", "values", "place")
-"""What `pin` and `set` edit, often on two branches at once."""
+"""Sections whose entries are kept apart, because two branches often edit them at once."""
 
 
 class AssignmentDraft(Struct):
-    """The file at `path` of an opened mesh repo, as it will be. `spread` is the file that the assignment
-    stood in until now, where it had none of its own."""
+    """The unsaved content of the file at `path`. `spread` is the spread file that it overrides, if any."""
 
     checkout: Checkout
     path: str
@@ -35,8 +34,7 @@ class AssignmentDraft(Struct):
 
     @classmethod
     def of(cls, checkout: Checkout, module: str, node: str) -> AssignmentDraft:
-        """The assignment's file; a new one says what a spread has said of it so far, since it takes the
-        spread's place whole."""
+        """Open an assignment's file. A new file copies the settings of the spread that it replaces."""
         path = f"assignments/{node}/{module}.yaml"
         draft = cls(checkout, path, checkout.files.get(path, b""))
         standing = checkout.mesh.assignments.get(f"{module}@{node}")
@@ -47,8 +45,7 @@ class AssignmentDraft(Struct):
         return draft
 
     def put_each(self, key: str, value: Json) -> None:
-        """Say `value` at `key`: of a section each entry in its own place. Raises CommandError as `put`
-        does."""
+        """Set `key`, merging a section entry by entry. Raises CommandError like `put`."""
         if key in _APART:
             with edit_errors(self.path):
                 self.blob, added = put_below_headings(self.blob, key, value)
@@ -62,15 +59,17 @@ class AssignmentDraft(Struct):
             self.put([key], value)
 
     def put(self, keys: Sequence[str], value: Json) -> None:
-        """Set the value at `keys`. Raises CommandError where the file can't be edited by program."""
+        """Set the value at `keys`. Raises CommandError if the file cannot be edited automatically."""
         if len(keys) == 2 and keys[0] in _APART:
             self._edit(keys, lambda blob: put_apart(blob, keys[0], keys[1], value, self._follower(keys[0])))
         else:
             self._edit(keys, lambda blob: put(blob, keys, value))
 
     def _follower(self, section: str) -> str | None:
-        """The key that a new section goes before, so that it touches no line of another one: pins and
-        places come first, and values last unless pins do."""
+        """Return the key before which a new section is inserted, or None to append it.
+
+        To avoid merge conflicts, pins and places go first, and values go last unless pins are last.
+        """
         document, _ = read(self.path, self.blob)
         keys = list(document) if isinstance(document, dict) else []
         if section != "values":
@@ -78,11 +77,11 @@ class AssignmentDraft(Struct):
         return "pins" if keys[-1:] == ["pins"] else None
 
     def drop(self, keys: Sequence[str]) -> None:
-        """Remove what stands at `keys`. Raises CommandError as `put` does."""
+        """Remove the value at `keys`. Raises CommandError like `put`."""
         self._edit(keys, lambda blob: drop(blob, keys))
 
     def _edit(self, keys: Sequence[str], edit: Callable[[bytes], bytes]) -> None:
-        """Edit the file, and take out what it says at `keys` by an earlier name of the requirement."""
+        """Apply `edit`, and remove the entry for `keys` under the requirement's former name."""
         earlier = self._earlier(keys)
         with edit_errors(self.path):
             self.blob = edit(self.blob)
@@ -90,6 +89,7 @@ class AssignmentDraft(Struct):
                 self.blob = drop(self.blob, earlier)
 
     def _earlier(self, keys: Sequence[str]) -> Sequence[str] | None:
+        """Return `keys` with the requirement's former name, or None if it was never renamed."""
         module = self.checkout.mesh.modules.get(PurePosixPath(self.path).stem)
         name, dot, ask = keys[-1].partition(".")
         requirement = None if module is None or len(keys) < 2 else module.requires.get(name)
@@ -98,17 +98,17 @@ class AssignmentDraft(Struct):
         return [*keys[:-1], f"{requirement.was}{dot}{ask}"]
 
     def says(self, section: str, key: str) -> bool:
-        """Whether `key` stands in the map at `section`, be it one that the module does not have any more."""
+        """Return whether the file has `key` in `section`, even if the module no longer defines it."""
         value, _ = read(self.path, self.blob)
         entries = value.get(section) if isinstance(value, dict) else None
         return isinstance(entries, dict) and key in entries
 
     def add(self, key: str, item: str) -> None:
-        """Put `item` into the list at `key`, if it is not there."""
+        """Add `item` to the list at `key` unless it is already listed."""
         self._edit([key], lambda blob: add(blob, key, item))
 
     def drop_spent(self, id_: str, requirement: str) -> None:
-        """Take out what counted once and speaks of an earlier move, since the data of `requirement` moves."""
+        """Remove a requirement's deployed `moved` and `fresh` entries, because its data is moving again."""
         kept, standing = self.checkout.record.of(id_), self.checkout.mesh.assignments[id_]
         spent = {"moved": kept.has_moved(requirement), "fresh": requirement in kept.fresh}
         for word, names in (("moved", standing.moved), ("fresh", standing.fresh)):
@@ -117,13 +117,13 @@ class AssignmentDraft(Struct):
                 self.put([word], rest)
             elif spent[word]:
                 self.drop([word])
-        # Without its word it would wait once more for what was copied long ago.
+        # Without its confirmation, a `from` entry would wait again for data that was already copied.
         current = self.after().mesh.assignments.get(id_, standing) if standing.from_ else standing
         for name in current.awaited.keys() - standing.awaited.keys():
             self.drop(["from", name])
 
     def after(self) -> Checkout:
-        """The mesh with this file as it will be."""
+        """Return the checkout with this draft applied."""
         return self.checkout.with_files({self.path: self.blob})
 
 
@@ -139,7 +139,7 @@ def _settings_of(assignment: Assignment) -> dict[str, Json]:
 
 
 def name_routes(draft: AssignmentDraft, id_: str) -> list[str]:
-    """Write `NAME.DOMAIN` for each route that lacks a name; returns what a person is told of that."""
+    """Set `NAME.DOMAIN` for each unnamed route, and return notes about the new names."""
     mesh = draft.after().mesh
     assignment, notes = mesh.assignments.get(id_), []
     for key, name in (default_names(mesh, assignment) if assignment else {}).items():
@@ -150,8 +150,10 @@ def name_routes(draft: AssignmentDraft, id_: str) -> list[str]:
 
 
 def pin_all(draft: AssignmentDraft, id_: str) -> None:
-    """Write who answers each requirement as a pin (B4), but where a named seat or the mesh's `choose` says
-    it: those are said once, for everybody, and a pin would take this assignment out of them."""
+    """Pin each requirement to its current provider (B4).
+
+    Requirements decided by a seat or by `choose` stay unpinned, so that they follow that mesh-wide setting.
+    """
     resolution, _ = draft.after().resolve()
     pins = {
         name: binding.by
@@ -163,13 +165,14 @@ def pin_all(draft: AssignmentDraft, id_: str) -> None:
 
 
 def spread_notes(draft: AssignmentDraft, id_: str) -> list[str]:
+    """Return a note if the draft overrides a spread."""
     if draft.spread is None:
         return []
     return [f"this file overrides {draft.spread} for {id_} and starts with a copy of its settings"]
 
 
 def open_assignment(checkout: Checkout, id_: str) -> tuple[AssignmentDraft, Module]:
-    """The draft of an assignment that is there, and its module. Raises CommandError."""
+    """Return the draft and the module of an existing assignment. Raises CommandError."""
     assignment = known_assignment(checkout, id_)
     module = known_module(checkout.mesh, assignment.module)
     return AssignmentDraft.of(checkout, assignment.module, assignment.node), module

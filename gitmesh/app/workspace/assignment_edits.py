@@ -48,7 +48,7 @@ def unassign_module(checkout: Checkout, module: str, node: str) -> Edit:
 
 
 def _refuse_consumers(checkout: Checkout, id_: str) -> None:
-    """Refuse to take away what answers others, naming them (B21)."""
+    """Raise RefusedError, listing the consumers, if other assignments use this provider (B21)."""
     consumers = _consumers(checkout, id_)
     if consumers:
         lines = [f"  {each}.{name}    {_way_out(checkout.mesh, each, name)}" for each, name in consumers]
@@ -57,7 +57,7 @@ def _refuse_consumers(checkout: Checkout, id_: str) -> None:
 
 
 def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
-    """How a requirement gets another provider. Neither a secret nor one that names a seat can be pinned."""
+    """Describe how to give the consumer's requirement `name` another provider."""
     requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
     if requirement is not None and requirement.contract == "secret":
         return "needs the vault, which can be moved but not removed (docs/how-to/recover-vault.md)"
@@ -67,7 +67,7 @@ def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
 
 
 def _consumers(checkout: Checkout, id_: str) -> list[tuple[str, str]]:
-    """Whose requirements the assignment answers, its own aside (B21)."""
+    """Return the (assignment, requirement) pairs of other assignments that `id_` satisfies (B21)."""
     resolution, _ = checkout.resolve()
     return sorted(key for key, binding in resolution.bindings.items() if binding.by == id_ and key[0] != id_)
 
@@ -94,7 +94,7 @@ def set_assignment_value(
 
 
 def set_shared_value(checkout: Checkout, module: str, key: str, value: str | None, label: str | None) -> Edit:
-    """Write a value once for the mesh, or for a label (B5, G17)."""
+    """Return the edit that sets a value for a label or the whole mesh. None removes the value (B5, G17)."""
     mesh = checkout.mesh
     definition = known_module(mesh, module)
     labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
@@ -114,7 +114,7 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: str | Non
             add_values_headings(draft, definition)
         draft.put(keys, typed)
     touched = [each.id for each in checkout.assignments_of(module)]
-    # A file that says nothing more is gone: an empty one is no layer.
+    # Remove the file with its last value.
     blob = (
         draft.blob
         if value is not None or without_empty_sections("values", read(path, draft.blob)[0])

@@ -1,7 +1,7 @@
-"""A branch that lacks what is deployed is judged and edited as its merge would be.
+"""Check and edit a branch that is behind the deployed commit as if it were merged.
 
-The record is that of the last deploy. Held against it, such a branch would seem to undo all that others did
-since, and the answers to that would do so for real.
+Compared with the last deploy's record, such a branch would appear to undo everyone else's changes, and the
+suggested fixes would really undo them.
 """
 
 from __future__ import annotations
@@ -25,9 +25,11 @@ _UNHEARD = "origin could not be fetched"
 
 
 def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False) -> Checkout:
-    """The files for a command that changes them, as `merge_with_deployed` has them; it says so where those
-    are not what lies there. A command that goes on from what is deployed must `fetch`: a generation that is
-    asked for a second time is no change to git, and nothing is rotated. Raises CommandError, RepoError."""
+    """Open the working tree merged with the deployed commit, and warn if the branch is behind.
+
+    An edit that builds on the deployed state must `fetch`: requesting the same secret generation twice
+    changes no file and rotates nothing. Raises CommandError and RepoError.
+    """
     own = open_mesh(repo, quiet=quiet)
     if fetch:
         own = own.fetched(f"; {_UNHEARD}")
@@ -43,9 +45,11 @@ def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False)
 
 
 def merge_with_deployed(checkout: Checkout) -> Checkout:
-    """The files at hand with what was deployed since their branch left main. Raises CommandError where git
-    would stop at a conflict, and RepoError."""
-    # Before the first deploy a plan is held against main.
+    """Merge, in memory, the changes that were deployed since the branch left main.
+
+    Raises CommandError on a conflict, and RepoError.
+    """
+    # Before the first deploy, plans compare against main.
     deployed = checkout.deployed() or "refs/remotes/origin/main"
     fork = fork_point(checkout.folder, deployed)
     if fork is None:
@@ -57,7 +61,7 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     files, conflicts = _merge(base, own, theirs, own)
     command = catch_up(checkout.folder, own)
     if conflicts and checkout.refused:
-        return checkout  # its files are wrong as they are, whatever was deployed
+        return checkout  # the branch's own files are invalid, whatever was deployed
     if conflicts:
         message = f"this branch is behind main, which has conflicting changes to {', '.join(conflicts)}"
         raise CommandError(message, command)
@@ -69,11 +73,13 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
 
 
 def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
-    """Changes to the files as merged, made to the branch's own. Raises CommandError where they touch what
-    only main has."""
+    """Translate changes to the merged files into changes to the branch's own files.
+
+    Raises CommandError if they touch lines that only main has.
+    """
     shared = changes.keys() & checkout.on_branch.keys()
     files, _ = _merge(checkout.files, checkout.on_branch, changes, shared)
-    # Setting back what main has changed merges cleanly, as no change at all, and main's would win.
+    # Undoing a change from main merges cleanly as an empty edit, after which main's version would win.
     again, _ = _merge(checkout.on_branch, files, checkout.files, files)
     if conflicts := sorted(path for path in shared if path not in again or again[path] != changes[path]):
         message = f"this branch is behind main, which has changed {', '.join(conflicts)}; nothing was written"
@@ -82,7 +88,7 @@ def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -
 
 
 def catch_up(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
-    """The command that does it. A rebase stops at a file that main brings and git does not know here yet."""
+    """Return the command that rebases onto main, first adding untracked files that would block it."""
     new = untracked(folder, [path for path, blob in on_branch.items() if blob is not None])
     return f"git add {shlex.join(new)} && {REBASE}" if new else REBASE
 
@@ -93,7 +99,7 @@ def _merge(
     theirs: Mapping[str, bytes | None],
     paths: Iterable[str],
 ) -> tuple[dict[str, bytes | None], list[str]]:
-    """Those files as git would merge them, and those at which it would stop."""
+    """Merge `paths` as git would. Return the merged files and the conflicting paths."""
     files, conflicts = {}, []
     for path in sorted(paths):
         try:

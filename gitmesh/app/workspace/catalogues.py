@@ -143,7 +143,7 @@ def _fetch_change(
 def _outcome(
     before: Checkout, after: Checkout, own: tuple[str, ...]
 ) -> tuple[list[Refusal], MeshPlan | None]:
-    """What is refused since a change, or under the paths `own`; and its plan, where both sides resolve."""
+    """Return the refusals that are new or under `prefixes`, and the plan if both checkouts resolve."""
     old, earlier = before.resolve()
     known = {(each.code, each.subject) for each in earlier}
     refusals = after.resolve()[1]
@@ -168,7 +168,7 @@ def _read_pins(checkout: Checkout) -> dict[str, Pin]:
 def _moved(
     checkout: Checkout, name: str, was: Pin | None, remote: str, fetched: CatalogueCommit
 ) -> tuple[dict[str, bytes | None], VendorResult]:
-    """What each file will hold (None: it will be gone), and what is said of it."""
+    """Return the file changes that vendor `fetched` (None removes a file), and their summary."""
     before, pin = vendored_files(checkout.files, name), pin_of(remote, fetched)
     differing = [
         (path, f"catalogue/{name}/{path}", action) for path, action in changed_paths(before, fetched.files)

@@ -1,4 +1,4 @@
-"""A mesh repo as a command finds it: its files, its mesh, and the record it is resolved with."""
+"""Open a mesh repository: its files, the loaded mesh and the record of the last deploy."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
 
 
 class Checkout(Struct, frozen=True):
-    """One commit of a mesh repo (None: its working tree) in `folder`.
+    """A mesh repository at `commit`, or its working tree if `commit` is None.
 
-    `refused` is what its files alone are refused for; `where` says which record it was given.
+    `refused` holds the refusals from loading the files. `where` describes the source of `record`.
     """
 
     folder: Path
@@ -37,26 +37,28 @@ class Checkout(Struct, frozen=True):
     record: Record
     where: str
     warnings: tuple[Refusal, ...] = ()
-    """Of files that are ignored, and may have been meant to count."""
+    """Warnings about ignored files that may have been meant as part of the mesh."""
     on_branch: Mapping[str, bytes | None] = {}
-    """Where `files` are merged with main: what the branch itself has of those that main has changed."""
+    """If `files` are merged with main, the branch's own versions of the files that main changed."""
     fetch_failed: bool = False
     """Whether `fetched` could not reach origin, so that `record` may be outdated."""
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
-        """The resolution, and everything that the commit is refused for."""
+        """Return the resolution, and the refusals from both loading and resolving."""
         resolution = resolve(self.mesh, self.record)
-        # Without mesh.yaml's release, domain and choices, the rest would be refused for their defaults.
+        # If mesh.yaml is invalid, its default release, domain and choices would cause spurious refusals.
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
         return resolution, sort_refusals([*self.refused, *found])
 
     def deployed(self) -> str | None:
-        """The commit that the nodes run, as last fetched; None before the first deploy."""
+        """Return the deployed commit as last fetched, or None before the first deploy."""
         return None if self.record is EMPTY else approved_commit(self.folder, self.mesh.branch)
 
     def fetched(self, otherwise: str = "") -> Checkout:
-        """The same with the record that origin has now: a clone does not hear of the deploy that follows its
-        push. Where origin does not answer, `where` ends with `otherwise`."""
+        """Fetch origin and return a copy with its current record; deploys happen after a clone's push.
+
+        If the fetch fails, keep the record and append `failure_note` to `where`.
+        """
         folder, mesh = self.folder, self.mesh
         if "mesh.yaml" in mesh.broken or not _has_origin(folder):
             return self
@@ -66,22 +68,21 @@ class Checkout(Struct, frozen=True):
         return replace(self, record=record, where=where)
 
     def with_settings(self) -> Checkout:
-        """The same, for a command that writes by what mesh.yaml says. Raises CommandError if it is
-        refused."""
+        """Return this checkout, or raise CommandError if mesh.yaml is invalid."""
         if "mesh.yaml" in self.mesh.broken:
             raise CommandError("mesh.yaml is invalid; nothing was written", "gitmesh check")
         return self
 
     def assignments_of(self, module: str) -> list[Assignment]:
-        """The assignments of a module, on whichever node."""
+        """Return the module's assignments on all nodes."""
         return [each for each in self.mesh.assignments.values() if each.module == module]
 
     def differing(self, changes: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
-        """Those of `changes` that its files do not say already."""
+        """Return only the `changes` that differ from the current files."""
         return {path: blob for path, blob in changes.items() if self.files.get(path) != blob}
 
     def with_files(self, changes: Mapping[str, bytes | None]) -> Checkout:
-        """The same with some files changed or added, and without those that are None."""
+        """Return a reloaded copy with `changes` applied. None removes a file."""
         changed = {**self.files, **changes}
         files = {path: blob for path, blob in changed.items() if blob is not None}
         mesh, refused = load(files)
@@ -98,11 +99,10 @@ class Checkout(Struct, frozen=True):
 def open_mesh(
     repo: Path | None, revision: str | None = None, *, staged: bool = False, quiet: bool = False
 ) -> Checkout:
-    """The mesh repo at `repo`, or around the current folder: as of `revision`, as its index has it where
-    `staged`, else as it lies there. Raises CommandError, RepoError.
+    """Open the mesh at `repo`, or around the current directory. Raises CommandError and RepoError.
 
-    Working-tree files that cannot be loaded are reported on stderr. A command that prints all refusals itself
-    passes `quiet`.
+    Reads `revision`, the index if `staged`, or else the working tree. Uncommitted trees with unreadable files
+    log a warning; a caller that reports all refusals itself passes `quiet`.
     """
     folder = _top(repo, revision)
     tree = open_staged(folder) if staged else open_tree(folder, revision)
@@ -132,16 +132,20 @@ def open_mesh(
 
 
 def report_unreadable_files(checkout: Checkout) -> None:
-    """Print why the loader left files out of the mesh, once per command. The command continues, because it
-    may be the one that repairs the file, or be needed during an outage."""
+    """Log a warning if the loader left files out of the mesh.
+
+    This is not an error, because the command may repair the file or be needed during an outage.
+    """
     if checkout.mesh.broken:
         names = ", ".join(sorted(checkout.mesh.broken))
         logger.warning("cannot load %s; results may be incomplete", names, extra={UNREADABLE: checkout})
 
 
 def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
-    """What goes unseen without the record, in a clone of a mesh that may have been deployed. A clone of one
-    branch, as CI makes one, does not get it by a plain `git fetch`."""
+    """Return a note on the checks that need a record, or "" if the mesh cannot be deployed yet.
+
+    The note gives a refspec, because a plain `git fetch` is not enough in CI's single-branch clones.
+    """
     if "trust/1.root.json" not in files or not _has_origin(folder):
         return ""
     fetch = shlex.join(("git", "fetch", "origin", f"{mesh.branch}:refs/remotes/origin/{mesh.branch}"))
@@ -152,13 +156,13 @@ def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
 
 
 def _has_origin(folder: Path) -> bool:
-    from gitmesh.app.workspace.local_git import origin_of  # here, since most checks do without
+    from gitmesh.app.workspace.local_git import origin_of  # imported late because few checks need it
 
     return (folder / ".git").exists() and origin_of(folder) is not None
 
 
 def mesh_around() -> Path | None:
-    """The nearest folder with a mesh.yaml, from the current one upward."""
+    """Return the nearest directory with a mesh.yaml, searching upward from the current one."""
     return _first_mesh((Path(), *Path().resolve().parents))
 
 
@@ -167,7 +171,7 @@ def _first_mesh(folders: Iterable[Path]) -> Path | None:
 
 
 def _top(repo: Path | None, revision: str | None) -> Path:
-    """`repo`, or the nearest folder with a mesh.yaml; in a bare repo only a commit has one."""
+    """Return `repo` or the nearest directory with a mesh.yaml. With `revision`, accept a bare repository."""
     folders = (Path(), *Path().resolve().parents) if repo is None else (repo,)
     if found := _first_mesh(folders):
         return found

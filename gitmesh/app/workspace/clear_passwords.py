@@ -1,4 +1,4 @@
-"""Passwords in values and variables: they work, and stand in git for everybody to read (C10)."""
+"""Warn about plaintext passwords in values and environment variables, which git exposes (C10)."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ from gitmesh.core.resolve.assignment_schema import is_handed
 AS_HANDED = "declare it in the module as `{module: secret, source: operator}`"
 _LOGIN = re.compile(r"://[^:/@\s]*:[^$@/\s]+@")
 _NAME = re.compile(r"(?:[a-z]{1,15}(?:[0-9]{1,3})?(?:[.@-]|\Z))*")
-"""A word, a host or a mailbox, as most values are: for these the import's patterns need not be loaded."""
+"""A word, host name or email address. Most values match, which avoids loading the importer's patterns."""
 
 
 def passwords_in_clear(mesh: Mesh) -> tuple[Refusal, ...]:
-    """A warning for each value that an import would take for a secret, by its name or by its form. None
-    shows the value, or its line."""
+    """Return a warning for each value whose name or form suggests a secret, without quoting its line."""
     found: dict[At, Refusal] = {}
     for module, node, values, at in _given(mesh):
         requires = mesh.modules[module].requires if module in mesh.modules else {}
@@ -36,7 +35,7 @@ def passwords_in_clear(mesh: Mesh) -> tuple[Refusal, ...]:
 
 
 def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
-    """The variables of the mesh's own modules that are called as a secret is, and read none."""
+    """Yield warnings for literal passwords in the environment variables of the mesh's own modules."""
     for module in (each for each in mesh.modules.values() if each.at.file.startswith("modules/")):
         for spot in (each for each in module.texts if each.at.keys[-2:-1] == ("env",)):
             name = str(spot.at.keys[-1])
@@ -60,7 +59,7 @@ def _is_written_out(name: str, text: str) -> bool:
 
 
 def _given(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At]]:
-    """Each map of values: its module, its node where it is for one alone, and where it stands."""
+    """Yield (module, node, values, location) for each map of values. Shared values have no node."""
     for each in mesh.assignments.values():
         yield each.module, None if each.spread else each.node, each.values, each.at.child("values")
     for module, layers in mesh.values.items():
@@ -70,6 +69,7 @@ def _given(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At
 
 
 def _texts(name: str, value: Json) -> Iterator[tuple[str, str]]:
+    """Yield (nearest key, text) for each scalar in a nested value."""
     if isinstance(value, dict):
         yield from (text for key, each in value.items() for text in _texts(key, each))
     elif isinstance(value, list):

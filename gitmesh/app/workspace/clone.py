@@ -1,4 +1,4 @@
-"""A person's clone of the mesh repo: how they reach origin, and where what gitmesh fetched itself is kept."""
+"""Reach origin from an operator's clone, and cache the fetched data."""
 
 from __future__ import annotations
 
@@ -34,17 +34,16 @@ if TYPE_CHECKING:
 
 
 def access_from(folder: Path, credentials: Path | None) -> Access:
-    """How a person reaches the mesh's remotes: with a file of `credentials`, and with whatever their own git
-    asks for a password in `folder`."""
+    """Return git access that uses the `credentials` file and the credential helpers of `folder`."""
     return Access(credentials=credentials and credentials.absolute(), helpers=folder)
 
 
 def open_origin(
     repo: Path | None, url: str | None, credentials: Path | None, now: int, restored: bool
 ) -> Origin:
-    """Origin as seen from the clone at `repo`, or around the current folder; `url` is another address of it.
+    """Return the origin of the clone at `repo` (default: the current directory); `url` overrides it.
 
-    What is fetched is kept in the clone's git folder, beside what was seen. Raises CommandError.
+    Fetched data is cached in the clone's git directory. Raises CommandError.
     """
     from gitmesh.deploy.remote_state import Origin
 
@@ -68,8 +67,10 @@ def open_origin(
 
 @contextmanager
 def look_at_origin(folder: Path) -> Iterator[RemoteState]:
-    """What stands on the origin of the clone `folder` now; inside, nobody else works with what was fetched.
-    Raises CommandError, `VerificationError` and RepoError."""
+    """Fetch and yield origin's current state, holding the lock on the cache.
+
+    Raises CommandError, VerificationError and RepoError.
+    """
     origin = open_origin(folder, None, None, int(time.time()), restored=False)
     with origin.in_turn():
         yield origin.look(readers=False)
@@ -77,7 +78,7 @@ def look_at_origin(folder: Path) -> Iterator[RemoteState]:
 
 @contextmanager
 def scratch_repo() -> Iterator[Path]:
-    """An empty bare repository to fetch into, which is gone afterwards. Raises RepoError."""
+    """Yield a temporary bare repository to fetch into. Raises RepoError."""
     import tempfile
 
     from gitmesh.repo.git.transport import init_bare
@@ -89,7 +90,7 @@ def scratch_repo() -> Iterator[Path]:
 
 
 def fetch_files(url: str, ref: str, access: Access) -> dict[str, bytes] | None:
-    """The files of one of the vault's refs at `url`; None where it is not there. Raises RepoError."""
+    """Fetch the files of a vault ref from `url`, or None if the ref is missing. Raises RepoError."""
     from gitmesh.repo.git.objects import read_files
     from gitmesh.repo.git.transport import fetch
 

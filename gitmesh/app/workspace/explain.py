@@ -1,4 +1,4 @@
-"""`gitmesh explain gitea@athens.database`: why a requirement has its answer."""
+"""Explain how an assignment's requirements are satisfied."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def explain_subject(
 
 
 def _without_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) -> tuple[Explanation, ...]:
-    """The rows with stars for each value that `check` warns of as a password, wherever it stands."""
+    """Mask every field that contains a value that `check` reports as a plaintext password."""
     assigned = mesh.assignments[assignment]
     layers = mesh.values.get(assigned.module)
     given = [assigned.values, *((layers.mesh, *layers.labels.values()) if layers else ())]
@@ -71,7 +71,7 @@ def _texts(value: Json) -> list[str]:
 
 
 def _named(mesh: Mesh, subject: str, refusals: Collection[Refusal]) -> tuple[str, str | None, str | None]:
-    """The assignment, requirement and field that `subject` names; the last two may be left out."""
+    """Split `subject` into a known assignment, an optional requirement and an optional field."""
     assignment, _, rest = subject.partition(".")
     requirement, _, field = rest.partition(".")
     assigned = mesh.assignments.get(assignment)
@@ -89,7 +89,7 @@ def _named(mesh: Mesh, subject: str, refusals: Collection[Refusal]) -> tuple[str
 
 
 def _only(row: Explanation, field: str, refusals: Collection[Refusal]) -> Explanation:
-    """The same with one field. Raises `UsageError` for another."""
+    """Return the explanation with only `field`. Raises UsageError if the field is unknown."""
     names = [each.name for each in row.parts]
     if field not in names:
         hint = did_you_mean(field, names) if names else "; the requirement is not resolved"

@@ -1,5 +1,4 @@
-"""Which headings (`repo.yaml.headings`) a file gets: one for each thing that a command could write into
-it."""
+"""Add a heading comment (`repo.yaml.headings`) for each setting that a command could write to a file."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from gitmesh.repo.yaml.edit import with_headings
 
 
 def add_assignment_headings(draft: AssignmentDraft, module: Module) -> None:
-    """Give an assignment's file the headings that it lacks. Raises Failure as `AssignmentDraft.put` does."""
+    """Add the missing headings to an assignment's file. Raises CommandError if it cannot be edited."""
     mesh, requires = draft.checkout.mesh, module.requires.values()
     placed = (each for each in requires if each.kind is ProviderKind.HOST and each.contract in PLACED)
     once = {"as": "identity to keep after a move"}
@@ -37,7 +36,7 @@ def add_assignment_headings(draft: AssignmentDraft, module: Module) -> None:
 
 
 def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
-    """The same for the values that many assignments of `module` share, with the labels of their nodes."""
+    """Add headings to a module's shared values file, for the mesh and each label of its nodes."""
     mesh = draft.checkout.mesh
     values = {key: about for key, about in _values(mesh, module).items() if "." not in key}
     on = {each.node for each in draft.checkout.assignments_of(module.name)}
@@ -46,7 +45,7 @@ def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
 
 
 def _head(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Mapping[str, str]]) -> None:
-    if release_to_record(draft.checkout.mesh.gitmesh):  # the first release refuses a section that is empty
+    if release_to_record(draft.checkout.mesh.gitmesh):  # 0.1.0 refuses empty sections
         with edit_errors(draft.path):
             for keys, names in sections.items():
                 draft.blob = with_headings(draft.blob, keys, names)

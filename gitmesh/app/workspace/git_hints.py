@@ -1,4 +1,4 @@
-"""What git adds to the answers of a check: which files were there before, and who had a name first."""
+"""Refusals, warnings and fixes that depend on git history or on the index."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ from gitmesh.repo.load.commit import load
 
 _NAME = re.compile(rb"(?m)^module:.*")
 _HELD = {Code.NAME_HELD, Code.PLACE_HELD, Code.PORT_HELD, Code.IDENTITY_HELD}
-"""Where two claim one thing, and it matters who came first."""
+"""Refusals for two claims on one resource, in which the later claimant is at fault."""
 _TRIED = 8
-"""So many changed files are taken back on trial: each costs a resolution of the mesh."""
+"""The number of changed files to try reverting. Each trial resolves the whole mesh."""
 
 
 def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
-    """The refusals of `checkout`, answered with what its last commits, the deployed one and main tell."""
+    """Improve the refusals and their fixes using the latest commits, the deployed commit and main."""
     held = {each.code for each in refusals} & _HELD
     earlier = _earlier(checkout) if held or any(each.missing for each in refusals) else []
     if held and earlier:
@@ -44,7 +44,7 @@ def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Ref
 
 
 def _undisputed(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
-    """Main, which may be deployed by now; where two claim one thing there too, an `earlier` mesh."""
+    """Return the first mesh without conflicting claims: main, which may be deployed, then `earlier`."""
     trees = list(earlier)
     with suppress(RepoError):
         trees.insert(0, open_tree(checkout.folder, "refs/remotes/origin/main"))
@@ -56,7 +56,7 @@ def _undisputed(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
 
 
 def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
-    """A misnamed file is most often a new one, which `git mv` does not take."""
+    """Replace `git mv` with `mv` in the fixes for an untracked file, which git cannot move."""
     command = next((each.command for each in refusal.answers if each.command), "")
     if (
         checkout.commit
@@ -70,7 +70,7 @@ def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
 
 
 def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
-    """With the name that `assign` would have written. What was deployed has a name that people know."""
+    """Add a fix that sets the default public name, unless the assignment is deployed and has a name."""
     id_, _, key = refusal.subject.partition(".")
     assignment = checkout.mesh.assignments.get(id_)
     if refusal.code is not Code.VALUE_MISSING or assignment is None or id_ in checkout.record.assignments:
@@ -83,7 +83,7 @@ def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
 
 
 def _earlier(checkout: Checkout) -> list[Tree]:
-    """What the files were before, the newest first, as far as the repository has it."""
+    """Return the previous and the deployed tree, if they exist and differ from the checkout."""
     last = checkout.commit or "HEAD"
     trees = []
     for choices in (
@@ -100,7 +100,7 @@ def _earlier(checkout: Checkout) -> list[Tree]:
 
 
 def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[Tree]) -> Refusal:
-    """With the answer that brings back what was removed. A renamed file would be there twice."""
+    """Add a fix that restores removed files. Renamed files are skipped to avoid duplicates."""
     for tree in earlier if refusal.missing else ():
         if refusal.code is Code.MODULE_UNKNOWN and (names := _renamed_module(refusal, files, tree.files)):
             rest = (each for each in refusal.answers if not (each.command or "").startswith("gitmesh move"))
@@ -108,7 +108,7 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
             return replace(refusal, answers=(move, *rest))
         renamed = {files[path] for path in files.keys() - tree.files.keys() if files[path]}
         if refusal.code is Code.MODULE_UNKNOWN:
-            renamed = set()  # a module comes back whole, whichever other has a file like one of its own
+            renamed = set()  # restore the whole module, even if another module has an identical file
         gone = sorted(
             path
             for path in tree.files.keys() - files.keys()
@@ -116,7 +116,7 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
             and tree.files[path] not in renamed
         )
         if gone:
-            # A module that was there is not misspelt, and another in its place would be another service.
+            # The module existed, so its name is not a typo, and a similar name is a different service.
             guess = refusal.code is Code.MODULE_UNKNOWN
             rest = (each for each in refusal.answers if not (guess and each.is_spelling_guess))
             return replace(refusal, answers=(Fix("restore the removed files", _restore(tree, *gone)), *rest))
@@ -126,8 +126,7 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
 def _renamed_module(
     refusal: Refusal, files: Mapping[str, bytes], earlier: Mapping[str, bytes]
 ) -> tuple[str, str] | None:
-    """The old and the new name of a missing module, where one new folder has its definition, but for the
-    line with its name."""
+    """Return a missing module's old and new name if exactly one new folder has the same definition."""
 
     def by_content(there: Mapping[str, bytes], paths: Iterable[str]) -> dict[bytes, str]:
         definitions = fnmatch.filter(paths, "modules/*/module.yaml")
@@ -144,8 +143,10 @@ def _restore(tree: Tree, *paths: str) -> str:
 
 
 def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refusal, ...]:
-    """With a last answer for each that a change of one file has brought: that file as it was, where a trial
-    shows that this ends the refusal and brings no other. What is deployed is not taken back."""
+    """Add a fix that reverts one file, if a trial shows that it ends the refusal and causes no other.
+
+    Deployed changes are never reverted.
+    """
     earlier, files = _earlier(checkout), checkout.files
     if checkout.deployed() not in (None, *(each.commit for each in earlier)):
         return tuple(refusals)
@@ -166,7 +167,7 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
 
     def answered(refusal: Refusal) -> Refusal:
         key = _identity(refusal)
-        # In a merge the file as it was lacks all of the other side.
+        # During a merge, the earlier file lacks all changes from the other side.
         for number, path in changed if key in known and refusal.code is not Code.FILE_CONFLICT else ():
             if left(number, path) <= known - {key}:
                 command = _restore(earlier[number], path)
@@ -178,13 +179,12 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
 
 
 def _identity(refusal: Refusal) -> tuple[Code, str]:
-    """Of two that claim one thing, a trial may blame the other one: it does not ask git who came first."""
+    """Return a key to compare refusals. A trial may blame either claimant, so claims omit the subject."""
     return refusal.code, "" if refusal.code in _HELD else refusal.subject
 
 
 def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
-    """A refusal of the files as merged with main. What the branch lacks can't be mended in it, nor what only
-    main has removed be brought back."""
+    """Put a rebase before the fixes if they concern files that only main has changed or removed."""
     differ = {path for path, blob in checkout.on_branch.items() if blob != checkout.files.get(path)}
     edits = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put | Drop))
     is_removed = any(fnmatch.filter(differ - checkout.files.keys(), each) for each in refusal.missing)
@@ -193,7 +193,7 @@ def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
     rebase = catch_up(checkout.folder, checkout.on_branch)
 
     def later(answer: Fix) -> Fix:
-        # gitmesh's own commands say so when they come too early; git would restore what is still there.
+        # gitmesh commands detect a missing rebase, but git would restore a file that still exists.
         is_gits = (answer.command or "").startswith("git ")
         return replace(
             answer, edits=(), command=f"{rebase} && {answer.command}" if is_gits else answer.command
@@ -203,19 +203,21 @@ def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
 
 
 def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal, ...]:
-    """What files that resolve are refused for all the same, since they undo what no deploy takes back.
-    `merged`: they are a branch's, together with what was deployed since it left main."""
+    """Return refusals for changes that undo an irreversible part of the deployment.
+
+    `merged` means that the files are a branch merged with the deployed commit.
+    """
     deployed = checkout.deployed()
     if deployed is None:
         return ()
-    from gitmesh.deploy.irreversible import find_reversals  # it loads what reads signed documents
+    from gitmesh.deploy.irreversible import find_reversals  # imported late: it loads the signature code
 
     tip = None if merged else checkout.commit or "HEAD"
     return find_reversals(checkout.folder, deployed, tip, checkout.mesh, checkout.files)
 
 
 def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
-    """A warning for each file that counts as it lies there, and that `git add -A` passes over."""
+    """Yield a warning for each mesh file that git ignores."""
     for path in _read_among(checkout, ignored(checkout.folder)):
         add = Fix("add the file if it contains no secrets", shlex.join(("git", "add", "-f", path)))
         message = "git ignores this file, so it would not be committed or deployed"
@@ -223,8 +225,10 @@ def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
 
 
 def not_added(checkout: Checkout) -> Iterator[Refusal]:
-    """A warning of the new files that count: of a move, `git commit -a` takes the removal alone. That harms
-    nothing before the first deploy."""
+    """Yield a warning if a deployed mesh has untracked files.
+
+    After a move, `git commit -a` would commit only the removal.
+    """
     if checkout.commit is not None or checkout.record is EMPTY:
         return
     if (paths := _read_among(checkout, unadded(checkout.folder))) and checkout.deployed():
@@ -235,8 +239,11 @@ def not_added(checkout: Checkout) -> Iterator[Refusal]:
 
 
 def add_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
-    """What stages an edit, and nothing that only lies about and may hold a secret. In a mesh that is just
-    begun everything is new. What was `written` counts also beside a module that is still refused."""
+    """Return the command that stages an edit without unrelated files, which may hold secrets.
+
+    A mesh that was never deployed is staged whole. `written` files are staged even if their module is
+    invalid.
+    """
     new = [] if checkout.record is EMPTY else unadded(checkout.folder)
     read = sorted({*_read_among(checkout, new), *{*written}.intersection(new)})
     return "git add -A" if len(read) == len(new) else f"git add -u && {_add(checkout, read)}"
@@ -248,7 +255,7 @@ def _add(checkout: Checkout, paths: Iterable[str]) -> str:
 
 
 def _read_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
-    """Without what only lies beside a module, such as a copy of a `.env`."""
+    """Return the `paths` that the mesh reads, without stray files such as a `.env` beside a module."""
     named = {
         f"{folder}/{name}"
         for each in checkout.mesh.modules.values()

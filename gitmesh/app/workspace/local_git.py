@@ -11,23 +11,25 @@ from gitmesh.repo.git.run import environment, in_repository
 
 
 def origin_of(folder: Path) -> str | None:
-    """The clone's own `origin`, which is how this person reaches the mesh repo."""
+    """Return the URL of the clone's remote `origin`, or None if it has none."""
     return git_output(folder, "remote", "get-url", "origin")
 
 
 def remember_host(folder: Path, key: str, host: str) -> None:
-    """Keep in the clone's git config how ssh reached the machine that signs with `key`. By that key, it
-    holds when the node is renamed, and not for a machine that somebody else puts in its place."""
+    """Store the SSH host of the node that signs with `key` in the clone's git configuration.
+
+    Indexing by key survives a rename, and does not match a replacement machine.
+    """
     git_output(folder, "config", "--local", "--", f"gitmesh.{key}.host", host)
 
 
 def remembered_host(folder: Path, key: str) -> str | None:
-    """What `remember_host` kept."""
+    """Return the SSH host that `remember_host` stored for a signing key, or None."""
     return git_output(folder, "config", "--local", "--get", f"gitmesh.{key}.host")
 
 
 def uncommitted(folder: Path, *paths: str) -> bool:
-    """Whether a file at or below one of `paths` is new or changed."""
+    """Return whether a file at or below one of `paths` is new or changed."""
     return (
         git_output(folder, "--no-optional-locks", "status", "--porcelain", "-unormal", "--", *paths)
         is not None
@@ -35,14 +37,16 @@ def uncommitted(folder: Path, *paths: str) -> bool:
 
 
 def ever_removed(folder: Path, tip: str, pattern: str) -> bool:
-    """Whether a commit up to `tip` removed a file like `pattern`; also where the clone lacks `tip`."""
+    """Return whether a commit up to `tip` removed a file matching `pattern`, or the clone lacks `tip`."""
     listed = ("log", "-1", "--format=%H", "--no-renames", "--diff-filter=D", tip, "--", pattern)
     return git_output(folder, "cat-file", "-t", tip) is None or git_output(folder, *listed) is not None
 
 
 def versions_since(folder: Path, added: str, path: str) -> list[bytes]:
-    """What the file `path` held in the commit that last wrote the file `added`, and in each that changed it
-    since, the oldest first; nothing where `added` is not committed as it is."""
+    """Return each version of `path`, oldest first, since the commit that last wrote the file `added`.
+
+    The list is empty if `added` has uncommitted changes.
+    """
     first = None if uncommitted(folder, added) else git_output(folder, "rev-list", "-1", "HEAD", "--", added)
     if first is None:
         return []
@@ -51,12 +55,12 @@ def versions_since(folder: Path, added: str, path: str) -> list[bytes]:
 
 
 def committed_text(folder: Path, commit: str, path: str) -> str:
-    """What the file `path` holds in `commit`, without the white space around it; empty where it is none."""
+    """Return the stripped content of `path` in `commit`, or "" if it is missing."""
     return git_output(folder, "cat-file", "blob", f"{commit}:{path}") or ""
 
 
 def seen_at_origin(folder: Path, branch: str) -> str | None:
-    """The commit at which the clone last saw a branch of origin; after a forced fetch, the one before."""
+    """Return the last fetched commit of origin's branch, or the previous one after a forced update."""
     ref = f"refs/remotes/origin/{branch}"
     last = git_output(folder, "reflog", "show", "-1", "--format=%gs", ref, "--") or ""
     return git_output(
@@ -65,7 +69,7 @@ def seen_at_origin(folder: Path, branch: str) -> str | None:
 
 
 def remote_branch_files(folder: Path, branch: str) -> Mapping[str, bytes] | None:
-    """The files of a branch of origin as the clone has it; None where it has none. Raises RepoError."""
+    """Return the files of origin's branch as last fetched, or None if it is missing. Raises RepoError."""
     from gitmesh.repo.git.objects import read_files
 
     commit = git_output(
@@ -76,7 +80,7 @@ def remote_branch_files(folder: Path, branch: str) -> Mapping[str, bytes] | None
 
 
 def pushed_at(folder: Path, commit: str) -> int:
-    """When this clone pushed `commit` to main, in seconds; 0 where it did not."""
+    """Return the Unix time at which this clone pushed `commit` to main, or 0 if it did not."""
     form = ("--date=unix", "--format=%H %gd %gs")
     output = git_output(folder, "reflog", "show", "-1", *form, "refs/remotes/origin/main", "--") or ""
     found = re.fullmatch(rf"{commit} \S+@\{{(\d+)\}} update by push", output)
@@ -84,9 +88,11 @@ def pushed_at(folder: Path, commit: str) -> int:
 
 
 def stage_with_rotations(folder: Path, written: Collection[str]) -> bool:
-    """Stage all that was `written` where requests for new values wait to be committed, and say so. They
-    belong in one commit: without the requests old values work on, and the requests alone give the new values
-    to whoever was to be put out. Where git can't stage them, status says so."""
+    """Stage the `written` files if rotation requests are uncommitted, and return whether it did.
+
+    Both belong in one commit: without the requests old secrets keep working, and the requests alone give the
+    new secrets to the party being revoked. If staging fails, `status` reports the files.
+    """
     pending = uncommitted(folder, "rotations.yaml", "rotations.d")
     return pending and bool(
         git_output(folder, "update-index", "--verbose", "--add", "--remove", "--", *written)
@@ -94,13 +100,13 @@ def stage_with_rotations(folder: Path, written: Collection[str]) -> bool:
 
 
 def state_folder(folder: Path) -> Path | None:
-    """Where gitmesh keeps what is its own in a clone; None where `folder` is in none."""
+    """Return gitmesh's folder in the git directory, or None if `folder` is not in a clone."""
     found = git_output(folder, "rev-parse", "--path-format=absolute", "--git-common-dir")
     return None if found is None else Path(found) / "gitmesh"
 
 
 def git_output(folder: Path, *arguments: str) -> str | None:
-    """What git prints; None where it fails or prints nothing."""
+    """Run git and return its stripped output, or None if it fails or prints nothing."""
     command = [*in_repository(folder), *arguments]
     done = subprocess.run(command, env=environment(None), capture_output=True, text=True, check=False)
     return (done.stdout.strip() or None) if done.returncode == 0 else None

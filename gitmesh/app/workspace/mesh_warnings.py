@@ -1,4 +1,4 @@
-"""What `check` and `plan` warn of in a mesh that resolves."""
+"""The warnings that `check` and `plan` report for a mesh that resolves."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from gitmesh.repo.git.run import RepoError
 
 
 def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
-    """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
+    """Return warnings about assigned modules and their placement, because no deploy step runs the lint."""
     mesh = resolution.mesh
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     names, own = {mesh.name, *mesh.nodes}, given_names(mesh)
@@ -56,8 +56,10 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
 
 
 def replayed_handed(checkout: Checkout) -> dict[str, bytes]:
-    """The handed files that are as an earlier deploy had them, each with what the last one has. The vault
-    takes none a second time (G6)."""
+    """Return the deployed content, by path, of each handed file that was reverted to an earlier deploy.
+
+    The vault never imports the same file twice (G6).
+    """
     paths = [f"handed/{name}.yaml" for name in checkout.mesh.handed]
     branch = f"refs/remotes/origin/{checkout.mesh.branch}"
     with suppress(RepoError):

@@ -25,7 +25,7 @@ def move_assignment(checkout: Checkout, assignment: str, to: str) -> Edit:
 
 
 def _check_move(checkout: Checkout, old: str, new: str) -> None:
-    """Raise UsageError and CommandError where `old` is nothing that could go on as `new`."""
+    """Raise UsageError or CommandError if the assignment `old` cannot become `new`."""
     mesh = checkout.mesh
     module, _, node = new.partition("@")
     known_node(mesh, node)
@@ -52,7 +52,7 @@ def _check_move(checkout: Checkout, old: str, new: str) -> None:
 
 
 def rename_module(checkout: Checkout, old: str, new: str) -> Edit:
-    """Let everything that was said of a module be said of it under its new name, by itself too."""
+    """Return the edit that updates every reference to a renamed module, including its `module:` key."""
     there, changes = f"modules/{new}/module.yaml", Changes()
     if _module_of(checkout, there) == old:
         with edit_errors(there):
@@ -100,7 +100,7 @@ def rename_module(checkout: Checkout, old: str, new: str) -> Edit:
 
 
 def _module_of(checkout: Checkout, path: str) -> Json:
-    """What a file says at `module`; None where it says nothing, or can't be read."""
+    """Return a file's `module` value, or None if it is missing or the file is unreadable."""
     value, _ = read(path, checkout.files.get(path, b""))
     return value.get("module") if isinstance(value, dict) else None
 
@@ -111,7 +111,7 @@ def _renamed(id_: str, old: str, new: str) -> str:
 
 
 def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> Iterator[str]:
-    """Where its directories are by the record, which knows of moves that were never made, and what to do."""
+    """Yield notes on which directories to copy from where. The record accounts for unfinished moves."""
     kept = after.resolve()[0].record.of(new)
     known = any(each.as_ == kept.as_ for each in after.record.assignments.values())
     by_node: dict[str, list[str]] = {}
@@ -143,7 +143,7 @@ def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> It
 
 
 def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]:
-    """What is left for a person: the data that no commit moves, as it is `after` the edit."""
+    """Return notes on the manual steps of a move, such as copying data."""
     notes = ["the service keeps its identity, so its databases and logins are unchanged"]
     node, there = node_of(old), node_of(new)
     module = checkout.mesh.modules.get(module_of(new))

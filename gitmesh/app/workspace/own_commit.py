@@ -1,4 +1,4 @@
-"""One commit that gitmesh makes in a person's clone and pushes, by their own git with all its settings."""
+"""Commit and push the result of `gitmesh add`, using the operator's own git configuration."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gitmesh.core.model.frozen_text import ADD_COMMIT_PREFIX
 from gitmesh.repo.git.run import without_credentials
 
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
-"""How GitHub, GitLab, Gitea and Forgejo say that main takes no push."""
+"""Matches a push to a protected branch being rejected by GitHub, GitLab, Gitea or Forgejo."""
 
 
 class OwnCommit(Struct, frozen=True):
@@ -29,11 +29,11 @@ class OwnCommit(Struct, frozen=True):
 
     @property
     def side_branch(self) -> str:
-        """Where it goes if main is protected."""
+        """The branch that receives the commit if main is protected."""
         return f"add-{self.module}"
 
     def branch(self) -> str:
-        """The branch that the clone is on."""
+        """Return the current branch. The clone must have an origin."""
         if origin_of(self.folder) is None:
             raise CommandError(f"{self.folder.resolve()} has no remote `origin`", "git remote add origin URL")
         if not (name := self._git("branch", "--show-current")):
@@ -41,7 +41,7 @@ class OwnCommit(Struct, frozen=True):
         return name
 
     def catch_up(self) -> bool:
-        """Bring main to where origin's is; whether it was behind. Nothing but this commit may be ahead."""
+        """Fast-forward main to origin and return whether it was behind. Only this commit may be unpushed."""
         self._git("fetch", "--quiet", "origin", failed="cannot fetch from origin", mend="git fetch")
         ahead = self.unpushed()
         if others := [each for each in ahead if not each.startswith(f"{ADD_COMMIT_PREFIX}{self.module}@")]:
@@ -54,22 +54,22 @@ class OwnCommit(Struct, frozen=True):
         return True
 
     def unpushed(self) -> list[str]:
-        """The subjects of the commits that origin's main lacks."""
+        """Return the subjects of the commits that origin's main lacks."""
         listed = ("log", "--format=%s", "origin/main..HEAD", "--")
         return self._git(
             *listed, failed="origin has no main branch", mend="git push -u origin main"
         ).splitlines()
 
     def is_proposed(self) -> bool:
-        """Whether it waits on its side branch: one that origin has, and main has not merged."""
+        """Return whether origin has the side branch and main has not merged it."""
         listed = ("branch", "--remotes", "--no-merged=origin/main", "--list", f"origin/{self.side_branch}")
         return bool(self._git(*listed))
 
     def commit(self, node: str, paths: Collection[str]) -> None:
-        """Commit these paths alone, whatever else is staged."""
+        """Commit only these paths, whatever else is staged."""
         self._git("add", "--all", "--", *paths)
         user = getpass.getuser()
-        # Git guesses an author only where the machine's name has a domain.
+        # Git guesses an author only if the host name has a domain.
         usual = {"user.name": user, "user.email": f"{user}@localhost"}
         unset = [f"{key}={value}" for key, value in usual.items() if self._run("config", key).returncode]
         known = not any(self._run("var", f"GIT_{who}_IDENT").returncode for who in ("AUTHOR", "COMMITTER"))
@@ -79,7 +79,7 @@ class OwnCommit(Struct, frozen=True):
         self._git(*settings, "commit", "--quiet", "--only", message, "--", *paths, failed=failed)
 
     def push(self) -> bool:
-        """Push main. False: it is protected, so the commit went to the side branch, and main is as it was."""
+        """Push main and return True. If main is protected, push the side branch, reset main, return False."""
         done = self._run("push", "--quiet", "origin", "main")
         if done.returncode == 0:
             return True
@@ -97,7 +97,7 @@ class OwnCommit(Struct, frozen=True):
         return False
 
     def unshown(self, node: str) -> Path:
-        """The file that is there from the commit until the first password was shown."""
+        """Return the path of a marker that exists from the commit until the first password is shown."""
         common = self._git("rev-parse", "--path-format=absolute", "--git-common-dir")
         return Path(common) / f"gitmesh-unshown-{self.module}@{node}"
 
@@ -113,8 +113,10 @@ class OwnCommit(Struct, frozen=True):
 
 
 def is_level_with_origin(folder: Path, *unchanged: str) -> bool:
-    """Whether the clone is on main, at origin's commit as last fetched, with those paths `unchanged`: then a
-    commit of them and its push take nothing of the owner's along."""
+    """Return whether the clone is on main at origin's last fetched commit, with these paths unchanged.
+
+    If so, committing and pushing the paths publishes none of the operator's other work.
+    """
     command = ["git", "-C", str(folder), "status", "--porcelain=v2", "--branch", "--", *(unchanged or ["."])]
     lines = subprocess.run(command, capture_output=True, errors="replace", check=False).stdout.splitlines()
     is_clean = not unchanged or all(each.startswith("#") for each in lines)
@@ -122,5 +124,6 @@ def is_level_with_origin(folder: Path, *unchanged: str) -> bool:
 
 
 def _words(done: subprocess.CompletedProcess[str]) -> str:
+    """Return git's output indented, without credentials and hints."""
     lines = without_credentials(done.stdout + done.stderr).splitlines()
     return "\n".join(f"  {each.rstrip()}" for each in lines if each.strip() and not each.startswith("hint:"))

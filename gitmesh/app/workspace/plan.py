@@ -21,7 +21,7 @@ _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already 
 
 
 class UnresolvedCommitError(Exception):
-    """One of the two commits does not resolve."""
+    """One `side` of a plan, "base" or "head", does not resolve."""
 
     def __init__(self, side: str, checkout: Checkout, refusals: tuple[Refusal, ...]) -> None:
         super().__init__(side)
@@ -70,11 +70,11 @@ def plan_checkout(
     old = replace(open_mesh(new.folder, base), where=new.where)
     on_progress("resolving base")
     before, refusals = old.resolve()
-    # What the nodes run may fail a check that is newer than its deploy. Who mends that needs a plan too.
+    # The deployed commit may fail a check from a newer release, and its fix needs a plan too.
     counted = old.refused if base == deployed and before.complete else refusals
     if {each.code for each in counted} - CANNOT_RUN:
         raise UnresolvedCommitError("base", old, refusals)
-    # What base is given would stand when head comes: else head could be given the same port anew.
+    # Resolve head with base's allocations, or it could allocate the same port again.
     new = replace(new, record=before.record)
     on_progress("resolving head")
     checked = check_checkout(new)

@@ -1,6 +1,6 @@
-"""Assignments under other names, in every file that names them: moved, of a renamed module or node (G8).
+"""Update every reference to assignments that moved, or whose module or node was renamed (G8).
 
-The files may have been renamed already, by hand: what is missing is written then.
+If some files were already renamed by hand, only the remaining changes are made.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Changes = dict[str, bytes | None]
 
 
 def assignment_renames(checkout: Checkout, renamed: Callable[[str], str]) -> dict[str, str]:
-    """By its old name the new one, as `renamed` gives it, of each assignment that stands or stood."""
+    """Map old to new IDs for each current or recorded assignment whose ID `renamed` changes."""
     known = sorted({*checkout.mesh.assignments, *checkout.record.assignments})
     names = {old: renamed(old) for old in known}
     mesh = checkout.mesh.assignments
@@ -34,9 +34,10 @@ def assignment_renames(checkout: Checkout, renamed: Callable[[str], str]) -> dic
 def rename_in_files(
     checkout: Checkout, names: Mapping[str, str], nodes: Mapping[str, str] | None = None
 ) -> Changes:
-    """What each file will hold once the assignments have their new names, by the old ones: theirs, those of
-    their consumers, the mesh's choices and what was asked of their secrets. `nodes` are renamed with them.
-    Raises Failure."""
+    """Return the file changes that rename assignments. `names` and `nodes` map old names to new ones.
+
+    Covers their own files, their consumers, the mesh's choices and secret requests. Raises CommandError.
+    """
     edited = _RepoEdit(checkout)
     for old, new in names.items():
         if _has_to_say(checkout, old, new):
@@ -51,28 +52,30 @@ def rename_in_files(
 
 
 def _has_to_say(checkout: Checkout, old: str, new: str) -> bool:
-    """Whether an assignment has a file of its own, or one that a spread makes has data to keep."""
+    """Return whether the assignment has its own file, or comes from a spread and has data to keep."""
     standing, kept = checkout.mesh.assignments.get(old), checkout.record.of(old)
     standing = standing or checkout.mesh.assignments[new]
     return standing.spread is None or bool(kept.places or kept.resources)
 
 
 class _RepoEdit:
-    """The files of a mesh repo while they are edited."""
+    """Collects the file changes of a rename."""
 
     def __init__(self, checkout: Checkout) -> None:
         self.checkout = checkout
         self.changes: Changes = {}
 
     def put(self, path: str, keys: list[str], value: Json) -> None:
-        """Set the value at `keys`. Raises Failure where the file can't be edited by program."""
+        """Set the value at `keys`. Raises CommandError if the file cannot be edited automatically."""
         blob = self.changes.get(path, self.checkout.files.get(path))
         with edit_errors(path):
             self.changes[path] = put(blob or b"", keys, value)
 
     def assignment(self, old: str, new: str, same_machine: bool) -> None:
-        """Let the file of an assignment be that of the new one, which keeps its identity and says so (B14).
-        On its own machine its directories stay where they are, and so does what it says of their data."""
+        """Move an assignment's file and record its identity under `as` (B14).
+
+        On the same machine, its directories and data confirmations stay unchanged.
+        """
         mesh, kept = self.checkout.mesh, self.checkout.record.of(old)
         path = _path(new)
         before = AssignmentDraft.of(self.checkout, *(old if old in mesh.assignments else new).split("@"))
@@ -85,7 +88,7 @@ class _RepoEdit:
         before.put(["as"], kept.as_ or identity_of(standing, None))
         self.changes[path] = before.blob
         for name, requirement in module.requires.items() if module is not None else ():
-            # A handed value is encrypted under its name, which the new assignment goes on reading.
+            # A handed secret is encrypted under its name, so the new assignment keeps using the old name.
             handed = f"{old}.{name}"
             if is_handed(requirement) and handed in mesh.handed and name not in standing.values:
                 self.put(path, ["values", name], handed)
@@ -95,8 +98,7 @@ class _RepoEdit:
                 self.put(path, ["place", name], kept.places.get(name, usual))
 
     def pins(self, names: Mapping[str, str]) -> None:
-        """Let the consumers say that they follow. One without a pin has to say it too, since a rule might
-        choose another."""
+        """Pin consumers to the renamed providers. Unpinned consumers could otherwise get another provider."""
         bindings = self.checkout.resolve()[0].bindings
         for (id_, name), binding in sorted(bindings.items(), key=lambda item: item[0]):
             if binding.by in names and id_ != binding.by and is_pinnable(binding.requirement):
@@ -107,7 +109,7 @@ class _RepoEdit:
                     self.put(self._file_of(id_, names), ["pins", name], names[provider])
 
     def sources(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
-        """Let each `from` call its machine by the new name."""
+        """Update the node names in `from` entries."""
         for id_, each in self.checkout.mesh.assignments.items():
             for name, source in each.from_.items():
                 if source.node in nodes:
@@ -120,8 +122,10 @@ class _RepoEdit:
 def _drop_earlier_move(
     draft: AssignmentDraft, standing: Assignment, kept: AssignmentRecord, module: Module | None
 ) -> None:
-    """Take out what is no longer so on another machine. A database that is said to be at its provider stays
-    there, and that word has still to count unless it was deployed."""
+    """Remove the `moved` and `from` entries that do not apply on another machine.
+
+    A database stays at its provider, so its confirmation is kept until it is deployed.
+    """
     requires = {} if module is None else module.requires
     stay = [
         name
@@ -142,6 +146,6 @@ def _path(id_: str) -> str:
 
 
 def _stays(old: str, new: str) -> bool:
-    """Whether only its module is called otherwise: its directories would follow that name."""
+    """Return whether only the module name changes, which would change the default directory paths."""
     module, _, node = old.partition("@")
     return module_of(new) != module and node_of(new) == node

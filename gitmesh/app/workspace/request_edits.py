@@ -1,4 +1,4 @@
-"""Writes what operators ask for, rotations, purges, reveals and choices, so that two branches merge."""
+"""Edit rotation, purge, reveal and provider requests so that branches merge cleanly."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from gitmesh.repo.yaml.edit import drop, put
 
 
 def with_entries(checkout: Checkout, kind: str, changes_: Mapping[Keys, Json]) -> dict[str, bytes | None]:
-    """What each file will hold once these entries of a kind have these values, and those with None are gone.
-    A file that says nothing more is gone too. Raises CommandError."""
+    """Return the file changes that set entries of a `kind`, such as "rotations". Raises CommandError.
+
+    A value of None removes its entry, and emptied files are removed.
+    """
     standing = _standing(checkout, kind)
     changed: dict[str, bytes] = {}
 
@@ -34,7 +36,7 @@ def with_entries(checkout: Checkout, kind: str, changes_: Mapping[Keys, Json]) -
         for file in () if value is None else _homes(checkout, kind, keys, value, same):
             edit(file, keys, value, value is True)
         for each in standing:
-            # By an earlier name it counts for nothing, and would again once the rename is reverted.
+            # An entry under a former name has no effect now, but would again if the rename were reverted.
             earlier = (
                 (*each.keys[:-1], current_secret_id(each.keys[-1], checkout.mesh.modules))
                 == keys
@@ -46,6 +48,7 @@ def with_entries(checkout: Checkout, kind: str, changes_: Mapping[Keys, Json]) -
 
 
 def _standing(checkout: Checkout, kind: str) -> list[DropInEntry]:
+    """Return the entries of a `kind` from its shared file and drop-in folder. Raises CommandError."""
     found = []
     for at in places(kind, checkout.files):
         value, refused = read(at.file, checkout.files.get(at.file, b""))
@@ -58,14 +61,18 @@ def _standing(checkout: Checkout, kind: str) -> list[DropInEntry]:
 
 
 def _homes(checkout: Checkout, kind: str, keys: Keys, value: Json, same: list[DropInEntry]) -> list[str]:
-    """The files that are to say an entry: those that do, else one of its own. A generation always gets its
-    own, since the greater one counts. The first release reads no drop-in folder, and would pass it over."""
+    """Return the files to write an entry to: those that already have it, or a new drop-in file.
+
+    A generation always gets a drop-in file, because the highest wins. A 0.1.0 mesh uses the shared file,
+    because that release ignores drop-in folders.
+    """
     if same and type(value) is not int:
         return [each.at.file for each in same]
     return [f"{kind}.d/{keys[-1]}.yaml" if release_to_record(checkout.mesh.gitmesh) else SHARED[kind].file]
 
 
 def _edited(blob: bytes, keys: Keys, value: Json, listed: bool) -> bytes:
+    """Set a map entry, or a list item if `listed`. A `value` of None removes it."""
     if not listed:
         return drop(blob, keys) if value is None else put(blob, keys, value)
     existing = [
@@ -80,9 +87,10 @@ def _edited(blob: bytes, keys: Keys, value: Json, listed: bool) -> bytes:
 def rename_in_requests(
     checkout: Checkout, names: Mapping[str, str | None], nodes: Mapping[str, str] | None = None
 ) -> dict[str, bytes | None]:
-    """The files that say something of secrets of assignments, saying it under their new names, by the old
-    ones; nothing any more of one that has none. So it is for the `nodes` that a rotation does not wait for.
-    Raises CommandError."""
+    """Return the file changes that rename assignments and nodes in rotation and reveal requests.
+
+    `names` maps old IDs to new ones, or to None to remove the requests. Raises CommandError.
+    """
     changes: dict[str, bytes | None] = {}
     for kind in ("rotations", "reveals"):
         edits: dict[Keys, Json] = {}

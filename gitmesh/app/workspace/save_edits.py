@@ -1,4 +1,4 @@
-"""How every editing command ends: it writes all of its files, then says what it did and what is left."""
+"""Write all files of an edit or none, and find the remaining refusals and next steps."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from gitmesh.repo.yaml.edit import UneditableError
 from gitmesh.report.safe import safe
 
 Changes = Mapping[str, bytes | None]
-"""What each file will hold; None: it will be gone."""
+"""The new content of each file by path. None removes the file."""
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
 
 
@@ -82,8 +82,7 @@ def save_edit(edit: Edit) -> SavedEdit:
 
 
 def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
-    """Of the files that are written: passwords among the values, places that are the machine's, a
-    beginning beside data that was left, and a move that can't arrive."""
+    """Yield warnings in the changed files: passwords, system paths, abandoned data and blocked moves."""
     mesh = after.mesh
     for each in (
         *passwords_in_clear(mesh),
@@ -97,7 +96,7 @@ def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
 
 
 def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
-    """A warning for those files, from which secrets were read, that the next step would commit."""
+    """Return a warning if `git add` would stage any of the `inputs` that secrets were read from."""
     found = [
         str(each) for each in dict.fromkeys(inputs) if each.is_file() and unignored(checkout.folder, each)
     ]
@@ -106,7 +105,7 @@ def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
 
 
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
-    """The last line after an edit. `git diff` and `git commit -a` pass over a new file until it is added."""
+    """Return the "next:" line after an edit. It adds new files, which `git diff` and `commit -a` skip."""
     added = [path for path, action in actions if action == "added"]
     if not added:
         return "next: git diff, gitmesh check"
@@ -115,8 +114,7 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
 
 @contextmanager
 def edit_errors(path: str) -> Iterator[None]:
-    """Raise CommandError where the file `path` can't be edited by program: it is refused itself, or written
-    in a way that leaves no place."""
+    """Convert UneditableError (invalid or unsupported YAML in `path`) to CommandError."""
     try:
         yield
     except UneditableError as wrong:
@@ -129,7 +127,7 @@ def _deduplicated(checkout: Checkout, path: str, blob: bytes) -> bytes:
 
 
 def file_actions(checkout: Checkout, changes: Changes) -> list[tuple[str, str]]:
-    """Each path with what becomes of it, in the words of `report.edit_result.ACTIONS`."""
+    """Return (path, action) pairs, with actions from `report.edit_result.ACTIONS`."""
     return [(path, _action(checkout.files.get(path), blob)) for path, blob in changes.items()]
 
 
@@ -142,11 +140,10 @@ def _action(before: bytes | None, blob: bytes | None) -> str:
 
 
 def write(checkout: Checkout, changes: Changes) -> None:
-    """Write the files that stay, then remove those that go: at no moment is less said than before.
+    """Write all changes or none: Ctrl-C is delayed, and an error restores the earlier files.
 
-    An edit is whole or not there: Ctrl-C waits for the few files, and an error puts them back. Raises
-    OSError, `ConcurrentEditError` where somebody else has changed one of them since it was read, and
-    CommandError where main has, and this branch is behind it.
+    Removals come last, so that no setting is ever missing. Raises OSError, ConcurrentEditError if a file
+    changed since it was read, and CommandError if main changed it and this branch is behind.
     """
     changes, before = changes_on_branch(checkout, changes), {**checkout.files, **checkout.on_branch}
     with (
@@ -162,7 +159,7 @@ def write(checkout: Checkout, changes: Changes) -> None:
                 done.append(path)
         except OSError:
             for path in reversed(done):
-                with suppress(OSError):  # the first error is the one to tell
+                with suppress(OSError):  # report the first error
                     _put(root, path, before.get(path))
             raise
 
@@ -174,7 +171,7 @@ def _put(root: RootDir, path: str, blob: bytes | None) -> None:
         return
     root.remove(path)
     folder = path.rpartition("/")[0]
-    with suppress(OSError):  # an empty folder says nothing
+    with suppress(OSError):  # a leftover empty folder is harmless
         while folder and root.remove_directory(folder):
             folder = folder.rpartition("/")[0]
 
@@ -182,7 +179,7 @@ def _put(root: RootDir, path: str, blob: bytes | None) -> None:
 def _check_same(root: RootDir, read: Changes, changes: Changes) -> None:
     for path in changes:
         current = root.read_if_there(path)
-        # Looked at again in the way that it was read, which may know a file by other bytes, or not at all.
+        # Confirm with the tree reader, which may normalise the file's bytes or ignore the file.
         before = read.get(path)
         if current != before and open_tree(root.path).files.get(path) != before:
             raise ConcurrentEditError(path)
@@ -190,7 +187,7 @@ def _check_same(root: RootDir, read: Changes, changes: Changes) -> None:
 
 @contextmanager
 def _uninterrupted() -> Iterator[None]:
-    """Signals that end a command are kept until the end. A mask would hold in this thread alone."""
+    """Delay SIGINT and SIGTERM until the block ends. A signal mask would cover only this thread."""
     came: list[int] = []
     try:
         with handling_signals((signal.SIGINT, signal.SIGTERM), lambda number, _: came.append(number)):
@@ -201,12 +198,12 @@ def _uninterrupted() -> Iterator[None]:
 
 
 def _refusals(checkout: Checkout) -> tuple[Refusal, ...]:
-    """As `check` says them: of two that claim one name, it is git that knows who had it first."""
+    """Return the refusals as `check` reports them, using git history to blame the later of two claims."""
     return with_history(checkout, checkout.resolve()[1])
 
 
 def _left(before: Checkout, after: Checkout, paths: set[str], about: Sequence[str]) -> list[Refusal]:
-    """What is refused after an edit, without what was before it and concerns others."""
+    """Return the refusals that are new, or that concern the edited `paths` or the assignments `about`."""
     refusals = _refusals(after)
     others = {each for each in refusals if not _is_about(each, paths, about)}
     known = {(each.code, each.subject) for each in _refusals(before)} if others else set()
@@ -220,5 +217,5 @@ def _is_about(refusal: Refusal, paths: set[str], about: Sequence[str]) -> bool:
 
 
 def is_of_module(refusal: Refusal, module: str) -> bool:
-    """Whether it stands in the module's folder, which may be a vendored one."""
+    """Return whether the refusal is located in the module's folder, including a vendored one."""
     return f"/modules/{module}/" in f"/{refusal.at.file}/"

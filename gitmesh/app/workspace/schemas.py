@@ -16,6 +16,7 @@ from gitmesh.repo.yaml import validate
 
 
 def find_schema(repo: Path | None, what: str, name: str | None) -> Mapping[str, Json]:
+    """Return the schema of a file kind, assignment or file, or of the contract `name`. Raises UsageError."""
     if name is not None:
         if what != "contract":
             raise UsageError("only `contract` takes a second argument", "gitmesh schema contract NAME")

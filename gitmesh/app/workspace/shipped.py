@@ -1,4 +1,4 @@
-"""The modules that gitmesh ships, for a mesh that lacks one."""
+"""The modules that are bundled with gitmesh."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
 
 def shipped_modules() -> list[str]:
-    """Their names."""
+    """Return the names of the bundled modules."""
     return sorted(each.name for each in (asset("mesh-repo-template") / "modules").iterdir())
 
 
 def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
-    """By path, the files of the shipped module `name`, and those of its contracts that the mesh lacks."""
+    """Return a bundled module's files by path, with any of its contracts that the mesh lacks."""
     template = asset("mesh-repo-template")
 
     def read(found: Iterable[Path]) -> dict[str, bytes]:
@@ -33,6 +33,6 @@ def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
 
 
 def contract_paths(module: Module | None) -> list[str]:
-    """Where a mesh has its own contracts of those that `module` requires or provides."""
+    """Return the file paths of the contracts that `module` requires or provides."""
     names = [*(each.contract for each in module.requires.values()), *module.provides] if module else []
     return [f"contracts/{name}.yaml" for name in names]

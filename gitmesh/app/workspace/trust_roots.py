@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def root_of(checkout: Checkout) -> TrustedRoot:
-    """The newest root in a clone, which goes on from what was seen there before. Raises CommandError."""
+    """Return the newest trust root of `verified_roots`. Raises CommandError if there is none."""
     from gitmesh.trust.succession import NEXT
 
     found = roots_in(checkout)
@@ -28,8 +28,10 @@ def root_of(checkout: Checkout) -> TrustedRoot:
 
 
 def roots_in(checkout: Checkout, *, keep: bool = True) -> tuple[TrustedRoot, ...]:
-    """The roots in a clone, from the first on; `keep`: remember the first one for the next time. Raises
-    CommandError where they do not go on from what was seen there before."""
+    """Return the clone's trust roots, oldest first. With `keep`, remember the first root.
+
+    Raises CommandError if they do not continue the chain that this clone saw before.
+    """
     from gitmesh.trust.anchor import Anchor, root_chain
 
     own = state_folder(checkout.folder)
@@ -44,7 +46,7 @@ def roots_in(checkout: Checkout, *, keep: bool = True) -> tuple[TrustedRoot, ...
 
 
 def removed_roots(folder: Path) -> list[TrustedRoot]:
-    """The roots that a clone had before they were removed for a new beginning, as far as they can be read."""
+    """Return the readable trust roots that were removed from the clone for a new genesis."""
     from gitmesh.trust.root import open_root
 
     removal = git_output(folder, "rev-list", "-1", "HEAD", "--", "trust/1.root.json")
@@ -59,8 +61,10 @@ def removed_roots(folder: Path) -> list[TrustedRoot]:
 
 
 def check_not_behind(checkout: Checkout, version: int) -> None:
-    """Raise CommandError where origin or a commit had a newer root than the clone's `version`: a second one
-    under its number would count nowhere."""
+    """Raise CommandError if origin or a commit had a trust root newer than `version`.
+
+    No node would accept a second root with the same number.
+    """
     from gitmesh.app.workspace.git_hints import irreversible_refusals
 
     path = f"trust/{version + 1}.root.json"
@@ -76,7 +80,7 @@ def check_not_behind(checkout: Checkout, version: int) -> None:
 
 
 def root_warnings(checkout: Checkout, version: int) -> list[str]:
-    """Why nodes may go by another root than the clone's newest, `version`. Origin is not asked."""
+    """Return reasons why nodes may not use the clone's newest root, `version`. Does not fetch."""
     removal = git_output(checkout.folder, "rev-list", "-1", "HEAD", "--", f"trust/{version + 1}.root.json")
     if _origin_had(checkout, version + 1) or (removal and _has_root(checkout, f"{removal}^", version + 1)):
         return [
@@ -101,12 +105,12 @@ def _origin_had(checkout: Checkout, version: int) -> bool:
 
 
 def _deployed(checkout: Checkout, version: int) -> bool:
-    """Whether the deploy branch, as last fetched, has that root."""
+    """Return whether the deploy branch, as last fetched, has this version of the trust root."""
     return _has_root(checkout, f"refs/remotes/origin/{checkout.mesh.branch}", version)
 
 
 def _has_root(checkout: Checkout, commit: str, version: int) -> bool:
-    """Whether `commit` has that root, and the mesh has not begun anew since."""
+    """Return whether `commit` has this version of the trust root, from the current genesis."""
     first = "trust/1.root.json"
     if git_output(checkout.folder, "cat-file", "-t", f"{commit}:trust/{version}.root.json") is None:
         return False

@@ -1,1 +1,1 @@
-"""A module for each command, called as the command is."""
+"""One module per command, named after the command."""

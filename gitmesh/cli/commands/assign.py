@@ -1,4 +1,4 @@
-"""`gitmesh assign`: a module runs on a node, and what a person has to say of it there."""
+"""`gitmesh assign`: assign a module to a node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What who writes or vendors definitions asks: does a catalogue keep the rules, and where is it from."""
+"""`gitmesh catalogue`: lint definitions and manage vendored catalogues."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes]) -> st
 
 
 def _lint_text(found: LintResult, files: Mapping[str, bytes]) -> str:
-    """Everything counted at its place, a line for each kind, the warnings and the refusals."""
+    """Render each exemption, the count per kind, the warnings and the refusals."""
     colour = colourful(sys.stdout)
     lines = [_counted_line(each, files) for each in found.counted]
     lines += [f"{kind}: {count}" for kind, count in found.counts.items()]
@@ -97,7 +97,7 @@ def _lint_text(found: LintResult, files: Mapping[str, bytes]) -> str:
 
 
 def _lint_json(found: LintResult, files: Mapping[str, bytes]) -> dict[str, Json]:
-    """The same for programs: version 1, frozen as `schemas/linted.json` says."""
+    """Return the lint result as version 1 of `schemas/linted.json`."""
     return {
         "v": 1,
         "result": "refused" if found.refusals else "clean",
@@ -212,7 +212,7 @@ def _show(moved: VendorResult, refusals: Sequence[Refusal]) -> None:
 
 
 def _agree(name: str, yes: bool, form: str) -> None:
-    """Ask a terminal. Raises UsageError where nobody can be asked and nothing was said beforehand."""
+    """Ask for confirmation unless --yes was passed. Raises UsageError if prompting is impossible."""
     if yes:
         return
     if form != "text" or not is_interactive():
@@ -223,7 +223,7 @@ def _agree(name: str, yes: bool, form: str) -> None:
 
 
 def _tell(after: Checkout, moved: VendorResult, refusals: Sequence[Refusal], written: int, form: str) -> None:
-    """What was written, and what of it a check refuses now."""
+    """Print the number of `written` files and the remaining refusals."""
     match form:
         case "json":
             click.echo(vendor_result.as_json(moved, refusals, after.files), nl=False)

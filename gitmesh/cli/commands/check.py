@@ -1,4 +1,4 @@
-"""`gitmesh check`: whether a commit resolves, and everything that it is refused for."""
+"""`gitmesh check`: validate the mesh."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def _resolved(checkout: Checkout, resolution: Resolution, warnings: tuple[Refusa
         "secrets": len(resolution.secrets),
     }
     if form == "json":
-        from gitmesh.report import json as as_json  # here and below: a plain line needs neither
+        from gitmesh.report import json as as_json  # imported late because text output does not need it
 
         result = as_json.resolved(counts, checkout.where, checkout.commit)
         return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"

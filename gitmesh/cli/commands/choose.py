@@ -1,4 +1,4 @@
-"""`gitmesh choose`: which provider answers a contract wherever nothing else says so."""
+"""`gitmesh choose`: set the default provider for a contract."""
 
 from __future__ import annotations
 

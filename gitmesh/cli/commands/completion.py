@@ -1,4 +1,4 @@
-"""`gitmesh completion`: what a shell needs to complete commands and names."""
+"""`gitmesh completion`: print a shell completion script."""
 
 from __future__ import annotations
 

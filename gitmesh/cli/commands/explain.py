@@ -1,4 +1,4 @@
-"""`gitmesh explain`: what a refusal or a reason means, and why a requirement has its answer."""
+"""`gitmesh explain`: explain a refusal, status reason or requirement."""
 
 from __future__ import annotations
 

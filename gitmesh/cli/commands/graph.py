@@ -1,4 +1,4 @@
-"""`gitmesh graph`: the mesh as a picture."""
+"""`gitmesh graph`: draw the dependencies between services."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
 
 
 def _svg(graph: str) -> str:
-    """A graph in DOT as Graphviz draws it. Its text stays text, and is that of the names of a mesh."""
+    """Convert DOT to SVG with Graphviz. The labels, which are names from the mesh, remain text."""
     try:
         done = subprocess.run(["dot", "-Tsvg"], input=graph, capture_output=True, text=True, check=False)
     except FileNotFoundError as missing:

@@ -79,6 +79,7 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
 
 
 def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool) -> None:
+    """Look up the images, update their definitions if `writes`, and print the result."""
     with report_errors_as(form):
         before = open_for_images(repo)
         with progress_line() as on_progress:
@@ -139,7 +140,7 @@ def _change(update: ImageUpdate) -> str:
 
 
 def _outcome(before: Checkout, after: Checkout) -> str:
-    """What the mesh is refused for now; else the plan of this edit alone, where it resolved before it."""
+    """Render the remaining refusals, or the plan of this edit if the mesh resolves before and after."""
     old, refused_before = before.resolve()
     new, refusals = (after if refused_before else replace(after, record=old.record)).resolve()
     if refusals:

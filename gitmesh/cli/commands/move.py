@@ -1,4 +1,4 @@
-"""`gitmesh move`: an assignment goes on elsewhere, or under another name of its module."""
+"""`gitmesh move`: move an assignment or rename a module."""
 
 from __future__ import annotations
 

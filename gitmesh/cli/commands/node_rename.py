@@ -1,4 +1,4 @@
-"""`gitmesh node rename`: a machine goes on under another name, with everything that stands on it (G8)."""
+"""`gitmesh node rename`: rename a node and its assignments (G8)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh pin`: which provider answers one requirement of one assignment."""
+"""`gitmesh pin`: pin a requirement to a provider."""
 
 from __future__ import annotations
 

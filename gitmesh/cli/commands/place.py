@@ -1,4 +1,4 @@
-"""`gitmesh place`: where on its node a directory or a port of an assignment is."""
+"""`gitmesh place`: set the host path or port of a requirement."""
 
 from __future__ import annotations
 

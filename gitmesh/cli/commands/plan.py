@@ -1,4 +1,4 @@
-"""`gitmesh plan`: what a change of the mesh repo will do to every node, and why (G2, G4)."""
+"""`gitmesh plan`: preview a change on each node (G2, G4)."""
 
 from __future__ import annotations
 

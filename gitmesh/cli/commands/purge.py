@@ -1,4 +1,4 @@
-"""`gitmesh purge`: which data nobody has any more, and its end (D5)."""
+"""`gitmesh purge`: list or delete orphaned data (D5)."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
 
 
 def _nameless(lines: list[str]) -> UsageError:
-    """What is missing where `--done` names nothing, with the ids that are to be purged."""
+    """Return the error for `--done` without an ID, listing the `requested` IDs."""
     if not lines:
         return UsageError("there are no purge requests to remove", "gitmesh purge")
     return UsageError(
@@ -88,7 +88,7 @@ def _list(record: Record, found: OrphanedData, unrecorded: list[str]) -> None:
 
 
 def _describe(orphan: Orphan, record: Record | None = None) -> str:
-    """Of two that an unassigned application left of the same data, the `record` tells which is which."""
+    """Describe an orphan. With `record`, add a purge warning or whether it is the latest copy."""
     latest = None if record is None else is_latest(record, orphan)
     age = {None: "", True: " (the latest copy)", False: " (an older copy)"}[latest]
     if record is not None and (warning := purge_warning(record, orphan)):

@@ -1,4 +1,4 @@
-"""`gitmesh schema`: what each file of a mesh repo may say, for people and for editors."""
+"""`gitmesh schema`: print or write the JSON Schemas of the mesh's files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _whats(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[Comp
     kinds = [each for each in validate.KINDS if each.startswith(incomplete)]
     try:
         mesh = open_mesh(ctx.params.get("repo")).mesh
-    except Exception:  # a mesh repo that does not load offers nothing: Tab is no place for an error
+    except Exception:  # shell completion must never print an error
         return [CompletionItem(each) for each in kinds]
     return [CompletionItem(each) for each in (*kinds, *mesh.assignments) if each.startswith(incomplete)]
 

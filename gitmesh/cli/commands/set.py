@@ -1,4 +1,4 @@
-"""`gitmesh set`: a value that an operator gives, for one assignment or for many."""
+"""`gitmesh set`: set a configuration value for one or many assignments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh unassign`: a module no longer runs on a node, and its data stays."""
+"""`gitmesh unassign`: remove an assignment and keep its data."""
 
 from __future__ import annotations
 

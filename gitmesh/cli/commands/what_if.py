@@ -1,4 +1,4 @@
-"""`gitmesh what-if`: what the loss of a node would mean, and the way back."""
+"""`gitmesh what-if`: show the impact of losing a node, and how to recover."""
 
 from __future__ import annotations
 

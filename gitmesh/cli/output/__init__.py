@@ -1,1 +1,1 @@
-"""How commands tell what they did, beyond the faces in `gitmesh.report`."""
+"""Printing and prompting that commands share. `gitmesh.report` renders the larger reports."""

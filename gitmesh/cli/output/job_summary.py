@@ -1,4 +1,4 @@
-"""The summary of a job, a file of GitHub's runner that every step may add to."""
+"""The job summary of GitHub Actions."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def summarize(text: str) -> None:
-    """Add Markdown `text` to the job's summary; nothing where no runner names one. Raises OSError."""
+    """Append Markdown to the job summary if GITHUB_STEP_SUMMARY is set. Raises OSError."""
     summary = os.environ.get("GITHUB_STEP_SUMMARY")
     if summary:
         with Path(summary).open("a", encoding="utf-8") as file:

@@ -1,7 +1,7 @@
-"""A pull as lines for systemd's journal: one for each thing done or wrong, none for what was said before.
+"""Print a pull's result for the systemd journal, with sd-daemon(3) priority prefixes.
 
-A pull runs each minute. What it did is always said; what stands (a failure, a wait, a remark) when it is
-new, once an hour, and when it is over. Each line begins with its priority, as sd-daemon(3) has it.
+A pull runs every minute. Its actions are always logged. An ongoing failure, wait or remark is logged when it
+starts, once an hour, and when it ends.
 """
 
 from __future__ import annotations
@@ -23,21 +23,23 @@ if TYPE_CHECKING:
 ERROR, WARNING, NOTICE = 3, 4, 5
 """Priorities of syslog(3)."""
 TOLD_FILE = "run/gitmesh/journal.json"
-"""What was said and still stands. It goes with a boot, after which everything is said again."""
+"""The ongoing problems that were logged. A reboot clears the file, so they are logged again."""
 _PACE = NoticeTiming(again=3600)
-"""What still stands is said again once an hour, so that the timer's pulls do not fill the journal."""
+"""Ongoing problems are repeated only hourly, so that pulls do not fill the journal."""
 
 
 def write_journal(
     root: Path, did: Iterable[str], standing: Iterable[tuple[int, str]], now: int, failed: bool = False
 ) -> None:
-    """Print what was done, and what is to be told at `now` of what stands, by priority; that is remembered as
-    told below `root`. Where the pull has `failed` systemd says so each time, and would bury why: that comes
-    last."""
+    """Print the pull's `actions` and those (priority, text) `problems` that are due, and record them.
+
+    If the pull `failed`, its first error is always printed last, because systemd logs every failure and would
+    bury the cause.
+    """
     standing = list(standing)
     path = root / TOLD_FILE
     before = _read(path)
-    # Another text is another thing to read, so that the whole of it is the cause's key.
+    # The whole text is the key, so a changed message is logged as new.
     notices = due_notices({f"{priority} {text}": text for priority, text in standing}, before, now, _PACE)
     lines = [journal_line(NOTICE, each) for each in did]
     lines += [journal_line(int(key[0]), each.text) for key, each in {**notices.new, **notices.again}.items()]
@@ -52,12 +54,12 @@ def write_journal(
 
 
 def journal_line(priority: int, text: str) -> str:
-    """One line of the journal, whatever stands in `text`."""
+    """Return `text` as one escaped journal line."""
     return f"<{priority}>{safe(text)}"
 
 
 def open_problems(result: PullResult) -> Iterator[tuple[int, str]]:
-    """What a pull found that lasts until somebody or something mends it."""
+    """Yield (priority, text) for each ongoing problem that a pull found."""
     if result.paused is not None:
         from gitmesh.report.report_summary import describe_pause
 
@@ -72,7 +74,7 @@ def open_problems(result: PullResult) -> Iterator[tuple[int, str]]:
 
 
 def _keep(path: Path, histories: Mapping[str, NoticeHistory]) -> None:
-    """Remember what was told; where that fails, it is told again by the next pull."""
+    """Record the logged problems. If that fails, the next pull logs them again."""
     blob = json.dumps(codec.encode(dict(histories)), sort_keys=True).encode()
     with suppress(OSError):
         fsops.make_directory(path.parent)
@@ -80,7 +82,7 @@ def _keep(path: Path, histories: Mapping[str, NoticeHistory]) -> None:
 
 
 def _read(path: Path) -> Mapping[str, NoticeHistory]:
-    """What was told; nothing where that can't be read, so that everything is told again."""
+    """Return the logged problems. An unreadable file counts as empty, so all are logged again."""
     try:
         return {key: codec.decode(NoticeHistory, each) for key, each in json.loads(path.read_bytes()).items()}
     except (OSError, ValueError, AttributeError, codec.DecodeError):

@@ -1,4 +1,4 @@
-"""How a command that could not be done is told where a program reads it."""
+"""Report errors as JSON for `--format json`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.cli.output.terminal import command_errors
 
 @contextmanager
 def report_errors_as(form: str) -> Iterator[None]:
-    """Inside, a CommandError or one of `expected_errors` is told on standard output where `form` is json."""
+    """Print the block's expected errors on standard output and exit, if `form` is json."""
     try:
         with command_errors():
             yield
@@ -27,7 +27,7 @@ def report_errors_as(form: str) -> Iterator[None]:
 
 
 def report_usage_error(error: click.UsageError | UsageError, arguments: Sequence[str]) -> None:
-    """The same for `arguments` that were refused before a command began its work."""
+    """Print an argument parsing error as JSON if `arguments` include `--format json`."""
     if "--format=json" not in arguments and ("--format", "json") not in pairwise(arguments):
         return
     if isinstance(error, UsageError):

@@ -1,4 +1,4 @@
-"""Says what a command is at, or whom it waits for."""
+"""A progress indicator for the terminal."""
 
 from __future__ import annotations
 
@@ -11,12 +11,11 @@ from gitmesh.cli.output.terminal import colourful
 
 @contextmanager
 def progress_line(otherwise: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
-    """A function that shows on standard error what is done now, in place of what it showed before; it is
-    `otherwise` where that is no terminal."""
+    """Yield a function that updates a status line on standard error, or `fallback` without a terminal."""
     if not colourful(sys.stderr):
         yield otherwise
         return
-    from rich.console import Console  # here, since a pipe needs none of it
+    from rich.console import Console  # imported late because only a terminal needs it
 
     with Console(stderr=True).status("") as status:
         yield status.update

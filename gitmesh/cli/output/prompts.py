@@ -1,4 +1,4 @@
-"""Whether a person is there to be asked, and asking one who may not be."""
+"""Detect a terminal and ask for confirmation."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from gitmesh.app.errors import UsageError
 
 
 def is_interactive() -> bool:
-    """Whether a person can be asked."""
+    """Return whether standard input and output are both terminals."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def confirm(question: str, unanswered: UsageError) -> bool:
-    """Ask on standard error; the answer may come through a pipe. Raises `unanswered` where none comes."""
+    """Ask a yes/no question on standard error. Raises `unanswered` if piped input has no answer."""
     try:
         return click.confirm(question, err=True)
     except click.Abort as ended:

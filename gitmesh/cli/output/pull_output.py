@@ -1,6 +1,6 @@
-"""How a pull is told: as text, as JSON, to the journal, and to node_exporter.
+"""Report a pull as text, JSON, journal lines and node_exporter metrics.
 
-What reads a command line is not loaded here: most pulls end before that is (`cli.entry_point`).
+This module must not import Click, because most pulls end before it is loaded (`cli.entry_point`).
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ if TYPE_CHECKING:
 
 FORMS = ("text", "json", "journal")
 STALE = 75
-"""The exit code where newer documents do not count, or another pull is at work."""
+"""The exit code if newer documents fail verification or another pull is running."""
 
 
 def print_pull(root: Path, result: PullResult, form: str, now: int) -> int:
-    """Tell a pull in one of the `FORMS`, and leave its metrics; returns the exit code."""
+    """Print a pull's result in one of `FORMS`, write its metrics, and return the exit code."""
     code = STALE if result.stale else 1 if result.failed else 0
     save_metrics(root, result, code, now)
     if form == "journal":
-        from gitmesh.cli.output import journal  # here, since it is the service's alone
+        from gitmesh.cli.output import journal  # imported late because only the systemd unit needs it
 
         journal.write_journal(root, result.new, journal.open_problems(result), now, code == 1)
     else:
@@ -39,7 +39,7 @@ def print_pull(root: Path, result: PullResult, form: str, now: int) -> int:
 
 
 def save_metrics(root: Path, result: PullResult | None, code: int, now: int) -> None:
-    """Leave the metrics of a pull; that this fails is said and fails nothing else."""
+    """Write a pull's metrics. A failure is printed but does not fail the pull."""
     try:
         path = metrics_file(root, read_settings(root))
         if path is not None:
@@ -51,7 +51,7 @@ def save_metrics(root: Path, result: PullResult | None, code: int, now: int) -> 
 
 
 def summary(result: PullResult) -> str:
-    """The pull in one line."""
+    """Summarise the pull in one line."""
     if result.paused is not None:
         from gitmesh.report.report_summary import describe_pause
 
@@ -65,7 +65,7 @@ def summary(result: PullResult) -> str:
 
 
 def _heading(result: PullResult) -> str:
-    """The first line of the text: how much follows it."""
+    """Return the first line of the text output, with the counts of new, waiting and failed items."""
     if result.stale or result.paused is not None:
         return summary(result)
     counts = {"new": len(result.new), "waiting": len(result.waiting), "failed": len(result.failed)}
@@ -74,7 +74,7 @@ def _heading(result: PullResult) -> str:
 
 
 def as_json(result: PullResult) -> str:
-    """The pull as a program reads it, in one line."""
+    """Render the pull's result as one line of JSON."""
     return json.dumps(
         {
             "v": 1,
@@ -100,7 +100,7 @@ def as_json(result: PullResult) -> str:
 
 
 def as_text(result: PullResult) -> str:
-    """The pull as a person reads it."""
+    """Render the pull's result for a terminal."""
     lines = [f"{result.node}: {_heading(result)}"]
     if has_verification_code(result.stale, VerificationReason.ROLLBACK):
         lines.append(f"  see {RESTORED}")
@@ -113,8 +113,8 @@ def as_text(result: PullResult) -> str:
         lines.append(f"  waiting: {each.assignment} on {each.on} for {each.requirement}{why}")
     lines += [f"  failed: {each.subject}: {each.message}" for each in result.failed]
     if result.remarks:
-        from gitmesh.trust.documents import with_purge_command  # here, since a glance does without
+        from gitmesh.trust.documents import with_purge_command  # imported late to keep idle pulls fast
 
         lines += [f"  note: {with_purge_command(each)}" for each in result.remarks]
-    # What a backend or the vault's node says of a failure is theirs: no terminal is to obey it (F6).
+    # Backends and the vault's node supply failure messages, so escape control characters (F6).
     return "\n".join(map(safe, lines))

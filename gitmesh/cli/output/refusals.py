@@ -1,4 +1,4 @@
-"""Refusals on standard output."""
+"""Print refusals and warnings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.report.terminal import DEPLOYS, render, render_warnings
 
 
 def refusals_text(refusals: Iterable[Refusal], files: Mapping[str, bytes], effect: str = DEPLOYS) -> str:
-    """As `report.terminal.render` has them, in colour where standard output takes it."""
+    """Render refusals, in colour if standard output supports it."""
     return render(refusals, files, colour=colourful(sys.stdout), effect=effect)
 
 
@@ -28,7 +28,7 @@ def end_refused(
     commit: str | None = None,
     record: str | None = None,
 ) -> NoReturn:
-    """Print them, and end with exit code 3. A person reads the `effect`, a program `commit` and `record`."""
+    """Print refusals and exit with 3. Text output shows `effect`; JSON has `commit` and `record`."""
     if form == "json":
         click.echo(as_json.dump(as_json.refused(refusals, files, commit, record)))
     else:
