@@ -23,6 +23,7 @@ from gitmesh.app.nodes.enrol import (
 )
 from gitmesh.app.nodes.this_machine import needs_root_error, pull_once, repin_root_hint
 from gitmesh.cli.node_options import root_option
+from gitmesh.cli.options import remember_repo_context
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.core.model.mesh import Keys
 from gitmesh.host.node.enrolment import (
@@ -88,6 +89,7 @@ _MAX_TOKEN_BYTES = 4096
 )
 @click.option(
     "--repo",
+    callback=remember_repo_context,
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     help="Without a token: write the public keys into this local clone instead of only printing them.",
 )
