@@ -228,7 +228,7 @@ open("nodes/rome.yaml", "w").write("[")
 w.status()
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", ""), done.stderr
 
 
 def test_the_page_documents_every_public_name_and_field() -> None:

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-import click
-
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report.locations import LocatedRefusal, SourceLocation, locate_refusals
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import pluralize
 
+_ANSI_COLOURS = {"red": 31, "yellow": 33, "blue": 34}
 DEPLOYS = "nothing is deployed"
 """The consequence of a refused commit, shown in the summary line."""
 
@@ -78,4 +77,6 @@ def _shown(place: SourceLocation, arrow: str, mark: str, gutter: int, colour: bo
 
 
 def _paint(text: str, colour: bool, fg: str | None = None, bold: bool = False) -> str:
-    return click.style(text, fg=fg, bold=bold or None) if colour else text
+    """Wrap `text` in ANSI codes if `colour`. The Python API loads this module, so it cannot use Click."""
+    start = (f"\x1b[{_ANSI_COLOURS[fg]}m" if fg else "") + ("\x1b[1m" if bold else "")
+    return f"{start}{text}\x1b[0m" if colour else text

@@ -346,7 +346,7 @@ def test_what_is_deployed_is_planned_from_though_a_later_release_refuses_it(mesh
         mesh, {}, assignments__athens__gitea=FILES["assignments/athens/gitea.yaml"] + "grants: [privileged]\n"
     )
     assert said_refused(mesh, ungranted)["side"] == "base"
-    monkeypatch.setattr("gitmesh.repo.git.approved_commit.approved_commit", lambda *_: ungranted)
+    monkeypatch.setattr("gitmesh.app.workspace.plan.approved_commit", lambda *_: ungranted)
     assert said(mesh, "--format", "json")["base"] == ungranted
 
 
