@@ -14,8 +14,8 @@ from gitmesh.host.node.accepted_answers import hold_changed_answers
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.steps.admit import earlier_bundles, fill_allowed
 from gitmesh.host.pull.steps.fetch import last_accepted
-from gitmesh.host.pull.steps.fill import earlier_bundles, fill_allowed
 from gitmesh.host.pull.steps.verify import reopen
 
 

@@ -1,4 +1,4 @@
-"""`gitmesh pull`: fetch, verify, fill, apply, provide, report. Each step is a module in `steps/`.
+"""`gitmesh pull`: fetch, verify, fill, admit, apply, provide, report. Each step is a module in `steps/`.
 
 Most pulls end before this, in the glance (`cli.entry_point`, `host.pull.glance`).
 """
@@ -22,6 +22,7 @@ from gitmesh.host.pull.glance import save_glance
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.next_glance import is_idle, next_glance, watched_files
 from gitmesh.host.pull.pull_result import PullResult
+from gitmesh.host.pull.steps.admit import admit
 from gitmesh.host.pull.steps.apply import apply
 from gitmesh.host.pull.steps.fetch import fetch
 from gitmesh.host.pull.steps.fill import fill
@@ -75,9 +76,10 @@ def _steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool) -> 
     work = None
     if verified.current is not None:
         filled = fill(node, verified.current)
-        applied = apply(node, filled, clock)
-        provided = provide(node, filled.bundle, applied)
-        work = StepResults(filled, applied, provided)
+        admitted = admit(node, filled)
+        applied = apply(node, admitted, clock)
+        provided = provide(node, admitted.bundle, applied)
+        work = StepResults(filled, admitted, applied, provided)
     result, surroundings = report(node, verified, work)
 
     # The rest makes the next pull cheap.

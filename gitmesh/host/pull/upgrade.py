@@ -43,8 +43,9 @@ from gitmesh.host.node.state import APPLIED, AppliedAssignment
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.steps.admit import admit, earlier_bundles
 from gitmesh.host.pull.steps.fetch import last_accepted
-from gitmesh.host.pull.steps.fill import earlier_bundles, fill
+from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.runtimes import manual_changes
 from gitmesh.host.runtimes.base import FILES, SECRETS, files_of, hosts_path, text_file
@@ -105,7 +106,7 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
         _check_not_paused(root, id_, now)
         node = LocalNode.read(installation, root, now)
         bundle = reopen(node, last_accepted(node).accepted, Notes())
-        filled = None if bundle is None else fill(node, bundle).declaration.assignments.get(id_)
+        filled = None if bundle is None else admit(node, fill(node, bundle)).declaration.assignments.get(id_)
         if bundle is None or filled is None:
             raise UpgradeError("the assignment is waiting for something else; run `gitmesh pull` for details")
         name = _directory(root, filled)

@@ -1,1 +1,1 @@
-"""The six steps of a pull, a module each; `host.pull.pipeline` has their order."""
+"""The seven steps of a pull, a module each; `host.pull.pipeline` has their order."""

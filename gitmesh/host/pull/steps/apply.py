@@ -1,4 +1,4 @@
-"""Step 4: make the machine what the filled declaration says, and put back what does not work."""
+"""Step 5: make the machine what the filled declaration says, and put back what does not work."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_rollout import held_assignments
 from gitmesh.host.pull.pull_result import Notes
-from gitmesh.host.pull.steps.fill import FillResult, earlier_bundles
+from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.runtimes.base import SECRETS, Runtime
 from gitmesh.host.runtimes.create import runtime_of
 from gitmesh.trust.documents import ApplyFailure
@@ -33,9 +33,9 @@ class ApplyStepResult(Struct, frozen=True):
     notes: Notes
 
 
-def apply(node: LocalNode, filled: FillResult, clock: Callable[[], int] | None) -> ApplyStepResult:
+def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | None) -> ApplyStepResult:
     """`clock` tells the time after what may have taken long."""
-    bundle = filled.bundle
+    bundle = admitted.bundle
     runtime = runtime_of(node.root, bundle.declaration, bundle.values, node.installed.runtime)
     network = _network(node, bundle.declaration)  # first: containers publish at its address
     remarks = list(runtime.prepare())
@@ -46,7 +46,7 @@ def apply(node: LocalNode, filled: FillResult, clock: Callable[[], int] | None) 
     summary = apply_or_roll_back(
         node.root,
         runtime,
-        _with_renamed(node, bundle.declaration, filled.declaration),
+        _with_renamed(node, bundle.declaration, admitted.declaration),
         earlier_bundles(node, bundle).assignment,
         now=node.now,
         bundle=node.state.accepted_name(),

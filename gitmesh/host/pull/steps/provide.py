@@ -1,4 +1,4 @@
-"""Step 5: serve the consumers of this node's providers, sign its own in, and purge what is named."""
+"""Step 6: serve the consumers of this node's providers, sign its own in, and purge what is named."""
 
 from __future__ import annotations
 

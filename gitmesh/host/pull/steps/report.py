@@ -1,4 +1,4 @@
-"""Step 6: say what came of the other steps, to whoever started the pull and, signed, to the mesh."""
+"""Step 7: say what came of the other steps, to whoever started the pull and, signed, to the mesh."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from gitmesh.host.pull.node_documents import last_reported, outgoing_documents
 from gitmesh.host.pull.node_rollout import proven_here
 from gitmesh.host.pull.pull_result import Notes, PullResult
 from gitmesh.host.pull.send import Sender
+from gitmesh.host.pull.steps.admit import AdmitResult
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.pull.steps.fetch import last_accepted
 from gitmesh.host.pull.steps.fill import FillResult
@@ -37,9 +38,10 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
 class StepResults(Struct, frozen=True):
-    """What steps 3 to 5 gave, in a pull that had a bundle to apply."""
+    """What steps 3 to 6 gave, in a pull that had a bundle to apply."""
 
     filled: FillResult
+    admitted: AdmitResult
     applied: ApplyStepResult
     provided: ProvideResult
 
@@ -55,7 +57,7 @@ def report(
         surroundings = _look_around(node, work)
         _tell_work(node, result, work)
         found += _findings(node, work, surroundings)
-        found += _tell_release(node, result, work.filled.bundle.declaration.gitmesh)
+        found += _tell_release(node, result, work.admitted.bundle.declaration.gitmesh)
     elif verified.paused is not None:
         result.runs = node.runs()  # a move away may wait for it
     current, error = verified.current, verified.error
@@ -89,12 +91,12 @@ def _look_around(node: LocalNode, work: StepResults) -> Surroundings:
     if not work.applied.runtime.starts_containers:
         return Surroundings()
     running = work.applied.summary.running.intersection(work.applied.runs)
-    return check_surroundings(node.root, work.filled.bundle.declaration, running, node.now)
+    return check_surroundings(node.root, work.admitted.bundle.declaration, running, node.now)
 
 
 def _tell_work(node: LocalNode, result: PullResult, work: StepResults) -> None:
     """What was done, and what runs."""
-    summary, rollout = work.applied.summary, work.filled.bundle.verified.deploy.rollout
+    summary, rollout = work.applied.summary, work.admitted.bundle.verified.deploy.rollout
     result.outcomes, result.runs = summary.outcomes, work.applied.runs
     result.add(work.filled.notes, work.applied.notes, work.provided.notes, *map(_notes, summary.outcomes))
     result.remarks += [each for each in work.provided.provision.not_run if each not in result.remarks]
@@ -118,10 +120,10 @@ def _notes(outcome: ApplyResult) -> Notes:
 
 
 def _findings(node: LocalNode, work: StepResults, surroundings: Surroundings) -> Iterable[PullFinding]:
-    """What waits or has failed, of steps 3 to 5."""
-    declaration, summary = work.filled.bundle.declaration, work.applied.summary
+    """What waits or has failed, of steps 3 to 6."""
+    declaration, summary = work.admitted.bundle.declaration, work.applied.summary
     found = [
-        *conditions.fill_conditions(work.filled.declaration),
+        *conditions.fill_conditions(work.admitted.declaration),
         *conditions.provision_conditions(declaration, work.provided.provision, node.state.served().consumers),
         *conditions.apply_conditions(declaration, summary),
         *map(PullFinding, surroundings.conditions),

@@ -1,0 +1,68 @@
+"""Step 4: decide which services may start, from their keys, the node's policy and their data moves.
+
+This step may read other nodes' reports and sign in to databases. The contents of local directories are
+checked later, when step 5 places them.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.host.apply.earlier_bundles import EarlierBundles
+from gitmesh.host.apply.incoming_moves import hold_until_arrived
+from gitmesh.host.apply.key_checks import without_other_keys
+from gitmesh.host.apply.older_data import with_older_data
+from gitmesh.host.fill import holes
+from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.fill.result import FilledDeclaration, WithheldValue
+from gitmesh.host.node.policy import POLICY_FILE
+from gitmesh.host.providers.peer_reports import Reports
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.steps.fill import FillResult
+
+
+class AdmitResult(Struct, frozen=True):
+    """The bundle without withheld keys, and the declaration to apply."""
+
+    bundle: OpenedBundle
+    declaration: FilledDeclaration
+
+
+def admit(node: LocalNode, filled: FillResult) -> AdmitResult:
+    """Hold back each service that has the wrong key, violates the node's policy or awaits its data."""
+    reports = Reports(node.cache, node.installed, filled.bundle.verified, ())
+    bundle, withheld = without_other_keys(node.state, filled.bundle, reports)
+    declaration = filled.declaration
+    if withheld or node.policy.vetoed(bundle.declaration):
+        # Filling again guarantees that no file still contains a withheld key.
+        declaration = fill_allowed(node, bundle)
+    declaration = hold_until_arrived(node.root, bundle, declaration, reports)
+    declaration = with_older_data(node.root, declaration, node.state.applied().assignments)
+    return AdmitResult(bundle, _mark_withheld(declaration, withheld))
+
+
+def _mark_withheld(declaration: FilledDeclaration, keys: list[WithheldValue]) -> FilledDeclaration:
+    """Return the declaration with `keys` listed as withheld instead of as not yet delivered."""
+    ids = {(each.assignment, each.requirement) for each in keys}
+    waiting = tuple(each for each in declaration.waiting if (each.assignment, each.requirement) not in ids)
+    return replace(declaration, waiting=waiting, withheld=(*declaration.withheld, *keys))
+
+
+def fill_allowed(node: LocalNode, bundle: OpenedBundle) -> FilledDeclaration:
+    """Fill the assignments that the node's policy allows, and list the others as withheld."""
+    vetoed = node.policy.vetoed(bundle.declaration)
+    allowed = {id_: spec for id_, spec in bundle.declaration.assignments.items() if id_ not in vetoed}
+    filled = holes.fill(replace(bundle.declaration, assignments=allowed), bundle.values)
+    refused = [WithheldValue(id_, "this node", f"/{POLICY_FILE}", why) for id_, why in vetoed.items()]
+    return replace(filled, withheld=(*filled.withheld, *refused))
+
+
+def earlier_bundles(node: LocalNode, bundle: OpenedBundle) -> EarlierBundles:
+    """Return a lookup that fills earlier bundles with current values, since old values may be retired."""
+    return EarlierBundles(
+        node.state,
+        bundle.verified.trusted,
+        node.name,
+        lambda each: fill_allowed(node, replace(bundle, declaration=each)),
+    )
