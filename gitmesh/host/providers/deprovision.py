@@ -25,7 +25,7 @@ from gitmesh.host.adapters.base import (
 from gitmesh.host.fill.holes import SecretValue
 from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement, declared_keys, key_of
 from gitmesh.host.providers.backends import adapter_of, backend_of, describe_backend, is_same_backend
-from gitmesh.host.providers.provision_result import ProvisionResult
+from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 
 StopCheck = Callable[[str, int], bool]

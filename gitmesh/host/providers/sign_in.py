@@ -34,8 +34,7 @@ from gitmesh.host.node.expectations import is_stamped_here
 from gitmesh.host.node.outbox import last_confirms, load_outbox
 from gitmesh.host.providers.arrivals import copied_before, forget_ended_moves, note_arrival, why_outdated
 from gitmesh.host.providers.login_checks import MissingStampError, NoCheckError, authenticate
-from gitmesh.host.providers.provision import LONGEST, confirms_value
-from gitmesh.host.providers.provision_result import ProvisionResult
+from gitmesh.host.providers.provision import LONGEST, ProvisionResult, confirms_value
 from gitmesh.trust.documents import Confirm
 
 

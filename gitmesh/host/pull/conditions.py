@@ -27,7 +27,7 @@ from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node.consumers import ServedRequirement
 from gitmesh.host.providers.backends import describe_backend
-from gitmesh.host.providers.provision_result import ProvisionResult
+from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.runtimes.units import INIT
 from gitmesh.trust.documents import ApplyFailure
 

@@ -15,8 +15,7 @@ from gitmesh.core.model.rotation import Phase
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import Outbox, SentDocument, ref_of
 from gitmesh.host.node.state import APPLIED, FAILED
-from gitmesh.host.providers.provision import confirms_value
-from gitmesh.host.providers.provision_result import ProvisionResult
+from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import (

@@ -22,7 +22,7 @@ from gitmesh.host.providers.backends import servers_of
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.git_access import grant_accounts
 from gitmesh.host.providers.peer_reports import Reports
-from gitmesh.host.providers.provision_result import PreviousProvision, ProvisionResult
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.host.providers.sign_in import sign_in_all
 from gitmesh.host.pull.local_node import LocalNode

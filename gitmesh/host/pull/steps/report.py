@@ -16,7 +16,7 @@ from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import redact_condition, without_secrets
 from gitmesh.host.node.disks import NO_ROOM
 from gitmesh.host.node.outbox import load_outbox
-from gitmesh.host.providers.provision_result import ProvisionResult
+from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull import conditions, to_format1
 from gitmesh.host.pull.conditions import PullFinding
 from gitmesh.host.pull.git_disk import keep_room_for_git
