@@ -1,1 +1,1 @@
-"""What runs on a node: it pulls, verifies and applies its declaration, and decides nothing."""
+"""The node agent, which pulls, verifies and applies a declaration that the controller resolved."""

@@ -1,4 +1,4 @@
-"""Makes the machine what its filled declaration says, and puts back what does not work.
+"""Apply a filled declaration to the node, and roll back changes that fail.
 
-This is step 4 of a pull, `host.pull.steps.apply`. It enters at `rollback.py`, which calls `phases.py`.
+Step 5 of a pull (`host.pull.steps.apply`) enters at `rollback.py`, which calls `phases.py`.
 """

@@ -1,4 +1,4 @@
-"""What this node ran before: declarations of the bundles that are kept, filled with what counts now."""
+"""Look up assignments in previously accepted bundles, for rollbacks and boots."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from gitmesh.trust.verify import Bundle, verify_earlier
 
 
 class EarlierBundles(Struct, frozen=True):
-    """Reads kept bundles of `node` once each, their approvals checked against the newest root; `fill` fills a
-    declaration with the values that count now, so that no old value of a secret comes back (G6)."""
+    """A cache of the node's earlier declarations, verified against the newest trust root.
+
+    `fill` uses current values, so a rollback never restores an old secret (G6).
+    """
 
     state: StateStore
     trusted: TrustedRoot
@@ -28,8 +30,11 @@ class EarlierBundles(Struct, frozen=True):
     _read: dict[str, Declaration | None] = field(default_factory=dict)
 
     def assignment(self, bundle: str, id_: str) -> FilledAssignment | None:
-        """The assignment as the bundle declares it. None where the bundle is gone, damaged or no longer
-        approved, does not have it, or where something that it needs is not given any more."""
+        """Return the filled assignment `id_` from the named bundle.
+
+        Return None if the bundle is missing, damaged or no longer approved, if it lacks the assignment, or if
+        a required value is no longer delivered.
+        """
         if bundle not in self._read:
             self._read[bundle] = self._declaration(bundle)
         declared = self._read[bundle]

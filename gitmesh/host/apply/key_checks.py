@@ -1,8 +1,8 @@
-"""Gives no service another key than the one that its data was made with (S49, decision 31).
+"""Prevent a service from starting with a key that does not match its data (S49, decision 31).
 
-A restored vault makes a key again that it has forgotten. Under the old id the node disputes that one
-(`host.fill.open_bundle`). After a rename the node knows the key by its identity, and after a move the node
-before does, and says so in its report.
+A restored vault regenerates keys that its backup lacks. If the secret id is unchanged, the node disputes the
+new key (`host.fill.open_bundle`). After a rename, the node recognises the key by its identity. After a move,
+the previous node's report identifies the key.
 """
 
 from __future__ import annotations
@@ -22,9 +22,11 @@ from gitmesh.trust.vault_index import KeyOrigin
 def without_other_keys(
     state: StateStore, bundle: OpenedBundle, reports: Reports
 ) -> tuple[OpenedBundle, list[WithheldValue]]:
-    """`bundle` without the keys that data may not have been made with, and why. All others are recorded
-    before anything starts with them. Raises OSError and `DamagedStateError`."""
-    # Older formats can't report them.
+    """Return the bundle without keys that may not match existing data, and a reason for each such key.
+
+    All other keys are recorded before any service uses them. Raises OSError and `DamagedStateError`.
+    """
+    # Older report formats cannot list keys.
     known = state.keys() if release_to_record(bundle.declaration.gitmesh) else {}
     applied, withheld = state.applied().assignments, {}
     for secret, key in sorted(bundle.keys.items()):
@@ -33,14 +35,14 @@ def without_other_keys(
         if had is not None and not key.follows(had.made):
             why = _ways_out(bundle, secret, had.secret, bundle.declaration.node)
         elif had is None or had.secret != secret or id_ not in applied or not applied[id_].digest:
-            # What runs here never depends on reaching origin.
+            # Skipped for running services, which must never depend on reaching origin.
             why = _against_former_nodes(bundle, secret, key, had, reports)
         if not why and had is None and key.restored:
             why = _if_forgotten(bundle, secret)
         if why:
             withheld[secret] = WithheldValue(id_, VAULT, secret, why)
         else:
-            # Another application may have had that id here.
+            # Another application may have used this secret id on this node.
             known |= {name: KnownKey(name, was.made) for name, was in known.items() if was.secret == secret}
             known[key.identity] = KnownKey(secret, key.made)
     state.save_keys(known)
@@ -53,8 +55,10 @@ def without_other_keys(
 def _against_former_nodes(
     bundle: OpenedBundle, secret: str, key: KeyOrigin, had: KnownKey | None, reports: Reports
 ) -> str:
-    """What the machines that its service has left have against a key; else empty. None of them is waited for
-    once one, or this node, has had that very key."""
+    """Return why the service's former nodes block `key`, or an empty string.
+
+    Missing reports are ignored if this node or any former node has used exactly this key.
+    """
     spec = bundle.declaration.assignments[bundle.declaration.secrets[secret].assignment]
     seen, silent = had is not None and had.made == key.made, ""
     for id_, report in reports.of_former(spec.ran_as):
@@ -64,7 +68,7 @@ def _against_former_nodes(
             ways = _ways_out(bundle, secret, id_, node)
             return f"{ways}; if {node} is lost or compromised: gitmesh node revoke {node}"
         seen = seen or made == key.made
-        # A restored git host has reports from before the key was made.
+        # A restored git host may serve reports that predate the key.
         if report is None or report.deploy_seq < bundle.verified.deploy.seq:
             silent = node
     if seen or not silent:
@@ -76,8 +80,10 @@ def _against_former_nodes(
 
 
 def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
-    """Of a key that the vault made after a restore, while no node knows of an earlier one. Empty for an
-    administrator's password: its server tells whether that is the one."""
+    """Return why an unknown key that the vault generated after a restore is withheld.
+
+    The result is empty for an administrator password, because its server can check the value.
+    """
     give_up = _fresh_command(bundle, secret)
     if give_up is None:
         return ""
@@ -88,7 +94,7 @@ def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
 
 
 def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
-    """`before` says under which name the data got its key, which `node` has."""
+    """Explain how to recover the original key, which `node` holds under the name `used_by`."""
     give_up = _fresh_command(bundle, secret) or f"remove /{KEYS} on {node}"
     return (
         f"the vault's value differs from the one that {before} used and that its data needs; revert any "
@@ -98,7 +104,7 @@ def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
 
 
 def _fresh_command(bundle: OpenedBundle, secret: str) -> str | None:
-    """What gives the old value up; None for an administrator's password, which `fresh` can't name."""
+    """Return the `--fresh` command that abandons the old key, or None for an administrator password."""
     spec = bundle.declaration.secrets[secret]
     if spec.takes == "apply":
         return None

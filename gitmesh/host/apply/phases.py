@@ -1,9 +1,8 @@
-"""Makes the node what its filled declaration says, from whatever state it is in (E2).
+"""Converge the node from any state to its filled declaration (E2).
 
-Order over all assignments: images, directories, files, stop what changed or left (consumers before
-providers), start it (providers before consumers), remove the files nobody needs. One item that fails
-withholds nothing else (G9); an assignment that lacks an image, or whose data a person has yet to upgrade,
-stays whole as it was.
+Each phase covers all assignments: fetch images, place directories, write files, stop changed or removed
+containers (consumers first), start containers (providers first), and remove unused files. A failed item does
+not block other items (G9). An assignment that lacks an image or awaits a manual data upgrade stays unchanged.
 """
 
 from __future__ import annotations
@@ -55,33 +54,33 @@ LEFT = "left"
 
 
 class ApplyResult(PartialStruct, frozen=True):
-    """What an apply did for one assignment. Paths are whole; `failed` says why, by path or container."""
+    """The result of applying one assignment. `failed` maps absolute paths and containers to errors."""
 
     NOT_COMPARED = ("reasons",)
 
     assignment: str
     result: str
-    """applied, failed or left"""
+    """`applied`, `failed` or `left`."""
     changed: tuple[str, ...] = ()
     drifted: tuple[str, ...] = ()
-    """paths, and `container <name>`, that somebody had changed since and that were repaired (E3)"""
+    """Paths and `container <name>` entries whose drift was repaired (E3)."""
     removed: tuple[str, ...] = ()
     stopped: tuple[str, ...] = ()
     started: tuple[str, ...] = ()
     unstarted: tuple[str, ...] = ()
-    """containers that were started and did not come up; `failed` says why"""
+    """Containers that failed to start; `failed` has the errors."""
     reloaded: tuple[str, ...] = ()
     why: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """by container that was recreated or reloaded, the parts that said so"""
+    """The changes that caused each container to be recreated or reloaded."""
     unset_owners: tuple[str, ...] = ()
-    """paths whose owner could not be set, which needs root"""
+    """Paths whose owner could not be set without root privileges."""
     not_run: tuple[str, ...] = ()
-    """jobs and adapters that the runtime can't run"""
+    """Jobs and adapters that the runtime does not support."""
     kept: tuple[str, ...] = ()
-    """directories that an assignment which left leaves behind (E5)"""
+    """Data directories retained after the assignment was removed (E5)."""
     failed: Mapping[str, str] = field(default_factory=dict)
     reasons: Mapping[str, Reason] = field(default_factory=dict)
-    """of what `failed`, where there is more to say than that it could not be applied"""
+    """Status reasons for the entries of `failed` that have a specific cause."""
 
 
 def apply(
@@ -93,13 +92,14 @@ def apply(
     bundle: str = "",
     earlier: Mapping[str, str] | None = None,
 ) -> tuple[ApplyResult, ...]:
-    """Apply and record; with nothing new nothing is written (E1).
+    """Apply the declaration and record the new state, writing nothing if nothing changed (E1).
 
-    `now` is the time in seconds, `bundle` the accepted bundle that `filled` was made from, `earlier` by
-    assignment another one. Assignments that wait keep what ran before; those no longer declared are stopped
-    and their files removed, never their data (E5, G12). Outcomes stand in the order of starting, those that
-    left first. Raises OSError where the state itself can't be written, before anything is changed, and
-    `DamagedStateError`.
+    `now` is in seconds. `bundle` names the accepted bundle that `filled` comes from, and `earlier` overrides
+    that name per assignment. Waiting assignments keep running unchanged. Removed assignments lose their
+    containers and files, but never their data (E5, G12). Their results come first, then the others in start
+    order.
+
+    Raises `DamagedStateError`, and OSError before any change if the state cannot be written.
     """
     state = StateStore(root)
     before = _of_user(state.applied())
@@ -119,7 +119,7 @@ def apply(
         )
         for each, why_ in sorted(filled.resting.items())
     ]
-    # By module: what runs on may do so under the name that the machine had.
+    # Compare modules, because containers may still run under the node's previous name.
     started = {module_of(id_) for id_, each in before.assignments.items() if each.containers}
     for run in runs:
         run.fetch(module_of(run.id) in started)
@@ -132,7 +132,7 @@ def apply(
     for run in runs:
         run.look(booted)
         record_upgrade(state, filled.assignments[run.id])
-    # What is about to be written is recorded first: a killed run then leaves no file nobody knows of.
+    # Record planned files first, so that a killed run leaves no untracked file.
     ahead = dict(before.assignments) | {run.id: run.ahead(now) for run in runs if run.is_new()}
     state.save_applied(AppliedState(ahead, os.geteuid()))
     for run in runs:
@@ -165,16 +165,17 @@ def apply(
 
 
 def _gone(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
-    """The assignments that are declared no more. Where the machine has another name, each goes on under the
-    old one until the same module is ready to run under the new one."""
+    """Return the ids of applied assignments that are no longer declared.
+
+    After a node rename, an old id is kept until its module is ready to run under the new name.
+    """
     still_waits = filled.declared - filled.resting.keys() - set(runs)
     modules = {module_of(each) for each in still_waits}
     return [each for each in sorted(set(before) - filled.declared) if module_of(each) not in modules]
 
 
 def directories_of(root: RootDir, runtime: Runtime, filled: FilledAssignment, now: int) -> Directories:
-    """The directories of an assignment, to be looked at. Where it can't be told what runs on them, nothing
-    does."""
+    """Return a checker for the assignment's directories. If the runtime fails, they count as unused."""
 
     def runs(location: str) -> bool:
         with suppress(ContainerError, OSError):
@@ -185,7 +186,7 @@ def directories_of(root: RootDir, runtime: Runtime, filled: FilledAssignment, no
 
 
 def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:
-    """Providers before their consumers, by `needs`; else by id."""
+    """Return assignment ids with providers before their consumers, otherwise sorted by id."""
     needs = {
         each: sorted(set(filled.spec.needs) & assignments.keys())
         for each, filled in sorted(assignments.items())
@@ -194,7 +195,7 @@ def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:
 
 
 def container_order(filled: FilledAssignment) -> list[str]:
-    """Its containers in the order of starting: each `after` those it names."""
+    """Return the assignment's container names in start order, honouring `after`."""
     containers = filled.containers
     return sort_by_dependency(
         {name: [each for each in _after(one) if each in containers] for name, one in containers.items()}
@@ -202,14 +203,14 @@ def container_order(filled: FilledAssignment) -> list[str]:
 
 
 def _of_user(applied: AppliedState) -> AppliedState:
-    """Another user may be able to set the owners that the last one could not."""
+    """Forget failures to set owners if the user has changed, because the new user may succeed."""
     if applied.user == os.geteuid():
         return applied
     return AppliedState({name: replace(each, unset=()) for name, each in applied.assignments.items()})
 
 
 class _AssignmentRun:
-    """One assignment through the phases of an apply."""
+    """The progress of one assignment through the apply phases."""
 
     def __init__(
         self,
@@ -240,38 +241,39 @@ class _AssignmentRun:
         self._unstarted: list[str] = []
         self._reloaded: list[str] = []
         self.held = False
-        """whether an image or an upgrade is missing, or a stranger in the way: nothing of it is touched"""
+        """Whether a missing image, pending upgrade or foreign container blocks all changes."""
 
     def fetch(self, has_containers: bool) -> None:
-        """Have the images of what is to be started, while everything still runs."""
+        """Fetch images before anything stops, and set `held` if images or data are not ready."""
         if not self._try("its data", partial(check_revert, StateStore(self._root), self._filled)):
             self.held = True
             return
         self._prepare(self._runtime.fetch)
         if not self._filled.containers:
             self.held = not self._try("jobs", partial(self._runtime.fetch_for_jobs, self._filled))
-        # Nobody is told to stop the old version before the new one is here.
+        # Ask for the old version to be stopped only after the new image is available.
         self.held = self.held or awaits_upgrade(
             self._directories, self._before, self._placement, has_containers
         )
 
     def take_over(self) -> None:
-        """End what others ran in the place of what is to be started, and a person said may end."""
+        """Stop the foreign containers that an operator allowed this assignment to replace."""
         if not self.held:
             self._prepare(self._runtime.take_over)
 
     def _prepare(self, how: Callable[[FilledAssignment, str], None]) -> None:
+        """Run `action` for each new or changed container, and set `held` if any call fails."""
         for name, container in self._filled.containers.items():
             if self._seen and self._there.get(name) != container.identity:
                 ready = self._try(_subject(name), partial(how, self._filled, name))
                 self.held = self.held or not ready
 
     def look(self, booted: bool) -> None:
-        """Find what somebody changed. After a boot the secrets are gone, which is no drift."""
+        """Record containers whose files drifted. Secrets that are missing after a boot are not drift."""
         self._edited |= check_placed_files(self._root, self._items, self._before, self._placement, booted)
 
     def is_new(self) -> bool:
-        """Whether something else than before is to be written, or a reader of a changed file made anew."""
+        """Return whether files must be written, or a container recreated because of drift."""
         return (
             not self._known
             or bool(self._edited)
@@ -281,29 +283,29 @@ class _AssignmentRun:
         )
 
     def ahead(self, now: int) -> AppliedAssignment:
-        """The record of a run that was killed: what is there, and what may be."""
+        """Return the write-ahead record, which lists existing and planned files in case of a crash."""
         files = {path: item.mark for path, item in self._items.items()} | dict(self._before.files)
         edited = tuple(sorted(self._edited))
         return replace(self._before, result=APPLYING, since=now, files=files, edited=edited)
 
     def place(self, booted: bool) -> None:
-        """Directories, then files."""
+        """Create the assignment's directories, then write its files."""
         place_directories(self._root, self._runtime, self._directories, self._before, self._placement)
         remove_obstacles(self._root, self._items, self._before, self._placement)
         place_files(self._root, self._items, self._before, self._placement, booted)
 
     @property
     def paths(self) -> Collection[str]:
-        """Where its files are."""
+        """The paths of the assignment's generated files."""
         return self._items.keys()
 
     @property
     def gone(self) -> Mapping[str, str]:
-        """By location why nothing may be started on a directory."""
+        """The reason why no container may start on a directory, by location."""
         return self._placement.gone
 
     def miss(self, gone: Mapping[str, str]) -> None:
-        """Note what its containers use of another's directory on which nothing may be started."""
+        """Fail each mount that is inside another assignment's blocked directory."""
         for container in self._filled.containers.values():
             for mount in container.spec.mounts.values():
                 for location, why_ in gone.items() - self.gone.items():
@@ -313,7 +315,7 @@ class _AssignmentRun:
                         self._placement.reasons[shown] = Reason.DATA_MISSING
 
     def stop(self) -> None:
-        """Take away the containers that left or that are made anew, those started last first."""
+        """Decide each container's action, then stop removed and changed containers, last started first."""
         self._decisions = {name: self._decide(name) for name in self._order()}
         left = sorted(self._there.keys() - self._filled.containers.keys())
         anew = [name for name in reversed(self._order()) if self._is_anew(name)]
@@ -322,11 +324,11 @@ class _AssignmentRun:
                 self._stopped.append(name)
 
     def note(self, wrong: Mapping[str, str]) -> None:
-        """Keep what failed of the whole machine: no assignment is then as it should be."""
+        """Add node-wide failures to this assignment's failures."""
         self._placement.failed |= wrong
 
     def start(self, *, patient: bool) -> None:
-        """Start, or reload, what is not there as it should be; what lacks something stays as it was."""
+        """Start or reload containers as decided, skipping any that lack a file or directory."""
         for name in tuple(self.to_start):
             starts = self._decisions[name].fate in (ContainerAction.START, ContainerAction.RECREATE)
             if not self._seen or _subject(name) in self._placement.failed or self._lacks(name):
@@ -360,16 +362,16 @@ class _AssignmentRun:
                 assert_never(other)
 
     def prune(self) -> None:
-        """Remove the files of this assignment that are not wanted any more."""
+        """Remove the assignment's files that are no longer declared."""
         kept = self._items.keys() | self._placement.files.keys() | self._placement.cleared
         gone = {path: mark for path, mark in self._before.files.items() if path not in kept}
         prune(self._root, gone, self._placement)
 
     def record(self, now: int, bundle: str) -> AppliedAssignment:
-        """What to keep of it."""
+        """Return the assignment's state to store after this run."""
         placed, before = self._placement, self._before
         if self.held:
-            # No file was tried: one that could not be written before is still to be written.
+            # No write was attempted, so earlier write failures still apply.
             paths = {path: why_ for path, why_ in before.failed.items() if path.startswith("/")}
             failed = paths | placed.failed
             since = before.since if before.failed == failed else now
@@ -391,7 +393,7 @@ class _AssignmentRun:
         )
 
     def outcome(self) -> ApplyResult:
-        """What was done."""
+        """Return this run's changes and failures."""
         placement = self._placement
         return ApplyResult(
             assignment=self.id,
@@ -421,7 +423,7 @@ class _AssignmentRun:
         return container_order(self._filled)
 
     def _decide(self, name: str) -> Decision:
-        """From what runs: as declared, as recorded, or something that was not started here."""
+        """Choose a container's action by comparing its running, declared and recorded identities."""
         container, was = self._filled.containers[name], self._before.containers.get(name)
         identity = self._there.get(name)
         if identity is None:
@@ -437,11 +439,11 @@ class _AssignmentRun:
 
     def _is_anew(self, name: str) -> bool:
         if self._placement.outdated and name in self._there and self._lacks(name):
-            return True  # it ends now, and is started once today's data is there
+            return True  # it starts again when the current data arrives
         return self._decisions[name].fate is ContainerAction.RECREATE and not self._lacks(name)
 
     def _lacks(self, name: str) -> bool:
-        """Whether a file of the container, or a directory that it mounts, could not be put in place."""
+        """Return whether any of the container's files or mounted directories could not be placed."""
         failed = self._placement.failed
         mounts = (each.location for each in self._filled.containers[name].spec.mounts.values())
         directories = [each.location for each in self._filled.directories.values()]
@@ -457,7 +459,7 @@ class _AssignmentRun:
             self._running[name] = running
 
     def _kept_directories(self) -> dict[str, ManagedDirectory]:
-        """Of directories that failed: where they were, so that their data is still missed next time."""
+        """Return the previous records of declared directories, so missing data is detected again."""
         declared = self._filled.directories
         return {
             name: directory
@@ -466,11 +468,12 @@ class _AssignmentRun:
         }
 
     def _try(self, subject: str, step: Callable[[], None]) -> bool:
+        """Run `step` and return whether it succeeded, recording any failure under `subject`."""
         return _tried(self._placement, subject, step)
 
 
 class _RemovedAssignment:
-    """An assignment that is no longer declared: stopped, its files removed, its data kept."""
+    """An assignment that is no longer declared. Its containers and files are removed; its data is kept."""
 
     def __init__(self, root: RootDir, runtime: Runtime, id_: str, before: AppliedAssignment) -> None:
         self.id = id_
@@ -481,7 +484,7 @@ class _RemovedAssignment:
         self._stopped: list[str] = []
 
     def stop(self) -> None:
-        """Take its containers away."""
+        """Stop and remove the assignment's containers."""
         there: list[str] = []
         _tried(self._placement, "its containers", lambda: there.extend(self._runtime.observe(self.id)))
         for name in sorted(there):
@@ -489,8 +492,11 @@ class _RemovedAssignment:
                 self._stopped.append(name)
 
     def prune(self, taken_over: Collection[str]) -> None:
-        """Remove its files, unless something of it still runs with them, or they are another's by now: units
-        have the names that they had before the machine was renamed."""
+        """Remove the assignment's files, unless a container could not be stopped.
+
+        Paths in `taken_over` now belong to another assignment, because units keep their names when a node is
+        renamed.
+        """
         files = {path: mark for path, mark in self._before.files.items() if path not in taken_over}
         if self._placement.failed:
             self._placement.files |= files
@@ -498,7 +504,7 @@ class _RemovedAssignment:
             prune(self._root, files, self._placement)
 
     def record(self, now: int) -> dict[str, AppliedAssignment]:
-        """Nothing, or what could not be removed, for the next apply."""
+        """Return the state that the next apply needs to retry a failed removal; empty on success."""
         if not self._placement.failed:
             return {}
         same = self._before.result == FAILED
@@ -514,8 +520,10 @@ class _RemovedAssignment:
         }
 
     def outcome(self, in_use: Collection[str]) -> ApplyResult:
-        """What was done, and the directories that stay and have nothing in them that is still `in_use`: after
-        the machine was renamed, each is the same assignment's under another name."""
+        """Return the result of the removal, listing retained directories.
+
+        Directories with a path `in_use` are omitted: after a node rename, the service still uses them.
+        """
         locations = (each.location for each in self._before.directories.values())
         paths = (self._root.shown(each) for each in locations if not holds_any(each, in_use))
         return ApplyResult(
@@ -529,7 +537,7 @@ class _RemovedAssignment:
 
 
 class _StoppedAssignment(_RemovedAssignment):
-    """An assignment that is stopped while a person brings its data; its directories stay its own."""
+    """An assignment that keeps its directories but is stopped while an operator copies its data."""
 
     def __init__(
         self,
@@ -546,12 +554,12 @@ class _StoppedAssignment(_RemovedAssignment):
         self._why = {name: f"since {clock.in_utc(self._since)} {each}" for name, each in why_.items()}
 
     def stop(self) -> None:
-        """Take its containers away; nobody is told to copy what one of them still writes to."""
+        """Stop the containers. On failure, drop the copy instructions, because writes may continue."""
         super().stop()
         self._why = {} if self._placement.failed else self._why
 
     def record(self, now: int) -> dict[str, AppliedAssignment]:
-        """What it needs to go on: nothing of before runs again meanwhile."""
+        """Return a failed state that keeps the directories but names no earlier version to run."""
         failed = self._why | self._placement.failed
         kept = AppliedAssignment(
             FAILED,
@@ -563,14 +571,14 @@ class _StoppedAssignment(_RemovedAssignment):
         return {self.id: kept}
 
     def outcome(self, in_use: Collection[str]) -> ApplyResult:
-        """What was done, and what there is to do."""
+        """Return a failed result that includes the copy instructions."""
         done = super().outcome(in_use)
         reasons = dict.fromkeys(self._why, Reason.DATA_MISSING)
         return replace(done, result=FAILED, kept=(), failed=self._why | dict(done.failed), reasons=reasons)
 
 
 def _reload_units(runtime: Runtime, runs: Collection[_AssignmentRun]) -> None:
-    """Let the runtime take note of its units, and each of the `runs` of what failed."""
+    """Reload the runtime's units, and record a failure in every run."""
     placement = Placement()
     _tried(placement, "units", runtime.reload_units)
     for run in runs:
@@ -578,7 +586,7 @@ def _reload_units(runtime: Runtime, runs: Collection[_AssignmentRun]) -> None:
 
 
 def _tried(placement: Placement, subject: str, step: Callable[[], None]) -> bool:
-    """Whether the step could be done; else why not stands among what failed."""
+    """Run `step` and return whether it succeeded, recording any failure in `placement`."""
     try:
         step()
     except ContainerError as failed:

@@ -1,6 +1,6 @@
-"""Puts an assignment's directories and files in place, and finds what somebody changed (E3).
+"""Create an assignment's directories and files, and detect drift (E3).
 
-What is as it should be is not touched: then no durable write happens at all (E1).
+Paths that already match the declaration are not written (E1).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from gitmesh.host.runtimes.base import FILES, SECRETS, Runtime, RuntimeFile
 
 
 class Placement(Struct):
-    """What one run found and did, for one assignment."""
+    """The file system findings and changes of one assignment during one apply."""
 
     files: dict[str, str] = field(default_factory=dict)
     directories: dict[str, ManagedDirectory] = field(default_factory=dict)
@@ -49,22 +49,24 @@ class Placement(Struct):
     unset: list[str] = field(default_factory=list)
     failed: dict[str, str] = field(default_factory=dict)
     reasons: dict[str, Reason] = field(default_factory=dict)
-    """of what `failed`, where there is more to say than that it could not be applied"""
+    """Status reasons for the entries of `failed` that have a specific cause."""
     fitting: dict[str, bool] = field(default_factory=dict)
-    """by file, whether it was found as it should be; none where it could not be read"""
+    """Whether each file matched the declaration. Unreadable files are omitted."""
     cleared: set[str] = field(default_factory=set)
-    """files of before that made way for others"""
+    """Obsolete files that were removed early to make room for new paths."""
     gone: dict[str, str] = field(default_factory=dict)
-    """by location why nothing may be started on a directory"""
+    """The reason why no container may start on a directory, by location."""
     outdated: bool = False
-    """whether one of those stays behind in a move, so that nothing may run on either"""
+    """Whether a blocked directory is a stale copy from a move, so running containers must stop too."""
 
 
 def awaits_upgrade(
     directories: Directories, before: AppliedAssignment, placement: Placement, runs_on: bool
 ) -> bool:
-    """Whether a person has yet to bring an assignment's data to another version, so that all of it stays as
-    it ran before (G8). `runs_on`: whether the node still has containers of it."""
+    """Return whether the assignment must stay unchanged until an operator upgrades its data (G8).
+
+    The reasons are recorded in `placement`.
+    """
     all_ = directories.filled.directories
     upgraded = [name for name, each in all_.items() if each.moving is not None and each.earlier is not None]
     if not upgraded:
@@ -92,8 +94,10 @@ def awaits_upgrade(
 def place_directories(
     root: RootDir, runtime: Runtime, directories: Directories, before: AppliedAssignment, placement: Placement
 ) -> None:
-    """Make the directories with their owners and modes (E5, E6). One whose content is gone, or still is at an
-    earlier place or on another node, fails and is left as it is found (G8)."""
+    """Create the directories with their owners and modes (E5, E6).
+
+    A directory fails and is left unchanged if its data is missing or still at a previous location (G8).
+    """
     filled = directories.filled
     node = node_of(filled.id)
     for name, each in filled.directories.items():
@@ -103,11 +107,11 @@ def place_directories(
             origin = None if each.moving is None or each.moving.node == node else each.moving
             if origin is not None:
                 if directories.was_awaited(name) and name not in before.directories and _is_new(root, each):
-                    directories.outdate(name)  # it was copied for a move that was taken back
+                    directories.outdate(name)  # copied for a move that was reverted
                 directories.await_content(name)
                 directories.check_free(name)
             elif each.lost and is_awaited(root, each) and each.moving is None:
-                directories.await_content(name)  # any backup will do now
+                directories.await_content(name)  # any backup is acceptable now
             if each.unstopped is not None:
                 directories.await_content(name)
                 if each.unstopped.seen:
@@ -156,7 +160,7 @@ def place_directories(
 
 
 def _is_new(root: RootDir, directory: FilledDirectory) -> bool:
-    """Whether no assignment has its place here: after a rename the same wait goes on under another name."""
+    """Return whether no applied assignment uses this location, even under a name from before a rename."""
     applied = StateStore(root).applied().assignments.values()
     return all(one.location != directory.location for each in applied for one in each.directories.values())
 
@@ -177,14 +181,16 @@ def _wanted(
     location: str,
     before: ManagedDirectory | None,
 ) -> ManagedDirectory:
-    """What `directory`, or one in it, is to be like. Where no module says that, a new one is as its
-    image needs it, and from then on as its software keeps it."""
+    """Return the owner and mode for `location`, which is `directory` or one of its subdirectories.
+
+    If the module specifies none, a new directory follows its image and an existing directory keeps its own.
+    """
     if directory.owner is not None and directory.mode is not None:
         return ManagedDirectory(location, directory.owner, directory.mode)
     found = root.stat(location)
     if found is not None and stat.S_ISDIR(found.st_mode):
         there = ManagedDirectory(location, (found.st_uid, found.st_gid), stat.S_IMODE(found.st_mode))
-        # An empty one of root's that was not left so is a new disk, or what a killed pull made by half.
+        # An unrecorded, empty, root-owned directory is a new disk or the remainder of a killed pull.
         if found.st_uid or there == before or holds_anything(root, location):
             return there
     return ManagedDirectory(location, *runtime.ownership(filled, location))
@@ -229,7 +235,7 @@ def check_placed_files(
     placement: Placement,
     booted: bool,
 ) -> frozenset[str]:
-    """Whether each file is as it should be; returns the units that have one which somebody changed."""
+    """Record whether each file matches the declaration, and return the units with drifted files."""
     edited = set()
     for path, item in items.items():
         with suppress(OSError, PathEscapeError):
@@ -243,21 +249,19 @@ def check_placed_files(
 def remove_obstacles(
     root: RootDir, items: Mapping[str, RuntimeFile], before: AppliedAssignment, placement: Placement
 ) -> None:
-    """Remove files that are not wanted any more and stand where a folder is needed, or in a folder in whose
-    place a file is to be. The others go last."""
+    """Remove obsolete files that block a new file or folder. Other obsolete files are pruned last."""
     gone = before.files.keys() - items.keys()
     folders = {above for path in items for above in _above(path)} if gone else set()
     for path in sorted(gone):
         if path in folders or not items.keys().isdisjoint(_above(path)):
             placement.cleared.add(path)
-            with suppress(NotADirectoryError):  # a run that was killed has put the other one there
+            with suppress(NotADirectoryError):  # a killed run already wrote the replacement
                 found = root.stat(path)
                 if found is None or not stat.S_ISDIR(found.st_mode):
                     prune(root, {path: before.files[path]}, placement)
 
 
 def _above(path: str) -> Iterator[str]:
-    """The folders that a path lies in."""
     while path := path.rpartition("/")[0]:
         yield path
 
@@ -269,17 +273,17 @@ def place_files(
     placement: Placement,
     booted: bool,
 ) -> None:
-    """Write what differs. What a killed run, or a failed write, may have left unsynced is written again.
+    """Write files that differ, or that a killed run or failed write may have left unsynced.
 
-    `items` are `runtimes.base.files_of` and the runtime's own `items()`.
-    `booted`: the secrets' tmpfs is new, so that no secret's absence is drift.
+    `items` combines `runtimes.base.files_of` and the runtime's `items()`. If `booted`, the secrets' tmpfs is
+    new, so missing secrets are not drift.
     """
     for path, item in sorted(items.items()):
         try:
             _place_file(root, path, item, before, placement, booted)
         except (OSError, PathEscapeError) as error:
             placement.failed[root.shown(path)] = f"cannot be written: {error_reason(error)}"
-            # What stood there before is still there and still ours to remove.
+            # The previous file still exists, so keep tracking it for removal.
             if path in before.files:
                 placement.files[path] = before.files[path]
 
@@ -304,7 +308,7 @@ def _place_file(
 
 
 def _is_drift(root: RootDir, path: str, item: RuntimeFile, before: AppliedAssignment, booted: bool) -> bool:
-    """Whether a file that is not as it should be was so once it was written."""
+    """Return whether a mismatching file was written correctly and changed afterwards."""
     known = before.files.get(path) == item.mark and before.result != APPLYING
     return known and root.shown(path) not in before.failed and not (path.startswith(f"{SECRETS}/") and booted)
 
@@ -326,12 +330,12 @@ def _file_fits(root: RootDir, path: str, item: RuntimeFile, keeps_owner: bool) -
 
 
 def _unset_before(root: RootDir, before: AppliedAssignment, path: str) -> bool:
-    """Whether its owner could not be set before, by who runs now."""
+    """Return whether the current user previously failed to set the owner of `path`."""
     return root.shown(path) in before.unset
 
 
 def prune(root: RootDir, gone: Mapping[str, str], placement: Placement) -> None:
-    """Remove files that were written and are no longer wanted, and folders they leave empty (G12)."""
+    """Remove obsolete generated files and any folders that become empty (G12)."""
     for path, mark in sorted(gone.items()):
         shown = root.shown(path)
         try:
@@ -352,7 +356,7 @@ def _prune_folders(root: RootDir, path: str) -> None:
 
 
 def error_reason(error: OSError | PathEscapeError | ContainerError) -> str:
-    """What went wrong, without the path, which is named beside it."""
+    """Return the error's message without its path, which callers print separately."""
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return str(error)

@@ -1,6 +1,6 @@
-"""Removes orphaned directories that an operator named in purges.yaml, each once, and nothing else (D5, E5).
+"""Delete the orphaned directories listed in purges.yaml, each only once (D5, E5).
 
-What a provider made in its backend is purged there, by its adapter.
+Resources in a provider's backend are purged by its adapter instead.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _ESCAPED = re.compile(rb"\\([0-3][0-7]{2})")
 
 
 class PurgeResult(Struct):
-    """`ids` of orphans that are gone and still stand in purges.yaml; what was `done`, and what `failed`."""
+    """The `ids` of purged orphans still listed in purges.yaml, with success and failure messages."""
 
     ids: list[str] = field(default_factory=list)
     done: list[str] = field(default_factory=list)
@@ -54,11 +54,11 @@ def purge(
     awaited: Callable[[str], bool] = lambda _: False,
     containers: Callable[[], Iterable[RunningContainer]] = tuple,
 ) -> PurgeResult:
-    """Remove each directory that is to be purged, but for those that were `before`, whatever lies there now.
+    """Delete each directory marked for purging, skipping ids in `already_purged` even if the path exists.
 
-    One that anything uses, any of the `containers` too, or is mounted in stays, and is named; so does one
-    whose assignment is `awaited` at another place, and one whose content may be somebody else's. A killed
-    purge goes on with the next pull.
+    A directory is kept and reported if it is in use (also by `containers`), contains a mount point, may hold
+    unrelated data, or belongs to an assignment still `awaited` at a new location. The next pull resumes an
+    interrupted purge.
     """
     purged = PurgeResult()
     for id_, orphan in sorted(declaration.purging.items()):
@@ -91,21 +91,24 @@ def purge(
 
 
 def _is_its_own(root: RootDir, orphan: Orphan, declaration: Declaration) -> bool:
-    """Whether the content is known to be the orphan's: a mistyped place becomes an orphan too, though nothing
-    ever ran there. An orphan without an identity is older than markers, and what never worked has none."""
+    """Return whether the directory's content is known to belong to the orphan.
+
+    A mistyped path also becomes an orphan, although nothing ran there. An orphan without an identity predates
+    markers, and a service that was never healthy has no marker.
+    """
     if not orphan.as_:
         return True
     marker = marker_in(root, orphan.where)
     if marker is not None:
         return (marker.mesh, marker.as_) == (declaration.mesh, orphan.as_)
     folder = folder_of(orphan.as_, orphan.requirement)
-    # What is expected of a directory that is declared speaks of its place of today.
+    # A declared directory's expectation describes its current location, not the orphan.
     declared = any(each.folder == folder for each in expectations(declaration).values())
     return not declared and isinstance(expected_in(root, folder), FreshStart)
 
 
 def _remove(root: RootDir, where: str) -> bool:
-    """The marker goes last, so that a purge that was killed still finds it."""
+    """Delete a directory and return whether it existed. The marker goes last, so a purge can resume."""
     for path in (f"{where}/{name}" for name in root.entries(where) if name != MARKER):
         found = root.stat(path)
         (root.remove_tree if found and stat.S_ISDIR(found.st_mode) else root.remove)(path)
@@ -113,7 +116,7 @@ def _remove(root: RootDir, where: str) -> bool:
 
 
 def _used(declaration: Declaration, applied: AppliedState) -> Iterator[tuple[str, str]]:
-    """Every path that something needs, with what that is."""
+    """Yield (path, user) for each path that gitmesh or an assignment needs."""
     yield from ((path, "gitmesh") for path in _OWN)
     for id_, spec in declaration.assignments.items():
         yield from ((each.location, id_) for each in spec.directories.values())
@@ -124,6 +127,7 @@ def _used(declaration: Declaration, applied: AppliedState) -> Iterator[tuple[str
 
 
 def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
+    """Raise OSError if the directory is in use, contains a mount point or is on an unmounted disk."""
     for path, by in used.items():
         if path.startswith("/") and (_is_within(root, path, where) or _is_within(root, where, path)):
             raise OSError(f"{by} uses {root.shown(path)}; revert the purge commit")
@@ -131,10 +135,10 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
     mounted = next((each for each in _mounts() if is_at_or_below(each, whole)), None)
     if mounted is not None:
         raise OSError(f"a file system is mounted at {mounted}; unmount it first")
-    # An empty mount point looks like a directory that was removed by hand, and nobody would look again.
+    # An unmounted disk would look like a manually deleted directory, and the purge would never be retried.
     for point in _fstab_mount_points(root):
         if not point or not where.startswith(f"{point}/"):
-            continue  # and is not looked at: a network disk that is down may never answer
+            continue  # do not probe it: an offline network disk may hang
         if os.path.realpath(root.shown(point)) not in _mounts() and not holds_anything(root, where):
             raise OSError(
                 f"its disk is not mounted at {point}; mount the disk, or remove it from /etc/fstab if it no "
@@ -145,13 +149,17 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
 def _leave_to_containers(
     root: RootDir, orphan: Orphan, declaration: Declaration, containers: Iterable[RunningContainer]
 ) -> None:
-    """What was adopted may have gone back to compose. A folder above it is mounted to watch or back it up."""
+    """Raise OSError and give up ownership if a foreign container mounts the orphan.
+
+    An adopted service may have returned to Compose. Mounts of parent folders are ignored, because they serve
+    monitoring or backups.
+    """
     for each in (each for each in containers if not each.is_of_gitmesh):
-        # A mount may name it by a link.
+        # The mount source may be a symlink.
         if any(
             _is_within(root, os.path.realpath(mount.source), orphan.where) for mount in each.mounts.values()
         ):
-            # It is that one's now. With its marker it would be purged at the next `compose down`.
+            # If the marker remained, the data would be purged after the next `compose down`.
             if _is_its_own(root, orphan, declaration):
                 forget(root, orphan.where, declaration)
                 root.remove(f"{orphan.where}/{MARKER}")
@@ -162,20 +170,20 @@ def _leave_to_containers(
 
 
 def _is_within(root: RootDir, inner: str, outer: str) -> bool:
-    """By the folders themselves: below a bind mount each has two paths."""
+    """Return whether `inner` is at or below `outer`, even if a bind mount gives them different paths."""
     return any(
         is_same_folder(root, str(Path(outer)), str(each)) for each in (Path(inner), *Path(inner).parents)
     )
 
 
 def _mounts() -> list[str]:
-    """Where file systems are mounted (proc(5)). Raises OSError."""
+    """Return the current mount points (proc(5)). Raises OSError."""
     lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
     return [_unescaped(line.split()[4]) for line in lines]
 
 
 def _fstab_mount_points(root: RootDir) -> list[str]:
-    """Where file systems are meant to be mounted (fstab(5)); none where that can't be read."""
+    """Return the mount points in fstab(5), or an empty list if the file is unreadable."""
     try:
         lines = [line.split() for line in root.read("etc/fstab").splitlines()]
     except (OSError, PathEscapeError):

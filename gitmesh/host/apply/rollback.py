@@ -1,7 +1,7 @@
-"""Applies what is declared, looks whether it works, and puts back what does not (E4, G6).
+"""Apply the declaration, check health, and roll back assignments that fail (E4, G6).
 
-Each assignment runs as its newest declaration says; or as an earlier one does, where the newest is known not
-to work, waits for a value, or is held back by a rollout; or what is there is left alone.
+An assignment normally runs its newest declaration. If that is known to fail, awaits a value or is held by a
+rollout, the assignment runs an earlier declaration or is left unchanged.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime
 from gitmesh.host.runtimes.podman_state import AT_ONCE
 
 EarlierLookup = Callable[[str, str], FilledAssignment | None]
-"""An assignment as an accepted bundle declares it, by the bundle's name and its id, filled with what counts
-now: no old value of a secret comes back with it (G6). None where it can't be had."""
+"""A lookup from (bundle name, assignment id) to the assignment, or None if unavailable. It fills in current
+values, so no old secret returns (G6)."""
 
 REMEMBERED = 8
-"""So many declarations of an assignment that did not work are remembered."""
+"""The number of failed declarations remembered per assignment."""
 
 
 class FailingAssignment(Struct, frozen=True):
-    """An assignment that does not work as it was declared at `deploy`, and since when. `put_back`: what
-    worked before runs in its place; else `stays` says why not."""
+    """An assignment whose declaration from `deploy` failed. `no_rollback_reason` is set if it could not be
+    rolled back."""
 
     assignment: str
     deploy: int
@@ -56,8 +56,11 @@ class FailingAssignment(Struct, frozen=True):
 
 
 class ApplySummary(PartialStruct, frozen=True):
-    """What was done, and how it stands: what is `starting` since when, and what a rollout holds back.
-    `running` are the assignments that have something there; `works` tells since when one works."""
+    """The apply results and the health of the node's assignments.
+
+    `starting` and `works` map ids to the time when that state began. `held` lists assignments held by a
+    rollout, and `running` lists those present on the node.
+    """
 
     NOT_SHOWN = ("job_lines",)
 
@@ -68,15 +71,15 @@ class ApplySummary(PartialStruct, frozen=True):
     running: frozenset[str] = frozenset()
     works: Mapping[str, int] = field(default_factory=dict)
     failed_jobs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """by assignment and job why, of those that failed when they ran last"""
+    """The error of each job whose last run failed, by assignment and job."""
     job_lines: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
-    """by assignment and job what each of those wrote last"""
+    """The last output lines of each failed job, by (assignment, job)."""
     unwell: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
-    """by assignment, the containers that did not work when this pull looked"""
+    """The containers that were not healthy during this pull, by assignment."""
     paused: Mapping[str, str] = field(default_factory=dict)
-    """by assignment why it is left as it is, by a person's word on this machine"""
+    """The reason for each assignment that an operator paused or stopped on this node."""
     replaced: frozenset[str] = frozenset()
-    """the assignments that a change has begun anew in the place of what worked, and that do not work yet"""
+    """Assignments whose working version was replaced by a version that is not healthy yet."""
     remarks: tuple[str, ...] = ()
     obstacles: tuple[Condition, ...] = ()
 
@@ -93,12 +96,11 @@ def apply_or_roll_back(
     paused: Mapping[str, str] | None = None,
     clock: Callable[[], int] | None = None,
 ) -> ApplySummary:
-    """Apply `newest`, which the bundle of that name declares, look at what runs, and put back at once what
-    has failed. The newest of the assignments that are `on_hold` is not begun; those that are `paused`, each
-    with why, are left as they are. Raises as `apply` does.
+    """Apply `newest` from the named `bundle`, check health, and immediately roll back failures.
 
-    `now` is when the pull began, and `clock` tells the time of each look: images may come for an hour before
-    anything starts.
+    Assignments `on_hold` keep their previous version, and `paused` ones (id to reason) are left unchanged.
+    `now` is the start of the pull; health checks use `clock`, because fetching images can take an hour.
+    Raises the same errors as `apply`.
     """
     state = StateStore(root)
     tried = {id_: _until(now, each) for id_, each in state.tried().items()}
@@ -122,14 +124,14 @@ def apply_or_roll_back(
         state.save_tried(tried)
         for id_ in looks.keys() & chosen.filled.assignments.keys() & tried.keys():
             if tried[id_].stands.state is AssignmentHealth.WORKS and not _is_hindered(looks[id_]):
-                with suppress(OSError):  # its disk is full or broken, which the next pull finds again
+                with suppress(OSError):  # the next pull detects a full or broken disk again
                     directories_of(root, runtime, chosen.runs[id_], now).mark_working()
                 with suppress(OSError, ContainerError):
                     runtime.catch_up(chosen.runs[id_])
         failed = {
             id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }
-    with suppress(OSError):  # its disk is full or broken, which the next pull finds again
+    with suppress(OSError):  # the next pull detects a full or broken disk again
         allow_commands(root, (why_ for each in outcomes.values() for why_ in each.failed.values()))
     for id_ in chosen.runs.keys() & chosen.filled.alone & chosen.stays.keys():
         with suppress(ContainerError):
@@ -160,11 +162,13 @@ def apply_or_roll_back(
 def _overruled(
     runtime: Runtime, newest: FilledDeclaration, applied: Mapping[str, AppliedAssignment]
 ) -> dict[str, str]:
-    """By assignment what a person did to keep it from running. One whose data moves was stopped for that, and
-    starts once the data is there."""
+    """Return a reason for each assignment that an operator stopped outside gitmesh.
+
+    An assignment that was stopped for a data move is resumed instead, and starts when its data arrives.
+    """
     found = {}
     for id_ in sorted(applied.keys() & newest.declared - newest.resting.keys()):
-        with suppress(ContainerError, OSError):  # which applying it tells
+        with suppress(ContainerError, OSError):  # applying the assignment reports this error
             if _moves(newest.assignments.get(id_), applied[id_]):
                 runtime.resume(id_)
             elif why_ := runtime.overruled(id_):
@@ -194,14 +198,13 @@ def _has_failed(history: RunHistory | None) -> bool:
 
 
 def _until(now: int, history: RunHistory) -> RunHistory:
-    """What was seen by a clock that ran ahead, as if it were seen now: it has its time from here on."""
+    """Return the history with a future start time reset to `now`, after a clock correction."""
     watch = history.stands
     return history if watch.since <= now else replace(history, stands=replace(watch, since=now))
 
 
 def _after_boot(history: RunHistory, now: int) -> RunHistory:
-    """What was left alone, or was still starting, is begun anew by a boot, and has its time again from the
-    next look at it."""
+    """Return the history with a new health timeout for a failed or starting version, as after a boot."""
     if history.stands.state is AssignmentHealth.WORKS:
         return history
     bad = {each: why_ for each, why_ in history.bad.items() if each != history.stands.digest}
@@ -209,17 +212,20 @@ def _after_boot(history: RunHistory, now: int) -> RunHistory:
 
 
 def forget_failures(state: StateStore, now: int) -> None:
-    """Let everything be tried again that did not work."""
+    """Clear recorded failures, so that failed declarations are tried again."""
     tried = {id_: replace(_after_boot(each, now), bad={}) for id_, each in state.tried().items()}
     state.save_tried(tried)
 
 
-# --- which declaration of each ---------------------------------------------------------------------------
+# --- Choosing versions ---
 
 
 class _Candidate(Struct):
-    """`filled` is what to apply, `bundles` where it comes from an earlier bundle; `runs` is what there will
-    be to look at, `held` what a rollout holds back, `stays` why something that failed is not put back."""
+    """The version chosen for each assignment.
+
+    `filled` is the declaration to apply, and `bundles` names the source of each earlier version. `runs` holds
+    the versions to check for health, and `held` the ids held by a rollout.
+    """
 
     filled: FilledDeclaration
     held: list[str] = field(default_factory=list)
@@ -236,6 +242,7 @@ def _choose(
     on_hold: Collection[str],
     bundle: str,
 ) -> _Candidate:
+    """Choose whether each assignment runs its newest version, runs an earlier one or is left unchanged."""
     chosen = _Candidate(newest)
     assignments, alone = dict(newest.assignments), set(newest.alone)
     resting = {id_: why_ for id_, why_ in newest.resting.items() if id_ not in on_hold}
@@ -266,7 +273,7 @@ def _choose(
 def _instead(
     new: FilledAssignment | None, was: AppliedAssignment, known: RunHistory | None, on_hold: bool
 ) -> str | None:
-    """The bundle whose declaration runs in the place of the newest; None where that one does."""
+    """Return the name of the bundle to run instead of the newest, or None to run the newest."""
     if new is None:
         return was.bundle
     if known is not None and new.digest in known.bad:
@@ -277,7 +284,7 @@ def _instead(
 def _why_it_stays(
     back: FilledAssignment | None, new: FilledAssignment, known: RunHistory, bundle: str
 ) -> str:
-    """Why what failed is not put back to what worked last; empty where it is."""
+    """Return why `new` cannot be rolled back to `previous`, or an empty string if it can."""
     if known.worked in ("", bundle) or (back is not None and back.digest == new.digest):
         return "there is no earlier working version"
     if back is None:
@@ -287,7 +294,7 @@ def _why_it_stays(
     return rollback_obstacle(back.spec, new.spec) or ""
 
 
-# --- whether it works ------------------------------------------------------------------------------------
+# --- Checking health ---
 
 
 def _looked(
@@ -297,7 +304,7 @@ def _looked(
     now: int,
     bundle: str,
 ) -> dict[str, RunHistory]:
-    """What is known after one look at everything that runs; of what left nothing is."""
+    """Return the run histories updated with new health samples, dropping removed assignments."""
     found = {id_: each for id_, each in tried.items() if id_ in chosen.filled.declared}
     for id_, seen in looks.items():
         if _is_hindered(seen):
@@ -318,22 +325,21 @@ def _looked(
 
 
 def _is_hindered(looks: Collection[HealthSample]) -> bool:
-    """Whether it has not begun for something that tells nothing of its declaration, so that its time does not
-    run and nothing is put back."""
+    """Return whether a container awaits a job or address, which suspends its timeout and rollback."""
     return any(each.health.reason in (Reason.AWAITS_JOB, Reason.ADDRESS_MISSING) for each in looks)
 
 
 def _lasts(watch: HealthWatch, looks: Collection[HealthSample], now: int) -> bool:
-    """Whether it has worked for its time, and so is what to go back to: some software works, then ends."""
+    """Return whether the version stayed healthy long enough to be a rollback target; some crash late."""
     return all(each.health.state is HealthState.NONE or now - watch.since >= each.within for each in looks)
 
 
 def _look(
     runtime: Runtime, runs: Mapping[str, FilledAssignment], outcomes: Mapping[str, ApplyResult]
 ) -> dict[str, list[HealthSample]]:
-    """One look at each container, several at once: one that hangs holds up no other.
+    """Return health samples by assignment, taken in parallel so that a hung container blocks no other.
 
-    An assignment that lacks a file or an image is not looked at: it did not begin, and is tried again.
+    An assignment that lacks a file or image is skipped: it never started and will be retried.
     """
     asked = []
     looks: dict[str, list[HealthSample]] = {}
@@ -344,7 +350,7 @@ def _look(
             looks[id_] = []
             asked += [(filled, name, unstarted.get(name)) for name in filled.containers]
     with ThreadPoolExecutor(AT_ONCE) as several:
-        # The first is looked at alone: what the engine then shows of all serves the others.
+        # The first check runs alone, so that the others can reuse its container listing.
         first = [_health(runtime, *each) for each in asked[:1]]
         seen = [*first, *several.map(lambda each: _health(runtime, *each), asked[1:])]
         for (filled, name, _), health in zip(asked, seen, strict=True):
@@ -373,7 +379,7 @@ def _failed_jobs(runtime: Runtime, filled: FilledAssignment) -> Mapping[str, str
         return dict.fromkeys(filled.jobs, str(failed))
 
 
-# --- what there is to tell -------------------------------------------------------------------------------
+# --- Summarising ---
 
 
 def _manual_rollbacks(
@@ -425,7 +431,7 @@ def _summary(
             starting[id_] = watch.since
         elif watch.state is AssignmentHealth.WORKS and new is not None and new.digest == watch.digest:
             done = outcomes.get(id_)
-            if done is None or done.result != FAILED:  # what lacks something only worked before
+            if done is None or done.result != FAILED:  # after a failed apply, the health is outdated
                 works[id_] = watch.since
     there = {id_ for id_, each in outcomes.items() if each.result != LEFT} | chosen.filled.alone
     there -= chosen.filled.resting.keys()

@@ -1,6 +1,6 @@
-"""Starts the assignments of a node in rounds, so that jobs at `init` run side by side and hold up no others.
+"""Start assignments in rounds, so that `init` jobs run in parallel and block no other service.
 
-A migration may take an hour: what still waits for one when the pull's patience ends is the next pull's.
+A migration can take an hour. Containers still waiting after `JOB_WAIT_SECONDS` are left to the next pull.
 """
 
 from __future__ import annotations
@@ -10,23 +10,23 @@ from collections.abc import Collection, Sequence
 from typing import Protocol
 
 PATIENCE = 30
-"""Seconds that a pull waits for all its jobs together, with nothing else to start: most are done within that,
-and their containers start in the same pull."""
+"""The total idle time that a pull spends on jobs. Most finish in time for their containers to start in the
+same pull."""
 
 
 class Startable(Protocol):
-    """An assignment: the ids of the providers that it `needs`, and the containers still `to_start`."""
+    """An assignment with its provider ids (`needs`) and remaining containers (`to_start`)."""
 
     id: str
     needs: Collection[str]
     to_start: list[str]
 
     def start(self, *, patient: bool) -> None:
-        """Start them in their order; where `patient`, only up to one whose job is under way."""
+        """Start the containers in order. If `patient`, return at the first whose job is still running."""
 
 
 def start_in_rounds(assignments: Sequence[Startable]) -> None:
-    """Start them all, in their order but for those that wait for a job, or for a provider that does."""
+    """Start assignments in order, deferring those that wait for their own or a provider's job."""
     waiting, left = list(assignments), float(PATIENCE)
     while waiting and left > 0:
         began, before = time.monotonic(), sum(len(each.to_start) for each in waiting)
