@@ -1,6 +1,6 @@
-"""`gitmesh doctor`: everything that a pull needs, looked at one by one on a machine that may be half broken.
+"""Run the checks of `gitmesh doctor` on a node that may be partly broken.
 
-A check that can't be made is a finding like any other, and keeps none of the others from being made.
+A check that raises an error becomes a finding and does not stop the other checks.
 """
 
 from __future__ import annotations
@@ -25,11 +25,10 @@ from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError
 
 PATIENCE = 20
-"""Seconds that one question to another program may take."""
 
 
 class Verdict(StrEnum):
-    """How it stands. What is doubtful keeps no pull from working."""
+    """The severity of a finding. `DOUBTFUL` does not prevent pulls."""
 
     OK = "ok"
     DOUBTFUL = "doubtful"
@@ -37,7 +36,7 @@ class Verdict(StrEnum):
 
 
 class Finding(Struct, frozen=True):
-    """What was looked at, how it stands, and the command that mends it or shows more."""
+    """The result of a check, with a command that fixes the problem or shows details."""
 
     subject: str
     verdict: Verdict
@@ -46,22 +45,22 @@ class Finding(Struct, frozen=True):
 
 
 def ok(subject: str, message: str) -> Finding:
-    """All is well."""
+    """Return a finding for a check that passed."""
     return Finding(subject, Verdict.OK, message)
 
 
 def doubtful(subject: str, message: str, command: str = "") -> Finding:
-    """Pulls work, and something else may not."""
+    """Return a warning about a problem that does not prevent pulls."""
     return Finding(subject, Verdict.DOUBTFUL, message, command)
 
 
 def wrong(subject: str, message: str, command: str = "") -> Finding:
-    """This has to be mended."""
+    """Return a finding for a problem that must be fixed."""
     return Finding(subject, Verdict.WRONG, message, command)
 
 
 class ProgramOutput(Struct, frozen=True):
-    """What another program said; `code` is None where it is not there or did not answer in time."""
+    """A program's output. `code` is None if the program is missing or timed out."""
 
     code: int | None
     out: str
@@ -69,18 +68,18 @@ class ProgramOutput(Struct, frozen=True):
 
 
 class DoctorContext(Struct, frozen=True):
-    """The node whose files are below `root`, at the time `now` in seconds."""
+    """The root directory of the node to check, and the current time in seconds."""
 
     root: Path
     now: int
 
     def accepted(self) -> Mapping[str, bytes]:
-        """The documents it goes by; none before its first pull. Raises `DamagedStateError`, OSError."""
+        """Return the accepted documents, if any. Raises `DamagedStateError` and OSError."""
         with RootDir(self.root) as files:
             return StateStore(files).accepted() or {}
 
     def declaration(self) -> Declaration | None:
-        """What it is to be; None where that is not known, which another check says."""
+        """Return the accepted declaration, or None if unavailable (another check reports that)."""
         try:
             blob = self.accepted().get("declaration.json")
             return None if blob is None else read_declaration(blob)
@@ -92,8 +91,7 @@ Check = Callable[[DoctorContext], Iterable[Finding]]
 
 
 def examine(context: DoctorContext, checks: Mapping[str, Check]) -> Iterator[Finding]:
-    """What each check finds, in order; `checks` are named for what they look at. What keeps several of them
-    from being made is said once."""
+    """Run `checks`, which are keyed by subject, and yield their findings without repeating a message."""
     printed = set()
     for subject, check in checks.items():
         for finding in _made(subject, check, context):
@@ -103,6 +101,7 @@ def examine(context: DoctorContext, checks: Mapping[str, Check]) -> Iterator[Fin
 
 
 def _made(subject: str, check: Check, context: DoctorContext) -> Iterator[Finding]:
+    """Yield the check's findings, converting any exception to a finding."""
     try:
         yield from check(context)
     except NotEnrolledError as why:
@@ -119,12 +118,12 @@ def _made(subject: str, check: Check, context: DoctorContext) -> Iterator[Findin
         yield doubtful(subject, f"{why.filename}: only the root user has access", "sudo gitmesh doctor")
     except OSError as why:
         yield wrong(subject, f"{why.filename or 'the machine'}: {why.strerror or why}")
-    except Exception as why:  # whatever is broken here, the rest is still to be looked at
+    except Exception as why:  # the remaining checks must still run
         yield wrong(subject, f"could not be checked: {type(why).__name__}: {why}")
 
 
 def run_query(*arguments: str) -> ProgramOutput:
-    """Run a program that only answers."""
+    """Run a read-only command with a timeout and capture its output."""
     try:
         done = subprocess.run(
             arguments,
@@ -142,13 +141,13 @@ def run_query(*arguments: str) -> ProgramOutput:
 
 
 def as_text(finding: Finding) -> list[str]:
-    """A finding in a line, and its command in another."""
+    """Format a finding as one line, plus a second line for its command."""
     line = f"{finding.verdict:<8}  {finding.subject}: {finding.message}"
     return [line, f"{'':<8}    try: {finding.command}"] if finding.command else [line]
 
 
 def as_json(findings: Iterable[Finding]) -> str:
-    """The same for programs: version 1 of schemas/doctor.json."""
+    """Format findings as version 1 of schemas/doctor.json."""
     entries = [
         {
             "subject": each.subject,

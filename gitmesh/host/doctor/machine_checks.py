@@ -1,4 +1,4 @@
-"""What `gitmesh doctor` asks of the machine itself: its systemd, podman, kernel and addresses."""
+"""Doctor checks for the machine's systemd, podman, kernel and network."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ GENERATORS = tuple(
     Path(folder) / "systemd/system-generators/podman-system-generator"
     for folder in ("/usr/lib", "/lib", "/usr/local/lib", "/etc")
 )
-"""Quadlet, where podman has it: from 4.4 on."""
+"""Possible paths of the Quadlet generator, which podman includes since 4.4."""
 CGROUP = Path("/sys/fs/cgroup")
 _WANTED = ("cpu", "memory", "pids")
 SELINUX = Path("/sys/fs/selinux/enforce")
 _OLDEST = (4, 3)
-"""The podman of Debian 12."""
+"""The podman version in Debian 12."""
 _RELOAD = "podman network reload --all"
 _NAME_SERVER = "sudo apt-get install netavark aardvark-dns  # then restart the containers"
 _MOST_NAMES = 5
-"""So many names of nodes are looked up: a resolver that does not answer takes its time for each."""
+"""A limit on node name lookups, because an unresponsive resolver delays each lookup."""
 _ANEW = "sudo gitmesh enrol --timer"
 
 
 def check_time(_: DoctorContext) -> Iterator[Finding]:
-    """Whether somebody keeps the clock right."""
+    """Check that the clock is synchronised over the network."""
     reply = run_query("timedatectl", "show", "--property=NTPSynchronized", "--value")
     if reply.code != 0:
         yield doubtful("time", "systemd does not report whether the clock is synchronised", "timedatectl")
@@ -46,7 +46,7 @@ def check_time(_: DoctorContext) -> Iterator[Finding]:
 
 
 def check_timer(context: DoctorContext) -> Iterator[Finding]:
-    """Whether pulls run by themselves, and how the last one ended."""
+    """Check that the pull timer is enabled and that the last pull succeeded."""
     timer = _shown(TIMER, "LoadState", "ActiveState", "UnitFileState", "LastTriggerUSec")
     if timer is None:
         yield wrong(
@@ -66,7 +66,7 @@ def check_timer(context: DoctorContext) -> Iterator[Finding]:
 
 
 def _own_units(context: DoctorContext) -> Iterator[Finding]:
-    """Whether the timer starts the gitmesh that is asked, with the units that this one writes."""
+    """Check that the installed units start this gitmesh installation and match its templates."""
     texts = {name: _text(context.root / UNITS / name) for name in (SERVICE, TIMER)}
     ours = unit_texts()
     if program_in(texts[SERVICE]) != program_in(ours[SERVICE]):
@@ -82,7 +82,7 @@ def _last_pull() -> Iterator[Finding]:
     last = _shown(SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp")
     if last is None or not last["ExecMainExitTimestamp"]:
         return
-    log = "journalctl -t gitmesh -n 20"  # the unit's has mostly systemd's own words
+    log = "journalctl -t gitmesh -n 20"  # the unit's log is mostly systemd's messages
     when, status = last["ExecMainExitTimestamp"], last["ExecMainStatus"]
     if last["Result"] != "success":
         why = run_query(
@@ -97,7 +97,7 @@ def _last_pull() -> Iterator[Finding]:
 
 
 def _shown(unit: str, *properties: str) -> Mapping[str, str] | None:
-    """What systemd says of a unit; None where it says nothing."""
+    """Return a unit's systemd properties, or None if systemctl fails."""
     reply = run_query("systemctl", "show", unit, f"--property={','.join(properties)}")
     if reply.code != 0:
         return None
@@ -111,22 +111,22 @@ def _text(path: Path) -> str:
 
 
 def check_units(context: DoctorContext) -> Iterator[Finding]:
-    """Units of the mesh that failed."""
+    """Report the mesh's failed systemd units."""
     reply = run_query("systemctl", "list-units", "--state=failed", "--plain", "--no-legend", "--full")
     if reply.code != 0:
-        return  # which the timer's check has said
+        return  # `check_timer` reports this
     declaration = context.declaration()
     ours = ("gitmesh", *([] if declaration is None else [f"{declaration.name}."]))
     failed = [line.split()[0] for line in reply.out.splitlines() if line.startswith(ours)]
     for unit in failed:
-        if unit != SERVICE:  # which has its own line
+        if unit != SERVICE:  # reported as "last pull"
             yield wrong("units", f"{unit} failed", f"journalctl -u {unit} -n 20")
     if not failed:
         yield ok("units", "no unit of the mesh has failed")
 
 
 def check_podman(context: DoctorContext) -> Iterator[Finding]:
-    """What containers are run with."""
+    """Check that podman is installed if needed, and that its version is supported."""
     declaration = context.declaration()
     wanted = declaration is not None and any(each.containers for each in declaration.assignments.values())
     if shutil.which("podman") is None:
@@ -149,7 +149,7 @@ def check_podman(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_firewall(context: DoctorContext) -> Iterator[Finding]:
-    """Whether it keeps other machines from podman's ports, or containers from other machines."""
+    """Check whether the firewall blocks traffic between containers and other machines."""
     declaration = context.declaration()
     specs = () if declaration is None else declaration.assignments.values()
     ports = [port for each in specs for one in each.containers.values() for port in one.publish]
@@ -167,7 +167,7 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
             )
             yield doubtful("firewall", message, each.command)
         elif each.by:
-            # The mesh's own ports may well be reached by another interface.
+            # Mesh ports may still be reachable through another interface.
             how = wrong if any(port.reach == "public" for port in ports) else doubtful
             yield how(
                 "firewall",
@@ -182,7 +182,7 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_name_server(context: DoctorContext) -> Iterator[Finding]:
-    """Whether containers find each other, and the rest of the world."""
+    """Check that containers can resolve each other's names and external names."""
     declaration = context.declaration()
     if declaration is None or shutil.which("podman") is None:
         return
@@ -207,7 +207,7 @@ def check_name_server(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_boot(_: DoctorContext) -> Iterator[Finding]:
-    """Whether a boot can bring the secrets back without gitmesh (`runtimes.boot_secrets`)."""
+    """Check for openssl, which restores secrets at boot without gitmesh (`runtimes.boot_secrets`)."""
     if shutil.which("openssl") is None:
         message = (
             "openssl is not installed, so there is no fallback copy of the secrets if gitmesh fails at boot"
@@ -216,14 +216,14 @@ def check_boot(_: DoctorContext) -> Iterator[Finding]:
 
 
 def check_selinux(_: DoctorContext) -> Iterator[Finding]:
-    """Debian has none. It would need a label on all that is mounted, which nothing sets."""
+    """Report enforcing SELinux, because gitmesh targets Debian and does not label mounts."""
     if _text(SELINUX).strip() == "1":
         message = "enforcing mode denies containers access to their files; gitmesh is designed for Debian"
         yield wrong("SELinux", message, "sudo setenforce permissive")
 
 
 def check_limits(_: DoctorContext) -> Iterator[Finding]:
-    """Whether the kernel can hold containers to their limits."""
+    """Check that the kernel has the cgroup controllers for container limits."""
     unified = CGROUP / "cgroup.controllers"
     there = (
         unified.read_text().split()
@@ -243,7 +243,7 @@ def check_limits(_: DoctorContext) -> Iterator[Finding]:
 
 
 def check_names(context: DoctorContext) -> Iterator[Finding]:
-    """Whether the node has its address, and whether the mesh's names mean other machines here."""
+    """Check that the node has its declared address and that mesh host names do not resolve elsewhere."""
     declaration = context.declaration()
     if declaration is None:
         return
@@ -269,7 +269,7 @@ def check_names(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_wireguard(context: DoctorContext) -> Iterator[Finding]:
-    """Whether the mesh's own network is up here, and every peer is heard on it."""
+    """Check that the WireGuard interface is up and that every peer responds."""
     declaration = context.declaration()
     if declaration is None or (spec := declaration.wireguard) is None:
         return
@@ -285,7 +285,7 @@ def check_wireguard(context: DoctorContext) -> Iterator[Finding]:
 
 
 def _some_names(declaration: Declaration) -> dict[str, str]:
-    """The nodes whose providers it needs first: a resolver that does not answer takes its time for each."""
+    """Return a few mesh host names with their addresses, preferring the nodes of required providers."""
     needed = {need.rpartition("@")[2] for each in declaration.assignments.values() for need in each.needs}
     first = sorted(declaration.hosts, key=lambda name: (name.partition(".")[0] not in needed, name))
     return {name: declaration.hosts[name] for name in first[:_MOST_NAMES]}

@@ -1,4 +1,4 @@
-"""What `gitmesh doctor` asks of a node's own files and remotes."""
+"""Doctor checks for the node's gitmesh files and git remotes."""
 
 from __future__ import annotations
 
@@ -34,24 +34,24 @@ from gitmesh.vault.store import Store
 
 _DAY = 86400
 _LITTLE, _LEAST = 1 << 30, 100 << 20
-"""Bytes left on a disk: doubtful below the first, wrong below the second."""
+"""The free disk space below which doctor reports a warning and an error, respectively."""
 
 
 def check_enrolled(context: DoctorContext) -> Iterator[Finding]:
-    """Which node this is."""
+    """Check that the node is enrolled, and report its name and origin."""
     installation = read_installation(context.root)
     yield ok("enrolled", f"this is node {installation.node} of {without_credentials(installation.origin)}")
 
 
 def check_own_files(context: DoctorContext) -> Iterator[Finding]:
-    """What its administrator wrote for it."""
+    """Check that the node's policy and settings files are valid."""
     read_policy(context.root)
     read_settings(context.root)
     yield ok("settings", "the policy and settings files, if any, are valid")
 
 
 def check_keys(context: DoctorContext) -> Iterator[Finding]:
-    """Keys that are there, whole, and nobody else's to read."""
+    """Check that the node's keys exist, are valid and are readable only by their owner."""
     installation = read_installation(context.root)
     installation.sign()
     installation.seal()
@@ -73,7 +73,7 @@ def check_keys(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_clock(context: DoctorContext) -> Iterator[Finding]:
-    """A clock that is behind what was signed last; one that is ahead lets documents expire early."""
+    """Check that the clock is not behind the last deploy. A fast clock shows up as early expiry."""
     accepted = context.accepted()
     if "deploy.json" not in accepted:
         yield ok("clock", "there is no accepted deploy to compare the clock with yet")
@@ -86,7 +86,7 @@ def check_clock(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_disk(context: DoctorContext) -> Iterator[Finding]:
-    """Room where the node keeps its state and its modules' data."""
+    """Check free space on the disks that hold the node's state and service data."""
     declaration = context.declaration()
     folders = ["var/lib/gitmesh", *([] if declaration is None else [declaration.root.lstrip("/")])]
     seen = set()
@@ -116,7 +116,7 @@ def _room(path: str, free: int, files: int, most: int) -> Finding:
 
 
 def check_secrets(context: DoctorContext) -> Iterator[Finding]:
-    """Secrets belong in memory."""
+    """Check that the secrets directory is on a memory file system."""
     path = context.root / SECRETS
     if is_in_memory(path):
         yield ok("secrets", f"{path} is kept in memory")
@@ -127,7 +127,7 @@ def check_secrets(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_remotes(context: DoctorContext) -> Iterator[Finding]:
-    """Git, as a pull reaches it."""
+    """Check that origin and the mailbox are reachable with the credentials that a pull uses."""
     if shutil.which("git") is None:
         yield wrong("git", "git is not installed", "apt-get install git")
         return
@@ -148,10 +148,10 @@ def check_remotes(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_name(context: DoctorContext) -> Iterator[Finding]:
-    """Whether the mesh still has this machine, and calls it so."""
+    """Check that the mesh still lists this machine's keys under its enrolled name."""
     installation = read_installation(context.root)
     if not context.accepted():
-        return  # it may wait for its approval, which another check says
+        return  # approval may be pending; `check_accepted` reports this
     with tempfile.TemporaryDirectory(prefix="gitmesh-doctor-") as folder:
         cache = Path(folder) / "git"
         init_bare(cache)
@@ -165,7 +165,7 @@ def check_name(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_accepted(context: DoctorContext) -> Iterator[Finding]:
-    """What it goes by, and for how long."""
+    """Check that the node has accepted a deploy that has not expired."""
     accepted = context.accepted()
     if not accepted:
         yield doubtful("declaration", "this node has not accepted a deploy yet", "gitmesh pull")
@@ -185,7 +185,7 @@ def check_accepted(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_release(context: DoctorContext) -> Iterator[Finding]:
-    """Whether the gitmesh that is asked is the declared one."""
+    """Check that the running gitmesh version is the declared version."""
     declaration = context.declaration()
     wanted = None if declaration is None else declaration.gitmesh
     with RootDir(context.root) as files:
@@ -199,12 +199,12 @@ def check_release(context: DoctorContext) -> Iterator[Finding]:
 
 
 def check_vault(context: DoctorContext) -> Iterator[Finding]:
-    """On the vault's node: its keys, and that its store opens."""
+    """Check the vault's keys and that its store can be decrypted, if this is the vault node."""
     try:
         with RootDir(context.root) as files:
             root = trusted_root(files).root
     except FileNotFoundError:
-        return  # before its first pull, which another check says
+        return  # no pull yet; `check_accepted` reports this
     if not is_vault(root, read_installation(context.root).node):
         return
     vault = Vault.of(context.root, root)
