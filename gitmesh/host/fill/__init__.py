@@ -1,1 +1,1 @@
-"""From verified documents to what is to be written and run, with the secrets in their places."""
+"""Turn verified documents into files and containers with their secrets filled in."""

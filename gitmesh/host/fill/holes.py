@@ -1,6 +1,6 @@
-"""Fills the holes of a declaration with what the vault and the providers gave.
+"""Fill a declaration's holes with secrets from the vault and answers from providers.
 
-Pure: values in, values out. What a value is held against stands in the declaration, which was approved.
+This module is pure. Values are validated against the schemas in the approved declaration.
 """
 
 from __future__ import annotations
@@ -60,16 +60,16 @@ from gitmesh.vault.handed_secrets import text_problem, value_problem
 VAULT = "mesh-vault"
 
 Plain = str | Secret
-"""Filled text; a `Secret` where a secret is in it."""
+"""Filled text, wrapped in `Secret` if it contains a secret."""
 
 _Parsed = TypeVar("_Parsed")
 
 
 class SecretValue(Struct, frozen=True):
-    """A value of a secret. `by` is the provider at which it works, where that is known.
+    """One version of a secret. `by` is the provider that accepts it, if known.
 
-    A provider's node is also told the `phase` of its rotation, and which value goes on working `beside` it
-    or, where there is a single login, is changed to this one.
+    A provider's node also receives the rotation `phase` and `beside`, the other value that stays valid. With
+    a single login, `beside` is the value to replace.
     """
 
     slot: Slot
@@ -81,27 +81,24 @@ class SecretValue(Struct, frozen=True):
 
 
 class Values(Struct, frozen=True):
-    """What came for this node: by secret id, and by the consumer's requirement the answered fields."""
+    """The node's secrets by id, and its provider answers by consumer requirement."""
 
     secrets: Mapping[str, SecretValue] = field(default_factory=dict)
     answers: Mapping[str, Mapping[str, Json]] = field(default_factory=dict)
 
 
 class UnfilledHoleError(Exception):
-    """Text whose hole has no value to deliver; `found` says on whom it waits."""
+    """A hole has no usable value. `problem` names the provider and requirement."""
 
     def __init__(self, found: Dependency | WithheldValue) -> None:
         super().__init__(f"{found.assignment} waits on {found.on} for {found.requirement}")
         self.found = found
 
 
-# --- filling -------------------------------------------------------------------------------------------
-
-
 def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
-    """Every assignment whose holes can all be filled, and what the others wait for (B11, B12).
+    """Fill every assignment whose values are available, and list why the others wait (B11, B12).
 
-    A provision's entries for its consumers hold no assignment back: a provider runs before they are served.
+    Holes in a provider's consumer entries do not block the provider, which must run before it serves them.
     """
     filler = Filler(declaration, values)
     done: dict[str, FilledAssignment] = {}
@@ -111,7 +108,7 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
     for id_, spec in sorted(declaration.assignments.items()):
         found = filler.missing(id_, assignment_holes(spec))
         if spec.moving and not found:
-            # Until the new provider is ready for it, it runs on with the one before.
+            # The service keeps using the old provider until the new provider is ready.
             resting[id_] = {name: _bring_over(declaration, id_, name) for name in spec.moving}
             continue
         if left := _left_behind(declaration, values, id_):
@@ -132,13 +129,16 @@ _COPY = "copy the data to the new provider, or restore a backup there"
 
 
 def copy_instructions(spec: AssignmentSpec, name: str) -> str:
-    """How a person gets the data of a requirement to its provider."""
+    """Return instructions for copying the data of requirement `name` to its provider."""
     return f"copy the data: {spec.bring[name]}" if spec.bring.get(name) else _COPY
 
 
 def awaiting_data_message(provider: str | None, spec: AssignmentSpec, name: str) -> str:
-    """What is said of a requirement whose data a commit says moved to `provider`. The command alone names
-    from where: its last login may be of a provider that the data never came to."""
+    """Return the message for data that a commit marks as moved but that `provider` does not have.
+
+    Only the copy command names the source, because the last login may be for a provider that never had the
+    data.
+    """
     return (
         f"the service is stopped until {provider} has its data, which a commit marks as moved there; if you "
         f"have not done so yet, {copy_instructions(spec, name)}; the service then starts automatically"
@@ -146,7 +146,7 @@ def awaiting_data_message(provider: str | None, spec: AssignmentSpec, name: str)
 
 
 def awaiting_stamp_message(provider: str | None, spec: AssignmentSpec, name: str) -> str:
-    """What is said of a requirement whose `provider` has what an earlier stay left, for all that one sees."""
+    """Return the message for data at `provider` that may be left over from an earlier use."""
     if not spec.bring.get(name):
         return (
             f"the service is stopped because {provider} may still have outdated data from an earlier use; "
@@ -161,8 +161,10 @@ def awaiting_stamp_message(provider: str | None, spec: AssignmentSpec, name: str
 
 
 def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
-    """By requirement that a commit says moved, and whose login still is that of the provider before, why the
-    assignment is stopped: what it wrote there would be missing from the copy."""
+    """Return a stop message for each moved requirement whose login is still for the old provider.
+
+    The service must stop, because further writes there would be missing from the copy.
+    """
     spec, found = declaration.assignments[id_], {}
     for name in sorted(spec.bring.keys() - spec.moving.keys()):
         secret, given = declaration.secrets.get(f"{id_}.{name}"), values.secrets.get(f"{id_}.{name}")
@@ -172,7 +174,7 @@ def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str
 
 
 def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
-    """What a person does about data that is at another provider, or outside the mesh."""
+    """Explain how to copy and confirm data that is at another provider or outside the mesh."""
     spec = declaration.assignments[id_]
     how, secret = copy_instructions(spec, name), declaration.secrets.get(f"{id_}.{name}")
     if secret is not None and secret.by == spec.moving[name]:
@@ -199,13 +201,13 @@ def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
 
 
 class Filler(Struct, frozen=True):
-    """Fills texts of one declaration; adapters fill a consumer's entry with it."""
+    """A declaration with the values for its holes. Adapters also use it to fill consumer entries."""
 
     declaration: Declaration
     values: Values
 
     def text(self, assignment: str, text: FillableText) -> Plain:
-        """The text with its holes filled. Raises `UnfilledHoleError` for the first that can't be."""
+        """Return the filled text, or raise `UnfilledHoleError` for the first unusable hole."""
         found = self.missing(assignment, holes(text))
         if found:
             raise UnfilledHoleError(found[0])
@@ -216,13 +218,15 @@ class Filler(Struct, frozen=True):
         raise UnfilledHoleError(wrong)
 
     def missing(self, assignment: str, found: Iterable[Hole]) -> tuple[Dependency | WithheldValue, ...]:
-        """What stands against filling these holes of `assignment`, each once, in order."""
+        """Return the distinct missing or invalid values among the given holes, in order."""
         against = (self._against(assignment, hole) for hole in dict.fromkeys(found))
         return tuple(dict.fromkeys(each for each in against if each is not None))
 
     def assignment(self, id_: str, spec: AssignmentSpec) -> FilledAssignment | WithheldValue:
-        """The assignment, whose holes can all be filled; `WithheldValue` where a value fits not where it
-        goes."""
+        """Fill an assignment whose values are all available.
+
+        Return a `WithheldValue` if a value cannot be written to its destination.
+        """
         try:
             return FilledAssignment(
                 id=id_,
@@ -241,7 +245,7 @@ class Filler(Struct, frozen=True):
     def _directory(self, id_: str, spec: AssignmentSpec, name: str) -> FilledDirectory:
         each, marker = spec.directories[name], marker_of(self.declaration.mesh, spec, name)
         counts = can_read(self.declaration.gitmesh or FIRST, GROWN[0])
-        # To another node the vault's store comes from its backup: as it lies on the old one nobody reads it.
+        # The vault's store moves between nodes through its backup; the old node's files are not read.
         elsewhere = each.moving is not None and each.moving.node != node_of(id_)
         nodes = (host.partition(".")[0] for host in self.declaration.hosts)
         return FilledDirectory(
@@ -261,7 +265,7 @@ class Filler(Struct, frozen=True):
             removed=each.moving is not None and each.moving.node not in nodes,
         )
 
-    # what a hole is held against
+    # Validation
 
     def _against(self, assignment: str, hole: Hole) -> Dependency | WithheldValue | None:
         match hole:
@@ -281,7 +285,7 @@ class Filler(Struct, frozen=True):
         on = spec.by or VAULT
         given = self.values.secrets.get(hole.secret)
         if given is None or given.by not in (None, spec.by):
-            # One that works at the provider before is for what was declared then (D9).
+            # A value for the previous provider belongs to the previous declaration (D9).
             return Dependency(assignment, on, hole.secret)
         if isinstance(hole, LoginHole):
             login = self._login(hole.secret)
@@ -292,7 +296,7 @@ class Filler(Struct, frozen=True):
                 else None
             )
         if value_problem(spec.schema, given.value) is not None:
-            # What the check says could quote a part of the value.
+            # The validator's message could quote part of the secret.
             return WithheldValue(
                 assignment,
                 on,
@@ -327,14 +331,14 @@ class Filler(Struct, frozen=True):
         return None
 
     def _whose(self, found: Iterable[Hole]) -> str:
-        """Whom to name for a value that fits its contract and no place it goes to."""
+        """Return the first hole's provider, to name when a valid value cannot be written."""
         for hole in found:
             if isinstance(hole, AnswerHole):
                 return hole.by
             return self.declaration.secrets[hole.secret].by or VAULT
         return VAULT
 
-    # texts
+    # Text
 
     def _login(self, secret: str) -> str | None:
         return self.declaration.secrets[secret].login(self.values.secrets[secret].slot)
@@ -368,7 +372,7 @@ class Filler(Struct, frozen=True):
         return Secret(joined) if _has_secret(text) else joined
 
     def _open_text(self, text: FillableText, where: str) -> str:
-        """For places that others can read: a secret there is refused, whoever approved it (A5)."""
+        """Fill text that other users can read, rejecting secrets even if they were approved (A5)."""
         filled = self._text(text)
         if isinstance(filled, Secret):
             raise formats.UnwritableError(f"{where}: a secret can only be passed to a container as a file")
@@ -377,18 +381,18 @@ class Filler(Struct, frozen=True):
         return filled
 
     def _value(self, text: FillableText) -> Json:
-        """What stands in a structure: a lone answer keeps its type."""
+        """Fill a value in a structured file. A lone answer keeps its JSON type."""
         found = holes(text)
         if not isinstance(text, str) and len(text.pieces) == 1 and isinstance(found[0], AnswerHole):
             lone = found[0]
             return self._hole(lone) if lone.url else self.values.answers[lone.to][lone.field]
         return revealed(self._text(text))
 
-    # containers
+    # Containers
 
     def _container(self, spec: ContainerSpec) -> FilledContainer:
         env = {name: self._open_text(text, f"env {name}") for name, text in spec.env.items()}
-        formats.write_environment(env)  # it refuses what would be two variables
+        formats.write_environment(env)  # rejects a value that would become two variables
         files = {path: self._file(path, each) for path, each in spec.files.items()}
         return FilledContainer(
             spec=spec,
@@ -450,12 +454,13 @@ class Filler(Struct, frozen=True):
             raise formats.UnwritableError(f"{path}: {unwritable}") from None
 
     def _digest(self, encoded: Json, found: Iterable[Hole]) -> str:
-        """Of what a spec says and of the versions that fill it, so that no hash of a secret exists."""
+        """Hash an encoded spec and the versions of its values. Secret values are never hashed."""
         marks = sorted({json.dumps(self._mark(hole)) for hole in found})
         blob = json.dumps([encoded, marks], sort_keys=True, separators=(",", ":"))
         return hashlib.sha256(blob.encode()).hexdigest()
 
     def _mark(self, hole: Hole) -> Json:
+        """Return a fingerprint of the hole's value; for a secret, only its slot and version."""
         match hole:
             case SecretHole():
                 given = self.values.secrets[hole.secret]
@@ -469,12 +474,12 @@ class Filler(Struct, frozen=True):
 
 
 def revealed(filled: Plain) -> str:
-    """Filled text as it is, with its secrets."""
+    """Return filled text as a plain string, exposing any secrets."""
     return filled.text() if isinstance(filled, Secret) else filled
 
 
 def parse_owner(text: str) -> Owner:
-    """`1000:1000` as numbers; `1000` alone is both. Raises `UnwritableError` for a name."""
+    """Parse `UID:GID`, or one number for both. Raises `UnwritableError` for a name."""
     user, _, group = text.partition(":")
     if not user.isdecimal() or not (group or user).isdecimal():
         raise formats.UnwritableError("the owner must be numeric, such as 1000:1000")
@@ -482,14 +487,14 @@ def parse_owner(text: str) -> Owner:
 
 
 def mode(text: str) -> int:
-    """`0750` as a number. Raises `UnwritableError`."""
+    """Parse an octal file mode such as `0750`. Raises `UnwritableError`."""
     if not re.fullmatch("[0-7]{3,4}", text):
         raise formats.UnwritableError("the mode must be an octal number, such as 0750")
     return int(text, 8)
 
 
 def _parsed(parse: Callable[[str], _Parsed], text: str, path: str) -> _Parsed:
-    """The owner or mode of the file or directory at `path`, which an `UnwritableError` names."""
+    """Parse an owner or mode, adding `path` to any `UnwritableError`."""
     try:
         return parse(text)
     except formats.UnwritableError as unwritable:
@@ -508,7 +513,7 @@ def _has_secret(text: FillableText) -> bool:
 
 
 def _put(tree: Json, steps: list[str], value: Json) -> Json:
-    """The tree with `value` at a JSON pointer's steps; what it shares with the old one is not changed."""
+    """Return a copy of `tree` with `value` at the JSON pointer whose segments are `steps`."""
     if not steps:
         return value
     step, rest = steps[0].replace("~1", "/").replace("~0", "~"), steps[1:]

@@ -1,4 +1,4 @@
-"""What a node takes from the documents it fetched or kept: verified, opened and ready to fill."""
+"""Verify and decrypt a node's fetched or stored documents, ready for filling."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ from gitmesh.trust.verify import (
 from gitmesh.trust.witness import is_bound_to_data
 
 _DISPUTED = "disputed.txt"
-"""Among the kept documents while the vault is behind this node. Each line is a secret whose value lies in
-data and of which the vault had another: no later number makes up for that."""
+"""A file stored with the bundle while the vault is behind this node. It lists the data-bound secrets for
+which the vault had a different value; a higher version does not end the dispute."""
 _LEFT = "left/"
-"""Among the kept documents, as `left/<version>.<slot>.<secret>`: the sealed values that lie in data whose
-assignment is not here any more. Nothing is given them; they tell whether a vault has forgotten them."""
+"""The prefix of stored data-bound secrets whose assignment left the node (`left/<version>.<slot>.<secret>`).
+They are never delivered, and only reveal whether the vault has lost them."""
 _KEEPS_ITS_SECRETS = (
     "the node keeps its current secrets; if the vault was restored, run on its node: gitmesh vault recover "
     "(docs/how-to/recover-vault.md#recover-newer-secrets)"
@@ -53,8 +53,8 @@ _Read = TypeVar("_Read")
 
 
 class HeldSecret(Struct, frozen=True):
-    """What a node has of a secret: the greatest `version` that it has seen, and its `values`, first the one
-    that readers use. Of a key it knows when that was `made`."""
+    """A node's copy of a secret: the highest `version` seen, the `values` (the readers' value first) and, for
+    a key, when it was generated (`made`)."""
 
     version: int
     values: tuple[SecretValue, ...] = ()
@@ -62,11 +62,15 @@ class HeldSecret(Struct, frozen=True):
 
 
 class OpenedBundle(Struct, frozen=True):
-    """A verified set of documents. `values` are what readers may have now, `applying` what provisioners see
-    to: of each secret the value that they confirm. `refused` are documents beside the declaration that do not
-    count, with why; `files` are those that do. `renewed`: all that is sealed to this node opens with its
-    newest key. `held` is, by secret, what a vault that is behind this node has to be told. `keys` tells
-    which value each key among `values` has."""
+    """A verified bundle with its decrypted secrets and provider answers.
+
+    - `values`: the values that services may read now.
+    - `applying`: the value of each secret that provisioners must set and confirm.
+    - `refused`: (source, reason) for each rejected document; `files` has the accepted documents.
+    - `renewed`: whether the node's newest key decrypts every sealed value.
+    - `held`: the secrets to send back to a vault that is behind this node.
+    - `keys`: the origin of each key in `values`.
+    """
 
     verified: VerifiedBundle
     declaration: Declaration
@@ -81,7 +85,7 @@ class OpenedBundle(Struct, frozen=True):
 
 
 def answers_file(node: str) -> str:
-    """Where a node's answers stand among the documents of a reader."""
+    """Return the path of `node`'s answers within a consumer's bundle."""
     return f"answers/{node}.json"
 
 
@@ -97,21 +101,19 @@ def open_bundle(
     earlier: SealingKey | None = None,
     known: Mapping[str, KnownKey] | None = None,
 ) -> OpenedBundle:
-    """Everything that `files` say and that counts. Raises `VerificationError` where the declaration does not
-    count.
+    """Verify and decrypt `files`. Raises `VerificationError` if the declaration fails verification.
 
-    A bad index, sealed value or answer is named and withholds only itself (G9). In its place counts what
-    was `kept` from the last pull, if that still does: nobody takes back what was given by breaking it. While
-    a node's keys are renewed, `earlier` opens what was sealed for the epoch before.
+    An invalid index, sealed value or answer is reported and affects nothing else (G9). The copy `kept` from
+    the last pull replaces it if still valid, so corrupting a document cannot withdraw a value. During key
+    renewal, `earlier` decrypts values sealed for the previous epoch.
 
-    What the vault wrote counts together or not at all where it is at odds with what was kept, or with the
-    keys that are `known` here (S49).
+    The vault's documents are rejected together if they conflict with `kept` or with `known` keys (S49).
     """
     verified = verify(Bundle.from_files(files), trusted, counters, node, keys, now)
     declaration, kept = read_declaration(verified.declaration), kept or {}
 
     def alone(written: Mapping[str, bytes]) -> _OpenedSecrets:
-        """What the vault signed among these, whatever its numbers are."""
+        """Decrypt the vault's documents in `written` without checking their sequence numbers."""
         unseen = replace(verified, counters=Counters(root_version=verified.counters.root_version))
         return _BundleOpener(without_vault(files) | only_vault(written), {}, unseen, declaration).open(
             seal, earlier
@@ -154,8 +156,8 @@ def open_bundle(
 
 
 class _OpenedSecrets(Struct):
-    """By secret, what readers may have, what provisioners see to, and `all` values that opened. `files` are
-    `index` and those."""
+    """Decrypted values by secret id: those for readers, those for provisioners, and `all` of them. `files`
+    holds the index and sealed documents."""
 
     index: VaultIndex | None = None
     reading: dict[str, SecretValue] = field(default_factory=dict)
@@ -164,37 +166,39 @@ class _OpenedSecrets(Struct):
     files: Mapping[str, bytes] = field(default_factory=dict)
 
     def held(self) -> dict[str, HeldSecret]:
-        """What a node that goes by these has."""
+        """Return each secret's values and highest version, for vault recovery."""
         return {
             secret: HeldSecret(max(each.version for each in values), values)
             for secret, values in self.all.items()
         }
 
     def keys(self) -> dict[str, KeyOrigin]:
-        """Which value each key has that readers may have."""
+        """Return the origin of each key that services may read."""
         named = {} if self.index is None else self.index.secrets
         return {id_: each.key for id_, each in named.items() if each.key and id_ in self.reading}
 
     def other_than(self, known: Mapping[str, KnownKey]) -> list[str]:
-        """The keys that a service had here under the same id, with a value that the vault has forgotten."""
+        """Return the ids of keys whose previous value on this node the vault has lost."""
         had = ((id_, key, known.get(key.identity)) for id_, key in self.keys().items())
         return [id_ for id_, key, was in had if was and was.secret == id_ and not key.follows(was.made)]
 
     def older_than(self, counters: Counters) -> dict[str, HeldSecret]:
-        """The numbers that were seen of secrets for which the index has a smaller one."""
+        """Return the highest version seen of each secret for which the index has a lower version."""
         named = {} if self.index is None else self.index.secrets
         seen = counters.secrets
         return {id_: HeldSecret(seen[id_]) for id_, each in named.items() if each.version < seen.get(id_, 0)}
 
 
 def _left(kept: Mapping[str, bytes], declaration: Declaration) -> dict[str, bytes]:
-    """The values among `kept` that lie in data and are given to nothing. They outlast a purge: the node
-    can't know that no other data needs them, such as a database elsewhere."""
+    """Return the sealed data-bound secrets in `kept` that no service uses, by storage path.
+
+    They survive a purge, because other data, such as a remote database, may still need them.
+    """
     left = {path: blob for path, blob in kept.items() if path.startswith(_LEFT)}
     names = {sealed_name(secret, slot) for secret in declaration.secrets for slot in "ab"}
     if only_vault(kept).keys() - names - {INDEX}:
         with suppress(VerificationError, KeyError):
-            # It was verified when it was kept, and each value is again when it is opened.
+            # The index was verified when stored, and each value is verified again when decrypted.
             named = read_unverified(kept[INDEX], DocumentKind.VAULT_INDEX, MACHINE).payload["secrets"]
             for secret, spec in read_declaration(kept["declaration.json"]).secrets.items():
                 if secret not in declaration.secrets and _lasts(spec) and secret in named:
@@ -205,12 +209,13 @@ def _left(kept: Mapping[str, bytes], declaration: Declaration) -> dict[str, byte
 
 
 def _parts(path: str) -> tuple[str, SecretVersion]:
-    """Whose value is kept under a path of `_LEFT`, and which."""
+    """Return the secret id and version encoded in a retained secret's path."""
     version, slot, secret = path.removeprefix(_LEFT).split(".", 2)
     return secret, SecretVersion("b" if slot == "b" else "a", int(version))
 
 
 def _disputed(files: Mapping[str, bytes]) -> list[str] | None:
+    """Return the disputed secret ids, or None if the vault is not behind this node."""
     return files[_DISPUTED].decode(errors="replace").split() if _DISPUTED in files else None
 
 
@@ -221,16 +226,18 @@ def _lasts(spec: SecretSpec) -> bool:
 def _at_odds(
     declaration: Declaration, mine: _OpenedSecrets, offered: _OpenedSecrets, doubted: Collection[str]
 ) -> list[str]:
-    """The secrets of which the vault has `offered` what can't follow from `mine`: another value under a
-    version that this node has; or, of one that lies in data, only older ones or none. One that is `doubted`
-    is so until the vault has this node's value."""
+    """Return the ids of secrets whose `offered` values cannot be successors of the `stored` values.
+
+    A conflict is a different value for the same version or, for a data-bound secret, an older or missing
+    value. A `disputed` secret conflicts until the vault has this node's value.
+    """
     found = []
     for secret, have in mine.all.items():
         spec, theirs = declaration.secrets[secret], offered.all.get(secret, ())
         odd = any(one.version == each.version and one.value != each.value for one in have for each in theirs)
         if _lasts(spec) and not any(one.value == each.value for one in have for each in theirs):
             older = any(each.version < have[0].version for each in theirs)
-            # A login is missing for as long as a new provider has not set it.
+            # A login is legitimately missing until its new provider has set it.
             lacks = spec.by is None and offered.index is not None and secret not in offered.index.secrets
             odd = odd or older or (lacks and secret in mine.reading) or secret in doubted
         if odd:
@@ -239,8 +246,11 @@ def _at_odds(
 
 
 class _BundleOpener:
-    """The documents beside the declaration, one by one; `used` are those that count, to be kept. `behind`:
-    the vault signed an index whose numbers this node has passed."""
+    """A verifier for a bundle's vault documents and answers.
+
+    `used` collects the accepted documents to store. `behind` is set if the vault's index is older than one
+    that this node has seen.
+    """
 
     def __init__(
         self,
@@ -260,7 +270,7 @@ class _BundleOpener:
         self._kept = kept
 
     def _first(self, path: str, whose: str, read: Callable[[bytes], _Read]) -> _Read | None:
-        """What `read` makes of the new document, or of the kept one where it refuses the new."""
+        """Return `read` of the fetched document, or else of the stored copy; None if both are invalid."""
         for files in (self._files, self._kept):
             try:
                 if path not in files:
@@ -281,7 +291,7 @@ class _BundleOpener:
         return None
 
     def open(self, seal: SealingKey, earlier: SealingKey | None) -> _OpenedSecrets:
-        """The index, and every value of it that this node has a use for."""
+        """Verify the vault's index and decrypt every value that this node needs."""
         index = self._index()
         opened = _OpenedSecrets() if index is None else self._open_all(index, seal, earlier)
         return replace(opened, index=index, files=only_vault(self.used))
@@ -289,7 +299,7 @@ class _BundleOpener:
     def open_left(
         self, left: Mapping[str, bytes], seal: SealingKey, earlier: SealingKey | None
     ) -> dict[str, tuple[SecretValue, ...]]:
-        """Those among `left` that are approved for this node again, by secret."""
+        """Decrypt the retained secrets that are approved for this node again, by secret id."""
         vault, renewed = raw_sign(self.verified.trusted.root.roles.vault.sign), self.renewed
         found: dict[str, tuple[SecretValue, ...]] = {}
         for path, blob in left.items():
@@ -304,14 +314,16 @@ class _BundleOpener:
         return found
 
     def go_on_with(self, kept: _OpenedSecrets, why: str) -> None:
-        """Take nothing of what the vault wrote, nor its numbers, but what was `kept`."""
+        """Discard the vault's new documents and counters, and use the `kept` documents instead."""
         self.counters, self.renewed = self.verified.counters, False
         self.used = without_vault(self.used) | dict(kept.files)
         self.refused = [("vault", why)]
 
     def _index(self) -> VaultIndex | None:
-        """The vault's index for this node; None where it has written none yet. A vault that was restored
-        writes none for a node that it has forgotten, until that needs a secret."""
+        """Return the vault's index for this node, or None if there is no valid index.
+
+        A restored vault writes no index for a node missing from its backup until that node needs a secret.
+        """
         if INDEX not in self._files and (self.counters.vault.seq == 0 or not self.declaration.secrets):
             return None
         found = self._first(INDEX, "vault", lambda blob: verify_index(blob, self.verified, self.counters))
@@ -319,19 +331,19 @@ class _BundleOpener:
             return None
         index, self.counters = found
         if self.used[INDEX] != self._files.get(INDEX):
-            # What was sealed with an index that does not count, does not either.
+            # Values sealed with a rejected index are rejected too.
             self._files = without_vault(self._files) | only_vault(self._kept)
         return index
 
     def _open_all(self, index: VaultIndex, seal: SealingKey, earlier: SealingKey | None) -> _OpenedSecrets:
-        """Every secret that the index and the declaration name, opened."""
+        """Decrypt every secret that both the index and the declaration list."""
         vault = raw_sign(self.verified.trusted.root.roles.vault.sign)
         opened = _OpenedSecrets()
 
         def open_one(secret: str, value: SecretVersion) -> Secret | None:
             name = sealed_name(secret, value.slot)
             if name not in self._files and name not in self._kept:
-                # After a change of provider the vault has yet to seal it: its reader waits, and runs on.
+                # Not sealed yet after a provider change. The consumer keeps running while it waits.
                 self.renewed = False
                 return None
             header = expected_header(self.verified, secret, value)
@@ -354,12 +366,12 @@ class _BundleOpener:
         open_one: Callable[[str, SecretVersion], Secret | None],
         opened: _OpenedSecrets,
     ) -> None:
-        """Open the values of one secret that this node has a use for."""
+        """Decrypt the versions of one secret that this node needs, and add them to `opened`."""
         spec, state = self.declaration.secrets[secret], rotation_state_of(secret, entry)
         reads, by = reader_version(state), entry.by or spec.by
         wanted = [reads]
         if _applies(spec):
-            # What works at the provider before is sealed to no node that has the one of today.
+            # The previous provider's value is never sealed to the new provider's node.
             wanted = [
                 each for each in (reads, *provider_versions(state)) if each != state.current or by == spec.by
             ]
@@ -384,7 +396,7 @@ class _BundleOpener:
     def _open(
         self, blob: bytes, header: SealedHeader, seal: SealingKey, earlier: SealingKey | None, vault: bytes
     ) -> Secret:
-        """A sealed value: by the newest key or, until the vault has sealed it anew, by the one before."""
+        """Decrypt a value with the newest key, or with the previous key until the vault reseals it."""
         try:
             return open_sealed(blob, expected=header, key=seal, vault=vault)
         except VerificationError:
@@ -396,7 +408,7 @@ class _BundleOpener:
             return value
 
     def answers(self) -> dict[str, Mapping[str, Json]]:
-        """What each provider that the slice names answered, by the consumer's requirement."""
+        """Return the verified answers of the providers in the slice, by consumer requirement."""
         answers: dict[str, Mapping[str, Json]] = {}
         for source in sorted(self.verified.slice.answers_from):
             path = answers_file(source)
@@ -414,7 +426,7 @@ class _BundleOpener:
 
 
 def _is_issued(declaration: Declaration, secret: str) -> bool:
-    """Whether a provider of this node has the secret issued by its backend (C5)."""
+    """Return whether the backend of a provider on this node issues the secret (C5)."""
     return any(
         each.secret == secret and declaration.secrets[secret].field in each.answers
         for spec in declaration.assignments.values()
@@ -424,15 +436,15 @@ def _is_issued(declaration: Declaration, secret: str) -> bool:
 
 
 def _applies(spec: SecretSpec) -> bool:
-    """Whether a provisioner on this node sees to the secret: a consumer's, or its administrator's own."""
+    """Return whether a local provisioner sets the secret, for a consumer or its own administrator."""
     return spec.role.startswith("apply") or (spec.role == "own" and spec.takes == "apply")
 
 
 def without_vault(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The documents without what the vault wrote."""
+    """Return the documents except the vault's index and sealed values."""
     return {path: blob for path, blob in files.items() if path != INDEX and not path.startswith("sealed/")}
 
 
 def only_vault(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """What the vault wrote among the documents."""
+    """Return only the vault's index and sealed values."""
     return {path: blob for path, blob in files.items() if path == INDEX or path.startswith("sealed/")}

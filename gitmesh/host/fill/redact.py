@@ -1,7 +1,7 @@
-"""What a container wrote, as far as it may go into a report, which all can read who read the repository.
+"""Redact container output for reports, which anyone with access to the repository can read.
 
-The node's own secrets are known, and go in each spelling. What software made for itself is not, so whatever
-looks like a secret goes too.
+The node's secrets are masked in their common encodings. Secrets that software generates are unknown, so text
+that looks like a secret is masked too.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from gitmesh.trust.secret import Secret
 
 MASK = "********"
 _WIDTH = 200
-"""Characters of a line that are reported. It is cut after masking, so that no cut hides a secret's form."""
+"""Lines are truncated after masking, so that truncation cannot make a secret unrecognisable."""
 _A_WORD = 16
-"""A shorter secret may be a word of the message too, so `without_secrets` leaves it."""
+"""Shorter secrets may match ordinary words, so `without_secrets` does not mask them."""
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _NAMED = re.compile(
     r"((?:pass(?:word|wd|phrase)?|pwd|secret|token|[\w-]key|credentials?|authorization)[\"']?\s*(?:[=:]|\bis\b:?)\s*"
@@ -35,11 +35,11 @@ _NAMED = re.compile(
 )
 _IN_ADDRESS = re.compile(r"(?<=:)[^\s:/@]+(?=@)")
 _RANDOM = re.compile(r"(?=[A-Za-z+_=-]*[0-9])(?=[0-9+_=-]*[A-Za-z])[A-Za-z0-9+_=-]{20,}")
-"""A long word of letters and digits."""
+"""A long token that mixes letters and digits."""
 
 
 def redact_condition(root: Path, condition: Condition, bundle: OpenedBundle | None) -> Condition:
-    """What the node below `root` reports of a condition; no lines where its settings can't be read."""
+    """Mask secrets in a condition. Drop its log lines if the node's settings forbid them or are invalid."""
     lines: tuple[str, ...] = ()
     with suppress(DamagedStateError):
         if condition.lines and bundle is not None and read_settings(root).last_lines != OFF:
@@ -48,14 +48,16 @@ def redact_condition(root: Path, condition: Condition, bundle: OpenedBundle | No
 
 
 def without_secrets(message: str, bundle: OpenedBundle | None) -> str:
-    """A message of podman or of a server, which may quote what it was given. A secret that is as short as a
-    word stays: it would take commands and names with it."""
+    """Mask the bundle's secrets in a podman or server message, which may quote its input.
+
+    Short secrets are not masked, because that would also hide commands and names.
+    """
     known = _known(() if bundle is None else _secrets(bundle))
     return _masked(message, [each for each in known if len(each) >= _A_WORD])
 
 
 def redacted(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, ...]:
-    """The lines without colours and secrets, each cut to a width."""
+    """Return the lines with colours removed, secrets masked and length limited."""
     known = _known(secrets)
     plain = (_masked(_COLOUR.sub("", line), known) for line in lines)
     return tuple(
@@ -80,7 +82,7 @@ def _masked(text: str, known: Iterable[str]) -> str:
 
 def _spellings(value: bytes) -> Iterator[str]:
     text = value.decode(errors="replace")
-    # A key of several lines is logged a line at a time.
+    # A multi-line key is logged one line at a time.
     spelled = (
         *text.splitlines(),
         quote(text, safe=""),

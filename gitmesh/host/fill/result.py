@@ -1,4 +1,4 @@
-"""What filling a declaration gives: everything to write and run, secrets in a type that shows nothing."""
+"""The types of a filled declaration. Secret content is wrapped in `Secret`, which never prints it."""
 
 from __future__ import annotations
 
@@ -17,35 +17,35 @@ from gitmesh.trust.secret import Secret
 
 
 class WithheldValue(Struct, frozen=True):
-    """A value that came and is not delivered: `why` says what is wrong with it, never what it is (B12)."""
+    """A value that was received but rejected. `why` explains the problem without quoting it (B12)."""
 
     assignment: str
     on: str
-    """the provider's assignment, or `mesh-vault`"""
+    """The provider's assignment id, or `mesh-vault`."""
     requirement: str
     why: str
 
 
 class FilledFile(Struct, frozen=True):
-    """A file for a container. `applied`: each secret in it is one that is taken without a restart (D6)."""
+    """A container's file. `applied` means that all its secrets take effect without a restart (D6)."""
 
     content: bytes | Secret
     owner: Owner | None
-    """None: of who runs"""
+    """None means the user that runs gitmesh."""
     mode: int
     secret: bool
     applied: bool
     mark: str
-    """changes with what is written, and tells an edited file from a new version of it"""
+    """A fingerprint of the declared file, which distinguishes drift from a new version."""
 
     def blob(self) -> bytes:
-        """The bytes to write."""
+        """Return the bytes to write, exposing any secret."""
         return self.content if isinstance(self.content, bytes) else self.content.reveal()
 
 
 class UnconfirmedStop(Struct, frozen=True):
-    """An assignment on a machine that was left, which has not reported its end. `seen`: it reports that it
-    still has it."""
+    """A moved assignment that its former node has not reported as stopped. `seen` means that the node still
+    reports it as present."""
 
     assignment: str
     seen: bool
@@ -60,15 +60,16 @@ class UnconfirmedStop(Struct, frozen=True):
 
 
 class FilledDirectory(Struct, frozen=True):
-    """A directory of the host, and the paths below it that are made alike; `moving` is where its data was.
+    """A managed host directory and the state of its data.
 
-    `lost`: that node is revoked. `marker` says whose its content is; None where its software knows that by
-    itself. `fresh` is the command that has a commit say that it begins anew; empty where the mesh's formats
-    can't. `moved`: its data is said to have come from another node. `earlier` is the version at its
-    last place, where the image does not read that. `came` is where it was last said to have come from.
-    `unconfirmed` are earlier places that it may never have left, and `left` is the last, if on this node.
-    `unstopped`: who may still write to what is to come here. Without `owner` and `mode` its image tells them.
-    `removed`: the mesh no longer has the node that it is `moving` from.
+    - `owner`, `mode`: None to take them from the image. They also apply to the subdirectories `subs`.
+    - `moving`: the source of a pending move. Its node may be revoked (`lost`) or `removed` from the mesh.
+    - `marker`: the data's identity, or None if the software checks that itself.
+    - `fresh`: the command to start with no data; empty if the mesh's formats do not support that.
+    - `moved`: whether a commit confirms a move from another node. `came` is the last confirmed source.
+    - `earlier`: the data version at the previous location, if the image cannot read it.
+    - `unconfirmed`: earlier locations that may still hold the data. `left` is the last, if on this node.
+    - `unstopped`: an assignment that may still write to the source.
     """
 
     location: str
@@ -89,9 +90,9 @@ class FilledDirectory(Struct, frozen=True):
 
 
 class FilledContainer(Struct, frozen=True):
-    """A container with every text filled. What has no text (image, mounts, publish, …) stands in `spec`.
+    """A container with its holes filled. Settings without holes, such as the image, are in `spec`.
 
-    `marks` are what it is made of, without the versions of applied secrets (D6); it runs as its `identity`.
+    `marks` fingerprints the configuration, excluding versions of secrets that need no restart (D6).
     """
 
     spec: ContainerSpec
@@ -100,29 +101,28 @@ class FilledContainer(Struct, frozen=True):
     command: tuple[str, ...]
     env: Mapping[str, str]
     env_file: FilledFile | None
-    """in the dialect of `formats.write_env`; not shown by inspect"""
+    """Variables in the format of `formats.write_env`, hidden from `podman inspect`."""
     files: Mapping[str, FilledFile]
     hostname: str | None
     holds_login: bool
-    """whether its environment, command or name says what a consumer logs in with"""
+    """Whether the environment, command or host name contains a login name."""
     marks: ContainerFingerprint
 
     @property
     def identity(self) -> str:
-        """One mark of all that it is made of."""
+        """A single fingerprint of the container's whole configuration."""
         return self.marks.identity
 
 
 class FilledJob(Struct, frozen=True):
-    """A job; its command, environment and files are those of `container`."""
+    """A job, with its filled command, environment and files in `container`."""
 
     spec: JobSpec
     container: FilledContainer
 
 
 class FilledAssignment(Struct, frozen=True):
-    """One assignment, complete. `digest` changes with anything that is delivered of it; it is made of
-    versions, never of secrets' values."""
+    """A filled assignment. `digest` covers all delivered content, using secret versions, never values."""
 
     id: str
     spec: AssignmentSpec
@@ -133,10 +133,10 @@ class FilledAssignment(Struct, frozen=True):
 
 
 class FilledDeclaration(Struct, frozen=True):
-    """What can be applied now; of an assignment that waits or holds a bad value nothing is here (B11).
+    """The assignments that can be applied now, and those with missing or invalid values (B11).
 
-    `alone` are those that are left as they are, whatever is declared of them. `resting` are to be stopped,
-    while a person brings their data from another provider: by requirement, what there is to do.
+    Assignments in `untouched` are left unchanged. Those in `awaiting_data` are stopped while an operator
+    copies data from another provider; the values are instructions by requirement.
     """
 
     assignments: Mapping[str, FilledAssignment]
@@ -147,12 +147,12 @@ class FilledDeclaration(Struct, frozen=True):
 
     @property
     def declared(self) -> frozenset[str]:
-        """Every assignment of the declaration, those that wait included: none of them leaves the node."""
+        """The ids of all declared assignments, including waiting ones, which must not be removed."""
         on_hold = {each.assignment for each in self.waiting} | {each.assignment for each in self.withheld}
         return frozenset(self.assignments) | on_hold | self.alone | self.resting.keys()
 
 
 def assign_command(id_: str, more: str) -> str:
-    """The command that has a commit say something of an assignment that is there."""
+    """Return the `gitmesh assign` command that sets `options` on an existing assignment."""
     module, _, node = id_.partition("@")
     return f"gitmesh assign {module} {node} {more}"
