@@ -1,1 +1,1 @@
-"""What a machine has and keeps as a node: its keys, state, policy and mailbox."""
+"""A node's local keys, state, policy and mailbox."""

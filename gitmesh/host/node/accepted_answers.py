@@ -1,4 +1,4 @@
-"""Whose changed answers are held back until a commit accepts them (B12). Pure: no answer is shown."""
+"""Hold back changed provider answers until a commit accepts them (B12). Pure; never prints an answer."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from gitmesh.core.model.mesh import Json
 
 
 class AcceptedAnswer(Struct, frozen=True):
-    """What a provider answered when it was taken, and what the declaration said of the requirement then."""
+    """A provider's answer, with the requirement's spec at the time of acceptance."""
 
     spec: AnswersSpec
     fields: Mapping[str, Json]
 
 
 class AcceptedAnswers(Struct, frozen=True):
-    """The answers that a node goes by, by its consumers' requirements."""
+    """The answers that the node uses, by consumer requirement."""
 
     requirements: Mapping[str, AcceptedAnswer] = field(default_factory=dict)
 
     def answers(self, answered: Mapping[str, Mapping[str, Json]]) -> dict[str, Mapping[str, Json]]:
-        """What counts of each requirement that is answered now."""
+        """Return the fields to use for each answered requirement, preferring the accepted answer."""
         return {
             to: self.requirements[to].fields if to in self.requirements else answered[to] for to in answered
         }
@@ -32,11 +32,10 @@ class AcceptedAnswers(Struct, frozen=True):
 def hold_changed_answers(
     declared: Mapping[str, AnswersSpec], answered: Mapping[str, Mapping[str, Json]], before: AcceptedAnswers
 ) -> tuple[AcceptedAnswers, tuple[str, ...]]:
-    """What the node goes by from now on, and a remark for each requirement whose changed answer is held back.
+    """Return the new accepted answers, and a remark for each change that is held back.
 
-    A first answer is taken, and so is one to a requirement of which the declaration now says anything else: a
-    commit did that. A requirement that is answered nothing keeps what it had, or silence would be a way to
-    another answer.
+    An answer is accepted if it is the first, or if a commit changed the requirement's spec. An unanswered
+    requirement keeps its answer; otherwise a provider could change an answer by first omitting it.
     """
     taken: dict[str, AcceptedAnswer] = {}
     remarks: list[str] = []

@@ -1,6 +1,6 @@
-"""What a machine's clock that is wrong looks like from the documents of its mesh (S6, S7).
+"""Messages about a node's clock that disagrees with the mesh's signed documents (S6, S7).
 
-Nothing is decided by it: time is taken once a pull, and never as earlier than what was signed last.
+They affect no decision: a pull reads the time once, and never uses a time before the last signature.
 """
 
 from __future__ import annotations
@@ -8,11 +8,11 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 BEHIND = 86_400
-"""So many seconds a clock may be behind the newest document: that of who signed it is not exact either."""
+"""The tolerated lag behind the newest document, because the signer's clock is not exact either."""
 
 
 def clock_behind_message(now: int, newest: int) -> str | None:
-    """What to say where the clock, at `now`, is behind documents that were signed at `newest`; in seconds."""
+    """Return a warning if `now` is well before the `newest` signature (Unix times), otherwise None."""
     if now >= newest - BEHIND:
         return None
     return (
@@ -21,15 +21,15 @@ def clock_behind_message(now: int, newest: int) -> str | None:
 
 
 def in_utc(seconds: int) -> str:
-    """A time as people read it."""
+    """Format a Unix time as `YYYY-MM-DD HH:MM UTC`."""
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def clock_ahead_hint(now: int) -> str:
-    """What to say beside a document that has expired by the clock, which may be ahead."""
+    """Return a hint that a document may appear expired only because the clock is ahead."""
     return f"{_says(now)}; correct the clock if it is wrong"
 
 
 def _says(now: int) -> str:
-    # The day alone: what is reported is to be the same from one pull to the next.
+    # Show only the date, so that the report does not change with every pull.
     return f"this machine's clock shows {datetime.fromtimestamp(now, UTC):%Y-%m-%d}"

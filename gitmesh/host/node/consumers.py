@@ -1,5 +1,7 @@
-"""What a node keeps of whom its providers made something for, so that a later pull sees who has left (D5,
-G12). `host.providers.served_consumers` adds to it before they are served."""
+"""The stored list of provisioned consumers, from which later pulls detect removals (D5, G12).
+
+`host.providers.served_consumers` adds each consumer before it is provisioned.
+"""
 
 from __future__ import annotations
 
@@ -11,17 +13,21 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.mesh import Json
 
 ELSEWHERE = "elsewhere"
-"""The mark of a resource that was made before its provider came to this machine."""
+"""The `mark` of a resource that was created before its provider moved to this node."""
 
 
 class ServedRequirement(Struct, frozen=True):
-    """One requirement of a consumer that something was made for. `mark` changes with what it asks for, and
-    is empty until that is there; `login`: it has a credential. `left` is the number of the deploy that this
-    node missed it in first, 0 while it is there. `begun` is how often a commit had said by then that its
-    resource begins anew, and `gone` since when that is missed, in seconds, 0 while it is there. `lingers` is
-    since when a login that was retired still has sessions. Of one that left, `closed`: its logins are gone
-    and its data stays; `purged`: that is gone too. `answered` is what a module's own program answered for it,
-    by which that finds a resource that a person has renamed."""
+    """The stored state of the resource provisioned for the consumer requirement `to`.
+
+    - `mark`: a fingerprint of the parameters; empty until the resource exists.
+    - `login`: whether the consumer has a credential.
+    - `left`: the first deploy in which this node found the consumer removed, or 0.
+    - `begun`: the number of fresh starts that commits had requested.
+    - `gone`: the Unix time since when the resource is missing, or 0.
+    - `lingers`: the time since when a retired login still has sessions.
+    - `closed`, `purged`: whether a removed consumer's logins, and also its data, were deleted.
+    - `answered`: the answer of the module's own program, which uses it to find a renamed resource.
+    """
 
     to: str
     mark: str = ""
@@ -35,25 +41,24 @@ class ServedRequirement(Struct, frozen=True):
     answered: Mapping[str, Json] = field(default_factory=dict)
 
     def may_begin(self, begun: int, moved: bool) -> bool:
-        """Whether its resource may be made: it never was and has not `moved` here, or a commit has said anew
-        that it begins."""
+        """Return whether the resource is new and not `moved` here, or a commit requests a fresh start."""
         return begun > self.begun if self.mark else not moved
 
 
 class ServedConsumers(Struct, frozen=True):
-    """All of them, by `key_of`, and the ids of orphans that were purged and are still to be."""
+    """All served requirements by `resource_key`, and the purged orphans still listed for purging."""
 
     consumers: Mapping[str, ServedRequirement] = field(default_factory=dict)
     purged: tuple[str, ...] = ()
 
 
 def key_of(provider: str, contract: str, as_: str) -> str:
-    """What makes a resource the same: who made it, for which contract, and what it is called."""
+    """Return the key that identifies a resource by provider, contract and consumer identity."""
     return f"{provider}/{contract}/{as_}"
 
 
 def declared_keys(declaration: Declaration) -> set[str]:
-    """The `key_of` every consumer that a provider of this node has."""
+    """Return the `resource_key` of every declared consumer of this node's providers."""
     return {
         key_of(id_, contract, each.as_)
         for id_, spec in declaration.assignments.items()

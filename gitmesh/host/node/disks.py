@@ -1,4 +1,4 @@
-"""Which of the disks that a node writes to are full. This module imports little: the glance uses it."""
+"""Detect full disks. The glance uses this module, so keep its imports light."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from pathlib import Path
 
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 _LEAST = 1 << 20
-"""Bytes. A disk is seldom full to the last block, since what did not fit was taken away again."""
+"""A full disk usually has a few free blocks, because failed writes are cleaned up."""
 
 
 def has_room(path: Path, size: int, files: int) -> bool:
-    """Whether so many bytes in so many files fit on the disk of a folder. Raises OSError."""
+    """Return whether the disk of `path` has `size` free bytes and `files` free inodes. Raises OSError."""
     room = os.statvfs(path)
     return room.f_bavail * room.f_frsize >= size and (not room.f_files or room.f_favail >= files)
 
 
 def full_disks(root: Path, folders: Iterable[str]) -> list[str]:
-    """For each full disk the first of these folders below `root` that lies on it."""
+    """Return the first of `folders` on each full disk. The folders are relative to `root`."""
     found: dict[int, str] = {}
     for folder in folders:
         path = root / folder.lstrip("/")
-        with suppress(OSError):  # what is missing is told where it is missed
+        with suppress(OSError):  # missing folders are reported elsewhere
             room = os.statvfs(path)
-            # Containers seldom run as root, and can't use the blocks kept for it. Some disks count no inodes.
+            # Most containers cannot use the blocks reserved for root. Some file systems do not count inodes.
             no_blocks = room.f_blocks and room.f_bavail * room.f_frsize < _LEAST
             if (no_blocks or (room.f_files and not room.f_favail)) and not room.f_flag & os.ST_RDONLY:
                 found.setdefault(path.stat().st_dev, f"/{folder.lstrip('/')}")

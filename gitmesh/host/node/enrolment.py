@@ -1,4 +1,4 @@
-"""What enrolment makes on a node beside its two keys: its account's key on git, the timer of its pulls."""
+"""Create a node's git key, ssh configuration and pull timer during enrolment."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.host.node.programs import has_systemd
 from gitmesh.trust.keys import InvalidKeyError
 
 GIT_KEY = f"{ETC}/keys/git"
-"""The private key of the node's account on git, in OpenSSH's own format: only ssh reads it."""
+"""The private key of the node's git account, in OpenSSH format because only ssh reads it."""
 UNITS = "etc/systemd/system"
 SERVICE, TIMER = "gitmesh.service", "gitmesh.timer"
 
@@ -70,20 +70,20 @@ WantedBy=timers.target
 
 
 def is_ssh(url: str) -> bool:
-    """Whether git reaches `url` over ssh: `ssh://…`, or `user@host:path`."""
+    """Return whether `url` is an ssh remote: `ssh://…` or `user@host:path`."""
     if "://" in url:
         return url.startswith("ssh://")
     return ":" in url.partition("/")[0]
 
 
 def make_git_key(root: Path) -> str:
-    """The OpenSSH public key of the node's account on git; its private half is made where there is none.
+    """Return the node's public git key, generating the key pair if it is missing.
 
-    Raises `InvalidKeyError` where ssh-keygen makes or reads none, and OSError.
+    Raises OSError, and `InvalidKeyError` if ssh-keygen fails.
     """
     path = root / GIT_KEY
     if not path.exists():
-        # ssh-keygen writes by itself: what a killed run left is made anew, and only a whole key counts.
+        # ssh-keygen does not write atomically, so use a temporary name and clear a killed run's files.
         new_key = path.with_name("git.new")
         for each in (new_key, new_key.with_name("git.new.pub")):
             fsops.remove(each)
@@ -108,10 +108,9 @@ def _keygen(*arguments: str) -> str:
 
 
 def write_ssh_config(root: Path) -> None:
-    """Let the node's pulls sign in with its account's key and no other; one that is there stays as it is.
+    """Write an ssh configuration that uses only the node's git key, unless the file exists.
 
-    The server's host key is taken as it is first seen, and another one is refused after: nothing that is
-    fetched is trusted for where it came from.
+    The host key is trusted on first use. That is safe because fetched data is never trusted for its source.
     """
     path = root / SSH_FILE
     if path.exists():
@@ -126,12 +125,12 @@ def write_ssh_config(root: Path) -> None:
 
 
 def _quoted(path: Path) -> str:
-    """A path as ssh_config takes it, where `%` begins a token."""
+    """Quote a path for ssh_config, in which `%` starts a token."""
     return '"' + str(path).replace("%", "%%") + '"'
 
 
 def install_units(root: Path) -> list[Path]:
-    """Write the service and the timer of the pulls below `root`; returns those that are new or changed."""
+    """Install the pull service, timer and man page, and return the unit files that changed."""
     folder = root / UNITS
     if not folder.exists():
         fsops.make_directory(folder)
@@ -147,28 +146,25 @@ def install_units(root: Path) -> list[Path]:
 
 
 def unit_texts() -> dict[str, str]:
-    """The units that let the gitmesh that runs now pull, by their names."""
+    """Return the pull service and timer for this gitmesh installation, by file name."""
     return {SERVICE: _SERVICE.format(program=_program()), TIMER: _TIMER}
 
 
 def program_in(service: str) -> str:
-    """The gitmesh that a service starts, by its text; empty where it starts none."""
+    """Return the gitmesh command in a service file's text, or an empty string."""
     lines = (line for line in service.splitlines() if line.startswith("ExecStart="))
     return next(lines, "").removeprefix("ExecStart=").partition(" pull ")[0]
 
 
 def _program() -> str:
-    """How systemd starts the gitmesh that runs now: by its absolute path, whatever else is on PATH."""
+    """Return the `ExecStart` command for this gitmesh installation, independent of PATH."""
     beside = Path(sys.executable).with_name("gitmesh")
     words = [str(beside)] if beside.exists() else [sys.executable, "-P", "-m", "gitmesh"]
     return " ".join(each.replace("%", "%%") for each in map(shlex.quote, words))
 
 
 def enable_units(root: Path) -> bool:
-    """Start the timer now and at each boot, on a real machine that systemd runs; whether it was one.
-
-    Raises OSError where systemctl says no.
-    """
+    """Enable and start the timer. Return False without systemd; raise OSError if systemctl fails."""
     if not has_systemd(root):
         return False
     for arguments in (("daemon-reload",), ("enable", "--now", TIMER)):

@@ -1,4 +1,4 @@
-"""Tells whether files have changed, without reading them."""
+"""Detect file changes from metadata, without reading the files."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ from gitmesh.host.node.home import CACHE
 
 
 class WatchedFiles(Struct, frozen=True):
-    """The files that a pull goes by: each of `paths`, and all that is in `folders`. `marks` are others once
-    any was written, or its owner or mode changed, or one came or went. Of a directory among `paths` only
-    owner and mode count: what is in it belongs to a service."""
+    """A metadata snapshot of `paths` and of everything in `folders`.
+
+    `marks` changes if a file is written, added or removed, or its owner or mode changes. The content of a
+    directory in `paths` belongs to a service and is ignored.
+    """
 
     folders: tuple[str, ...]
     paths: tuple[str, ...]
@@ -24,7 +26,7 @@ class WatchedFiles(Struct, frozen=True):
 
     @classmethod
     def now(cls, root: RootDir, folders: Iterable[str], paths: Iterable[str]) -> WatchedFiles:
-        """As they are. Raises OSError."""
+        """Take a snapshot of the given folders and paths. Raises OSError."""
         folders, paths = tuple(folders), tuple(paths)
         marks = [(path, _mark(found)) for path in paths if (found := root.stat(path)) is not None]
         for folder in folders:
@@ -42,7 +44,7 @@ def _marks(folder: str, but: str) -> Iterator[tuple[str, tuple[int, ...]]]:
 
 
 def _mark(found: os.stat_result) -> tuple[int, ...]:
-    """The time of a file's last change moves with its content, its owner and its mode alike."""
+    """Return a path's fingerprint. A file's ctime covers its content, owner and mode."""
     if stat.S_ISDIR(found.st_mode):
         return found.st_ino, found.st_mode, found.st_uid, found.st_gid
     return found.st_ino, found.st_ctime_ns

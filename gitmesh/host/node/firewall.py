@@ -1,9 +1,8 @@
-"""Whether the machine's firewall drops what goes between podman's containers and other machines.
+"""Detect firewall rules that block traffic between podman's containers and other machines.
 
-From the machine itself their ports answer all the same, so its rules are read. Certain is a chain that drops
-all it does not accept, and has no rule that could accept this. Where none surely does, that is a doubt.
-
-This module imports little: the glance before each pull uses it.
+Blocked ports still respond locally, so this module reads the rules instead of probing. Traffic is certainly
+blocked if a chain drops by default and no rule could accept it, and possibly blocked if no rule certainly
+accepts it. The glance uses this module, so keep its imports light.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ from gitmesh.host.node.routes import ROUTES, default_interfaces
 
 _ACCEPT = "ACCEPT"
 _Chains = Mapping[str, Sequence[str]]
-"""By chain, where its rules may send the packet in question: `_ACCEPT`, or a chain."""
+"""The targets (`_ACCEPT` or a chain name) to which each chain may send a given packet."""
 _OF_CONTAINERS = ("lo", "podman", "cni-", "docker", "br-", "virbr")
-"""How the interfaces begin by which no other machine comes."""
+"""Name prefixes of interfaces that carry no traffic from other machines."""
 _KEPT, _IN_NFTABLES = "  # also add this to your saved rules", "  # also add this to /etc/nftables.conf"
 
 
 class Traffic(Enum):
-    """What has to be forwarded, each with the rule of iptables that lets it through and nothing else."""
+    """A kind of forwarded traffic. The value is the iptables rule that accepts exactly that traffic."""
 
     INBOUND = "-o podman+ -m conntrack --ctstate DNAT -j ACCEPT"
     OUTBOUND = "-i podman+ -j ACCEPT"
@@ -42,24 +41,26 @@ _STATES = {Traffic.INBOUND: ("NEW", "DNAT"), Traffic.OUTBOUND: ("NEW",), Traffic
 
 
 class BlockingRule(Struct, frozen=True):
-    """Whose rules drop which `traffic`, and the command that lets it through."""
+    """A firewall that drops container traffic, and the command that allows the traffic."""
 
     whose: str
     command: str
     traffic: frozenset[Traffic]
-    """what surely is dropped; nothing where it is only doubted that published ports are let in"""
+    """The traffic that is certainly dropped; empty if published ports are only possibly blocked."""
     by: str = ""
-    """the interfaces of the default route, where what comes by others may be let in"""
+    """The default route's interfaces, if traffic on other interfaces may be accepted."""
 
     @property
     def cuts_off(self) -> bool:
-        """Whether containers reach no other machine."""
+        """Whether containers cannot reach other machines."""
         return bool(self.traffic - {Traffic.INBOUND})
 
 
 class _Question(Struct, frozen=True):
-    """Whether rules may accept `traffic`, which comes `by` one of these interfaces or by any; or whether they
-    `surely` accept all that is sent to published ports."""
+    """The packet to match against rules: `traffic` on one of the interfaces `by` (default: any).
+
+    With `surely`, a rule matches only if it covers all traffic to published ports.
+    """
 
     traffic: Traffic
     by: Sequence[str] = ()
@@ -67,14 +68,14 @@ class _Question(Struct, frozen=True):
 
 
 def blocking_rules(*, doubts: bool = False) -> tuple[BlockingRule, ...]:
-    """Each set of rules that does, and with `doubts` each that may. A connection has to pass them all."""
+    """Return each firewall that blocks container traffic and, with `doubts`, each that might."""
     routes = ""
     with suppress(OSError):
         routes = Path(ROUTES).read_text(errors="replace")
     ways = default_interfaces(routes)
     ruleset = _output("nft", "-j", "list", "ruleset")
-    # Debian 12's podman lets its containers out by rules in iptables' FORWARD. Debian 13's has them in a
-    # table of nftables, where they lift no drop of another table.
+    # Debian 12's podman allows outbound traffic in iptables' FORWARD chain. Debian 13's uses its own nftables
+    # table, which cannot override a drop in another table.
     own_table = any(each["name"] == "netavark" for each in _of_kind(ruleset, "table"))
     needed = tuple(Traffic) if own_table else (Traffic.INBOUND,)
     listed = _output("iptables", "--wait", "--list-rules")
@@ -82,7 +83,7 @@ def blocking_rules(*, doubts: bool = False) -> tuple[BlockingRule, ...]:
 
 
 def allow_dns_command() -> str:
-    """The command that lets containers ask podman's name server, in the firewall that this machine has."""
+    """Return the command that opens this machine's firewall for containers' DNS queries."""
     rules = _output("iptables", "--wait", "--list-rules").splitlines()
     if "-N ufw-user-input" in rules and "-P INPUT DROP" in rules:
         return "sudo ufw allow in on podman+ to any port 53"
@@ -96,14 +97,14 @@ def allow_dns_command() -> str:
 
 
 def _of_kind(output: str, kind: str) -> list[Any]:
-    """The tables, chains or rules of what nft printed; none where it is not there."""
+    """Return the tables, chains or rules in nft's JSON output; empty if there is no output."""
     with suppress(ValueError):
         return [each[kind] for each in json.loads(output)["nftables"] if kind in each]
     return []
 
 
 def _output(*command: str) -> str:
-    with suppress(ContainerError):  # it is not installed
+    with suppress(ContainerError):  # not installed
         return run(*command, limit=20).stdout
     return ""
 
@@ -120,8 +121,11 @@ def _accepts(chains: _Chains, first: str) -> bool:
 def _judge(
     chains: Callable[[_Question], _Chains], first: str, needed: Sequence[Traffic], ways: Sequence[str]
 ) -> tuple[frozenset[Traffic], str, bool]:
-    """Of the chain `first`, which drops by default: `traffic` and `by` of a `BlockingRule`, and whether
-    published ports are surely let in."""
+    """Evaluate the chain `first`, whose policy is to drop.
+
+    Return the dropped traffic, the interfaces to which the drop is limited (or ""), and whether published
+    ports are certainly reachable.
+    """
     dropped = frozenset(each for each in needed if not _accepts(chains(_Question(each)), first))
     if Traffic.INBOUND not in dropped and not _accepts(chains(_Question(Traffic.INBOUND, ways)), first):
         return dropped | {Traffic.INBOUND}, " or ".join(ways), False
@@ -131,8 +135,7 @@ def _judge(
 def of_iptables(
     output: str, needed: Sequence[Traffic], ways: Sequence[str] = (), *, doubts: bool = False
 ) -> Iterator[BlockingRule]:
-    """By what `iptables --list-rules` prints, for the traffic that is `needed` to pass there; `ways` are the
-    interfaces of the default route. Pure."""
+    """Yield a `BlockingRule` if the output of `iptables --list-rules` blocks `needed` traffic."""
     lines = output.splitlines()
     if "-P FORWARD DROP" not in lines:
         return
@@ -141,10 +144,10 @@ def of_iptables(
     if not dropped and not doubted:
         return
     if "-N ufw-user-forward" in lines:
-        # It lets replies through by itself. Its `route allow out` would open unpublished ports too,
-        # and a line in before.rules would come ahead of the owner's `route deny`.
+        # Replies pass ufw by default. `route allow out` would also open unpublished ports, and a line in
+        # before.rules would override the administrator's `route deny`.
         line = f"-A ufw-after-forward {Traffic.INBOUND.value}"
-        # Once however often it is typed, and by what every file of rules has.
+        # The edit is idempotent and relies only on lines that every rules file has.
         edit = rf"/^{line}$/d; /^\*filter/,/^COMMIT/s/^COMMIT/{line}\n&/"
         commands = {
             Traffic.INBOUND: f"sudo sed -i '{edit}' /etc/ufw/after.rules",
@@ -180,7 +183,7 @@ def _iptables_chains(lines: Sequence[str], asked: _Question) -> _Chains:
 
 
 def _surely_matches(matches: str) -> bool:
-    """Whether it holds of every first packet that another machine sends to a published port."""
+    """Return whether an iptables rule matches every new connection to a published port."""
     bare = re.sub(r' --comment ("(\\.|[^"\\])*"|\S+)| -m (comment|conntrack|state)\b', "", matches)
     for negated, option, value in re.findall(r"( !)? (\S+) ?(\S*)", bare):
         if option in ("-i", "-o"):
@@ -194,18 +197,22 @@ def _surely_matches(matches: str) -> bool:
 
 
 def _surely_passes(interface: str, wildcard: str, *, inner: bool, negated: bool) -> bool:
-    """The same of what a rule says of the interface to the container, which is `inner`, or of the other."""
+    """Return whether an interface condition holds for all traffic to published ports.
+
+    `inner` means that the condition is about the container's side.
+    """
     if negated:
         return not _may_be_podmans(interface, wildcard) if inner else interface.startswith(_OF_CONTAINERS)
     return inner and _names(interface, wildcard, "podman")
 
 
 def _names(interface: str, wildcard: str, name: str) -> bool:
-    """Whether a rule's `interface` means the one of that name."""
+    """Return whether a rule's `interface` pattern matches the interface `name`."""
     return name.startswith(interface[:-1]) if interface.endswith(wildcard) else name == interface
 
 
 def _may_come_by(interface: str, wildcard: str, ways: Sequence[str]) -> bool:
+    """Return whether `interface` matches one of the `uplinks` or, if there are none, may be external."""
     if ways:
         return any(_names(interface, wildcard, each) for each in ways)
     return not interface.startswith(_OF_CONTAINERS)
@@ -224,7 +231,7 @@ def _may_match(chain: str, matches: str, asked: _Question) -> bool:
         or not _may_be_podmans(value_of(inner) or "+", "+")
         or (states and not any(each in states for each in _STATES[traffic]))
         or value_of("-p") == "icmp"
-        # podman's own rule for what containers send
+        # Podman's own rule for outbound traffic.
         or (value_of("-s") and chain.startswith(("NETAVARK", "CNI-")) and not outbound)
     )
 
@@ -235,7 +242,7 @@ def _may_be_podmans(interface: str, wildcard: str) -> bool:
 
 
 def of_nft(output: str, ways: Sequence[str] = (), *, doubts: bool = False) -> Iterator[BlockingRule]:
-    """The same by what `nft -j list ruleset` prints, which has iptables' rules too. Pure."""
+    """Yield a `BlockingRule` per blocking chain in `nft -j list ruleset`, except iptables' FORWARD."""
     rules = _of_kind(output, "rule")
     for chain in _of_kind(output, "chain"):
         table, name = (chain["family"], chain["table"]), chain["name"]
@@ -264,7 +271,7 @@ def _nft_chains(rules: Sequence[Mapping[str, Any]], asked: _Question) -> _Chains
 
 
 def _surely_holds(statement: Mapping[str, Any]) -> bool:
-    """Whether a part of a rule is true of every first packet that others send to a published port."""
+    """Return whether an nft statement matches every new connection to a published port."""
     match statement.get("match"):
         case {"op": "==" | "in", "left": {"ct": {"key": "state" | "status"}}, "right": states}:
             return any(f'"{each.lower()}"' in json.dumps(states) for each in _STATES[Traffic.INBOUND])
@@ -274,7 +281,7 @@ def _surely_holds(statement: Mapping[str, Any]) -> bool:
 
 
 def _may_hold(statement: Mapping[str, Any], asked: _Question) -> bool:
-    """Whether a part of a rule may be true of that traffic."""
+    """Return whether an nft statement may match the queried traffic."""
     traffic = asked.traffic
     inner = "iif" if traffic is Traffic.OUTBOUND else "oif"
     match statement.get("match") or statement.get("vmap"):
@@ -293,7 +300,7 @@ def _may_hold(statement: Mapping[str, Any], asked: _Question) -> bool:
         }:
             if side.startswith(inner):
                 return _may_be_podmans(interface, "*")
-            # `@name` is a set, whose members are not read here.
+            # `@name` is a set, whose members are not evaluated.
             return interface.startswith("@") or _may_come_by(interface, "*", asked.by)
         case {"right": "icmp" | "ipv6-icmp"} | {"left": {"payload": {"protocol": "icmp" | "icmpv6"}}}:
             return False
@@ -301,7 +308,7 @@ def _may_hold(statement: Mapping[str, Any], asked: _Question) -> bool:
 
 
 def _target(statement: Mapping[str, Any]) -> str:
-    """Where a part of a rule sends a packet; what is not read here may accept it."""
+    """Return an nft statement's target chain, `_ACCEPT` if it may accept, or an empty string."""
     match statement:
         case {"jump": {"target": str(chain)}} | {"goto": {"target": str(chain)}}:
             return chain

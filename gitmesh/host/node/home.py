@@ -1,4 +1,4 @@
-"""Where a node keeps what is its own, and the lock of it: one at a time applies."""
+"""The paths of a node's own files, and the lock that serialises applies."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ETC = "etc/gitmesh"
-"""What was set up on the machine: its keys, and what it chose."""
+"""The directory of the node's keys and local configuration."""
 HOME = "var/lib/gitmesh"
 CACHE = f"{HOME}/git"
-"""The node's own copy of its refs."""
+"""The node's local git cache."""
 COUNTERS = f"{HOME}/trust/state.json"
-"""What it has seen of each authority, so that nothing goes back."""
+"""The highest sequence number seen from each signer, which prevents rollback attacks."""
 
 
 class DamagedStateError(Exception):
-    """A state file that can't be read as what it is; `path` names it, `way_out` what to do."""
+    """The state file at `path` cannot be parsed. The error includes recovery instructions."""
 
     def __init__(self, path: str, why: str, way_out: str) -> None:
         super().__init__(f"{path}: {why}")
@@ -32,7 +32,7 @@ class BusyError(Exception):
 
 @contextmanager
 def apply_lock(home: Path) -> Iterator[None]:
-    """Hold the lock of all that applies. Raises `BusyError` where another has it."""
+    """Hold the node's exclusive apply lock. Raises `BusyError` if another process holds it."""
     descriptor = os.open(home, os.O_RDONLY | os.O_DIRECTORY)
     try:
         try:

@@ -1,4 +1,4 @@
-"""What enrolment left on a node: its name, its remotes, the root it trusts, and its keys."""
+"""Read an enrolled node's name, remotes, pinned trust root and keys."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from gitmesh.trust.keys import InvalidKeyError, Key, SealingKey, SigningKey, rea
 
 NODE_FILE = f"{ETC}/node.yaml"
 SSH_FILE = f"{ETC}/ssh_config"
-"""Where it is there, the only ssh configuration of a pull: the key of the node's account, its known hosts."""
+"""If present, the only ssh configuration that a pull uses. It names the git key and known hosts."""
 SOCKETS = "run/gitmesh/ssh"
-"""Where ssh finds the connections that are kept open (`host.pull.connection`)."""
+"""The control sockets of persistent ssh connections (`host.pull.connection`)."""
 CREDENTIALS = f"{ETC}/credentials"
-"""Where it is there, the node's access to a forge over https, in the form of git's store of credentials."""
+"""Optional HTTPS credentials for the forge, in git-credential-store format."""
 _KEYS = ("node", "origin", "mailbox", "root_sha256")
 _RUNTIME = "runtime"
 
 
 class NotEnrolledError(Exception):
-    """This is no enrolled node; the text says what is missing."""
+    """The machine is not an enrolled node. The message states what is missing."""
 
 
 class Installation(Struct, frozen=True):
@@ -37,19 +37,22 @@ class Installation(Struct, frozen=True):
     mailbox: str
     root_sha256: str
     runtime: str | None = None
-    """the runtime that somebody chose for this machine; else the one that fits it"""
+    """The runtime that an operator selected, or None to detect it."""
 
     def sign(self) -> SigningKey:
-        """The node's signing key. Raises `InvalidKeyError` and OSError."""
+        """Read the node's signing key. Raises `InvalidKeyError` and OSError."""
         return read_own_key(self.root, "keys/sign", SigningKey)
 
     def seal(self) -> SealingKey:
-        """The node's sealing key. Raises `InvalidKeyError` and OSError."""
+        """Read the node's sealing key. Raises `InvalidKeyError` and OSError."""
         return read_own_key(self.root, "keys/seal", SealingKey)
 
     def access(self) -> Access:
-        """How its remotes are reached: by the node's own `ssh_config`, else as the user's ssh does; over
-        https with its own credentials. Raises `InvalidKeyError` where others may read those."""
+        """Return the ssh options and HTTPS credentials for the node's remotes.
+
+        Without its own `ssh_config`, the node uses the user's. Raises `InvalidKeyError` if other users can
+        read the credentials.
+        """
         ssh, https = (self.root.absolute() / each for each in (SSH_FILE, CREDENTIALS))
         own: tuple[str, ...] = ("-F", str(ssh)) if ssh.exists() else ()
         if self.root == Path("/"):
@@ -64,8 +67,10 @@ class Installation(Struct, frozen=True):
 
 
 def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:
-    """A key in use of the node below `root`, by its `name` in `ETC`. Raises OSError, and `InvalidKeyError`,
-    which has the way out where the key is lost or damaged."""
+    """Read the node's key at `name`, which is relative to `ETC`.
+
+    Raises OSError, and `InvalidKeyError` with recovery instructions if the key is lost or damaged.
+    """
     path = root / ETC / name
     try:
         return read_key(path, kind)
@@ -84,7 +89,7 @@ def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:
 
 
 def known_origin(root: Path) -> str:
-    """The origin of the node whose files are below `root`; empty where it has not enrolled."""
+    """Return the node's origin URL, or an empty string if the node is not enrolled."""
     try:
         return read_installation(root).origin
     except NotEnrolledError:
@@ -92,7 +97,7 @@ def known_origin(root: Path) -> str:
 
 
 def read_installation(root: Path) -> Installation:
-    """The node whose files are below `root`. Raises `NotEnrolledError`."""
+    """Read node.yaml below `root`. Raises `NotEnrolledError` if it is missing or invalid."""
     path = root / NODE_FILE
     try:
         value, refusals = document.read(str(path), path.read_bytes())

@@ -1,7 +1,7 @@
-"""A node that is only a folder (`--root`) connects to no other machine, nor to the real node that it lies on.
+"""Keep a simulated node (`--root`) from connecting to other machines or to the real local node.
 
-It is somebody's trial of a mesh, often of a copy of the real one, whose servers it must not sign in at or
-change. Every adapter and every check of a login asks here before it connects.
+A trial is often a copy of a real mesh, and must not sign in to its servers or change them. Every adapter and
+login check calls `may_reach` before connecting.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from pathlib import Path
 from gitmesh.host.node.home import ETC
 
 REAL_NODE = Path("/", ETC, "keys")
-"""It is there on a machine that is a node itself."""
+"""A path that exists if this machine is a real node."""
 _FOLDER = ContextVar("folder", default=False)
 
 
 @contextmanager
 def confine_network(root: Path) -> Iterator[None]:
-    """While the node below `root` pulls."""
+    """Restrict `may_reach` inside the block, unless `root` is `/`."""
     before = _FOLDER.set(root.resolve() != Path("/"))
     try:
         yield
@@ -31,10 +31,10 @@ def confine_network(root: Path) -> Iterator[None]:
 
 
 def may_reach(address: str) -> bool:
-    """Whether the node that pulls now may connect there."""
+    """Return whether the node that is pulling may connect to `address`."""
     if not _FOLDER.get():
         return True
-    # A real node's servers are at its own addresses and at 127.0.0.1; trials have the rest of the loopback.
+    # A real node's servers use its own addresses and 127.0.0.1. Trials use the other loopback addresses.
     spare = re.fullmatch(r"127\.0\.0\.(?:[2-9]|[1-9]\d+)", address) is not None
     return (spare or not _is_real_node()) and is_local_address(address)
 
@@ -42,12 +42,12 @@ def may_reach(address: str) -> bool:
 def _is_real_node() -> bool:
     try:
         return REAL_NODE.exists()
-    except PermissionError:  # its folder is there, and root's
+    except PermissionError:  # the directory exists and belongs to root
         return True
 
 
 def is_local_address(address: str) -> bool:
-    """Whether this machine has that address."""
+    """Return whether `address` belongs to this machine."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         try:
             probe.bind((address, 0))

@@ -1,4 +1,4 @@
-"""The man page that every unit points to, for whoever finds one and has never heard of gitmesh."""
+"""The man page that every unit links to, for administrators who do not know gitmesh."""
 
 from __future__ import annotations
 
@@ -12,6 +12,6 @@ DOCUMENTATION = ("Documentation", "man:gitmesh(8)")
 
 
 def install_manual(root: RootDir) -> None:
-    """Put it in place; nothing depends on it where that can't be done."""
+    """Install the man page, ignoring errors because nothing depends on it."""
     with suppress(OSError):
         root.update(PAGE, Path(__file__).with_name("gitmesh.8").read_bytes())

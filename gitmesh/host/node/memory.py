@@ -1,5 +1,4 @@
-"""Keeps what a command holds in memory out of core dumps, debuggers and swap, and says what lies on a disk
-(S54, S59)."""
+"""Keep secrets out of core dumps, debuggers and swap, and warn if they are on disk (S54, S59)."""
 
 from __future__ import annotations
 
@@ -10,7 +9,7 @@ from pathlib import Path
 _PR_SET_DUMPABLE = 4
 """The option of prctl(2) that, set to 0, forbids core dumps and ptrace by the same user."""
 _MLOCK_CURRENT, _MLOCK_FUTURE, _MLOCK_ON_FAULT = 1, 2, 4
-"""Flags of mlockall(2): no page goes to swap, be it mapped now or later, and none is loaded ahead."""
+"""Flags of mlockall(2) that lock current and future pages without loading them in advance."""
 _CAP_IPC_LOCK = 14
 """The bit of the capability that lifts the limit on locked memory; see capabilities(7)."""
 _MACHINE = Path("/")
@@ -18,12 +17,8 @@ _IN_MEMORY = ("tmpfs", "ramfs")
 
 
 def keep_private() -> None:
-    """No core dump of this program from now on, no look into it for others of its user, and no page of it
-    in swap.
-
-    Best effort: what the kernel does not allow is left as it was.
-    """
-    import ctypes  # here, since `is_in_memory` needs none of it
+    """Disable core dumps, ptrace and swapping for this process, as far as the kernel allows."""
+    import ctypes  # lazy: `is_in_memory` does not need it
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     libc = ctypes.CDLL(None, use_errno=True)
@@ -33,7 +28,7 @@ def keep_private() -> None:
 
 
 def _may_lock() -> bool:
-    """Whether locking is without a limit; under one, a later allocation would fail instead of swapping."""
+    """Return whether locked memory is unlimited. With a limit, later allocations could fail."""
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY:
         return True
     try:
@@ -45,10 +40,7 @@ def _may_lock() -> bool:
 
 
 def is_in_memory(path: Path, mounts: str = "/proc/self/mountinfo") -> bool:
-    """Whether `path` lies on a file system that is kept in memory, by the kernel's list of mounts (proc(5)).
-
-    True where that can't be told. What is not there yet lies where its nearest parent does.
-    """
+    """Return whether `path` or its nearest existing parent is on tmpfs or ramfs; True if unknown."""
     while not path.exists() and path != path.parent:
         path = path.parent
     try:
@@ -62,8 +54,7 @@ def is_in_memory(path: Path, mounts: str = "/proc/self/mountinfo") -> bool:
 
 
 def secrets_on_disk_warnings(root: Path, secrets: Path) -> list[str]:
-    """A remark where the `secrets` of the machine itself lie on a disk: below another root nothing is mounted
-    (S59)."""
+    """Return a warning if the `secrets` directory is on disk (S59). Simulated nodes are exempt."""
     if root != _MACHINE or not secrets.exists() or is_in_memory(secrets):
         return []
     return [

@@ -1,9 +1,8 @@
-"""What a node writes for others, each in a ref of its own: answers, confirms, its report.
+"""Publish the node's answers, confirmations and report, each in its own mailbox ref.
 
-A document is pushed when what it says changes, and again once an hour: its number rises then. So what another
-took out of the mailbox, or overwrote, comes back by itself (S60).
-
-Each ref is one commit, replaced by force: nobody needs the history, and counters make an old one harmless.
+A document is pushed with a higher sequence number when it changes, and again every hour, so a deleted or
+overwritten document is restored automatically (S60). Each ref is one force-pushed commit: history is not
+needed, and counters make replays harmless.
 """
 
 from __future__ import annotations
@@ -24,13 +23,14 @@ from gitmesh.trust.documents import Confirm
 
 ON_DISK = f"{HOME}/mailbox.json"
 IN_MEMORY = "run/gitmesh/mailbox.json"
-"""What was said while the disk was full."""
+"""The outbox for documents sent while the disk was full."""
 
 
 class SentDocument(Struct, frozen=True):
-    """What was said last in one ref: its number, when (seconds), and what, without either.
+    """The last document for one ref: its sequence number, Unix time and content (`said`).
 
-    `pushed` is False until the push is known to have worked: it may have, so the next one has a new number.
+    `pushed` is False until the push is confirmed. An unconfirmed push may have succeeded, so a retry uses a
+    new number.
     """
 
     seq: int = 0
@@ -40,21 +40,21 @@ class SentDocument(Struct, frozen=True):
 
 
 class Outbox(Struct, frozen=True):
-    """What was said last, by ref."""
+    """The last document sent to each ref."""
 
     refs: Mapping[str, SentDocument] = field(default_factory=dict)
 
     def of(self, ref: str) -> SentDocument:
-        """What was said last in `ref`."""
+        """Return the last document sent to `ref`, or an empty record."""
         return self.refs.get(ref, SentDocument())
 
     def sent_as(self, node: str) -> list[SentDocument]:
-        """What stands under this name. What the machine said under an earlier one is never said again."""
+        """Return the documents sent under the name `node`. Those of former names are never resent."""
         return [each for ref, each in self.refs.items() if each.said and node in ref.split("/")[3:4]]
 
 
 def load_outbox(root: RootDir) -> Outbox:
-    """What this node said last; nothing on a new one. Raises `DamagedStateError`."""
+    """Load the outbox, including newer in-memory entries. Raises `DamagedStateError`."""
     kept = _load(root, ON_DISK)
     later = {ref: each for ref, each in _load(root, IN_MEMORY).refs.items() if each.seq > kept.of(ref).seq}
     return Outbox({**kept.refs, **later})
@@ -75,20 +75,23 @@ def _load(root: RootDir, path: str) -> Outbox:
 
 
 def save_outbox(root: RootDir, outbox: Outbox, path: str = ON_DISK) -> None:
-    """Keep what is said, before it is pushed: a number is never used twice."""
+    """Save the outbox. Call this before pushing, so that no sequence number is reused."""
     root.write(path, json.dumps(codec.encode(outbox), sort_keys=True).encode(), 0o600)
 
 
 def is_due(sent: SentDocument, content: Json, now: int, again: Callable[[int], int]) -> bool:
-    """Whether `content` is to be said now: it is new, was not pushed or was said by a clock that ran ahead,
-    or the time has come that `again` tells for what was said then."""
+    """Return whether `content` must be pushed now.
+
+    That is the case if it changed, its push failed, its timestamp is in the future, or `resend_at(sent.when)`
+    has passed.
+    """
     if not content and not sent.said:
         return False
     return sent.said != content or not sent.pushed or not sent.when <= now < again(sent.when)
 
 
 def commit_files(cache: Path, ref: str, files: Mapping[str, bytes], node: str, now: int) -> str:
-    """A ref's files as one commit without history. Raises `RepoError`."""
+    """Write `files` as a parentless commit and return its id. Raises `RepoError`."""
     return write_commit(cache, files, (), ref.rpartition("/")[2], now, node)
 
 
@@ -110,20 +113,21 @@ def send(
 
 
 def ref_of(kind: str, node: str) -> str:
-    """A ref of the node's own in the mailbox."""
+    """Return the name of the node's mailbox ref for a `kind` of document."""
     return f"refs/gitmesh/{kind}/{node}"
 
 
 def reported_as(outbox: Outbox) -> set[str]:
-    """Each name under which the machine may have reported."""
+    """Return every node name under which this machine may have reported."""
     reports = ref_of("report", "")
     return {ref.removeprefix(reports) for ref in outbox.refs if ref.startswith(reports)}
 
 
 def last_confirms(outbox: Outbox, node: str, vault: str) -> dict[str, Confirm]:
-    """What this node confirmed last, to a vault with the sealing key `vault`.
+    """Return the node's last confirmations by secret id, for the vault with sealing key `vault`.
 
-    What was delivered to another vault, that one could open: it counts as never issued.
+    A value issued to a different vault is omitted and counts as never issued, because that vault could
+    decrypt it.
     """
     content = outbox.of(ref_of("confirms", node)).said or {}
     try:

@@ -1,7 +1,7 @@
-"""A node's own keys: those in use and, while they are renewed, the next ones beside them.
+"""A node's current keys and, during renewal, its next keys.
 
-The next ones count from the deploy that approves them. Those before open what is still sealed to them, and
-go once everything that this node may have opens with the new ones.
+The next keys take effect with the deploy that approves them. The old keys are deleted once the new keys
+decrypt all of the node's secrets.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NEXT = f"{KEYS}/next"
 
 
 class KeyPair(Struct, frozen=True):
-    """The keys that a slice is for. `earlier` is the sealing key before, where that one is still kept."""
+    """The private keys that match a slice. `earlier` is the previous sealing key, if it still exists."""
 
     sign: SigningKey
     seal: SealingKey
@@ -32,12 +32,12 @@ class KeyPair(Struct, frozen=True):
 
     @property
     def public(self) -> OwnKeys:
-        """Their public halves."""
+        """The public signing and sealing keys."""
         return OwnKeys(self.sign.public_text, self.seal.public_text)
 
 
 class OwnKeyPairs(Struct, frozen=True):
-    """Every key that the node has, those in use first; a killed renewal may leave one of a kind."""
+    """All of the node's keys, current first. An interrupted renewal may leave only one next key."""
 
     root: Path
     signs: tuple[SigningKey, ...]
@@ -45,13 +45,13 @@ class OwnKeyPairs(Struct, frozen=True):
 
     @classmethod
     def read(cls, root: Path) -> Self:
-        """The keys below `root`. Raises `InvalidKeyError` and OSError."""
+        """Read the node's current and next keys. Raises `InvalidKeyError` and OSError."""
         return cls(root, _keys(root, "sign", SigningKey), _keys(root, "seal", SealingKey))
 
     def of(self, slice_blob: bytes | None) -> KeyPair:
-        """The keys that a slice names, verified or not; those in use where it names no other."""
+        """Return the keys that a possibly unverified slice names, defaulting to the current keys."""
         if len(self.signs) == len(self.seals) == 1:
-            return KeyPair(self.signs[0], self.seals[0])  # the vault's slice is long, and read often enough
+            return KeyPair(self.signs[0], self.seals[0])  # avoids parsing the vault's large slice
         try:
             named = read_slice(slice_blob or b"")
         except VerificationError:
@@ -61,18 +61,17 @@ class OwnKeyPairs(Struct, frozen=True):
         return KeyPair(self.signing(named.sign), seal, earlier)
 
     def signing(self, public: str) -> SigningKey:
-        """The signing key of that public half, or the one in use."""
+        """Return the signing key that matches `public`, defaulting to the current key."""
         return next((each for each in self.signs if each.public_text == public), self.signs[0])
 
     def renewing(self, pair: KeyPair) -> bool:
-        """Whether `pair` are the next keys, or are in use already and a kill left them there as well."""
+        """Return whether `pair` matches the next keys, including those left by an interrupted renewal."""
         if len(self.signs) == len(self.seals) == 1:
             return False
         return pair.public == OwnKeys(self.signs[-1].public_text, self.seals[-1].public_text)
 
     def put_in_use(self, pair: KeyPair) -> None:
-        """Let the next keys take the place of those before, which are gone then. A kill at any point leaves
-        the new ones readable. Raises OSError."""
+        """Replace the current keys with `pair`, which stays readable after a crash. Raises OSError."""
         write_key(self.root / KEYS / "seal", pair.seal)
         write_key(self.root / KEYS / "sign", pair.sign)
         with fsops.RootDir(self.root) as root:
@@ -82,13 +81,13 @@ class OwnKeyPairs(Struct, frozen=True):
 
 
 def _keys(root: Path, name: str, kind: type[Key]) -> tuple[Key, ...]:
-    """The key in use, which has to be there, and the next one, which may be missing."""
+    """Return the current key, followed by the next key if there is one."""
     in_use, next_ = read_own_key(root, f"keys/{name}", kind), root / NEXT / name
     return (in_use, read_key(next_, kind)) if next_.exists() else (in_use,)
 
 
 def make_next_keys(root: Path) -> KeyPair:
-    """The next keys, made where there are none yet. Raises `InvalidKeyError` and OSError."""
+    """Return the next keys, generating any that are missing. Raises `InvalidKeyError` and OSError."""
     folder = root / NEXT
     fsops.make_directory(folder, 0o700)
     if not (folder / "seal").exists():

@@ -1,7 +1,7 @@
-"""Whether this node is paused: on the machine itself, or in git (G7). A pause ends by itself.
+"""Pause a node locally or in git (G7), or one assignment locally. Pauses expire automatically.
 
-A paused node is left as it is: nothing new is applied, nothing is repaired, what somebody stopped stays so.
-One assignment is paused in the same way, on the machine.
+During a pause nothing is applied, repaired or restarted. Functions that read pauses raise `DamagedStateError`
+and OSError.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from gitmesh.trust.documents import NodeState, ReportedPause, Slice
 _FILE = f"{HOME}/paused.json"
 _OF_ASSIGNMENTS = f"{HOME}/paused-assignments.json"
 _NO_END = 253402300799
-"""The last second that a date can say: of a slice that tells no end."""
+"""The last representable second, used if a slice's pause has no end."""
 
 
 class _Pauses(Struct, frozen=True):
-    """What was said `here`, and what the newest approval said: that counts without a network too."""
+    """The local pause, and the pause from the newest approval, stored so that it applies offline."""
 
     here: ReportedPause | None = None
     approved: ReportedPause | None = None
@@ -39,33 +39,35 @@ _Noun = TypeVar("_Noun")
 
 
 def pause_here(root: RootDir, reason: str, until: int) -> None:
-    """Pause this node until a time in seconds, whatever git says. Raises `DamagedStateError` and OSError."""
+    """Pause this node until the Unix time `until`, regardless of its state in git."""
     _save(root, replace(_read(root, _FILE, _Pauses), here=ReportedPause(reason, until, here=True)))
 
 
 def resume_here(root: RootDir) -> bool:
-    """End what `pause_here` began; returns whether there was anything to end. Raises as that does."""
+    """End the node's local pause, and return whether there was one."""
     pauses = _read(root, _FILE, _Pauses)
     _save(root, replace(pauses, here=None))
     return pauses.here is not None
 
 
 def paused_assignments(root: RootDir, now: int) -> dict[str, ReportedPause]:
-    """The pauses of single assignments that stand at `now`. Raises as `pause_here` does."""
+    """Return the unexpired assignment pauses by assignment id."""
     stored = _read(root, _OF_ASSIGNMENTS, _Assignments)
     return {id_: each for id_, each in stored.paused.items() if each.until > now}
 
 
 def pause_assignment(root: RootDir, id_: str, pause: ReportedPause | None, now: int) -> None:
-    """Pause one assignment of this node; None ends that. Raises as `pause_here` does."""
+    """Pause one assignment, or resume it if `pause` is None."""
     pauses = {**paused_assignments(root, now), id_: pause}
     stored = _Assignments({each: entry for each, entry in pauses.items() if entry is not None})
     root.write(_OF_ASSIGNMENTS, json.dumps(encode(stored, strict=True), sort_keys=True).encode(), 0o600)
 
 
 def paused_now(root: RootDir, newest: Slice | None, now: int) -> ReportedPause | None:
-    """The pause that stands at `now`, the machine's own first; `newest` is what git says of this node, None
-    where that is not known now. Raises as `pause_here` does."""
+    """Return the node's active pause, preferring the local pause, or None.
+
+    The pause in the `newest` slice is stored, and is used later if no slice is available.
+    """
     pauses = _read(root, _FILE, _Pauses)
     if newest is not None:
         paused = newest.state is NodeState.PAUSED

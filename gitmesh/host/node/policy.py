@@ -1,12 +1,12 @@
-"""The node's own veto, which no key in git can lift: `/etc/gitmesh/policy.yaml` (S64).
+"""The node's local policy, which no key in git can override: `/etc/gitmesh/policy.yaml` (S64).
 
 ```yaml
-roots: [/var/lib/mesh, /srv]          # directories and mounts lie below one of these
+roots: [/var/lib/mesh, /srv]          # directories and mounts must be below one of these
 registries: [docker.io, ghcr.io]      # images come from these, mirrors included
 capabilities: [host-network, 'cap:NET_ADMIN']
-ports: {from: 30000, to: 32767}       # what is published lies between, both ends included
+ports: {from: 30000, to: 32767}       # the inclusive range of published ports
 ```
-Each key may be absent, and then limits nothing. Capabilities are spelled as in an assignment's `grants`,
+An omitted key imposes no limit. Capabilities are spelled as in an assignment's `grants`,
 with a device by its path (`device:/dev/dri`), and `host-job` for a job that runs on the machine itself.
 """
 
@@ -28,7 +28,7 @@ _LISTS = ("roots", "registries", "capabilities")
 
 
 class Policy(Struct, frozen=True):
-    """What this machine allows; None allows everything of its kind. `ports` are the first and the last."""
+    """The limits that this node enforces. None allows everything; `ports` is an inclusive range."""
 
     roots: tuple[str, ...] | None = None
     registries: tuple[str, ...] | None = None
@@ -36,7 +36,7 @@ class Policy(Struct, frozen=True):
     ports: tuple[int, int] | None = None
 
     def vetoed(self, declaration: Declaration) -> dict[str, str]:
-        """By assignment that this machine does not allow, everything that stands against it."""
+        """Return a message listing the policy violations of each forbidden assignment, by id."""
         mirrors = {
             host: each.mirror.partition("/")[0]
             for host, each in declaration.registries.items()
@@ -61,7 +61,7 @@ class Policy(Struct, frozen=True):
             yield from self._against_capability("host-job")
 
     def _against_image(self, image: str, mirrors: Mapping[str, str]) -> Iterator[str]:
-        """The registry that the image names, and the one that it is pulled from instead."""
+        """Yield a violation if the image's registry or its mirror is not allowed."""
         if not image or self.registries is None:
             return
         registry = registry_of(image)
@@ -91,16 +91,16 @@ class Policy(Struct, frozen=True):
 
 
 def read_policy(root: Path) -> Policy:
-    """The policy of the node whose files are below `root`; one that allows everything where it has none.
+    """Read the node's policy. Without a policy file, everything is allowed.
 
-    Raises `DamagedStateError` for a file that is no policy: a fence that can't be read is not taken for open.
+    Raises `DamagedStateError` for an invalid file, so that a broken policy fails closed.
     """
     path = root / POLICY_FILE
     try:
         blob = path.read_bytes()
     except FileNotFoundError:
         return Policy()
-    from gitmesh.repo.yaml import document  # here, since most nodes have no policy
+    from gitmesh.repo.yaml import document  # lazy: most nodes have no policy
 
     value, refusals = document.read(str(path), blob)
     if refusals:
@@ -113,7 +113,7 @@ def read_policy(root: Path) -> Policy:
 
 
 def _capabilities(plain: Mapping[str, Json]) -> Iterator[str]:
-    # A declaration that was forged may say anything: whatever stands there is taken for the most.
+    # A forged declaration may contain any value, so assume the broadest privilege.
     if plain.get("network"):
         yield "host-network"
     if plain.get("pid"):
@@ -126,7 +126,7 @@ def _capabilities(plain: Mapping[str, Json]) -> Iterator[str]:
 
 
 def _is_below(location: str, root: str) -> bool:
-    """Whether the path is `root` or below it, however both are written; `..` is followed out."""
+    """Return whether `location` is at or below `root` after normalising both, including `..`."""
     return is_at_or_below(normpath(location), normpath(root))
 
 

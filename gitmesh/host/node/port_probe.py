@@ -1,9 +1,8 @@
-"""Asks whether TCP ports take connections, without making one that their server would see.
+"""Probe TCP ports without completing a connection that the server would see.
 
-MariaDB locks a host out after a hundred connections that never signed in, and others log each. So the last
-packet of the handshake is held back and a reset is sent in its place, as HAProxy's checks do.
-
-This module imports little: the glance before each pull uses it.
+MariaDB blocks a host after a hundred connections without a login, and other servers log each one. Like
+HAProxy's checks, a probe replaces the last handshake packet with a reset. The glance uses this module, so
+keep its imports light.
 """
 
 from __future__ import annotations
@@ -22,18 +21,18 @@ from msgspec import Struct
 Address = tuple[str, int]
 
 LIMIT = 4.0
-"""Seconds for all ports together. The kernel sends a lost first packet again after one second, and three."""
+"""The timeout for a batch of probes. The kernel resends a lost SYN after one and three seconds."""
 _AT_ONCE = 256
 """Well below the 1024 files that a program may have open."""
 _RESET = struct.pack("ii", 1, 0)
-"""Linger for no time, so that closing sends a reset."""
+"""A zero SO_LINGER timeout, which makes `close` send a reset."""
 _LOOPBACK_SEGMENT = 16384
-"""Only loopback has larger segments: a cable or a container's interface carries 9000 bytes at most."""
+"""Only loopback has larger segments; physical and container interfaces carry at most 9000 bytes."""
 
 
 class Reply(StrEnum):
-    """What a port does. `LOCAL`: a program of this very machine took it, outside any container's network. A
-    machine that refuses is up."""
+    """A port's response. `LOCAL` means a listener on this machine outside any container network. `REFUSED`
+    shows that the machine is up."""
 
     OPEN = auto()
     LOCAL = auto()
@@ -42,12 +41,12 @@ class Reply(StrEnum):
 
     @property
     def taken(self) -> bool:
-        """Whether anybody listens."""
+        """Whether a process listens on the port."""
         return self in (Reply.OPEN, Reply.LOCAL)
 
 
 class PortProbe(Struct, frozen=True):
-    """What a port did when it was asked."""
+    """The recorded response of one port."""
 
     address: str
     port: int
@@ -55,13 +54,13 @@ class PortProbe(Struct, frozen=True):
 
 
 def ports_unchanged(knocks: Sequence[PortProbe]) -> bool:
-    """Whether each port does the same now."""
+    """Probe the ports again, and return whether every response is unchanged."""
     replies = probe_ports((each.address, each.port) for each in knocks)
     return all(replies[each.address, each.port] is each.reply for each in knocks)
 
 
 def probe_ports(addresses: Iterable[Address]) -> dict[Address, Reply]:
-    """The reply of each."""
+    """Probe the addresses concurrently and return each response."""
     asked = sorted(set(addresses))
     found: dict[Address, Reply] = {}
     for start in range(0, len(asked), _AT_ONCE):
@@ -73,7 +72,7 @@ def _knock(asked: Sequence[Address]) -> dict[Address, Reply]:
     replies = dict.fromkeys(asked, Reply.NONE)
     with ExitStack() as stack, selectors.DefaultSelector() as waiting:
         for at in asked:
-            with suppress(OSError):  # no route, or a name that is not known: nobody answers there
+            with suppress(OSError):  # no route or an unknown name counts as no response
                 one = stack.enter_context(socket.socket(socket.AF_INET6 if ":" in at[0] else socket.AF_INET))
                 one.setblocking(False)
                 one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
@@ -89,7 +88,7 @@ def _knock(asked: Sequence[Address]) -> dict[Address, Reply]:
                 at, one = key.data
                 waiting.unregister(one)
                 replies[at] = _reply(one, one.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
-                one.close()  # at once: after 200 ms the kernel would finish the handshake by itself
+                one.close()  # immediately, or the kernel completes the handshake after 200 ms
     return replies
 
 

@@ -1,5 +1,4 @@
-"""podman and systemctl, where they are, and run: what they say when they fail is told, with nothing that a
-container wrote."""
+"""Run podman and systemctl, and report their errors without any container output."""
 
 from __future__ import annotations
 
@@ -13,15 +12,15 @@ from pathlib import Path
 from gitmesh.core.model.condition import Reason
 
 _LIMIT = 600
-"""How long one of them may take, in seconds; systemd has its own limits for a start and a stop."""
+"""The default command timeout. Starts and stops also have systemd's own timeouts."""
 _START = 90
-"""How many seconds systemd gives a start by default."""
+"""The default start timeout of systemd."""
 
 ERROR = "Error: "
 
 
 class ContainerError(Exception):
-    """A container could not be started or stopped; the text says why and holds no secret."""
+    """A container could not be started or stopped. The message contains no secret."""
 
     def __init__(self, why: str, reason: Reason = Reason.APPLY_FAILED) -> None:
         super().__init__(why)
@@ -29,12 +28,12 @@ class ContainerError(Exception):
 
 
 def has_systemd(root: Path) -> bool:
-    """Whether `root` is this machine's own, and systemd runs it."""
+    """Return whether `root` is `/` and the machine runs systemd."""
     return root.resolve() == Path("/") and Path("/run/systemd/system").is_dir()
 
 
 def podman(*arguments: str, limit: int = _LIMIT) -> str:
-    """Run podman; returns what it prints. Raises `ContainerError` with its own last line."""
+    """Run podman and return its output. Raises `ContainerError` with its last error line."""
     done = run("podman", *arguments, limit=limit)
     if done.returncode:
         raise ContainerError(f"podman {arguments[0]}: {last_line(done.stderr)}")
@@ -42,40 +41,41 @@ def podman(*arguments: str, limit: int = _LIMIT) -> str:
 
 
 def systemctl(*arguments: str, missing_is_fine: bool = False) -> str:
-    """Run systemctl; returns what it prints. Raises `ContainerError`."""
+    """Run systemctl and return its output. Raises `ContainerError`."""
     done = run("systemctl", *arguments)
-    # 5 is a unit that is not there.
+    # Exit code 5 means that the unit does not exist.
     if done.returncode and not (missing_is_fine and done.returncode == 5):
         raise ContainerError(f"systemctl {' '.join(arguments)}: {last_line(done.stderr)}")
     return done.stdout
 
 
 def stop_container(unit: str) -> None:
-    """Stop a container's service, after a start that is under way. Raises `ContainerError`."""
+    """Stop a container's unit after any start in progress has finished. Raises `ContainerError`."""
     await_start(unit)
     systemctl("stop", unit, missing_is_fine=True)
 
 
 def await_start(unit: str) -> None:
-    """Wait for a start that is under way. A podman that is ended halfway leaves rules that lead its ports
-    nowhere, ahead of the next container's. Raises `ContainerError`."""
+    """Wait until the unit has finished starting. Raises `ContainerError`.
+
+    An interrupted podman leaves dead port forwarding rules that shadow those of the next container.
+    """
     end = time.monotonic() + _START
     while _is_starting(unit) and time.monotonic() < end:
         time.sleep(0.2)
 
 
 def await_starts(name: str) -> None:
-    """Wait until systemd has tried to start the containers of the mesh `name` that it has queued, though no
-    longer than one start may take. Raises `ContainerError`."""
+    """Wait up to one start timeout for the mesh's queued container starts. Raises `ContainerError`."""
     end = time.monotonic() + _START
-    # The services of jobs have one part more, and may run for hours.
+    # Skip job units, which have one more name component and may run for hours.
     container = re.compile(rf" {re.escape(name)}\.[^. ]+\.[^. ]+\.service +start ")
     while container.search(systemctl("list-jobs", "--full", "--no-legend")) and time.monotonic() < end:
         time.sleep(0.5)
 
 
 def state_of(unit: str) -> str:
-    """active, inactive or failed; `activating` for whatever is on its way. Raises `ContainerError`."""
+    """Return `active`, `inactive`, `failed`, or `activating` for any transition. Raises `ContainerError`."""
     shown = systemctl("show", "--property=ActiveState,Job", unit)
     fields = dict(line.partition("=")[::2] for line in shown.splitlines())
     return (
@@ -90,7 +90,7 @@ def _is_starting(unit: str) -> bool:
 
 
 def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
-    """Run a program to its end. Raises `ContainerError` where it is not there or takes too long."""
+    """Run a program and capture its output. Raises `ContainerError` if it is missing or times out."""
     environment = {**os.environ, "LC_ALL": "C.UTF-8"}
     try:
         return subprocess.run(
@@ -102,7 +102,7 @@ def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
             errors="replace",
             timeout=limit,
             check=False,
-            # podman would end at a Ctrl-C that this process ignores.
+            # Otherwise podman would exit on a Ctrl-C that this process ignores.
             start_new_session=signal.getsignal(signal.SIGINT) == signal.SIG_IGN,
         )
     except FileNotFoundError:
@@ -112,6 +112,6 @@ def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
 
 
 def last_line(text: str) -> str:
-    """What podman or systemd said last, which is why they failed."""
+    """Return the last line of podman's or systemd's error output, which states the cause."""
     lines = text.strip().splitlines()
     return lines[-1].removeprefix(ERROR) if lines else ""

@@ -1,7 +1,7 @@
-"""The one table of runtimes: their names, where their code is, and which of them fits a machine.
+"""The registry of runtimes and their detection rules.
 
-It names the code and does not import it: a glance and the reader of `/etc/gitmesh/node.yaml` need the table,
-and can't afford to load a runtime.
+Runtimes are referenced by name, because importing them is too slow for the glance and for reading
+`/etc/gitmesh/node.yaml`.
 """
 
 from __future__ import annotations
@@ -15,22 +15,22 @@ from typing import Any, NamedTuple
 from gitmesh.host.node.programs import has_systemd
 
 _GENERATOR = "usr/lib/systemd/system-generators/podman-system-generator"
-"""Podman's, which has Quadlet from version 4.4 on."""
+"""The Quadlet generator, which podman includes since 4.4."""
 
 
 class RuntimeEntry(NamedTuple):
     """A runtime. `factory` and `snapshot` are `module:name`, below `host.runtimes`."""
 
     factory: str
-    """a function of the root, the declaration and its values that gives a `Runtime`"""
+    """A function that creates a `Runtime` from the root, the declaration and its values."""
     snapshot: str | None = None
-    """the class of what its `snapshot()` gives; None where that is None"""
+    """The class that the runtime's `snapshot()` returns, or None if it has no snapshot."""
     fits: Callable[[Path], bool] | None = None
-    """whether the machine below a root gets it unasked; None where a node has to name it"""
+    """A test of whether to select this runtime automatically; None if a node must name it."""
 
 
 def has_podman(root: Path) -> bool:
-    """Whether systemd and podman are here. Below another root than the machine's own nothing is started."""
+    """Return whether systemd and podman are available. Always False for a simulated node."""
     return has_systemd(root) and shutil.which("podman") is not None
 
 
@@ -43,15 +43,15 @@ RUNTIMES: Mapping[str, RuntimeEntry] = {
     "podman": RuntimeEntry("podman:with_services", "podman_state:PodmanSnapshot", has_podman),
     "files": RuntimeEntry("files:create", fits=lambda root: True),
 }
-"""By the name that `/etc/gitmesh/node.yaml` may say. The first that fits is taken, so `files` stays last."""
+"""The runtimes by their name in node.yaml. The first match is used, so `files` must be last."""
 
 
 def detect_runtime(root: Path) -> str:
-    """The name of the runtime that fits the machine whose files are below `root`."""
+    """Return the name of the first runtime that the machine supports."""
     return next(name for name, each in RUNTIMES.items() if each.fits is not None and each.fits(root))
 
 
 def import_entry(reference: str) -> Any:
-    """What a `module:name` of the table stands for."""
+    """Import and return the object that a `module:name` reference names."""
     module, _, name = reference.partition(":")
     return getattr(import_module(f"gitmesh.host.runtimes.{module}"), name)

@@ -1,10 +1,10 @@
-"""What a machine chooses for itself, and no commit says: `/etc/gitmesh/settings.yaml`.
+"""Local node settings, which are not stored in git: `/etc/gitmesh/settings.yaml`.
 
 ```yaml
-releases: pip                       # where releases of gitmesh come from: pip as it is set up here, or a
-                                    # folder of wheels (/srv/gitmesh); without it none is ever installed
+releases: pip                       # the source of gitmesh releases: the local pip configuration, or a
+                                    # folder of wheels (/srv/gitmesh); if unset, no release is installed
 metrics: /srv/textfile/gitmesh.prom # for node_exporter; `off` writes none
-last-lines: off                     # reports don't say what a container wrote before it ended
+last-lines: off                     # omit the last output of failed containers from reports
 ```
 """
 
@@ -19,13 +19,13 @@ from gitmesh.host.node.home import ETC, DamagedStateError
 SETTINGS_FILE = f"{ETC}/settings.yaml"
 PIP, OFF = "pip", "off"
 _KEYS = {"releases": PIP, "metrics": OFF, "last-lines": OFF}
-"""The settings, and the word that each takes."""
+"""Each setting with the keyword that it accepts."""
 _PATHS = ("releases", "metrics")
-"""Those that take a whole path too."""
+"""The settings that also accept an absolute path."""
 
 
 class Settings(Struct, frozen=True):
-    """A machine's own choices; None where it made none. Paths are whole, and not below a root."""
+    """The node's local settings; None means unset. Paths are absolute and ignore `--root`."""
 
     releases: str | None = None
     metrics: str | None = None
@@ -33,13 +33,13 @@ class Settings(Struct, frozen=True):
 
 
 def read_settings(root: Path) -> Settings:
-    """The settings of the node whose files are below `root`. Raises `DamagedStateError`."""
+    """Read settings.yaml below `root`, if it exists. Raises `DamagedStateError`."""
     path = root / SETTINGS_FILE
     try:
         blob = path.read_bytes()
     except FileNotFoundError:
         return Settings()
-    from gitmesh.repo.yaml import document  # here, since most nodes have no settings
+    from gitmesh.repo.yaml import document  # lazy: most nodes have no settings
 
     value, refusals = document.read(str(path), blob)
     if refusals or not isinstance(value, dict) or not value.keys() <= _KEYS.keys():

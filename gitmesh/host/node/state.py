@@ -1,8 +1,7 @@
-"""What a node keeps, under `var/lib/gitmesh` of its root: the accepted bundle, the answers it goes by, and
-what is applied.
+"""A node's persistent state in `var/lib/gitmesh`: accepted bundles, answers and applied assignments.
 
-A bundle is every document that an apply needs, so that a boot without network applies from it.
-It is complete once `accepted/current.json` names it.
+A stored bundle has every document that an apply needs, so the node can boot offline. It is complete once
+`accepted/current.json` names it.
 """
 
 from __future__ import annotations
@@ -36,13 +35,13 @@ _UPGRADES = f"{HOME}/upgrades.json"
 KEYS = f"{HOME}/keys.json"
 
 APPLIED, FAILED, APPLYING = "applied", "failed", "applying"
-"""The results of an apply; the last one is what a killed run leaves."""
+"""The results of an apply. An interrupted run leaves `APPLYING`."""
 
 _Noun = TypeVar("_Noun")
 
 
 class ManagedDirectory(Struct, frozen=True):
-    """A directory that was made or taken as it was, and what it was given."""
+    """A directory that gitmesh created or adopted, with its owner and mode."""
 
     location: str
     owner: tuple[int, int]
@@ -50,38 +49,38 @@ class ManagedDirectory(Struct, frozen=True):
 
 
 class AppliedAssignment(Struct, frozen=True):
-    """What an apply left of one assignment, and so what a later one may remove (G12)."""
+    """The recorded state of an applied assignment, which limits what a later apply may remove (G12)."""
 
     result: str
-    """`APPLIED`, `FAILED` or `APPLYING`"""
+    """`APPLIED`, `FAILED` or `APPLYING`."""
     digest: str = ""
     since: int = 0
-    """when `result` and `digest` became what they are, in seconds"""
+    """The Unix time when `result` or `digest` last changed."""
     bundle: str = ""
-    """the accepted bundle it was last applied from"""
+    """The name of the bundle that the assignment was last applied from."""
     failed: Mapping[str, str] = field(default_factory=dict)
-    """by path or container, why"""
+    """Error messages by path or container."""
     containers: Mapping[str, ContainerFingerprint] = field(default_factory=dict)
-    """as each was last started"""
+    """Each container's fingerprint at its last start."""
     files: Mapping[str, str] = field(default_factory=dict)
-    """path below the root to the mark of what was written there"""
+    """The fingerprint of each written file, by path relative to the root."""
     directories: Mapping[str, ManagedDirectory] = field(default_factory=dict)
-    """by the requirement's name, or `name/sub`"""
+    """The directories by requirement name, or by `name/sub` for subdirectories."""
     unset: tuple[str, ...] = ()
-    """paths whose owner could not be set"""
+    """Paths whose owner could not be set."""
     edited: tuple[str, ...] = ()
-    """containers that may run with a file as somebody else left it, until each is made anew"""
+    """Containers that may still use a drifted file and must be recreated."""
 
 
 class AppliedState(Struct, frozen=True):
-    """What is applied on the node, by assignment. `user` is the user id it was applied as."""
+    """The node's applied assignments, and the id of the `user` that applied them."""
 
     assignments: Mapping[str, AppliedAssignment] = field(default_factory=dict)
     user: int = 0
 
 
 class FailedDeclaration(Struct, frozen=True):
-    """A declaration that did not work: the deploy it came with, why, and since when that is known."""
+    """A declaration that failed, with its deploy number, the reason and the time of failure."""
 
     deploy: int
     why: str
@@ -89,8 +88,8 @@ class FailedDeclaration(Struct, frozen=True):
 
 
 class RunHistory(Struct, frozen=True):
-    """What running an assignment has shown: how it stands, the bundle whose declaration of it worked last,
-    and those that did not, by digest (G6)."""
+    """An assignment's current health (`stands`), its last working bundle (`worked`), and its failed
+    declarations by digest (`bad`) (G6)."""
 
     stands: HealthWatch
     worked: str = ""
@@ -110,7 +109,7 @@ class _StartedUpgrades(Struct, frozen=True):
 
 
 class KnownKey(Struct, frozen=True):
-    """The key that a service had here last: as which `secret`, and when the vault `made` it, in seconds."""
+    """The key that a service last used here: its `secret` id and the Unix time it was generated."""
 
     secret: str
     made: int
@@ -134,11 +133,11 @@ class StateStore:
         self._root = root
 
     def is_new(self) -> bool:
-        """Whether nothing was ever applied here."""
+        """Return whether nothing was ever applied on this node."""
         return not self._root.exists(_APPLIED)
 
     def applied(self) -> AppliedState:
-        """What is applied; nothing on a new node."""
+        """Load the applied assignments; empty on a new node."""
         way_out = (
             "run {remove} and `gitmesh pull`, which checks and rewrites everything; files of assignments "
             "that were removed in the meantime are left behind"
@@ -146,31 +145,31 @@ class StateStore:
         return self._load(_APPLIED, AppliedState, way_out) or AppliedState()
 
     def save_applied(self, applied: AppliedState) -> None:
-        """Record what is applied."""
+        """Save the applied assignments if they changed."""
         self._save(_APPLIED, applied)
 
     def tried(self) -> dict[str, RunHistory]:
-        """By assignment, what running it has shown; nothing on a new node."""
+        """Load each assignment's run history; empty on a new node."""
         way_out = "run {remove} and `gitmesh pull`, which also retries versions that failed before"
         return dict((self._load(_TRIED, _RunHistories, way_out) or _RunHistories()).assignments)
 
     def save_tried(self, tried: Mapping[str, RunHistory]) -> None:
-        """Record what was seen; the same again writes nothing."""
+        """Save the run histories if they changed."""
         if tried or self._root.exists(_TRIED):
             self._save(_TRIED, _RunHistories(tried))
 
     def purged(self) -> tuple[str, ...]:
-        """The ids of orphans that were purged here, and that purges.yaml still named then."""
+        """Load the ids of purged orphans that were still listed in purges.yaml."""
         way_out = "restore it from a backup, or remove all entries from purges.yaml, deploy, and run {remove}"
         return (self._load(_PURGED, _PurgedIds, way_out) or _PurgedIds()).ids
 
     def save_purged(self, ids: Collection[str]) -> None:
-        """Record which orphans are gone; the same again writes nothing."""
+        """Save the ids of purged orphans if they changed."""
         if tuple(ids) != self.purged():
             self._save(_PURGED, _PurgedIds(tuple(ids)))
 
     def started_upgrades(self) -> dict[str, frozenset[str]]:
-        """By identity, the images that were started here and may have migrated its data."""
+        """Load the images that started here and may have migrated data, by assignment identity."""
         way_out = (
             "make sure that no deployed image is older than its data, then run {remove} and `gitmesh pull`"
         )
@@ -181,32 +180,32 @@ class StateStore:
         self._save(_UPGRADES, _StartedUpgrades(images))
 
     def keys(self) -> dict[str, KnownKey]:
-        """By identity, the keys that services had here, also those that left."""
+        """Load the keys that current and former services used on this node, by identity."""
         way_out = "run {remove} and `gitmesh pull`, which accepts the vault's current keys"
         return dict((self._load(KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
 
     def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
-        """Record them; the same again write nothing."""
+        """Save the known keys if they changed."""
         if keys != self.keys():
             self._save(KEYS, _KnownKeys(keys))
 
     def in_use(self) -> frozenset[str]:
-        """The bundles that something runs from, or could be put back to: they are kept."""
+        """Return the names of the bundles that are running or are rollback targets."""
         runs = {each.bundle for each in self.applied().assignments.values()}
         return frozenset((runs | {each.worked for each in self.tried().values()}) - {""})
 
     def answers(self) -> AcceptedAnswers:
-        """The answers it goes by; none on a new node."""
+        """Load the accepted provider answers; empty on a new node."""
         way_out = "run {remove} and `gitmesh pull`, which accepts the providers' current answers"
         return self._load(_ANSWERS, AcceptedAnswers, way_out) or AcceptedAnswers()
 
     def save_answers(self, taken: AcceptedAnswers) -> None:
-        """Record the answers it goes by; the same again write nothing."""
+        """Save the accepted answers if they changed."""
         if taken != self.answers():
             self._save(_ANSWERS, taken)
 
     def served(self) -> ServedConsumers:
-        """Whom this node's providers made something for; nobody on a new node."""
+        """Load the consumers that this node's providers have served; empty on a new node."""
         way_out = (
             "run {remove} and `gitmesh pull`, which provisions all consumers again; logins of consumers "
             "that were removed in the meantime are left behind"
@@ -214,13 +213,15 @@ class StateStore:
         return self._load(SERVED, ServedConsumers, way_out) or ServedConsumers()
 
     def save_served(self, served: ServedConsumers) -> None:
-        """Record them; the same again write nothing."""
+        """Save the served consumers if they changed."""
         if served != self.served():
             self._save(SERVED, served)
 
     def rename_node(self, old: str, new: str) -> None:
-        """Know whom this machine's providers serve, and the answers it goes by, as the mesh calls them now
-        that it is called `new`. What is applied has its old names until it is taken over."""
+        """Replace the node's name in the served consumers and accepted answers.
+
+        Applied assignments keep their old ids until the renamed assignments take over.
+        """
         for path in (SERVED, _ANSWERS):
             if self._root.exists(path):
                 text = self._root.read(path).decode()
@@ -228,16 +229,15 @@ class StateStore:
                 self._root.write(path, text.encode(), 0o600)
 
     def accept(self, seq: int, documents: Mapping[str, bytes], keep: Collection[str] = ()) -> str:
-        """Keep the documents as the bundle that applies from now on; returns its name.
+        """Store `documents` as the current bundle, if they changed, and return the bundle's name.
 
-        Other bundles but the one before it and those named in `keep` are removed. The same documents again
-        write nothing.
+        All other bundles are removed, except the previous bundle and those in `keep`.
         """
         files = {name: hashlib.sha256(blob).hexdigest() for name, blob in sorted(documents.items())}
         bundle = AcceptedBundle(f"{seq}-{hashlib.sha256(_blob(files)).hexdigest()[:16]}", files)
         if self._bundle() == bundle and self._intact(bundle):
             return bundle.name
-        # What a kill leaves of this is found again, since the new bundle does not count yet.
+        # Clean up before the new bundle becomes current, so that an interrupted cleanup is retried.
         before = self._bundle()
         kept = {"current", bundle.name, *keep} | ({before.name} if before else set())
         for name in self._root.entries(ACCEPTED):
@@ -247,13 +247,13 @@ class StateStore:
             self._root.make_directory(path, 0o700)
         for name, blob in documents.items():
             self._root.write(f"{ACCEPTED}/{bundle.name}/{name}", blob, 0o600)
-        # Its own list lets a kept bundle be read when another is current.
+        # A manifest per bundle keeps it readable after another bundle becomes current.
         self._save(f"{ACCEPTED}/{bundle.name}.json", bundle)
         self._save(_CURRENT, bundle)
         return bundle.name
 
     def accepted(self, name: str | None = None) -> dict[str, bytes] | None:
-        """The documents of the current bundle, or of the one of that name; None before the first."""
+        """Load the documents of the named bundle (default: current), or None if it does not exist."""
         bundle = self._bundle(name)
         if bundle is None:
             return None
@@ -266,7 +266,7 @@ class StateStore:
         return found
 
     def accepted_name(self) -> str:
-        """The name of the bundle that applies now; empty before the first."""
+        """Return the current bundle's name, or an empty string if there is none."""
         bundle = self._bundle()
         return "" if bundle is None else bundle.name
 

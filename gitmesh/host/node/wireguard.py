@@ -1,6 +1,6 @@
-"""The node's end of the mesh's WireGuard: its key, the two files that bring it up at a boot, its handshakes.
+"""Manage the node's WireGuard key, configuration, systemd unit and handshakes.
 
-The glance of such a node imports this module, so it imports little.
+The glance uses this module, so keep its imports light.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ KEY_FILE = f"{ETC}/keys/wireguard"
 CONFIG = f"etc/wireguard/{INTERFACE}.conf"
 UNIT = f"etc/systemd/system/{SERVICE}"
 _KEEPALIVE = 25
-"""Seconds; a NAT forgets a silent sender after 30. Every node does so, and none has to know who is behind
-one."""
+"""A NAT drops idle mappings after 30 seconds. Every node sends keepalives, so none needs to know which nodes
+are behind a NAT."""
 _STALE = 200
-"""Seconds. Peers that hear each other shake hands every two minutes, and a session ends after three."""
+"""Connected peers handshake every two minutes, and a session expires after three."""
 
-# wg-quick's own unit comes after network-online.target, beside the containers that publish at its address.
+# The stock wg-quick unit starts after network-online.target, racing containers that bind to its address.
 _UNIT = f"""\
 {WIREGUARD_HEADER}[Unit]
 Description=WireGuard between the nodes of the mesh
@@ -50,7 +50,7 @@ WantedBy=multi-user.target
 
 
 def missing_package() -> str | None:
-    """The Debian package that this machine lacks for it."""
+    """Return the Debian package that must be installed for WireGuard, or None."""
     if not shutil.which("wg-quick"):
         return "wireguard-tools"
     if Path("/sys/module/wireguard").exists() or shutil.which("wireguard-go"):
@@ -60,8 +60,10 @@ def missing_package() -> str | None:
 
 
 def make_key(root: RootDir) -> str:
-    """The public half of the node's key, which is made where there is none. Raises OSError, and
-    `ContainerError` where the file holds no key."""
+    """Return the node's public WireGuard key, generating the private key if it is missing.
+
+    Raises OSError, and `ContainerError` if the key file is invalid.
+    """
     import nacl.public
 
     if not root.exists(KEY_FILE):
@@ -81,11 +83,12 @@ def _private_key(root: RootDir) -> str:
 
 
 def config_text(address: str, spec: WireGuardSpec, private_key: str) -> str:
-    """What wg-quick reads. Raises `ContainerError` for what is no key, address or endpoint: wg-quick runs
-    lines of it, and no policy of the node would have seen them.
+    """Return the wg-quick configuration.
 
-    Endpoints are set beside the peers, in the background. So a name that is not found keeps nothing else from
-    coming up, and `wg syncconf` does not forget where a peer behind a NAT really is."""
+    Raises `ContainerError` for an invalid key, address or endpoint, because wg-quick executes lines of this
+    file outside the node's policy. Endpoints are set in the background, so an unresolvable name blocks no
+    other peer and `wg syncconf` keeps the learned address of a peer behind a NAT.
+    """
     network = network_of(address)
     if network is None:
         raise ContainerError("the node's address is not a private IPv4 address")
@@ -105,8 +108,10 @@ def config_text(address: str, spec: WireGuardSpec, private_key: str) -> str:
 
 
 def bring_up(root: RootDir, address: str, spec: WireGuardSpec, now: int) -> bool:
-    """Make the interface what is declared, without cutting a tunnel that stays; whether anything had to be
-    done. Below `--root` the files alone are written. Raises `ContainerError` and OSError."""
+    """Configure the interface without interrupting unchanged tunnels; return whether anything changed.
+
+    A simulated node only writes the files. Raises `ContainerError` and OSError.
+    """
     public = make_key(root)
     config = root.update(CONFIG, config_text(address, spec, _private_key(root)).encode(), 0o600)
     unit = root.update(UNIT, _UNIT.encode())
@@ -114,7 +119,7 @@ def bring_up(root: RootDir, address: str, spec: WireGuardSpec, now: int) -> bool
         return config or unit
     if unit or not root.exists(f"etc/systemd/system/multi-user.target.wants/{SERVICE}"):
         systemctl("enable", SERVICE)
-    # Held against what runs, and not against the file: a pull may have ended between the two.
+    # Compare with the live interface, because a pull may have been killed after writing the file.
     up = f" {address}/{PREFIX}" in run("ip", "-brief", "address", "show", "up", "dev", INTERFACE).stdout
     if not up and (package := missing_package()):
         raise ContainerError(f"a package is missing: apt-get install {package}")
@@ -126,7 +131,7 @@ def bring_up(root: RootDir, address: str, spec: WireGuardSpec, now: int) -> bool
 
 
 def _shown(what: str) -> list[list[str]]:
-    """The words of each line that `wg show` says; none where there is no interface."""
+    """Return the words of each line of `wg show` for `field`; empty without an interface."""
     return [line.split() for line in run("wg", "show", INTERFACE, what).stdout.splitlines()]
 
 
@@ -137,17 +142,17 @@ def _is_as_declared(public: str, spec: WireGuardSpec) -> bool:
 
 
 def _call_silent_peers(spec: WireGuardSpec, now: int) -> None:
-    """Try them at their endpoints: one is new, has moved, or its name leads elsewhere by now."""
+    """Set the endpoint of each unresponsive peer again, since it may be new or have a new address."""
     heard = heard_peers(now) or ()
     for peer in spec.peers.values():
         if peer.endpoint is not None and peer.key not in heard:
-            # A name that is not found leaves the peer silent, and that is told.
+            # If the name does not resolve, the peer is reported as unresponsive.
             once = ("env", "WG_ENDPOINT_RESOLUTION_RETRIES=0", "timeout", "5")
             run(*once, "wg", "set", INTERFACE, "peer", peer.key, "endpoint", peer.endpoint)
 
 
 def heard_peers(now: int) -> tuple[str, ...] | None:
-    """The keys of the peers with a handshake that still counts, sorted; None where there is no interface."""
+    """Return the sorted keys of peers with a recent handshake, or None without an interface."""
     try:
         done = run("wg", "show", INTERFACE, "latest-handshakes")
     except ContainerError:
@@ -157,7 +162,7 @@ def heard_peers(now: int) -> tuple[str, ...] | None:
 
 
 def silent_tunnels(node: str, spec: WireGuardSpec, heard: tuple[str, ...]) -> Iterator[Condition]:
-    """A condition for each peer that is not `heard`, with what has to be open for it."""
+    """Yield a condition with firewall advice for each peer that is not `connected`."""
     for name, peer in spec.peers.items():
         if peer.key not in heard:
             way = (
@@ -175,30 +180,30 @@ def silent_tunnels(node: str, spec: WireGuardSpec, heard: tuple[str, ...]) -> It
 
 
 def own_files(root: RootDir) -> list[str]:
-    """Those of the two files that are there, and were not handed over."""
+    """Return the WireGuard configuration and unit files that gitmesh still manages."""
     return [each for each in (CONFIG, UNIT) if _is_own(root, each)]
 
 
 def _is_own(root: RootDir, path: str) -> bool:
     try:
         return root.read(path).startswith(WIREGUARD_HEADER.encode())
-    except OSError:  # not there, or behind a link of the machine's owner, through which nothing is written
+    except OSError:  # missing, or behind an administrator's symlink, which gitmesh never follows
         return False
 
 
 def take_down(root: RootDir) -> bool:
-    """End the interface and remove its files; whether there were any. The key stays. Raises OSError."""
+    """Remove the interface and its files, but not the key. Return whether files existed. Raises OSError."""
     files = own_files(root)
     if files and has_systemd(root.path):
         run("systemctl", "disable", "--now", SERVICE)
-        run("ip", "link", "delete", INTERFACE)  # where one of the files was gone
+        run("ip", "link", "delete", INTERFACE)  # in case one of the files was missing
     for each in files:
         root.remove(each)
     return bool(files)
 
 
 def hand_over(root: RootDir) -> None:
-    """Leave the interface to the machine's owner, with the peers of today. Raises OSError."""
+    """Stop managing the interface, leaving it up with its current peers. Raises OSError."""
     for each in own_files(root):
         root.write(
             each, root.read(each).removeprefix(WIREGUARD_HEADER.encode()), 0o600 if each == CONFIG else 0o644
