@@ -1,1 +1,1 @@
-"""What a node does for the consumers of its providers, and how its own consumers sign in."""
+"""Provision the consumers of this node's providers, and verify the logins of its own consumers."""

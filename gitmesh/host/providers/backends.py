@@ -1,4 +1,4 @@
-"""How a node reaches what is behind its provisions: which adapter, where, and as whom."""
+"""Find the adapter, address and administrator login for each provision on this node."""
 
 from __future__ import annotations
 
@@ -22,8 +22,7 @@ from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 
 
 def adapter_of(provision: ProvisionSpec, enter: AssignmentShellOpener | None) -> Adapter:
-    """The adapter of a provision. Raises `NoAdapterError`, also for one that needs containers where none
-    run."""
+    """Return the provision's adapter. Raises `NoAdapterError` if it is unknown or cannot run here."""
     if provision.adapter == "exec" and enter is None:
         raise NoAdapterError("this node does not run containers")
     return adapter(provision.adapter or "")
@@ -37,7 +36,7 @@ def backend_of(
     enter: AssignmentShellOpener | None,
     root: Path,
 ) -> Backend | None:
-    """How to reach what is behind a provision; None where its administrator's secret has not come yet."""
+    """Return the provision's connection details, or None until its administrator secret arrives."""
     admin = None if provision.admin is None else applying.get(provision.admin)
     if provision.admin is not None and admin is None:
         return None
@@ -58,7 +57,7 @@ def backend_of(
 
 
 def identities_sharing_backend(declaration: Declaration, provision: ProvisionSpec) -> frozenset[str]:
-    """The identities of those who have something at the same backend by another provision."""
+    """Return the identities of consumers that use the same backend through another provision."""
 
     others = (
         each
@@ -70,23 +69,23 @@ def identities_sharing_backend(declaration: Declaration, provision: ProvisionSpe
 
 
 def is_same_backend(one: ProvisionSpec, other: ProvisionSpec) -> bool:
-    """Whether two provisions of a node are reached in the same place."""
+    """Return whether two provisions have the same adapter, address, port and location."""
     return len({(each.adapter, each.address, each.port, each.location) for each in (one, other)}) == 1
 
 
 def servers_of(spec: AssignmentSpec) -> set[str]:
-    """The containers that publish a port at which an adapter works."""
+    """Return the names of the containers that publish a port used by an adapter."""
     ports = {each.port for each in spec.provides.values()}
     return {name for name, each in spec.containers.items() if ports & {one.port for one in each.publish}}
 
 
 def _ports(spec: AssignmentSpec) -> dict[int, int]:
-    """By what a container of the provider listens at, the machine's port that leads there."""
+    """Return the published host port for each container port of the assignment."""
     return {each.listens: each.port for container in spec.containers.values() for each in container.publish}
 
 
 def _serves(provision: ProvisionSpec) -> dict[str, str]:
-    """The plain fields that every consumer is served alike."""
+    """Return the literal fields that have the same value for every consumer."""
     first, *others = (
         (plain_fields(each.serves) for each in provision.consumers) if provision.consumers else ({},)
     )
@@ -94,18 +93,18 @@ def _serves(provision: ProvisionSpec) -> dict[str, str]:
 
 
 def plain_fields(serves: Mapping[str, FillableText]) -> dict[str, str]:
-    """What is served without a hole; an adapter is given its login and secret apart."""
+    """Return the served fields without holes. Adapters receive logins and secrets separately."""
     return {name: text for name, text in serves.items() if isinstance(text, str)}
 
 
 def _reads_as(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[int, int]:
-    """Who reads secrets in the container that a provision's program runs in."""
+    """Return the uid and gid that read secrets in the container that runs the provision's program."""
     container = spec.containers.get(str(provision.options.get("in")))
     return parse_owner("0:0" if container is None else container.reads_as)
 
 
 def describe_backend(provision: ProvisionSpec) -> str:
-    """The backend of a provision in words, `postgres at 10.7.0.12:5432`."""
+    """Describe the backend for messages, such as `postgres at 10.7.0.12:5432`."""
     if provision.adapter == "edge" and provision.location is not None:
         return f"edge at {provision.location}/{ADMIN_SOCKET}"
     if provision.address is None:
@@ -114,13 +113,13 @@ def describe_backend(provision: ProvisionSpec) -> str:
 
 
 def way_in(admin: str | None, error: Exception) -> str:
-    """What a person can do where it is its administrator's secret that a backend refuses."""
+    """Return a message suffix with a fix if the administrator password was rejected; otherwise empty."""
     is_password = admin is not None and isinstance(error, SignInError)
     return f"; the value that `gitmesh reveal {admin}` {ADMIN_PASSWORD_REJECTED}" if is_password else ""
 
 
 def why_closed(spec: ProvisionSpec, rejected: RejectedError) -> str:
-    """Why nothing can be done at a backend. Without a place or a login the adapter has sent no password."""
+    """Explain why a backend is unusable. Without an address or login, no password was sent."""
     if advice := way_in(spec.admin, rejected):
         return f"{describe_backend(spec)} rejected the administrator login: {rejected}{advice}"
     if spec.admin is not None and None in (spec.address, spec.port, spec.login):

@@ -1,4 +1,4 @@
-"""What a provider does for a consumer that has left: its logins go, then, by a purge alone, its data (D5)."""
+"""Remove the logins of removed consumers. Their data is deleted only by a purge (D5)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 
 StopCheck = Callable[[str, int], bool]
-"""Whether an assignment that is gone since the deploy of that number has stopped for certain."""
+"""A test of whether an assignment removed in the given deploy has certainly stopped."""
 _Verb = Callable[[Adapter, Backend, Consumer], None]
 _BY_HAND = {
     "postgres": "DROP DATABASE {0}; DROP ROLE IF EXISTS {0}_a, {0}_b, {0}",
@@ -37,12 +37,11 @@ _BY_HAND = {
     "rabbitmq": "rabbitmqctl delete_vhost {0}",
     "redis": "UNLINK its keys {0}:*; ACL DELUSER {0}_a {0}_b; HDEL gitmesh:databases {0}",
 }
-"""By adapter, how a person removes a resource that no orphan stands for."""
+"""Manual removal commands for a resource that has no orphan record, by adapter."""
 
 
 class Deprovisioner(Struct, frozen=True):
-    """Removes, at the backends of this node's providers, what nobody there has any more; what was done, what
-    is kept and what failed stands in `provided`."""
+    """The cleanup of removed consumers at this node's backends. Results are added to `provided`."""
 
     declaration: Declaration
     applying: Mapping[str, SecretValue]
@@ -50,11 +49,13 @@ class Deprovisioner(Struct, frozen=True):
     enter: AssignmentShellOpener | None = None
     root: Path = Path("/")
     down: Collection[str] = ()
-    """the providers whose server does not run"""
+    """The providers whose server is not running."""
 
     def leave(self, before: ServedConsumers, seq: int, stopped: StopCheck) -> ServedConsumers:
-        """Whom this node serves now, as of the deploy `seq`, with those whose logins or data are still
-        there."""
+        """Clean up removed consumers as of deploy `seq`, and return the consumer records to store.
+
+        The result includes removed consumers whose logins or data still exist.
+        """
         declared = declared_keys(self.declaration)
         served = {key: each for key, each in before.consumers.items() if key in declared}
         kept = {}
@@ -70,10 +71,10 @@ class Deprovisioner(Struct, frozen=True):
     def _left(
         self, key: str, each: ServedRequirement, before: ServedRequirement, stopped: StopCheck
     ) -> ServedRequirement | None:
-        """What is to be remembered of a consumer that left; None where nothing is left of it."""
+        """Remove a former consumer's logins once it has stopped; return its record, or None to forget it."""
         provider, contract, as_ = key.split("/")
         if provider not in self.declaration.assignments:
-            # Its backend ended with it. On its data it has them all again, should it come back.
+            # The backend is stopped, but its data still holds the logins if the provider returns.
             if not before.left:
                 what = f"the login of {each.to}" if each.login else each.to
                 self.provided.did.append(
@@ -87,7 +88,7 @@ class Deprovisioner(Struct, frozen=True):
         if each.login and not stopped(assignment_of(each.to), each.left):
             node = node_of(each.to)
             message = f"keeps the login of {each.to} until {node} reports that it has stopped"
-            # The server that had it may have moved away, and another one have come under its name.
+            # Another server may have replaced the original provider under the same name.
             found = self.provided.found.get((provider, contract))
             if found is None or any(login.as_ == as_ for login in found.logins):
                 self.provided.kept.append(f"{provider}: {message}")
@@ -97,11 +98,11 @@ class Deprovisioner(Struct, frozen=True):
         return replace(each, closed=True) if each.login or each.answered else None
 
     def _close_again(self, key: str, each: ServedRequirement) -> None:
-        """A restored backup brings back logins that were removed, and data that was purged."""
+        """Remove logins, and report purged data, that a restored backup has brought back."""
         provider, contract, as_ = key.split("/")
         found = self.provided.found.get((provider, contract))
         if each.login and (again := self.provided.unlisted.get((provider, contract))):
-            # Nobody knows whether anything is back, so that this is no news, and no failure either.
+            # This backend cannot list logins, so the removal counts as neither a change nor a failure.
             quiet, what = replace(self, provided=ProvisionResult()), f"removed the login of {each.to} again"
             quiet._do(
                 what, provider, contract, Consumer(each.to, as_), lambda _, at, who: again.remove(at, who)
@@ -121,14 +122,12 @@ class Deprovisioner(Struct, frozen=True):
             self.provided.remarks.append(f"{provider}: {message}: {ways}")
 
     def _by_hand(self, provider: str, contract: str, as_: str) -> str:
-        """How that is removed at its server, as the end of a sentence. A name that the mesh would not give is
-        put into no statement."""
+        """Return a suffix with the manual removal command; empty if unknown or `as_` is unsafe."""
         how = _BY_HAND.get(self.declaration.assignments[provider].provides[contract].adapter or "")
         return f": {how.format(as_)}" if how and IDENTITY.fullmatch(as_) else ""
 
     def _name_strangers(self, known: Collection[str]) -> None:
-        """Name who may sign in as a consumer would, and is none that this node ever had: it may be
-        anybody's."""
+        """Add a remark for each consumer-style login that this node never served and must not remove."""
         names = {key.rpartition("/")[2] for key in known}
         for (provider, contract), found in self.provided.found.items():
             for as_ in sorted({login.as_ for login in found.logins} - names):
@@ -138,14 +137,14 @@ class Deprovisioner(Struct, frozen=True):
     def _purge(
         self, before: tuple[str, ...], kept: dict[str, ServedRequirement], seq: int
     ) -> tuple[str, ...]:
-        """The ids of orphans that are purged, of those an operator named; each is purged once."""
+        """Purge each listed resource once, and return the ids of all purged orphans."""
         done = []
         for id_, orphan in sorted(self.declaration.purging.items()):
             key = key_of(orphan.where, orphan.contract, orphan.as_)
             if orphan.kind != "resource" or (id_ not in before and key in kept and not kept[key].closed):
                 continue
             if orphan.where not in self.declaration.assignments:
-                continue  # nobody can, until it comes back or its own directory is purged
+                continue  # impossible until the provider returns or its directory is purged
             answered = kept[key].answered if key in kept else {}
             who = Consumer(f"{orphan.assignment}.{orphan.requirement}", orphan.as_, answered=answered)
             what = f"purged {orphan.as_}, the data of {who.to}"
@@ -157,7 +156,7 @@ class Deprovisioner(Struct, frozen=True):
         return tuple(done)
 
     def _do(self, what: str, provider: str, contract: str, who: Consumer, verb: _Verb) -> bool:
-        """Whether it is done, or there is nothing left that it could be done to."""
+        """Run `action` at the backend and record the outcome. Return True if done or unnecessary."""
         spec = self.declaration.assignments.get(provider)
         provision = None if spec is None else spec.provides.get(contract)
         if spec is None or provision is None or _serves(spec, provision, who.as_):
@@ -183,7 +182,7 @@ class Deprovisioner(Struct, frozen=True):
 
 
 def _serves(spec: AssignmentSpec, provision: ProvisionSpec, as_: str) -> bool:
-    """Whether a consumer has that name at the same backend by another contract, so that its logins stay."""
+    """Return whether `as_` still uses this backend through another contract, so its logins must stay."""
     return any(
         each.as_ == as_
         for other in spec.provides.values()

@@ -1,4 +1,4 @@
-"""Whom this node lets in to the mesh's git, where it holds `mesh-git` (C6)."""
+"""Manage the nodes' git accounts on the node that holds the `mesh-git` seat (C6)."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from gitmesh.fsops import RootDir
 
 
 class GitAccessResult(Struct):
-    """What was done, in words, and what was not, by assignment with why."""
+    """Messages about changed accounts, and (assignment, error) for each failure."""
 
     did: list[str] = field(default_factory=list)
     failed: list[tuple[str, str]] = field(default_factory=list)
 
 
 def grants_accounts(declaration: Declaration) -> bool:
-    """Whether this node lets any in."""
+    """Return whether this node manages git accounts for other nodes."""
     provided = (each for spec in declaration.assignments.values() for each in spec.provides.values())
     return any(each.accounts is not None for each in provided)
 
 
 def grant_accounts(root: RootDir, declaration: Declaration, running: Collection[str]) -> GitAccessResult:
-    """Bring the accounts of nodes to what the declaration says, of each assignment that runs."""
+    """Update the nodes' git accounts at each running provider to match the declaration."""
     granted = GitAccessResult()
     for id_, spec in sorted(declaration.assignments.items()):
         for provision in spec.provides.values():
             if provision.accounts is None or provision.location is None or id_ not in running:
                 continue
-            # Here, since one node of a mesh has any of it.
+            # Imported lazily, because only one node in a mesh needs these.
             from gitmesh.assets import asset
             from gitmesh.host.adapters.base import RejectedError
             from gitmesh.host.adapters.git import grant

@@ -1,4 +1,4 @@
-"""One check for each protocol: whether a login works at its backend, tried as the consumer would (D2)."""
+"""Verify a login by signing in to its backend as the consumer would, per protocol (D2)."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from gitmesh.host.node.isolation import may_reach
 from gitmesh.trust.secret import Secret
 
 LOGIN_CHECKS = ("postgres", "mariadb", "redis", "amqp", "none")
-"""Those this version has; the contracts' closed set has s3 besides."""
+"""The checks that this version implements. Contracts may also specify `s3`."""
 
 LIMIT = 10.0
-"""Seconds that one answer of the backend may take."""
+"""The timeout for each response from the backend."""
 
 
 class NoCheckError(Exception):
-    """No check of this name; the text names it and those there are."""
+    """This version does not implement the check. The message lists the available checks."""
 
 
 class MissingStampError(Exception):
-    """The database lacks the stamp that it is to have (`core.model.data_copy`)."""
+    """The database lacks the expected copy stamp (`core.model.data_copy`)."""
 
 
 def authenticate(
@@ -34,13 +34,14 @@ def authenticate(
     limit: float = LIMIT,
     stamp: str | None = None,
 ) -> None:
-    """Sign in with `login` and `secret` where the contract's `fields` say; returns when it worked.
+    """Sign in with `login` and `secret` to the server in the contract's `fields`, or raise an error.
 
-    `hosts` are the declaration's private names with their addresses, which the node's resolver may not
-    know. `none` does nothing: its reader confirms by being healthy. Raises
-    `BackendDownError`, `BackendTimeoutError`, `RejectedError` with the backend's own message, `NoCheckError`,
-    `ResourceGoneError` for a database that is not there or not whole, and `MissingStampError` for one that is
-    to have a `stamp`, and for whatever can't have one.
+    `hosts` maps the mesh's private names, which the node's resolver may not know, to addresses. The check
+    `none` does nothing; its consumer confirms by being healthy.
+
+    Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` with the backend's message,
+    `NoCheckError`, `ResourceGoneError` for a missing or incomplete database, and `MissingStampError` if
+    `stamp` is absent or the backend does not support stamps.
     """
     if stamp is not None and check not in COPIED:
         raise MissingStampError
@@ -73,7 +74,7 @@ def _postgres(
     stamp: str | None,
 ) -> None:
     from gitmesh.host.adapters.postgres_session import (
-        PostgresSession,  # the driver is loaded where it is needed
+        PostgresSession,  # load the driver only if needed
     )
 
     address, port, login = _where("postgres", fields, hosts, login, "database")
@@ -110,7 +111,7 @@ def _redis(
 
     address, port, login = _where("redis", fields, hosts, login)
     with RedisSession(address, port, login, secret, _number("redis", fields, "db", "0"), limit=limit):
-        pass  # signing in asks for an answer
+        pass  # opening the session already requires a response
 
 
 def _amqp(
@@ -125,7 +126,7 @@ def _amqp(
 def _where(
     check: str, fields: Mapping[str, str], hosts: Mapping[str, str], login: str | None, *more: str
 ) -> tuple[str, int, str]:
-    """The address, the port and the login, where none of them is missing, nor one of `more` fields."""
+    """Return (address, port, login). Raises `RejectedError` if these or `required` fields are absent."""
     missing = [name for name in ("host", "port", *more) if name not in fields]
     if missing or login is None:
         raise RejectedError(f"the check {check} needs {', '.join(missing) or 'a login'}")

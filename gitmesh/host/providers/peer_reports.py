@@ -1,7 +1,7 @@
-"""Whether a consumer that left has stopped, as its own node reports it (D5).
+"""Read other nodes' reports to learn whether a removed or moved assignment has stopped (D5).
 
-Only that node knows. A login that went with the deploy would fail a consumer that stops late, and no fixed
-time fits a machine that is off. For a node that is revoked or gone from the mesh nothing is waited for.
+Removing a login at deploy time would break a consumer that stops late, and no fixed delay suits a machine
+that is off. Revoked and removed nodes are not waited for.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from gitmesh.trust.verify import MACHINE, VerifiedBundle
 
 
 class Reports(Struct, frozen=True):
-    """What other nodes report, fetched where it is asked for; `runs` are this node's own assignments."""
+    """Other nodes' reports, fetched on demand. `runs` lists this node's own assignments."""
 
     cache: Path
     installed: Installation
@@ -34,11 +34,10 @@ class Reports(Struct, frozen=True):
     found: dict[str, Report | None] = field(default_factory=dict)
 
     def stopped(self, assignment: str, since: int) -> bool:
-        """Whether nothing of `assignment`, which this node serves no more since the deploy `since`, needs
-        what it was given here.
+        """Return whether a consumer that was removed in deploy `since` no longer needs its login.
 
-        It has stopped or, if it has moved to another provider, works with that one (D9); of a node that is
-        gone itself nothing is waited for.
+        That is the case if it has stopped, is healthy with its new provider (D9), or its node has left the
+        mesh.
         """
         node = node_of(assignment)
         left = (self.verified.slice.left or {}).get(assignment)
@@ -53,7 +52,7 @@ class Reports(Struct, frozen=True):
         return report.works(assignment) if moved else assignment not in report.runs
 
     def awaited(self, assignment: str) -> bool:
-        """Whether `assignment` has moved, and its node does not report that it works at its new place."""
+        """Return whether `assignment` has moved and is not yet reported healthy at its new location."""
         left = (self.verified.slice.left or {}).get(assignment)
         if left is None or not left.moved:
             return False
@@ -61,7 +60,7 @@ class Reports(Struct, frozen=True):
         return report is None or not report.works(assignment)
 
     def unstopped(self, ran_as: Collection[str]) -> UnconfirmedStop | None:
-        """The first of these assignments of other nodes whose end is not reported (G8)."""
+        """Return the first id in `ran_as` that its node has not reported as stopped, or None (G8)."""
         for id_, report in self.of_former(ran_as):
             runs = may_run(report, id_)
             if runs is not False:
@@ -69,14 +68,14 @@ class Reports(Struct, frozen=True):
         return None
 
     def of_former(self, ran_as: Collection[str]) -> Iterator[tuple[str, Report | None]]:
-        """Those of these assignments that were on other machines which still count, each with its report."""
+        """Yield (id, report or None) for each id in `ran_as` that was on another, still trusted node."""
         for id_ in ran_as:
             left, node = (self.verified.slice.left or {}).get(id_), node_of(id_)
             if left is not None and left.sign is not None and node != self.installed.node:
                 yield id_, self._report(node, left)
 
     def own_deploy(self, earlier_names: Collection[str]) -> int:
-        """The latest deploy that this machine has reported, by its name or an earlier one; 0 for none."""
+        """Return the latest deploy that this machine reported under any of its names, or 0."""
         own = self.verified.slice
         signer = FormerConsumer(own.sign, own.epoch)
         found = (self._report(name, signer) for name in sorted({own.node, *earlier_names}))
@@ -88,7 +87,7 @@ class Reports(Struct, frozen=True):
         return self.found[node]
 
     def _fetch(self, node: str, left: FormerConsumer) -> Report | None:
-        """The report that stands for a node, where it counts; else it is asked for again by the next pull."""
+        """Fetch and verify a node's report. Return None on failure; the next pull tries again."""
         ref = f"refs/gitmesh/report/{node}"
         try:
             refs = fetch(self.cache, self.installed.mailbox, [ref], access=self.installed.access())

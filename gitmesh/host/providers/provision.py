@@ -1,6 +1,6 @@
-"""The provider's side of a credential: its adapter sets it at the backend (D2). `sign_in` has the reader's.
+"""Create and verify consumers' resources and credentials through each provider's adapter (D2).
 
-What has no credential, such as a route, is made and looked at the same way.
+Resources without a credential, such as routes, work the same way. `sign_in` has the consumer's side.
 """
 
 from __future__ import annotations
@@ -64,25 +64,24 @@ from gitmesh.trust.documents import Confirm
 from gitmesh.trust.secret import Secret
 
 ToVault = Callable[[str, Secret], str]
-"""Seals what was issued for a secret, by its id, to the vault."""
+"""A function that seals an issued value to the vault, given the secret's id."""
 
 _OURS = ("git", "vault")
-"""Adapters that the pull itself is, or whose consumers have no credential (`git_access.grant_accounts`)."""
+"""Adapters handled elsewhere in the pull: the vault, and git (`git_access.grant_accounts`)."""
 
 LONGEST = 300
-"""Of what a backend says, the characters that the vault is told."""
+"""The number of characters of a backend error that are sent to the vault."""
 
 _PATIENCE = 2
-"""So many consumers may find a backend silent that can't be asked apart from them, each up to its limit; the
-others then wait without asking."""
+"""If a backend has no inventory to probe, it counts as down after this many consumers get no response. The
+remaining consumers then wait without another timeout."""
 
 LAST_SESSIONS = 86400
-"""For so many seconds the sessions of a retired login may go on: nobody's work ends for a new login."""
+"""How long the sessions of a retired login may continue, so that rotation interrupts no work."""
 
 
 class PreviousProvision(Struct, frozen=True):
-    """What this node did and said last: its confirms by secret, its answers by the consumer's requirement,
-    and whom it served, by `key_of`."""
+    """The last pull's confirmations by secret, answers by requirement, and consumers by `resource_key`."""
 
     confirms: Mapping[str, Confirm] = field(default_factory=dict)
     answers: Mapping[str, Answers] = field(default_factory=dict)
@@ -90,13 +89,15 @@ class PreviousProvision(Struct, frozen=True):
 
 
 class ProvisionResult(Struct):
-    """What came of it: `confirms` by secret, `answers` by the consumer's requirement, and what did not go.
+    """The outcome of provisioning and sign-in checks.
 
-    `served` are the consumers whose resource is there. `found` is what stands at each backend, by its
-    provision; `unlisted` has `OpaqueAdapter.now_and_then` of those that can't tell. `did` and `kept`: of
-    those that left, what was removed and what stays, in words. `waiting`: a backend that did not answer this
-    pull; `busy` has its own reason, by provider. `failed` begins with whose trouble it is: a provider, or one
-    consumer's requirement. `remarks` are no trouble. `not_run`: adapters and checks of later versions.
+    - `confirms` by secret, `answers` by requirement, and the `served` consumers whose resource exists.
+    - `inventories`: backend contents by (provider, contract). For backends that cannot list theirs,
+      `unlisted` holds `OpaqueAdapter.now_and_then`.
+    - `changes`, `kept`, `remarks`: messages about changes, retained logins and harmless findings.
+    - `waiting`: backends that did not respond. `busy` holds their stated reasons, by provider.
+    - `failed`: (provider or consumer requirement, error) pairs.
+    - `not_run`: adapters and checks that this node or version cannot run.
     """
 
     confirms: dict[str, Confirm] = field(default_factory=dict)
@@ -112,7 +113,7 @@ class ProvisionResult(Struct):
     remarks: list[str] = field(default_factory=list)
     not_run: list[str] = field(default_factory=list)
     timed_out: set[tuple[str, str]] = field(default_factory=set)
-    """the entries of `failed` that report a backend timeout"""
+    """The entries of `failed` that report a backend timeout."""
 
     def add_timeout(self, provider: str, backend: str) -> None:
         """Record a backend timeout once, however many consumers it affects."""
@@ -134,14 +135,14 @@ def provide(
     root: Path = Path("/"),
     down: Collection[str] = (),
 ) -> ProvisionResult:
-    """See that every consumer's resource is there, with the credential that came and no other, and confirm
-    it; one that the backend issues is had issued there, and delivered `to_vault` (C5).
+    """Ensure and confirm each consumer's resource, with only its delivered credentials enabled.
 
-    `running`: the assignments that are applied. What counts is what stands at the backend: what was
-    confirmed `before` is tried first, and set again only where that does not know it. What a consumer had
-    there and is gone by `now`, in seconds, is not made anew: a person restores it, or says that it begins
-    again. The old logins of `urgent` secrets end at once, with their sessions. `root` is the node's. Those of
-    `running` that are `down` are not asked: what answers at their ports is somebody else's.
+    A credential confirmed `before` is tested first, and set again only if the backend rejects it. Secrets
+    that a backend issues are sealed with `to_vault` (C5). A lost resource is not recreated until an operator
+    restores it or requests a fresh start. Old logins and sessions of `urgent` secrets end immediately.
+
+    `running` lists the applied assignments. Those that are `down` are not contacted, because another program
+    may be using their ports. `now` is a Unix time and `root` is the node's root directory.
     """
     provision_result, up = ProvisionResult(), {*running} - {*down}
     applying = _change_administrators(declaration, up, applying, provision_result, enter, root)
@@ -199,10 +200,9 @@ def _change_administrators(
     enter: AssignmentShellOpener | None,
     root: Path,
 ) -> dict[str, SecretValue]:
-    """Change the administrators' secrets that are to be changed, and return `applying` with those in force.
+    """Apply pending administrator password changes, and return `applying` with the values in effect.
 
-    Each is changed again until the vault has heard of it: a killed pull can't know what it had done, and done
-    already counts as done (D4).
+    The change is idempotent and repeats until the vault acknowledges it, because a pull may be killed (D4).
     """
     found = dict(applying)
     for id_, spec in sorted(declaration.assignments.items()):
@@ -222,7 +222,7 @@ def _change_administrators(
                     found[name] = replace(value, beside=None)
                     provision_result.confirms[name] = Confirm(value.slot, value.version, applied=True)
             except NoAdapterError:
-                pass  # said where its consumers are served
+                pass  # `provide` reports this
             except BackendDownError:
                 provision_result.waiting.append(Dependency(id_, describe_backend(provision), name))
             except (BackendTimeoutError, RejectedError) as wrong:
@@ -237,8 +237,11 @@ def _change_administrators(
 
 
 class _Provision(Struct):
-    """One provision with its backend, which is `silent` where nobody is to ask it any more in this pull, and
-    `closed` where it does not let its administrator in. `found` is what stands there, if it can tell."""
+    """The state of one provision's backend during a pull.
+
+    An `unreachable` backend is not contacted again. `inventory` is None if the backend cannot list its
+    contents.
+    """
 
     id: str
     contract: str
@@ -252,7 +255,7 @@ class _Provision(Struct):
     _troubles: int = 0
 
     def look(self) -> None:
-        """Ask what stands there; one trouble of the whole backend is said once."""
+        """Fetch the backend's inventory, recording a backend-wide failure once."""
         try:
             self.found = self.adapter.inventory(self.backend)
         except BackendDownError as down:
@@ -271,27 +274,27 @@ class _Provision(Struct):
                 self.provided.unlisted[self.id, self.contract] = self.adapter.now_and_then()
 
     def close(self, rejected: RejectedError) -> None:
-        """Say once that nothing can be made there. A new secret that it did not take has said so already."""
+        """Record a rejected administrator login once, unless a failed password change reported it."""
         changed = self.provided.confirms.get(self.spec.admin or "")
         if not self.closed and (changed is None or not changed.wrong):
             self.provided.failed.append((self.id, why_closed(self.spec, rejected)))
         self.closed = True
 
     def make_all(self, consumers: Sequence[Consumer], beside: Collection[str]) -> Collection[str]:
-        """Whose resource is there after one change for all; nobody's where the backend takes none such."""
+        """Provision `consumers` in one batch and return the identities served; empty if impossible."""
         if not isinstance(self.adapter, BatchAdapter) or self.silent or self.closed:
             return ()
         try:
             return self.adapter.ensure_all(self.backend, consumers, beside)
         except (BackendDownError, BackendTimeoutError, RejectedError):
-            return ()  # each of them hears why
+            return ()  # each consumer is retried and gets its own error
 
     def lets_in(self, who: Consumer, slot: Slot) -> bool | None:
-        """Whether that login may sign in there; None where the backend does not tell."""
+        """Return whether the consumer's login in `slot` is enabled, or None without an inventory."""
         return None if self.found is None else Login(who.as_, slot) in self.found.logins
 
     def is_reachable(self) -> bool:
-        """Whether the backend answers, so that what a consumer ran into is that one's own trouble."""
+        """Probe the backend after a consumer failed. True means that only this consumer is affected."""
         if self.found is None:
             self._troubles += 1
             self.silent = self._troubles >= _PATIENCE
@@ -303,7 +306,7 @@ class _Provision(Struct):
         return not self.silent
 
     def _fall_silent(self, error: Exception) -> None:
-        """Nobody asks it any more; a reason that it gave itself is kept."""
+        """Skip the backend for the rest of this pull, and record any reason that it gave."""
         self.silent = True
         if isinstance(error, BackendBusyError):
             self.provided.busy[self.id] = str(error)
@@ -314,8 +317,7 @@ class _Provision(Struct):
 
 
 class _ProvisionedConsumer(Struct, frozen=True):
-    """One consumer of a provision: `secret` is what is declared of its credential, and `value` that, where it
-    has come."""
+    """One consumer of a provision, with its declared `secret` and, once delivered, the `value`."""
 
     at: _Provision
     consumer: ConsumerSpec
@@ -327,7 +329,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
     urgent: bool
 
     def who(self) -> Consumer:
-        """The consumer as an adapter is told of it."""
+        """Return the `Consumer` to pass to the adapter."""
         return Consumer(
             to=self.consumer.to,
             as_=self.consumer.as_,
@@ -341,8 +343,10 @@ class _ProvisionedConsumer(Struct, frozen=True):
         )
 
     def serve(self, *, done: bool = False) -> None:
-        """Have its resource made or confirmed, with its credential, unless it is `done`. What does not go is
-        its own trouble, unless it is the backend's."""
+        """Create or confirm the resource and its credential, unless a batch has `done` so.
+
+        Errors are recorded against this consumer, unless the whole backend is failing.
+        """
         issued, who = self._is_issued(), self.who()
         if done:
             self.at.provided.served[self._key()] = self._served()
@@ -391,11 +395,11 @@ class _ProvisionedConsumer(Struct, frozen=True):
         self.at.provided.waiting.append(wait)
 
     def _is_issued(self) -> bool:
-        """Whether the backend itself makes its secret."""
+        """Return whether the backend generates this consumer's secret."""
         return self.secret is not None and self.secret.field in self.consumer.answers
 
     def _miss(self, what: str) -> None:
-        """Say since when `what` is gone, and what a person can do."""
+        """Record that `resource` is missing and since when, with recovery instructions."""
         known = self._known()
         since, arrives = known.gone or self.now, self.consumer.moved and not known.mark
         self.at.provided.served[self._key()] = replace(known, gone=since)
@@ -409,17 +413,16 @@ class _ProvisionedConsumer(Struct, frozen=True):
             self._fail(f"has lost {what} (missing since {in_utc(since)}); {ways}")
 
     def _known(self) -> ServedRequirement:
-        """What this node remembers of it."""
+        """Return the consumer's stored record, or a blank record."""
         return self.before.served.get(self._key()) or ServedRequirement(self.consumer.to)
 
     def _login(self, slot: Slot) -> str:
-        """What the consumer logs in with in that slot."""
+        """Return the consumer's login name for `slot`."""
         login = None if self.secret is None else self.secret.login(slot)
         return login or self.consumer.as_
 
     def _credential(self, value: SecretValue) -> Credential:
-        """The credential that an adapter sets; one that is changed in place keeps its login, and so its
-        slot."""
+        """Return the credential for `value`. A single login is changed in place, always in slot a."""
         single = (
             self.secret is not None and self.secret.logins is not None and len({*self.secret.logins}) == 1
         )
@@ -427,7 +430,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         return Credential(slot, self._login(slot), value.value)
 
     def _rotate(self, who: Consumer, value: SecretValue) -> None:
-        """See that `value` works, and what has to go on beside it; and that nothing else does (D2, D3)."""
+        """Enable `value` and any overlapping value, and retire the old login when due (D2, D3)."""
         if value.beside is not None and value.phase is not Phase.CHANGE:
             self._set(who, self._credential(value.beside), value.beside)
         self._set(who, self._credential(value), value)
@@ -435,18 +438,18 @@ class _ProvisionedConsumer(Struct, frozen=True):
             self._let_go(who, value)
 
     def _let_go(self, who: Consumer, value: SecretValue) -> None:
-        """See that nobody signs in with the consumer's other login, now that `value` is the only one."""
+        """Disable the consumer's other login, now that `value` is the only valid credential."""
         last, confirms = self.before.confirms.get(who.to), self.at.provided.confirms
         alone = Confirm(value.slot, value.version, applied=True, stopped=True)
         stopped = last is not None and last.stopped and confirms_value(last, value)
         other: Slot = "a" if self._credential(value).slot == "b" else "b"
         there = self.at.lets_in(who, other)
-        one = self._login("a") == self._login("b")  # then it may be it
-        two = not one or self.at.spec.options.get("rotation") == "two"  # tokens have no login to tell by
+        one = self._login("a") == self._login("b")  # the other slot may be the login in use
+        two = not one or self.at.spec.options.get("rotation") == "two"  # tokens have no login names
         if there is None:
-            # Where a rotation was given up, the vault may not know that its login was set already.
+            # After an abandoned rotation, the vault may not know that the new login was set.
             there = last is not None and last.slot != value.slot and not one
-        # A login that somebody changed may be missing from the inventory, and sign in all the same.
+        # A manually changed login may be missing from the inventory and still work.
         if there or (value.phase is Phase.RETIRE and not stopped):
             self.at.adapter.retire(self.at.backend, who, other, at_once=self.urgent)
             if stopped:
@@ -461,7 +464,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
             confirms[who.to] = alone
 
     def _retire_again(self, adapter: OpaqueAdapter, who: Consumer, slot: Slot) -> None:
-        """A backup may have brought it back, which nothing tells. The consumer works either way."""
+        """Retire an old login again in case a backup restored it. A rejection is only a remark."""
         try:
             adapter.now_and_then().retire(self.at.backend, who, slot)
         except RejectedError as wrong:
@@ -470,7 +473,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
             )
 
     def _let_end(self, who: Consumer, slot: Slot) -> None:
-        """Give the sessions of a login that was retired their time; what it was for is done with it then."""
+        """End a retired login's sessions after the grace period, or immediately if urgent."""
         since = self._known().lingers or self.now
         late = self.urgent or self.now - since >= LAST_SESSIONS
         self.at.adapter.retire(self.at.backend, who, slot, at_once=late)
@@ -478,13 +481,13 @@ class _ProvisionedConsumer(Struct, frozen=True):
         self.at.provided.served[self._key()] = replace(served, lingers=0 if late else since)
 
     def _stands(self) -> None:
-        """A backend that can't be asked takes back no confirm of this version."""
+        """Keep the last confirmation of this version while the backend is unavailable."""
         last = self.before.confirms.get(self.consumer.to)
         if last is not None and self.value is not None and confirms_value(last, self.value):
             self.at.provided.confirms[self.consumer.to] = last
 
     def _set(self, who: Consumer, credential: Credential | None, value: SecretValue | None) -> None:
-        """Confirm what was made as it is asked for now, else make it; what somebody else undid is said."""
+        """Confirm the resource and credential, creating or repairing them if needed and noting repairs."""
         known = self._is_known(value)
         wrong = self._wrong(who, credential) if known else None
         if not known or wrong is not None:
@@ -495,12 +498,12 @@ class _ProvisionedConsumer(Struct, frozen=True):
                     self.at.provided.did.append(f"{self.at.id}: repaired {who.to}: {wrong}")
             except ResourceGoneError:
                 if not self.consumer.awaits:
-                    raise  # else its login is there, and the rest comes with its data
+                    raise  # otherwise the login exists, and the resource arrives with the data
         if value is not None:
             self.at.provided.confirms[who.to] = Confirm(value.slot, value.version, applied=True)
 
     def _wrong(self, who: Consumer, credential: Credential | None) -> str | None:
-        """What is not as it is to be; None where all is."""
+        """Return the problem with the resource or credential, or record it as served and return None."""
         if credential is not None and self.at.lets_in(who, credential.slot) is False:
             return f"{credential.login} was not allowed to sign in"
         try:
@@ -513,8 +516,10 @@ class _ProvisionedConsumer(Struct, frozen=True):
         return None
 
     def _make(self, who: Consumer, credential: Credential | None) -> bool:
-        """See to all that it asks for; whether all went well. Its credential counts where it works, whatever
-        else does not go; of one that was never served all has to."""
+        """Create or update the resource, and return whether there was no problem.
+
+        For an existing consumer whose credential works, other problems are recorded instead of raised.
+        """
         trouble: BackendTimeoutError | RejectedError | None = None
         try:
             ensured = self.at.adapter.ensure(self.at.backend, who, credential)
@@ -546,6 +551,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         self.at.provided.served[self._key()] = self._served()
 
     def _is_known(self, value: SecretValue | None) -> bool:
+        """Return whether an earlier pull provisioned the same parameters and set `value`."""
         last, to = self.before.confirms.get(self.consumer.to), self.consumer.to
         known = self._known()
         if known.gone or known.mark != self._served().mark:
@@ -556,14 +562,14 @@ class _ProvisionedConsumer(Struct, frozen=True):
             return True
         if last is None or not last.applied:
             return False
-        # What was confirmed last is the newest; an older one beside it was set before.
+        # The last confirmation is for the newest version, so older versions were set earlier.
         return confirms_value(last, value) or last.version > value.version
 
     def _key(self) -> str:
         return key_of(self.at.id, self.at.contract, self.consumer.as_)
 
     def _served(self) -> ServedRequirement:
-        """With a mark of everything that the resource depends on but its credential."""
+        """Return the record to store, with a fingerprint of all parameters except the credential."""
         asked = [
             self.at.spec.adapter,
             encode(self.at.spec.options),
@@ -572,21 +578,20 @@ class _ProvisionedConsumer(Struct, frozen=True):
         text = json.dumps(asked, sort_keys=True)
         mark = hashlib.sha256(text.encode()).hexdigest()[:16]
         served = ServedRequirement(self.consumer.to, mark, self.secret is not None, begun=self.consumer.begun)
-        # Other adapters go by its name, and what they answered may be another's once it has left.
+        # Other adapters find resources by name, and may reassign an answer after the consumer leaves.
         by_answers = isinstance(self.at.adapter, OpaqueAdapter)
         return replace(served, answered=self._answered()) if by_answers else served
 
     def _answered(self) -> Answers:
-        """What was answered for it last, also before it moved or was unassigned."""
+        """Return the consumer's latest answers, including those from before a move or unassignment."""
         to = self.consumer.to
         return self.at.provided.answers.get(to) or self.before.answers.get(to) or self._known().answered
 
     def _have_issued(self, who: Consumer) -> None:
-        """See that the backend knows the value that came back from the vault, else have it issue another;
-        also where a rotation asks for the next one, which is known by its number alone.
+        """Confirm the backend-issued secret, or have the backend issue a new one.
 
-        What was delivered is said again, the very same text, until the vault gives it out: nothing else
-        has it.
+        A secret is issued if the vault's value is missing or rejected, or if a rotation requests the next
+        version. The same sealed text is resent until the vault delivers it, because no other copy exists.
         """
         value, adapter, backend = self.value, self.at.adapter, self.at.backend
         slot: Slot = "a" if value is None else value.slot
@@ -622,5 +627,5 @@ class _ProvisionedConsumer(Struct, frozen=True):
 
 
 def confirms_value(confirm: Confirm, value: SecretValue) -> bool:
-    """Whether it confirms this very value."""
+    """Return whether `confirm` is for the slot and version of `value`."""
     return (confirm.slot, confirm.version) == (value.slot, value.version)

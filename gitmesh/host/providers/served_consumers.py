@@ -1,4 +1,4 @@
-"""Whom this node's providers are about to serve, or served on the machine before it."""
+"""Build records for consumers that are about to be served, or that a previous machine served."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ from gitmesh.host.node.consumers import ELSEWHERE, ServedRequirement, key_of
 def with_new_consumers(
     declaration: Declaration, running: Collection[str], served: Mapping[str, ServedRequirement]
 ) -> dict[str, ServedRequirement]:
-    """`served` with everybody who is about to be: a killed run then leaves nothing that nobody knows of. Who
-    left is among them too, also from a machine that was here before this one."""
+    """Return `served` plus all declared, removed and purged consumers, even a previous machine's.
+
+    Saving the result before provisioning ensures that a killed run leaves no untracked resource.
+    """
     found = dict(served)
     for id_, spec in declaration.assignments.items():
         for contract, provision in spec.provides.items():
@@ -30,7 +32,7 @@ def with_new_consumers(
                         known = replace(known, mark=known.mark or ELSEWHERE, begun=begun)
                     found[key] = replace(known, left=0, closed=False)
                 for as_, to in provision.left.items():
-                    # It may have another name by now, and its node reports of it by that.
+                    # The consumer may have been renamed, and its node reports the new name.
                     key = key_of(id_, contract, as_)
                     found[key] = replace(found.get(key, ServedRequirement(to, login=True)), to=to)
                 for as_, to in provision.purged.items():
@@ -41,8 +43,10 @@ def with_new_consumers(
 
 
 def inherited_consumers(declaration: Declaration) -> dict[str, ServedRequirement]:
-    """Everybody who has a provider of this node, which takes the place of another or lost its memory: what
-    was made before is to be brought here, and begins anew only where a commit says so from now on."""
+    """Return records that mark all consumers as already served, for a replaced node or lost state.
+
+    Their data must be restored. A resource starts empty only if a later commit requests that.
+    """
     return {
         key_of(id_, contract, each.as_): ServedRequirement(
             each.to, ELSEWHERE, each.secret is not None, begun=each.begun

@@ -1,4 +1,4 @@
-"""The consumers of this node sign in with what they were given, and confirm it (D2)."""
+"""Sign in with the credentials of this node's consumers, and confirm those that work (D2)."""
 
 from __future__ import annotations
 
@@ -46,17 +46,16 @@ def sign_in_all(
     provision_result: ProvisionResult,
     works: Collection[str] = (),
 ) -> None:
-    """Sign in with every credential that a consumer of this node was given, once per version, and confirm.
+    """Test each consumer credential once per version, recording the outcome in `provision_result`.
 
-    Where a contract has no way to sign in, a consumer that has moved to a new value confirms it once it is
-    among those that `works` names (D2).
+    If a contract has no login check, a new value is confirmed once its consumer is listed in `healthy` (D2).
     """
     filler = Filler(declaration, values)
     for id_, spec in sorted(declaration.assignments.items()):
         for name, check in spec.checks.items():
             value, last = values.secrets.get(check.secret), confirmed.get(check.secret)
             if value is not None and name in spec.moving and value.by not in (None, spec.moving[name]):
-                # Whether it has worked with the next provider stays as it was: `_moved_before` asks.
+                # Preserve any sign-in at the new provider; `_forgotten_move_messages` relies on it.
                 if _has_signed_in(last, value):
                     _confirm(provision_result, check.secret, value)
                 continue
@@ -64,7 +63,7 @@ def sign_in_all(
                 continue
             confirm = provision_result.confirms.get(check.secret)
             if confirm is not None and not confirms_value(confirm, value):
-                continue  # the provider beside it was asked for another one, and nobody asks for this
+                continue  # the local provider is confirming another version, so this one is not needed
             moves = value.phase in (Phase.MOVE, Phase.BACK)
             if check.check == "none" and moves and id_ not in works:
                 continue
@@ -98,10 +97,10 @@ def hold_until_copied(
     filled: FilledDeclaration,
     unstopped: Callable[[Collection[str]], UnconfirmedStop | None],
 ) -> FilledDeclaration:
-    """`filled` with those at rest whose data a commit says moved to a provider that does not show it (G8).
+    """Return `filled` with services stopped if their new provider lacks data marked as moved (G8).
 
-    Their login there is older than the word, and proves nothing: the node signs in before anything starts.
-    `unstopped` tells who of its ids on other machines may still write to the provider before.
+    The login predates the commit and proves nothing, so the node signs in to check before anything starts.
+    `unstopped` finds a former instance of the service that may still write to the old provider.
     """
     declaration, values, resting = bundle.declaration, bundle.values, dict[str, dict[str, str]]()
     vault, filler = bundle.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
@@ -138,7 +137,7 @@ def hold_until_copied(
                 UnfilledHoleError,
             ) as wrong:
                 if isinstance(wrong, SessionLimitError) and stamp is None:
-                    continue  # it was let in, which is all that there is to see
+                    continue  # the login was accepted, and there is no stamp to check
                 message = f"the service is stopped until the node can verify that {by} has its data: {wrong}"
                 resting.setdefault(id_, {})[name] = message
             else:
@@ -151,8 +150,10 @@ def hold_until_copied(
 def _moved_before(
     declaration: Declaration, values: Values, confirmed: Mapping[str, Confirm], id_: str
 ) -> dict[str, str]:
-    """By requirement whose data is said to be at one provider, while it has worked here with the next, what
-    is said in the place of a copy: the record forgot a move, and the copy would replace today's data."""
+    """Return a warning for each moving requirement that has already used its new provider.
+
+    The record has lost that move, so the usual copy instructions would overwrite current data.
+    """
     spec, found = declaration.assignments[id_], {}
     for name in sorted(spec.moving.keys() & spec.checks.keys()):
         secret = spec.checks[name].secret
@@ -169,12 +170,12 @@ def _moved_before(
 
 
 def _has_signed_in(last: Confirm | None, value: SecretValue) -> bool:
-    """Whether what was confirmed `last` says that a consumer has signed in with this very value."""
+    """Return whether `last` confirms a successful sign-in with exactly this value."""
     return last is not None and bool(last.authenticated) and confirms_value(last, value)
 
 
 def _if_gone(spec: AssignmentSpec, name: str) -> str:
-    """What helps where the resource is not there: a commit may have said `moved` before it was copied."""
+    """Return advice for a missing resource, which a commit may have marked as moved too early."""
     if name in spec.bring:
         return (
             f"if the data was not copied yet, {copy_instructions(spec, name)}; then the service signs in "
@@ -198,6 +199,6 @@ def _sign_in(
 def _confirm(provision_result: ProvisionResult, secret: str, value: SecretValue) -> None:
     before = provision_result.confirms.get(secret)
     if before is not None and before.issued is not None:
-        return  # another value is on its way
+        return  # a newly issued value is pending
     confirm = before or Confirm(value.slot, value.version)
     provision_result.confirms[secret] = replace(confirm, authenticated=True, wrong=None)
