@@ -1,1 +1,1 @@
-"""One pull from the fetch to the report, and what else changes a running node."""
+"""The pull pipeline, and the other operations that change a running node."""

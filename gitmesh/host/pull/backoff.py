@@ -1,8 +1,8 @@
-"""A machine that its mesh no longer has, or that git no longer lets in, asks ever more seldom.
+"""Reduce the pull frequency of a node that was removed from the mesh or denied git access.
 
-A node that was removed by mistake so comes back by itself once that is reverted; after a month of the mesh's
-signed word it asks no more; only a fetch that names it again ends that count. A pull that a person starts
-always asks.
+A node removed by mistake recovers automatically when the removal is reverted. A month after a signed removal,
+timed pulls stop fetching; only a fetch that lists the node again resets that period. Manual pulls always
+fetch.
 """
 
 from __future__ import annotations
@@ -19,21 +19,22 @@ from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
 _BY_GIT = "run/gitmesh/turned-away.json"
-"""It goes with a boot, after which the machine asks as often as ever."""
+"""Backoff state for denied git access. A reboot clears it."""
 _BY_MESH = f"{HOME}/trust/turned-away.json"
-"""It stays: once the node's account is gone, it can't read the mesh's word again."""
+"""Backoff state for a signed removal. It persists, because the node may lose the access to fetch it again."""
 _DAY = 86_400
 _MONTH = 30 * _DAY
-"""So long a node that was removed goes on asking, in case the removal is reverted."""
+"""How long a removed node keeps fetching, in case the removal is reverted."""
 NOT_A_NODE = (VerificationReason.NOT_IN_MESH, VerificationReason.NOT_MY_KEY)
-"""Why documents are refused whose mesh does not have this machine under its name."""
+"""The verification failures that mean the mesh does not list this machine under its name."""
 
 _DENIED = ("Permission denied (", "Authentication failed", "could not read Username", "Repository not found")
-"""What ssh, git and forges say to an account that they don't have."""
+"""The errors that ssh, git and forges print for an unknown account."""
 
 
 class Backoff(Struct, frozen=True):
-    """Since when the `node` was, and when it asked last, in seconds. `certain`: a signed approval says so."""
+    """The Unix times of a node's first rejection (`since`) and last attempt (`asked`). `certain` means that a
+    signed approval excludes the node."""
 
     node: str
     why: str
@@ -42,20 +43,23 @@ class Backoff(Struct, frozen=True):
     asked: int
 
     def rests(self, now: int) -> bool:
-        """Whether it is not to ask yet. A git host that is only set up wrongly keeps nobody away for long:
-        after a day of it they ask each hour."""
+        """Return whether it is too early to fetch again.
+
+        Without a signed removal the git host may only be misconfigured, so the delay grows by just one hour
+        per day.
+        """
         lasted = self.asked - self.since
         pause = min(lasted if self.certain else lasted // 24, _DAY)
         return self.asked <= now and (self.has_ended or now < self.asked + pause)
 
     @property
     def has_ended(self) -> bool:
-        """Whether it has given up."""
+        """Whether timed pulls have stopped fetching."""
         return self.certain and self.asked - self.since >= _MONTH
 
     @property
     def remark(self) -> str:
-        """What its owner can do."""
+        """A message that explains the backoff and how to uninstall gitmesh."""
         cause = (
             "this machine is no longer in the mesh"
             if self.certain
@@ -67,7 +71,7 @@ class Backoff(Struct, frozen=True):
 
 
 def load_backoff(root: RootDir, node: str) -> Backoff | None:
-    """How that stands; None where it was let in when it asked last."""
+    """Return the node's backoff state, or None if its last fetch was not rejected."""
     for path in (_BY_MESH, _BY_GIT):
         with suppress(FileNotFoundError, ValueError, codec.DecodeError):
             if (found := codec.decode(Backoff, json.loads(root.read(path)))).node == node:
@@ -78,10 +82,10 @@ def load_backoff(root: RootDir, node: str) -> Backoff | None:
 def update_backoff(
     root: RootDir, node: str, wrong: VerificationError | RepoError | None, now: int
 ) -> Backoff | None:
-    """Keep how it was answered at `now`: with what was `wrong`, or None. Returns how that stands."""
+    """Record a fetch's `error` (None on success), and return the resulting backoff, if any."""
     certain = isinstance(wrong, VerificationError) and wrong.why in NOT_A_NODE
     before = load_backoff(root, node)
-    # Its account goes soon after its name, and no error says that it is named again.
+    # A removed node soon loses its git account, so later errors do not cancel a signed removal.
     certain = certain or (wrong is not None and before is not None and before.certain)
     if not certain and not any(each in str(wrong) for each in _DENIED):
         for path in filter(root.exists, (_BY_MESH, _BY_GIT)):

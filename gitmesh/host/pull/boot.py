@@ -1,7 +1,7 @@
-"""After a boot: the secrets of what runs are put back into memory, before its containers start.
+"""Restore the services' secrets to memory at boot, before their containers start.
 
-They come from the bundles that were accepted, every signature checked again; no remote is asked, so that a
-machine without a network gets its containers back.
+The secrets come from stored bundles, whose signatures are verified again. No remote is contacted, so
+containers also start offline.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ from gitmesh.host.runtimes.base import SECRETS, RuntimeFile, files_of
 
 
 def boot(installation: Installation, now: int) -> Placement:
-    """Write the secret files of what was applied last, and nothing else; returns what was written and what
-    failed. Raises as `pull` does, and `BusyError` where a pull is at work, which does the same."""
+    """Write only the applied assignments' secret files, and return the writes and failures.
+
+    Raises the same errors as `pull`, including `BusyError` if a pull is running, which also writes them.
+    """
     placement = Placement()
     with apply_lock(installation.root / HOME), RootDir(installation.root) as root:
         applied = StateStore(root).applied().assignments
@@ -31,10 +33,10 @@ def boot(installation: Installation, now: int) -> Placement:
         )
         for id_, filled in filled_from().items():
             was, items = applied[id_], _secrets(filled)
-            # A login's name stands in a unit, and only its own password goes with it (D2).
+            # A unit contains a login name, so it needs the password of that login (D2).
             if not _were_written(items, was):
                 if was.result == APPLYING:
-                    continue  # its units may name either login, until the next pull has written them all
+                    continue  # the units may name either login until the next pull rewrites them
                 older = _secrets(filled_from(was.bundle).get(id_, filled))
                 items = older if _were_written(older, was) else items
             place_files(root, items, was, placement, booted=True)

@@ -1,6 +1,6 @@
-"""The conditions of a node, made of what each step of a pull found (`core.model.condition`). Pure.
+"""Convert the results of the pull steps to conditions (`core.model.condition`). This module is pure.
 
-All that waits or has failed becomes a `PullFinding` here, and nothing later goes back to the steps for it.
+Every wait and failure becomes a `PullFinding` here, and later code reads only those findings.
 """
 
 from __future__ import annotations
@@ -33,18 +33,20 @@ from gitmesh.trust.documents import ApplyFailure
 
 
 class PullFinding(Struct, frozen=True):
-    """A condition with what a report's conditions have no key for: the `error` of a step, which fails the
-    pull even while the condition is only a wait, or the requirement that it is a `wait` for."""
+    """A condition with details that a report's conditions cannot hold.
+
+    `error` fails the pull even if the condition is only a wait. `wait` is the awaited requirement.
+    """
 
     condition: Condition
     error: ApplyFailure | None = None
     wait: Dependency | None = None
     detail: str = ""
-    """the step's own explanation, without the introduction that the condition adds"""
+    """The step's explanation, without the prefix that the condition adds."""
 
 
 def fill_conditions(filled: FilledDeclaration) -> Iterator[PullFinding]:
-    """What has not come, or came and is not delivered."""
+    """Yield a finding for each value that is withheld or has not arrived."""
     for each in filled.withheld:
         id_ = each.assignment
         why = each.why if each.requirement == id_ else f"{each.requirement}: {each.why}"
@@ -58,15 +60,15 @@ def fill_conditions(filled: FilledDeclaration) -> Iterator[PullFinding]:
 
 
 def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterator[PullFinding]:
-    """What could not be applied, or does not work."""
+    """Yield findings for apply failures, rollbacks, failed jobs, unhealthy containers and pauses."""
     for outcome in summary.outcomes:
         if len(outcome.failed) == len(outcome.unstarted):
-            continue  # it lacks nothing, and the look at its containers tells of them
+            continue  # at most start failures, which the health samples cover
         awaited = set()
         for what, why in outcome.failed.items():
             id_, reason = outcome.assignment, outcome.reasons.get(what, Reason.APPLY_FAILED)
             if reason is Reason.AWAITS_TAKE_OVER and why in awaited:
-                continue  # all its containers wait for whoever has one of its directories
+                continue  # all containers wait for the same user of a directory
             awaited.add(why)
             error = None if reason in UNDER_WAY else ApplyFailure(id_, f"{what}: {why}")
             yield PullFinding(Condition(id_, reason, f"{_verb(reason)}: {what}: {why}"), error, detail=why)
@@ -85,7 +87,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     jobs = [
         each for id_ in summary.failed_jobs for each in _of_jobs(id_, declaration, summary, late=id_ in late)
     ]
-    # A job that comes first says better why its containers do not start.
+    # A failed init job is a better explanation for containers that do not start.
     covered = {(each.condition.subject, each.condition.reason) for each in jobs}
     for id_, looks in summary.unwell.items():
         found = (_of_look(id_, each, summary.starting.get(id_, 0), late=id_ in late) for each in looks)
@@ -97,7 +99,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
 
 
 def errors_of_containers(summary: ApplySummary) -> Iterator[ApplyFailure]:
-    """What did not start, or does not work and stays. The look at the containers gives their conditions."""
+    """Yield errors for failed starts and failures without rollback; health samples give the conditions."""
     for outcome in summary.outcomes:
         if len(outcome.failed) == len(outcome.unstarted):
             yield from (
@@ -120,7 +122,7 @@ def _of_jobs(
         lines, error = summary.job_lines.get((id_, name), ()), ApplyFailure(id_, f"job {name}: {why}")
         if name in specs and specs[name].schedule == INIT and summary.unwell.get(id_):
             message = f"cannot start until its init job {name} succeeds: {why}"
-            # At a first start or a boot it may only be early; else it has taken a service away.
+            # On a first start or boot the job may just be early. After a change it has taken a service down.
             severity = Severity.FAILED if late or id_ in summary.replaced else Severity.WAITING
             yield PullFinding(Condition(id_, Reason.START_FAILED, message, severity, lines=lines), error)
         else:
@@ -129,7 +131,7 @@ def _of_jobs(
 
 
 def _of_look(id_: str, look: HealthSample, since: int, *, late: bool) -> Condition:
-    """`since` when the assignment does not work; `late`: its time to start is up."""
+    """Return the condition of a container that has not been healthy `since` the given time."""
     health = look.health
     reason = Reason.UNHEALTHY if late and health.reason is Reason.STARTING else health.reason
     whose = "" if look.container == module_of(id_) else f"({look.container}) "
@@ -159,8 +161,11 @@ def _verb(reason: Reason) -> str:
 def provision_conditions(
     declaration: Declaration, provision_result: ProvisionResult, served: Mapping[str, ServedRequirement]
 ) -> Iterator[PullFinding]:
-    """What providers could not do, and where consumers could not sign in. `served` tells which backends have
-    answered before: one of those that is silent has failed, and any other is still to come."""
+    """Yield findings for provisioning and sign-in problems.
+
+    An unresponsive backend has failed if `served` shows that it responded before; otherwise it is still
+    starting.
+    """
     for subject, why in provision_result.failed:
         assignment, _, requirement = subject.partition(".")
         message = f"has a problem with its {requirement}: {why}" if requirement else f"has a problem: {why}"
@@ -177,10 +182,10 @@ def provision_conditions(
 def _of_wait(
     wait: Dependency, declaration: Declaration, answered: Collection[str], busy: Mapping[str, str]
 ) -> Condition:
-    """A provider's wait for its backend, a consumer's to sign in, or else the edge's for a certificate."""
+    """Return the condition for a wait on a backend, a sign-in or an edge certificate."""
     id_ = wait.assignment
     if wait.on in map(describe_backend, declaration.assignments[id_].provides.values()):
-        if id_ in busy:  # it answers, and a restart would have it begin again
+        if id_ in busy:  # the backend responds, and a restart would lose its progress
             return Condition(
                 id_,
                 Reason.AWAITS_BACKEND,
@@ -195,7 +200,7 @@ def _of_wait(
 
 
 def of_errors(node: str, errors: Iterable[ApplyFailure]) -> list[PullFinding]:
-    """Errors as the node's own, so that none goes untold."""
+    """Return each error as a finding about the node, so that every error is reported."""
     return [PullFinding(pull_failure(node, each.subject, each.message), each) for each in errors]
 
 
@@ -205,11 +210,11 @@ def with_errors(
     errors: Sequence[ApplyFailure],
     paused: Collection[str],
 ) -> Iterator[PullFinding]:
-    """What was `found`, after the `errors` that came without a condition. Each of those goes under the
-    vault's assignment, under a condition that its assignment has anyway, or else under the node.
+    """Yield a finding for each of `errors`, followed by the findings in `found`.
 
-    Nothing is wrong with what a person has `paused`: its server may be down on purpose. A second
-    writer of its data is told all the same, before that person starts it again.
+    An error is attached to the vault's assignment, to its assignment's existing condition, or to the node.
+    Problems of `paused` assignments are omitted because their servers may be down on purpose. A second writer
+    to their data is still reported, so the operator knows before resuming.
     """
     kept = [
         each
@@ -217,7 +222,7 @@ def with_errors(
         if each.condition.subject not in paused
         or each.condition.reason in (Reason.ASSIGNMENT_PAUSED, Reason.APPLY_FAILED)
     ]
-    # What a provider could not do for a consumer that is paused is still the provider's error.
+    # A failure to serve a paused consumer is still the provider's error.
     errors = [*errors, *(each.error for each in found if each.error and each.condition.subject in paused)]
     conditions = {
         each.condition.subject: each.condition for each in reversed(kept) if "@" in each.condition.subject

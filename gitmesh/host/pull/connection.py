@@ -1,6 +1,6 @@
-"""One ssh connection to the git host, kept open by a service, for all that the pulls of an hour ask there.
+"""Share one ssh connection to the git host between all pulls within an hour.
 
-Each sign-in writes nine lines into that host's journal. Without this one, ssh signs in by itself as ever.
+Each ssh login adds nine lines to the host's journal. If the shared connection is down, ssh connects directly.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from gitmesh.repo.git.run import ALIVE
 
 _SINCE = f"{SOCKETS}/since"
 _RENEWED = 3600
-"""After so many seconds it signs in anew, so that what the host says of its account now counts."""
+"""The connection's lifetime, after which changes to the account take effect."""
 _RETRIED = 300
-"""And after so many where the connection has ended, as when the host was rebooted between two pulls."""
+"""The age after which a closed connection is reopened, such as after a reboot of the host."""
 _UNITS = "gitmesh-git-"
 
 
 def keep_connected(root: RootDir, installation: Installation, now: int, *, troubled: bool) -> None:
-    """End it where the pull had trouble with git, and else have a young one. Nothing fails with this."""
+    """Open or renew the shared connection, or close it if `git_failed`. Errors are ignored."""
     with suppress(OSError, ContainerError):
         since = root.stat(_SINCE)
         lasts = _RENEWED if len(root.entries(SOCKETS)) > 1 else _RETRIED
@@ -41,7 +41,7 @@ def keep_connected(root: RootDir, installation: Installation, now: int, *, troub
 
 
 def _host(url: str) -> str:
-    """What ssh is told for a git URL."""
+    """Return the ssh destination for a git URL."""
     return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 
@@ -52,7 +52,7 @@ def _connect(unit: str, host: str, installation: Installation) -> None:
         ("ReadWritePaths", f"/{SOCKETS}"),
         ("MemoryDenyWriteExecute", "yes"),
         ("ProtectClock", "yes"),
-        # So ssh ends where the host went away, which the pulls tell.
+        # This is ssh's exit code for a lost host, which pulls already report.
         ("SuccessExitStatus", "255"),
     )
     run(

@@ -1,7 +1,7 @@
-"""What a node fetches: every document for it, by its path; nothing is verified yet.
+"""Fetch a node's documents from git, without verifying them.
 
-What the vault or another node wrote can't hold up the rest: a ref of theirs that is no plain set of files is
-named and left out. A ref that is not there is no error here: step 2 misses its documents.
+A malformed ref from the vault or another node is reported and skipped, so it cannot block the rest. A missing
+ref is not an error here; step 2 reports the missing documents.
 """
 
 from __future__ import annotations
@@ -22,27 +22,27 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError
 
 _TOGETHER = 500
-"""So many refs are asked for at once: the length of a command has a limit."""
+"""The number of refs per fetch, which the command line length limits."""
 
 
 class FetchedDocuments(Struct):
-    """The documents by path, and which could not be read, by whose they are, with why."""
+    """The fetched documents by path, and (source, error) for each ref that could not be read."""
 
     files: dict[str, bytes] = field(default_factory=dict)
     refused: list[tuple[str, str]] = field(default_factory=list)
     remotes: tuple[Remote, ...] = ()
-    """where all of it came from"""
+    """The remotes and refs that were fetched."""
     absent: tuple[str, ...] = ()
-    """the controller's refs that this node needs and origin does not have"""
+    """The controller's refs that this node needs but origin lacks."""
 
 
 def fetch_documents(
     cache: Path, installation: Installation, accepted: Mapping[str, bytes]
 ) -> FetchedDocuments:
-    """Everything for this node, in two connections where nothing moved to another shard.
+    """Fetch all of the node's documents, in two connections unless the shard count changed.
 
-    `accepted` says how many shards there were. Raises `RepoError` where it is origin that fails, and
-    `DamagedRepoError` for the cache itself.
+    `accepted` gives the previous shard count. Raises `RepoError` if origin fails, and `DamagedRepoError` if
+    the cache is damaged.
     """
     node, access = installation.node, installation.access()
     count = shard_count(accepted.get("approval.json")) or 1
@@ -54,7 +54,7 @@ def fetch_documents(
     if refs is None:
         refs = fetch(cache, installation.origin, mine, access=access, newest=True)
         if together:
-            # It may have been the network, which is back now, and not what the vault wrote.
+            # The cause may have been a brief network failure, not the vault's ref.
             refs |= _fetch_each(cache, installation, {sealed: "vault"}, found)
     for ref in mine:
         if ref in refs:
@@ -66,7 +66,7 @@ def fetch_documents(
         refs |= fetch(cache, installation.origin, [moved], access=access, newest=True)
         if moved in refs:
             found.files |= read_files(cache, refs[moved])
-    # The shard that was asked for first is not needed where their number has changed.
+    # If the shard count changed, the shard requested first is not needed.
     needed = (mine[0], shard_ref(shard_of(node, actual or count)), node_ref(node))
     found.absent = tuple(ref for ref in needed if ref not in refs)
     sources = _sources(found.files.get("slice.json"))
@@ -95,8 +95,7 @@ def _remote(url: str, access: Access, asked: Iterable[str], refs: Mapping[str, s
 
 
 def _fetch_both(cache: Path, installation: Installation, refs: Sequence[str]) -> dict[str, str] | None:
-    """The controller's refs and the vault's from one repository; None where they can't be had together, so
-    that each are asked for alone."""
+    """Fetch the controller's and vault's refs together; return None if they need separate fetches."""
     try:
         return fetch(cache, installation.origin, refs, access=installation.access(), newest=True)
     except DamagedRepoError:
@@ -106,6 +105,7 @@ def _fetch_both(cache: Path, installation: Installation, refs: Sequence[str]) ->
 
 
 def _read(cache: Path, commit: str, whose: str, found: FetchedDocuments) -> dict[str, bytes]:
+    """Return a commit's files. If it is malformed, record the error in `found` and return no files."""
     try:
         return read_files(cache, commit)
     except MalformedCommitError as wrong:
@@ -114,7 +114,7 @@ def _read(cache: Path, commit: str, whose: str, found: FetchedDocuments) -> dict
 
 
 def _take_answers(cache: Path, commit: str, whose: str, found: FetchedDocuments) -> None:
-    """A provider's answers to this node; the signature is checked later."""
+    """Add the unverified answers of the node `source` to `found`."""
     blob = _read(cache, commit, whose, found).get("answers.json")
     if blob is not None:
         found.files[answers_file(whose)] = blob
@@ -123,8 +123,11 @@ def _take_answers(cache: Path, commit: str, whose: str, found: FetchedDocuments)
 def _fetch_each(
     cache: Path, installation: Installation, refs: Mapping[str, str], found: FetchedDocuments
 ) -> dict[str, str]:
-    """Refs of the mailbox by whose they are: all at once, and where one of them can't be had, each by
-    itself, so that it holds up no other (S60). Where two fail first, it is the mailbox that fails."""
+    """Fetch mailbox `refs` (ref to source), and return their commits by ref.
+
+    If the batch fails, refs are fetched singly so that one cannot block the others (S60). If the first two
+    fail, the mailbox itself is reported as failing.
+    """
     access = installation.access()
     try:
         return fetch(cache, installation.mailbox, sorted(refs), access=access)
@@ -152,7 +155,7 @@ def _fetch_each(
 
 
 def _sources(blob: bytes | None) -> Iterable[str]:
-    """The nodes that a slice says answer, before it is verified: a hint of what to fetch."""
+    """Return the provider nodes named in an unverified slice, as a hint of which refs to fetch."""
     try:
         named = sorted(json.loads(blob or b"{}")["answers_from"])
     except (ValueError, KeyError, TypeError, RecursionError):
@@ -161,7 +164,7 @@ def _sources(blob: bytes | None) -> Iterable[str]:
 
 
 def shard_count(approval: bytes | None) -> int:
-    """How many shards an approval says there are, before it is verified; 0 where it says nothing."""
+    """Return the number of shards in an unverified approval, or 0 if it is missing or unreadable."""
     try:
         return (
             0 if approval is None else len(read_unverified(approval, DocumentKind.APPROVAL).payload["shards"])

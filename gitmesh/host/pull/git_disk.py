@@ -1,8 +1,8 @@
-"""The node that holds the mesh's repository says so when that disk is full.
+"""Let the node that hosts the mesh repository report that the repository's disk is full.
 
-No node's push arrives then, and status would go on saying that all is well. So a reserve holds some room
-and goes to make way. On ext4 that room may fall to root's share, which the account of git can't use: the node
-then lays its own report into the repository as root.
+On a full disk every push fails, and status would keep showing healthy nodes. A reserve of files is therefore
+released to make space. On ext4 that space may be usable only by root, so the node can also write its report
+into the repository directly.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.node.disks import NO_ROOM, full_disks, has_room
 
 _RESERVE, _PIECES, _PIECE = "gitmesh-reserve", 16, 512 << 10
-"""A folder of so many files of so many bytes: half for everybody's pushes, half for this node's report."""
+"""The reserve's folder, file count and file size. Half is for pushes, half for this node's report."""
 
 
 def repositories(declaration: Declaration) -> Iterator[str]:
-    """The folders of the bare repositories that this node gives accounts on."""
+    """Yield the paths of the bare repositories that this node hosts."""
     for spec in declaration.assignments.values():
         yield from (
             each.location for each in spec.provides.values() if each.adapter == "git" and each.location
@@ -29,7 +29,7 @@ def repositories(declaration: Declaration) -> Iterator[str]:
 
 
 def keep_room_for_git(root: RootDir, declaration: Declaration) -> list[str]:
-    """Hold the reserve or give it up; returns the repositories whose disk counts as full."""
+    """Refill or release each repository's reserve, and return the repositories with a full disk."""
     full = []
     for folder in repositories(declaration):
         with suppress(OSError, PathEscapeError):
@@ -39,6 +39,7 @@ def keep_room_for_git(root: RootDir, declaration: Declaration) -> list[str]:
 
 
 def _keeps_room(root: RootDir, folder: str) -> bool:
+    """Refill the reserve and return True, or release half of it and return False if space is low."""
     pieces, full = root.entries(f"{folder}/{_RESERVE}"), full_disks(root.path, [folder])
     if len(pieces) >= _PIECES and not full:
         return True
@@ -47,7 +48,7 @@ def _keeps_room(root: RootDir, folder: str) -> bool:
             root.remove(f"{folder}/{_RESERVE}/{name}")
         return False
     for name in map(str, range(_PIECES)):
-        # Zeros take no room on a disk that compresses.
+        # Zeros would use no space on a compressing file system.
         root.write(f"{folder}/{_RESERVE}/{name}", hashlib.shake_128(name.encode()).digest(_PIECE))
     return True
 
@@ -55,7 +56,7 @@ def _keeps_room(root: RootDir, folder: str) -> bool:
 def copy_loose_objects(root: RootDir, repository: str, source: Path, ref: str, commit: str) -> None:
     """Copy the loose objects of `source` into a repository and point `ref` at `commit`. Raises OSError.
 
-    Whatever has filled the disk may go on writing, so a piece of the reserve goes only when it is needed.
+    Reserve files are deleted only as needed, because another process may still be filling the disk.
     """
     for name in root.entries(f"{repository}/{_RESERVE}"):
         try:
@@ -68,7 +69,7 @@ def copy_loose_objects(root: RootDir, repository: str, source: Path, ref: str, c
 
 
 def _copy(root: RootDir, repository: str, source: Path, ref: str, commit: str) -> None:
-    """Not with git, which as root would run whatever the account has put into the repository's settings."""
+    """Write the objects and ref without git, which would run the repository's configured commands as root."""
     like = root.stat(f"{repository}/objects")
     if like is None:
         raise FileNotFoundError(root.shown(f"{repository}/objects"))

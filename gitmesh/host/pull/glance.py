@@ -1,10 +1,9 @@
-"""Whether anything can have changed since a pull that found nothing to do, at next to no cost (E1).
+"""The glance: a cheap check that ends a pull early if nothing changed (E1).
 
-Such a pull leaves a note of what it looked at. The next one looks at the same again, and reads none of it:
-the commits of its refs, when each file was changed last, what runs. Where all is as it was, and no time is
-up, there is nothing to do. In any other case, and where that can't be told, a whole pull follows.
+An idle pull saves a snapshot of ref commits, file metadata and running containers. The next pull ends if the
+snapshot still matches and has not expired. Any difference or error leads to a full pull.
 
-This module imports little: importing is most of what a whole pull takes.
+Keep this module's imports light: importing takes most of a full pull's time.
 """
 
 from __future__ import annotations
@@ -30,11 +29,11 @@ from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.git.transport import Access, RepoError, fetch
 
 NOTE = "run/gitmesh/glance.json"
-"""It goes with a boot, after which everything is looked at."""
+"""The snapshot file. A reboot clears it and so forces a full pull."""
 
 
 class Remote(Struct, frozen=True):
-    """Where refs were fetched, how it is reached, and the commit of each that was asked for and is there."""
+    """A remote with its access settings, the requested refs (`asked`) and the commits found."""
 
     url: str
     ssh: tuple[str, ...]
@@ -43,14 +42,16 @@ class Remote(Struct, frozen=True):
     commits: Mapping[str, str]
 
     def still(self, cache: Path) -> bool:
-        """Whether they are the same now. Raises `RepoError`."""
+        """Fetch the refs and return whether their commits are unchanged. Raises `RepoError`."""
         access = Access(self.ssh, None if self.credentials is None else Path(self.credentials))
         return fetch(cache, self.url, self.asked, access=access, newest=True) == self.commits
 
 
 class Glance(Struct, frozen=True):
-    """What a pull looked at that had nothing to do, and what it remarked. It counts from `since` until
-    `until`, in seconds: then something expires, or is to be said again."""
+    """The snapshot and remarks of an idle pull.
+
+    It is valid from `since` to `until` (Unix times), when a document expires or must be resent.
+    """
 
     node: str
     seq: int
@@ -61,21 +62,21 @@ class Glance(Struct, frozen=True):
     files: WatchedFiles
     remotes: tuple[Remote, ...]
     fitting: str
-    """the runtime that fits the machine"""
+    """The detected runtime."""
     runtime: str
-    """the one in use, which `/etc/gitmesh/node.yaml` may have named"""
+    """The runtime in use, which `/etc/gitmesh/node.yaml` can override."""
     snapshot: Any
-    """what that one saw, where anything runs: its `RuntimeSnapshot` as JSON"""
+    """The runtime's `RuntimeSnapshot` as JSON, or None if it runs no containers."""
     release: str
-    """the gitmesh that looked"""
+    """The gitmesh version that took the snapshot."""
     neighbours: tuple[PortProbe, ...] = ()
     disks: tuple[str, ...] = ()
-    """folders on the disks that it writes to"""
+    """Folders on the disks that the node writes to."""
     peers: tuple[str, ...] | None = None
-    """on WireGuard, the keys of those that have to be heard"""
+    """The keys of the WireGuard peers that must be connected, or None without WireGuard."""
 
     def still(self, root: RootDir, now: int) -> bool:
-        """Whether all of it is so at `now`. Raises `RepoError`, `ContainerError` and OSError."""
+        """Return whether the snapshot still matches. Raises `RepoError`, `ContainerError` and OSError."""
         return (
             self.release == __version__
             and self.since <= now < self.until
@@ -90,19 +91,19 @@ class Glance(Struct, frozen=True):
 
 
 def _hears(peers: tuple[str, ...], now: int) -> bool:
-    from gitmesh.host.node.wireguard import heard_peers  # here, so that other meshes do not pay for it
+    from gitmesh.host.node.wireguard import heard_peers  # lazy: only WireGuard meshes need it
 
     return heard_peers(now) == peers
 
 
 def _runs_as_before(runtime: str, snapshot: Any) -> bool:
-    # A damaged note may name any runtime.
+    # A damaged snapshot may name an unknown runtime.
     kind = RUNTIMES[runtime].snapshot if runtime in RUNTIMES else None
     return kind is not None and codec.decode(import_entry(kind), snapshot).still()
 
 
 def glance(path: Path, now: int) -> PullResult | None:
-    """What a pull of the node below `path` would find at `now`, where that is nothing new; else None."""
+    """Return an idle result if nothing changed on the node at `path`, or None if a full pull is needed."""
     unclear = suppress(OSError, ValueError, codec.DecodeError, BusyError, RepoError, ContainerError)
     with unclear, apply_lock(path / HOME), RootDir(path) as root:
         noted = codec.decode(Glance, json.loads(root.read(NOTE)))
@@ -112,8 +113,10 @@ def glance(path: Path, now: int) -> PullResult | None:
 
 
 def save_glance(root: RootDir, looked: Glance) -> None:
-    """Keep what a pull looked at; the same again writes nothing. Where it can't be kept, the next pull is a
-    whole one. It is never taken away: of a machine that is as it was it stays true until its time is up."""
+    """Save the snapshot if it changed. A failed write only causes a full pull next time.
+
+    The file never needs deleting: until it expires, it is correct whenever it matches the machine.
+    """
     blob = json.dumps(codec.encode(looked), sort_keys=True).encode()
     with suppress(OSError):
         root.update(NOTE, blob, 0o600)

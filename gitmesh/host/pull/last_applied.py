@@ -1,4 +1,4 @@
-"""What a node applied last, for what works between two pulls: a boot, a restart, `gitmesh show`."""
+"""Rebuild the applied assignments between pulls, for boot, restart and `gitmesh show`."""
 
 from __future__ import annotations
 
@@ -20,13 +20,15 @@ from gitmesh.host.pull.steps.verify import reopen
 
 
 def last_applied(node: LocalNode, secrets_of: str = "") -> dict[str, FilledAssignment]:
-    """By id, each as it was declared then, without a look at any remote. It has the newest secrets, or those
-    of the bundle `secrets_of` where that still counts."""
+    """Return each assignment as it was last applied, by id, without contacting a remote.
+
+    Secrets are the newest, or those of the bundle `secrets_of` if it still verifies.
+    """
     found = _filled(node, node.state.accepted_name(), last_accepted(node).accepted, secrets_of)
     for id_, each in node.state.applied().assignments.items():
         name = node_of(id_)
         if name != node.name:
-            # It goes on as it ran before the machine was renamed. No later bundle has its secrets' ids.
+            # The assignment still runs under the node's old name, and later bundles lack its secret ids.
             then = replace(node, installed=replace(node.installed, node=name))
             with suppress(DamagedStateError, KeyError):
                 found[id_] = _filled(then, each.bundle, node.state.accepted(each.bundle or None) or {})[id_]
@@ -36,8 +38,8 @@ def last_applied(node: LocalNode, secrets_of: str = "") -> dict[str, FilledAssig
 def _filled(
     node: LocalNode, name: str, accepted: Mapping[str, bytes], secrets_of: str = ""
 ) -> dict[str, FilledAssignment]:
-    """What was applied, with the values of the `accepted` bundle of that `name`."""
-    # A node takes a new root at once, and may be unable to take the deploy that goes with it.
+    """Fill the applied assignments with values from `accepted`, the documents of the bundle `name`."""
+    # A node accepts a new trust root immediately, even if it cannot accept the matching deploy.
     opened = partial(reopen, node, notes=Notes(), older_root=True)
     bundle = opened(accepted)
     if bundle is None:

@@ -1,4 +1,4 @@
-"""What every step of a pull is given: the machine that it runs on, and the time."""
+"""The context that every pull step receives."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.host.node.state import StateStore
 
 
 class LocalNode(Struct, frozen=True, kw_only=True):
-    """An enrolled machine whose files are reached through `root`, at `now` in seconds."""
+    """An enrolled node with its files, state, keys and policy, at the Unix time `now`."""
 
     installed: Installation
     root: RootDir
@@ -26,20 +26,20 @@ class LocalNode(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def read(cls, installed: Installation, root: RootDir, now: int) -> LocalNode:
-        """With its keys and its policy. Raises `InvalidKeyError` and `DamagedStateError`."""
+        """Load the node's keys and policy. Raises `InvalidKeyError` and `DamagedStateError`."""
         own, policy = OwnKeyPairs.read(installed.root), read_policy(installed.root)
         return cls(installed=installed, root=root, now=now, state=StateStore(root), own=own, policy=policy)
 
     @property
     def name(self) -> str:
-        """What the mesh calls it."""
+        """The node's enrolled name."""
         return self.installed.node
 
     @property
     def cache(self) -> Path:
-        """The bare repository that it fetches into."""
+        """The bare repository that the node fetches into."""
         return self.installed.root / CACHE
 
     def runs(self) -> tuple[str, ...]:
-        """The assignments that anything is there of, also of one that left and could not be stopped."""
+        """Return the ids of applied assignments, including removed ones that could not be stopped."""
         return tuple(sorted(self.state.applied().assignments))

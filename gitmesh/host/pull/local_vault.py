@@ -1,4 +1,4 @@
-"""The vault runs inside its node's pull, so that what it seals for that node counts in the same pull."""
+"""Run the vault inside its node's pull, so that the same pull can use newly sealed secrets."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 def run_vault_if_held(
     node: LocalNode, fetched: FetchedDocuments, trusted: TrustedRoot, notes: Notes
 ) -> FetchedDocuments:
-    """`fetched` with what the vault has sealed just now, where this node holds it.
+    """Run the vault if this node hosts it, and return `fetched` with the newly sealed documents.
 
-    What stops the vault, such as a store that can't be read, stops nothing else of its node (G9).
+    A vault failure, such as an unreadable store, does not stop the rest of the pull (G9).
     """
     if not is_vault(trusted.root, node.name):
         notes.remarks += misplaced_store_warnings(node.installed.root, trusted.root.roles.vault.node)
@@ -45,7 +45,8 @@ def run_vault_if_held(
 
 
 def _run(node: LocalNode, fetched: FetchedDocuments, trusted: TrustedRoot) -> VaultResult:
-    from gitmesh.vault.run import Vault  # one node of a mesh needs it
+    """Run the vault, rebuilding the git cache and retrying once if the cache is damaged."""
+    from gitmesh.vault.run import Vault  # lazy: only one node in a mesh needs it
 
     installation = node.installed
     vault = Vault.of(installation.root, trusted.root, tuple(each.public_text for each in node.own.signs))

@@ -1,6 +1,6 @@
-"""What a pull did, as a text file for Prometheus's node_exporter.
+"""Write a pull's metrics as a text file for Prometheus's node_exporter.
 
-Whoever scrapes a node then sees one whose pulls stopped: the time of the last success stands still.
+If a node stops pulling, its time of last success stops advancing.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
 
 FOLDER = "var/lib/prometheus/node-exporter"
-"""Where Debian's node_exporter reads; nothing is written where it is not there."""
+"""The text file directory of Debian's node_exporter, used only if it exists."""
 NAME = "gitmesh.prom"
 _SUCCESS = "gitmesh_last_success_timestamp_seconds"
 _REPAIRED = "gitmesh_drift_repaired_total"
@@ -25,7 +25,7 @@ _LIMIT = 1 << 20
 
 
 def metrics_file(root: Path, settings: Settings) -> Path | None:
-    """Where the node's metrics go; None for nowhere."""
+    """Return the path of the metrics file, or None if the node writes no metrics."""
     if settings.metrics == OFF:
         return None
     if settings.metrics is not None:
@@ -34,8 +34,10 @@ def metrics_file(root: Path, settings: Settings) -> Path | None:
 
 
 def write_metrics(path: Path, result: PullResult | None, code: int, now: int) -> None:
-    """Say what the pull at `now` did, which ended with the exit code `code`; `result` is None where it could
-    not begin. What lasts longer than a pull is taken from the file that is there. Raises OSError."""
+    """Write the metrics of a pull that exited with `code`; `result` is None if it could not start.
+
+    Cumulative values are carried over from the existing file. Raises OSError.
+    """
     before = _read(path)
     success = now if code == 0 else _last(before, _SUCCESS)
     repaired = _last(before, _REPAIRED) + (_drifted(result) if result else 0)
@@ -61,7 +63,7 @@ def _of(result: PullResult) -> Iterator[str]:
     yield from _metric("gitmesh_failed", "Number of failures in the last pull.", len(result.failed))
     yield "# HELP gitmesh_condition_since_timestamp_seconds Start time of each current condition."
     yield "# TYPE gitmesh_condition_since_timestamp_seconds gauge"
-    # One series for all that have the same labels: node_exporter drops a file that has one twice.
+    # Merge series with equal labels, because node_exporter drops a file that has duplicates.
     since = {(each.subject, each.reason, each.severity): each.since for each in result.conditions}
     for (subject, reason, severity), seconds in sorted(since.items()):
         labels = f'subject="{subject}",reason="{reason}",severity="{severity}"'

@@ -1,4 +1,4 @@
-"""The note that a pull with nothing to do leaves for the next one's glance (`host.pull.glance`)."""
+"""Build the snapshot that an idle pull saves for the next glance (`host.pull.glance`)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from gitmesh.trust.root import is_vault
 
 
 def watched_files(node: LocalNode) -> WatchedFiles | None:
-    """The files that the node goes by, and those that it applied; None where that can't be told."""
+    """Return a snapshot of the node's configuration, state and applied files, or None on error."""
     try:
         applied = node.state.applied().assignments.values()
         directories = {directory.location for each in applied for directory in each.directories.values()}
@@ -36,21 +36,21 @@ def watched_files(node: LocalNode) -> WatchedFiles | None:
 
 
 def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: WatchedFiles) -> bool:
-    """Whether a pull leaves the next one nothing to do. `before` are the watched files at its start."""
+    """Return whether the next pull has no work. `before` is the file snapshot from this pull's start."""
     served, bundle = node.state.served(), node.state.accepted_name()
     return not (
         not result.settled
         or result.gitmesh not in (None, __version__)
-        # A drift that was repaired is only told for a while.
+        # A repaired drift is only reported for a while and needs no work.
         or any(each.way is not RunState.DRIFTED for each in result.stands)
         or newest.verified.deploy.rollout is not None
-        # Whoever has been served may have lost it: a rebuilt server, an edited file of accounts.
+        # Providers must always check, because a server may be rebuilt or an accounts file edited.
         or bool(served.consumers or served.purged)
         or grants_accounts(newest.declaration)
         or is_vault(newest.verified.trusted.root, node.name)
         or any(each.worked != bundle for each in node.state.tried().values())
         or not all(each.pushed for each in load_outbox(node.root).sent_as(node.name))
-        # What was written meanwhile, the next pull is to look at. This costs most, so it comes last.
+        # Files changed during this pull need another pull. This check is the slowest, so it comes last.
         or before != watched_files(node)
     )
 
@@ -65,7 +65,7 @@ def next_glance(
     runtime: Runtime,
     surroundings: Surroundings,
 ) -> Glance:
-    """What the next pull is to look at. Raises `ContainerError`."""
+    """Return the snapshot for the next pull to compare. Raises `ContainerError`."""
     times = [each.when for each in load_outbox(node.root).sent_as(node.name)]
     expires = min(newest.verified.deploy.expires, newest.verified.approval.expires)
     fits = detect_runtime(node.root.path)

@@ -1,4 +1,4 @@
-"""What a node says of itself, and its documents: answers, confirms and its report."""
+"""Build and sign the documents that a node publishes: answers, confirmations and its report."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _Entry = TypeVar("_Entry")
 
 
 def last_answers(outbox: Outbox, node: str) -> dict[str, Mapping[str, Json]]:
-    """What this node's providers answered last, by the consumer's requirement."""
+    """Return the last answers of this node's providers, by consumer requirement."""
     return {
         f"{assignment}.{requirement}": answers
         for ref, sent in outbox.refs.items()
@@ -49,7 +49,7 @@ def last_answers(outbox: Outbox, node: str) -> dict[str, Mapping[str, Json]]:
 
 
 def last_reported(outbox: Outbox, node: str, key: str, kind: type[_Entry]) -> list[_Entry]:
-    """The list under `key` of this node's last report; nothing where it can't be read."""
+    """Return the list under `key` in the node's last report, or an empty list if it is unreadable."""
     content = outbox.of(ref_of("report", node)).said or {}
     try:
         return [decode(kind, each) for each in content.get(key, ())]
@@ -64,12 +64,12 @@ def outgoing_documents(
     provision_result: ProvisionResult,
     outbox: Outbox,
 ) -> Mapping[str, Json]:
-    """By ref, everything that the node has to say; `newest` is the deploy it saw, `bundle` what it runs."""
+    """Return the content to publish, by ref. `newest` is the latest deploy, `bundle` the applied one."""
     node = newest.slice.node
     if bundle is None:
         return {ref_of("report", node): _report(newest, None, result)}
     confirms = {secret: encode(each) for secret, each in provision_result.confirms.items()}
-    # Another vault can't open what was said to the last one, and is told it again (C9).
+    # A new vault cannot decrypt earlier confirmations, so a changed recipient resends them (C9).
     to_vault: dict[str, Json] = {"to": newest.trusted.root.roles.vault.seal, "confirms": confirms}
     if bundle.held:
         to_vault["held"] = _held(newest, bundle, provision_result, outbox)
@@ -83,8 +83,11 @@ def outgoing_documents(
 def _held(
     newest: VerifiedBundle, bundle: OpenedBundle, provision_result: ProvisionResult, outbox: Outbox
 ) -> dict[str, Json]:
-    """By secret, what a vault that is behind is told in the place of a confirm, which it would take for one
-    of its own value (S49). What was sealed once is said again as it was, or each pull would push."""
+    """Return the node's secrets, by id, sealed for a vault that is behind (S49).
+
+    They replace confirmations, which the vault would mistake for confirming its own values. Earlier
+    ciphertext is reused, or every pull would push.
+    """
     mine, vault = newest.slice, newest.trusted.root.roles.vault.seal
     last = outbox.of(ref_of("confirms", mine.node)).said or {}
     before = last.get("held", {}) if last.get("to") == vault else {}
@@ -106,7 +109,7 @@ def _held(
 
 
 def is_report_unchanged(before: Json, report: Json) -> bool:
-    """Whether all that is new in a report is the number of a deploy that changed nothing for its node."""
+    """Return whether two reports differ at most in the deploy's number and digest."""
     return bool({**before, **{key: report[key] for key in _OF_DEPLOY}} == report)
 
 
@@ -133,7 +136,7 @@ def _report(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullRes
         "proven": list(result.proven),
         "paused": None if result.paused is None else encode(result.paused),
         "stale": result.stale or None,
-        # Another release is news, though it is the document that says which.
+        # Included so that a new gitmesh version triggers a push; the signed report sets it separately.
         "client": __version__,
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
@@ -144,9 +147,9 @@ def _report(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullRes
 def answers_by_node(
     node: str, declaration: Declaration, provision_result: ProvisionResult, outbox: Outbox
 ) -> dict[str, dict[str, dict[str, Json]]]:
-    """What providers on `node` answer, by the consumer's node, then assignment, then requirement.
+    """Return the answers of `node`'s providers, by consumer node, assignment and requirement.
 
-    A consumer that was not served anew keeps what it was answered last, while it is one.
+    A declared consumer without a new answer keeps its previous answer.
     """
     found: dict[str, dict[str, dict[str, Json]]] = {}
     for spec in declaration.assignments.values():
@@ -162,7 +165,7 @@ def answers_by_node(
 
 
 def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: SigningKey) -> dict[str, bytes]:
-    """The files of `ref` that say what `sent` says, signed at its time."""
+    """Sign `sent` as the kind of document that `ref` holds, and return the file by name."""
     node, mesh, epoch, content = verified.slice.node, verified.mesh, verified.slice.epoch, sent.said
     if ref == ref_of("confirms", node):
         vault = raw_seal(verified.trusted.root.roles.vault.seal)
@@ -190,7 +193,7 @@ def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: Signi
             applied=applied,
             remarks=tuple(content["remarks"]),
             runs=runs,
-            # What was said by an earlier version has none of these.
+            # Content stored by earlier versions lacks these keys.
             stands=tuple(decode(AssignmentNote, each) for each in content.get("stands") or ()) or None,
             proven=tuple(content.get("proven") or ()) or None,
             paused=decode(ReportedPause, content["paused"]) if content.get("paused") else None,
@@ -214,7 +217,7 @@ def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: Signi
 
 
 def _conditions(content: Json) -> tuple[Condition, ...] | None:
-    """Nothing in a mesh whose readers may be of a release that refuses the key."""
+    """Return the report's conditions, or None if the mesh may run a release that rejects that key."""
     if release_to_record(content.get("release")) is None:
         return None
     return tuple(decode(Condition, each) for each in content["conditions"])

@@ -1,4 +1,4 @@
-"""What a rollout means for this node (G16)."""
+"""This node's part in a canary rollout (G16)."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from gitmesh.trust.documents import Rollout
 
 
 def held_assignments(rollout: Rollout | None, declaration: Declaration) -> frozenset[str]:
-    """The assignments of this node that go on with what they run until a module has worked elsewhere."""
+    """Return the assignments that keep their version until it is healthy on the rollout's first nodes."""
     if rollout is None or declaration.node in rollout.first:
         return frozenset()
     return frozenset(id_ for id_ in declaration.assignments if module_of(id_) in rollout.modules)
 
 
 def proven_here(rollout: Rollout | None, summary: ApplySummary, node: str, now: int) -> tuple[str, ...]:
-    """The modules of a rollout that this node, one of the first, has run for long enough."""
+    """Return the rollout's modules that were healthy for long enough, if `node` is among the first."""
     if rollout is None or node not in rollout.first:
         return ()
     works = {module_of(id_) for id_, since in summary.works.items() if now - since >= rollout.healthy}

@@ -1,6 +1,6 @@
 """`gitmesh pull`: fetch, verify, fill, admit, apply, provide, report. Each step is a module in `steps/`.
 
-Most pulls end before this, in the glance (`cli.entry_point`, `host.pull.glance`).
+Most pulls end earlier, in the glance (`cli.entry_point`, `host.pull.glance`).
 """
 
 from __future__ import annotations
@@ -42,19 +42,20 @@ def pull(
     clock: Callable[[], int] | None = None,
     timed: bool = False,
 ) -> PullResult:
-    """One pull of the node at the time `now`, in seconds. `retry`: what did not work is tried again.
-    `ending`: names of others' containers whose place the mesh may take, now or later. `clock` tells the time
-    after a step that may have taken long; without it that is `now` too. `timed`: the timer started it, and no
-    person.
+    """Run one full pull at the Unix time `now`.
 
-    Raises `InvalidKeyError`, `DamagedStateError`, `BusyError`, `UnknownContainerError`, and
-    `VerificationError` or `RepoError` where nothing was ever accepted that it could go on with.
+    `retry` retries failed declarations. `take_over` names foreign containers that the mesh may replace, now
+    or later. `clock` returns the time after slow steps (default: `now`). `timed` means that the timer started
+    the pull.
+
+    Raises `InvalidKeyError`, `DamagedStateError`, `BusyError` and `UnknownContainerError`, and
+    `VerificationError` or `RepoError` if there is no accepted deploy to fall back to.
     """
     home = installed.root / HOME
     fsops.make_directory(home, 0o755)
     with apply_lock(home), confine_network(installed.root), RootDir(installed.root) as root:
         with suppress(ContainerError):  # the next pull tries again
-            end_upgrade(root)  # one that was killed
+            end_upgrade(root)  # clean up an interrupted upgrade
         if retry:
             forget_failures(StateStore(root), now)
         if ending:
@@ -69,7 +70,7 @@ def pull(
 
 
 def _steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool) -> PullResult:
-    files = watched_files(node)  # before the steps: a pull during which they changed is not idle
+    files = watched_files(node)  # taken first: a pull during which these files change is not idle
 
     fetched = fetch(node, timed=timed)
     verified = verify(node, fetched)

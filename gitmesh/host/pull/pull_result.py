@@ -1,4 +1,4 @@
-"""What a pull did, for whoever tells it: a person, the journal, the metrics, the report."""
+"""The result of a pull, from which its output, metrics and report are built."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Notes(Struct):
-    """What one step of a pull has to tell: what it did, what failed, and what is to be known."""
+    """One step's messages about changes (`new`), failures and other remarks."""
 
     new: list[str] = field(default_factory=list)
     failed: list[ApplyFailure] = field(default_factory=list)
@@ -22,47 +22,46 @@ class Notes(Struct):
 
 
 class PullResult(Struct):
-    """What a pull did. `stale` says why newer documents do not count; then what ran keeps running (75)."""
+    """A pull's outcome. `stale` explains why no newer deploy was accepted (exit code 75)."""
 
     node: str
     seq: int = 0
     stale: str = ""
     gitmesh: str | None = None
-    """the release of gitmesh that is declared, if one is"""
+    """The declared gitmesh version, if any."""
     outcomes: tuple[ApplyResult, ...] = ()
     waiting: list[ReportedWait] = field(default_factory=list)
     failed: list[ApplyFailure] = field(default_factory=list)
-    """with `waiting` and `stands` the lists of format 1, which `host.pull.to_format1` makes"""
+    """A format 1 list, like `waiting` and `stands`; see `host.pull.to_format1`."""
     unanswered: tuple[Dependency, ...] = ()
-    """those of `waiting` that have their value, and whose server does not answer their sign-in"""
+    """The waits of consumers that have their credential but whose server does not respond."""
     remarks: list[str] = field(default_factory=list)
     runs: tuple[str, ...] | None = None
-    """the assignments that anything is there of, also of one that left and could not be stopped; None where
-    that was not looked at"""
+    """The applied assignments, including removed ones that could not be stopped; None if not checked."""
     stands: tuple[AssignmentNote, ...] = ()
     proven: tuple[str, ...] = ()
-    """modules of a rollout that have worked here for as long as it asks"""
+    """The rollout's modules that were healthy on this node for the required time."""
     paused: ReportedPause | None = None
-    """why the node is paused, and until when"""
+    """The reason and end time of the node's pause."""
     conditions: list[Condition] = field(default_factory=list)
-    """all that does not simply run, each with its reason and since when"""
+    """Every current wait and failure, with its reason and start time."""
     keys: dict[str, int] = field(default_factory=dict)
-    """by identity, when each key was made that a service had here last"""
+    """The generation time of each key that a service last used on this node, by identity."""
     new: list[str] = field(default_factory=list)
-    """what this pull did, in words; empty where nothing was to be done"""
+    """A message for each change that this pull made."""
 
     def add(self, *notes: Notes) -> None:
-        """Tell what steps did and remarked, in their order. What failed comes with the conditions."""
+        """Append the steps' changes and remarks. Failures are added with the conditions instead."""
         for each in notes:
             self.new += each.new
             self.remarks += each.remarks
 
     @property
     def changed(self) -> bool:
-        """Whether it did anything but look."""
+        """Whether the pull changed anything."""
         return bool(self.new)
 
     @property
     def settled(self) -> bool:
-        """Whether it had nothing to do, and leaves nothing that a later one may do."""
+        """Whether the pull changed nothing and left no work for a later pull."""
         return not any((self.new, self.stale, self.paused, self.waiting, self.failed, self.conditions))

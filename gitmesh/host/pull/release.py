@@ -1,8 +1,8 @@
-"""The release of gitmesh that a node runs, where its approved declaration names another one.
+"""Switch the node to the gitmesh release that its approved declaration names.
 
-That one is installed beside the running one, pulls once, and only then is what the timer starts. The pull
-that found it has ended before, and one that can't pull leaves everything as it was. Which release is the
-mesh's to say; where its files come from is the machine's own (`settings.releases`).
+After the current pull ends, the new release is installed alongside and must complete one pull before the
+timer uses it. If it fails, nothing changes. The mesh chooses the version, and the node chooses the source
+(`settings.releases`).
 """
 
 from __future__ import annotations
@@ -27,23 +27,23 @@ from gitmesh.host.node.settings import PIP, SETTINGS_FILE, read_settings
 from gitmesh.trust.documents import ApplyFailure
 
 RELEASES = "opt/gitmesh"
-"""Each release in a folder of its name, a virtual environment."""
+"""The directory that holds one virtual environment per release."""
 _TRIED = f"{HOME}/release.json"
 _WHOLE = "whole"
-"""The file that says that a release was installed to its end."""
+"""The file that marks an installation as complete."""
 _VERSION = re.compile(r"[0-9]{1,6}(\.[0-9]{1,6}){1,3}((a|b|rc)[0-9]{1,6})?", re.ASCII)
 AGAIN = 3600
-"""Seconds until a release that did not work is tried again."""
+"""The delay before a failed release is tried again."""
 _PATIENCE = 600
-"""Seconds that installing it, or its first pull, may take."""
+"""The timeout for each installation command and for the first pull."""
 
 
 class BrokenReleaseError(Exception):
-    """A release that can't be installed, or does not pull on this machine; the text says why."""
+    """A release could not be installed, or cannot pull on this machine."""
 
 
 class ReleaseAttempt(Struct, frozen=True):
-    """The release that was tried last, when (seconds), and why it does not work."""
+    """The last attempted release, the Unix time of the attempt, and why it failed."""
 
     version: str
     when: int
@@ -51,7 +51,7 @@ class ReleaseAttempt(Struct, frozen=True):
 
 
 def release_problems(root: RootDir, wanted: str | None) -> tuple[list[ApplyFailure], list[str]]:
-    """What failed, and what is to be known, where the release `wanted` is not the running one."""
+    """Return (failures, remarks) that explain why the `wanted` release is not running."""
     if wanted in (None, __version__):
         return [], []
     tried = _tried(root)
@@ -69,9 +69,10 @@ def release_problems(root: RootDir, wanted: str | None) -> tuple[list[ApplyFailu
 
 
 def switch_release(root: Path, wanted: str | None, seq: int, now: int) -> Iterator[str]:
-    """Let the release `wanted` pull from now on, and say what was done. `seq` is the deploy that runs.
+    """Install, test and activate the `wanted` release, yielding progress messages.
 
-    Raises `BrokenReleaseError`, which is remembered, `DamagedStateError` and OSError.
+    `seq` is the current deploy. Raises `BrokenReleaseError`, which is also recorded, `DamagedStateError` and
+    OSError.
     """
     source = read_settings(root).releases
     if wanted is None or wanted == __version__ or source is None:
@@ -83,7 +84,7 @@ def switch_release(root: Path, wanted: str | None, seq: int, now: int) -> Iterat
         tried = _tried(files)
         if tried is not None and tried.version == wanted and tried.when <= now < tried.when + AGAIN:
             return
-        # Kept before it begins: one that takes the machine down is not begun again each minute.
+        # Record the attempt first, so that a release that crashes the machine is not retried every minute.
         _keep(files, ReleaseAttempt(wanted, now, "the upgrade attempt was interrupted"))
         try:
             if not (folder / _WHOLE).exists():
@@ -100,7 +101,7 @@ def switch_release(root: Path, wanted: str | None, seq: int, now: int) -> Iterat
 
 
 def _runs(root: Path, folder: Path) -> bool:
-    """Whether the timer starts that release already: this one was called by hand."""
+    """Return whether the timer already starts the release in `folder`."""
     unit = root / UNITS / SERVICE
     return unit.exists() and program_in(unit.read_text("utf-8")) == str(folder / "bin/gitmesh")
 
@@ -108,19 +109,19 @@ def _runs(root: Path, folder: Path) -> bool:
 def _install(folder: Path, version: str, source: str) -> None:
     if not _VERSION.fullmatch(version):
         raise BrokenReleaseError("the version is not a valid release number")
-    if folder.exists():  # what a killed run left
+    if folder.exists():  # left by an interrupted installation
         shutil.rmtree(folder)
     fsops.make_directory(folder, 0o755)
     _run([sys.executable, "-m", "venv", str(folder)], "apt-get install python3-venv")
     where = [] if source == PIP else ["--no-index", "--find-links", source]
     pip = [str(folder / "bin/python"), "-m", "pip", "--disable-pip-version-check", "--no-input", "install"]
     _run([*pip, "--quiet", "--only-binary=:all:", *where, f"gitmesh=={version}"])
-    os.sync()  # pip syncs nothing, and a torn release is one that nobody goes back from
+    os.sync()  # pip does not sync, and a partly written release could not switch back
     fsops.write(folder / _WHOLE, b"", 0o644)
 
 
 def _try(folder: Path, version: str, root: Path, seq: int) -> None:
-    """Its first pull, by hand: it has to know its name, and to accept what runs."""
+    """Check that the release reports the right version and that its pull accepts deploy `seq`."""
     output = _run([str(folder / "bin/gitmesh"), "--version"]).stdout.strip()
     if output != f"gitmesh {version}":
         raise BrokenReleaseError(f"the installed program reports its version as {output!a}")
@@ -136,7 +137,7 @@ def _try(folder: Path, version: str, root: Path, seq: int) -> None:
 
 
 def _switch(folder: Path, root: Path) -> None:
-    """Let the new release write its own units; where it can't, those of this one come back."""
+    """Have the new release install its units, restoring this release's units on failure."""
     try:
         _run([str(folder / "bin/gitmesh"), "enrol", "--timer", "--root", str(root)])
     except BrokenReleaseError:
@@ -148,8 +149,7 @@ def _switch(folder: Path, root: Path) -> None:
 def _run(
     command: list[str], way_out: str = "", codes: tuple[int, ...] = (0,)
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program. Raises `BrokenReleaseError` with the last thing that it said, where it ends
-    otherwise."""
+    """Run a command. Raise `BrokenReleaseError` with its last line unless it exits with one of `codes`."""
     try:
         done = subprocess.run(
             command,
@@ -175,7 +175,7 @@ def _last_words(done: subprocess.CompletedProcess[str]) -> str:
 
 
 def _remove_others(root: Path, wanted: str) -> None:
-    """Keep the release that pulls now, and the one that did until now, to go back to by hand."""
+    """Delete all releases except `wanted` and the running one, which allows a manual rollback."""
     for each in (root / RELEASES).iterdir():
         if each.name != wanted and not Path(sys.prefix).is_relative_to(each.resolve()):
             shutil.rmtree(each)

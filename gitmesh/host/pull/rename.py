@@ -1,4 +1,4 @@
-"""The machine goes on as the node that the mesh calls it now, with the keys that it has (G8)."""
+"""Apply a node rename on the machine, keeping its keys (G8)."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ _NODES = node_ref("")
 
 
 def rename_here(root: Path, node: str) -> str:
-    """Let the machine whose files are below `root` be `node`; returns what it was.
+    """Rename the local node to `node` after any running pull ends, and return the previous name.
 
-    The vault numbers what it writes for each node by itself, and so begins anew. A pull that is at work is
-    waited for. Raises `NotEnrolledError`, `DamagedStateError` and OSError.
+    The vault's counter is reset, because the vault numbers documents per node name. Raises
+    `NotEnrolledError`, `DamagedStateError` and OSError.
     """
-    from gitmesh.repo.yaml.edit import put  # it brings the slow reader, which no other pull needs
+    from gitmesh.repo.yaml.edit import put  # lazy: it loads the slow YAML parser
 
     before = read_installation(root).node
     fsops.make_directory(root / HOME, 0o755)
@@ -42,7 +42,7 @@ def rename_here(root: Path, node: str) -> str:
             _forget_vault(root / COUNTERS)
             with RootDir(root) as files:
                 StateStore(files).rename_node(before, node)
-                # A machine that lost its memory finds that out by its last report, which has the old name.
+                # A node detects lost state from its last report, which still has the old name.
                 refs = {ref_of("report", before): SentDocument(), **load_outbox(files).refs}
                 save_outbox(files, Outbox(refs))
             path = root / NODE_FILE
@@ -54,14 +54,17 @@ def _forget_vault(path: Path) -> None:
     try:
         counters = decode_document(Counters, json.loads(path.read_bytes()), "counters", strict=True)
     except (FileNotFoundError, ValueError, DecodeError):
-        return  # the next pull says what it makes of it
+        return  # the next pull reports missing or damaged counters
     text = json.dumps(encode_document(replace(counters, vault=NEVER), strict=True), sort_keys=True)
     fsops.write(path, text.encode(), 0o600)
 
 
 def other_name_hint(accepted: Mapping[str, bytes], name: str) -> tuple[str, str]:
-    """What to say to a machine whose keys are those of the node `name`, and the command that makes it that.
-    One that `accepted` its last deploy under that name was not renamed by the mesh, and may be a clone."""
+    """Return (message, rename command) for a machine whose keys belong to the node `name`.
+
+    If the `accepted` deploy already used that name, the mesh did not rename the machine, so it may be a
+    clone.
+    """
     command = f"sudo gitmesh enrol {name} --renamed"
     with suppress(VerificationError):
         if read_slice(accepted.get("slice.json", b"")).node != name:
@@ -73,13 +76,13 @@ def other_name_hint(accepted: Mapping[str, bytes], name: str) -> tuple[str, str]
 
 
 def current_node_name(cache: Path, installation: Installation) -> str | None:
-    """What the mesh calls the machine with these keys now, by the newest on origin; None where no node has
-    them. `cache` takes what is fetched. Raises RepoError, and `InvalidKeyError`.
+    """Return the node name that origin lists for this machine's keys, or None.
 
-    Nothing of it is verified: a person acts on it, and the next pull verifies that.
+    The result is an unverified hint for an operator; the next pull verifies it. Refs are fetched into
+    `cache`. Raises `RepoError` and `InvalidKeyError`.
     """
     mine = {each.public_text for each in OwnKeyPairs.read(installation.root).signs}
-    # Nearly always it is called as it was, and in a large mesh all others are many.
+    # Try the current name first: it almost always matches, and a large mesh has many refs.
     for asked in (f"{_NODES}{installation.node}", f"{_NODES}*:refs/called/*"):
         refs = fetch(cache, installation.origin, [asked], access=installation.access(), newest=True)
         for commit in refs.values():

@@ -1,4 +1,4 @@
-"""Restarts containers at a person's word, with what the last pull left for them; or lets them go on."""
+"""Restart or resume an assignment on request, with the configuration from the last pull."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ from gitmesh.host.runtimes.create import runtime_of
 
 
 def resume(installation: Installation, declaration: Declaration, id_: str, now: int) -> str:
-    """End its pause, and let pulls start what a person stopped of it. Returns what still keeps it from
-    running, such as a mask. Raises as `restart` does."""
+    """End the assignment's pause, and let pulls start its manually stopped containers.
+
+    Return any remaining obstacle, such as a masked unit, or an empty string. Raises the same errors as
+    `restart`.
+    """
     with RootDir(installation.root) as root, exclusive_lock(installation.root / HOME):
         pause_assignment(root, id_, None, now)
         runtime = runtime_of(root, declaration, Values(), installation.runtime)
@@ -38,8 +41,11 @@ def restart(
     now: int,
     on_wait: Callable[[str], None],
 ) -> dict[str, Health]:
-    """How each container is once it works, has failed, or its time is up. `on_wait` hears of a pull that is
-    waited for: at once, that one would take them for drift. Raises `ContainerError`, and as a pull does."""
+    """Restart `containers`, and return their health once each is healthy, has failed or timed out.
+
+    A running pull would treat the restart as drift, so this calls `on_wait` and waits for it. Raises
+    `ContainerError` and the errors of `pull`.
+    """
     with RootDir(installation.root) as root:
         with exclusive_lock(installation.root / HOME, on_wait):
             filled = last_applied(LocalNode.read(installation, root, now)).get(id_)
@@ -47,14 +53,14 @@ def restart(
             if filled is None or not runtime.starts_containers:
                 raise ContainerError(f"{id_} has never been started on this node")
             order = [each for each in container_order(filled) if each in containers]
-            # systemd does both halves itself, so that Ctrl-C or a lost connection leaves nothing stopped.
+            # Let systemd both stop and start, so that Ctrl-C or a lost connection leaves nothing stopped.
             for name in order:
                 runtime.restart(filled, name)
         end = time.monotonic() + max(
             (health_timeout(filled.containers[each].spec) for each in order), default=0
         )
         while True:
-            # A runtime keeps what it saw for a whole pull.
+            # A runtime caches container state, so each poll needs a new instance.
             runtime = runtime_of(root, declaration, Values(), installation.runtime)
             found = {name: runtime.health(filled, name) for name in order}
             starting = any(not each.works and each.reason is Reason.STARTING for each in found.values())

@@ -1,6 +1,6 @@
-"""What is new of the node's own goes to the mailbox (F7), also from a full disk.
+"""Push the node's changed documents to the mailbox (F7), even if the disk is full.
 
-Why a push failed is told by `repo.git.error_messages.push_failure`.
+`repo.git.error_messages.push_failure` explains failed pushes.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ from gitmesh.repo.git.transport import RepoError, init_bare
 
 
 class Sender(Struct, frozen=True):
-    """A `node` that has seen the deploy `newest`."""
+    """The publisher of a node's documents. `newest` is the latest deploy that the node has seen."""
 
     node: LocalNode
     newest: OpenedBundle
 
     def again(self, last: int) -> int:
-        """When it says again what it said at `last`."""
+        """Return the time at which to resend a document that was sent at `last`."""
         return next_heartbeat(self.node.name, self._nodes, last)
 
     def push(self, contents: Mapping[str, Json]) -> None:
-        """Push what is new among `contents`, by ref. Raises `RepoError` and OSError."""
+        """Push the documents in `contents` (by ref) that are due. Raises `RepoError` and OSError."""
         outbox = load_outbox(self.node.root)
         due = {
             ref: SentDocument(self._number(outbox.of(ref)), self.node.now, value)
@@ -54,16 +54,16 @@ class Sender(Struct, frozen=True):
         }
         if not due:
             return
-        # A number is kept before it is used, and what was not pushed for certain is said again.
+        # Save sequence numbers before using them. A document with an unconfirmed push is resent.
         save_outbox(self.node.root, Outbox({**outbox.refs, **due}))
         self._send(self.node.cache, due)
         pushed = {ref: replace(each, pushed=True) for ref, each in due.items()}
         save_outbox(self.node.root, Outbox({**outbox.refs, **pushed}))
 
     def report_from_memory(self, contents: Mapping[str, Json]) -> None:
-        """Push the report alone and without the disk, as far as that can be done.
+        """Try to push only the report, without writing to disk.
 
-        Its number is kept until the next boot and may be given again then, which nobody minds of a report.
+        Its sequence number is lost at the next boot and may be reused, which is harmless for reports.
         """
         ref = self._report
         last = load_outbox(self.node.root).of(ref)
@@ -82,12 +82,15 @@ class Sender(Struct, frozen=True):
             save_outbox(self.node.root, Outbox(sent), IN_MEMORY)
 
     def _number(self, last: SentDocument) -> int:
-        """The one after `last`. It goes by the time, since a machine that went back to a snapshot has
-        forgotten which numbers others have seen; not by a time past the deploy's end, which may be wrong."""
+        """Return a sequence number higher than that of `last`.
+
+        It follows the clock, because a node restored from a snapshot has lost its latest numbers. A time
+        after the deploy's expiry may be wrong and is ignored.
+        """
         return max(last.seq + 1, self.node.now if self.node.now < self.newest.verified.deploy.expires else 0)
 
     def _lay_in(self, cache: Path, sent: Mapping[str, SentDocument]) -> bool:
-        """Write the report straight into the mailbox; returns whether this node holds it."""
+        """Write the report directly into the mailbox repository; return False if it is not on this node."""
         installed, ref = self.node.installed, self._report
         for folder in repositories(self.newest.declaration):
             if installed.mailbox.endswith(folder):
@@ -105,8 +108,11 @@ class Sender(Struct, frozen=True):
         return [name.partition(".")[0] for name in self.newest.declaration.hosts]
 
     def _can_wait(self, ref: str, content: Json, outbox: Outbox) -> bool:
-        """Every node would report each deploy within the same minute, the daily renewal too. A
-        rollout goes by the reports of each deploy."""
+        """Return whether a report that only names a new deploy can wait for the next heartbeat.
+
+        Otherwise all nodes would push within a minute of each deploy, including the daily renewal. A rollout
+        needs every report, so nothing waits during one.
+        """
         last = outbox.of(ref)
         if (
             ref != self._report

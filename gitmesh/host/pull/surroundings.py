@@ -1,7 +1,7 @@
-"""What a pull finds around its services: neighbours that it can't reach, and disks that are full.
+"""Detect unreachable neighbours and full disks during a pull.
 
-A machine that is dead says nothing, and its next sign of life may be an hour away. Those that use it notice
-with their next pull.
+A dead node cannot report, and its next heartbeat may not be due for an hour. Nodes that depend on it notice
+on their next pull.
 """
 
 from __future__ import annotations
@@ -22,15 +22,14 @@ from gitmesh.host.node.wireguard import heard_peers, silent_tunnels
 from gitmesh.host.pull.git_disk import keep_room_for_git
 
 _SSH = 22
-"""Asked where a service's port stays silent, to tell a firewall from a dead machine: firewalls leave it open,
-and without one a machine at least refuses."""
+"""Probed to distinguish a blocked port from a dead machine. Firewalls usually leave it open, and a live
+machine without a firewall at least refuses the connection."""
 _IMAGES = "var/lib/containers"
-"""Where podman keeps images and volumes, unless it is told otherwise."""
+"""Podman's default storage for images and volumes."""
 
 
 class Surroundings(Struct, frozen=True):
-    """What was looked at, for the next pull's glance: ports of `neighbours`, a folder on each disk, and
-    the keys of its `peers` where the node is on WireGuard."""
+    """The conditions found, and the ports, folders and WireGuard peer keys for the glance to recheck."""
 
     neighbours: tuple[PortProbe, ...] = ()
     disks: tuple[str, ...] = ()
@@ -41,7 +40,7 @@ class Surroundings(Struct, frozen=True):
 def check_surroundings(
     root: RootDir, declaration: Declaration, running: Collection[str], now: int
 ) -> Surroundings:
-    """Of a node on which these assignments are `running`."""
+    """Check the node's disks and tunnels, and the remote ports that `running` assignments use."""
     specs = declaration.assignments
     used = {
         (id_, other): at
@@ -57,7 +56,7 @@ def check_surroundings(
     found = (*full, *_unreached(used, replies))
     if (network := declaration.wireguard) is None:
         return Surroundings(knocks, disks, found)
-    heard = heard_peers(now)  # without an interface, the pull has said why
+    heard = heard_peers(now)  # a missing interface is already reported
     silent = () if heard is None else silent_tunnels(declaration.node, network, heard)
     peers = tuple(sorted(each.key for each in network.peers.values()))
     return Surroundings(knocks, disks, (*found, *silent), peers)
@@ -69,13 +68,15 @@ def _one_a_disk(root: RootDir, folders: Iterable[str]) -> Iterable[str]:
 
 
 def disk_full(node: str, folder: str = f"/{HOME}") -> Condition:
-    """That nothing more fits into a folder."""
+    """Return the condition for a full disk at `folder`."""
     return Condition(node, Reason.DISK_FULL, f"has a full disk at {folder}")
 
 
 def _used(declaration: Declaration, spec: AssignmentSpec) -> Iterator[tuple[str, Address]]:
-    """The providers that it signs in at and the sites that it leads to, each with where that is. Only the
-    mesh's own machines are asked, whatever a module says of a host."""
+    """Yield (assignment, address) for each provider that `spec` signs in to and each site it proxies.
+
+    Only mesh nodes are included, whichever host a module specifies.
+    """
     for check in spec.checks.values():
         host, port = check.fields.get("host"), _port(check.fields.get("port"))
         provider = declaration.secrets[check.secret].by
@@ -88,7 +89,7 @@ def _used(declaration: Declaration, spec: AssignmentSpec) -> Iterator[tuple[str,
 
 
 def _port(text: object) -> int:
-    """The port that a text says; 0 where it says none."""
+    """Parse a port number, returning 0 if `text` is not a valid port."""
     number = int(text) if isinstance(text, str) and text.isascii() and text.isdigit() else 0
     return number if number < 1 << 16 else 0
 

@@ -1,8 +1,7 @@
-"""The lists of format 1, `waiting`, `failed` and `stands`, made of what a pull found. Pure.
+"""Convert a pull's findings to the format 1 lists `waiting`, `failed` and `stands`. This module is pure.
 
-Release 0.1.0 reads nothing else, `gitmesh pull --format json` shows them, and the exit code and
-`Report.works` go by them. `report.from_format1` reads them.
-See docs/development/decisions/0030-status-by-cause.md.
+Release 0.1.0 reads only these lists. They also determine `gitmesh pull --format json`, the exit code and
+`Report.works`. `report.from_format1` parses them. See docs/development/decisions/0030-status-by-cause.md.
 """
 
 from __future__ import annotations
@@ -19,12 +18,12 @@ from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait, 
 
 _UNREACHED = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
 _UNDER_WAY = {Reason.AWAITS_IMAGE: ("its registry", "its image"), Reason.AWAITS_JOB: ("a job", "its start")}
-"""On whom each waits, and for what."""
+"""The `on` and `requirement` texts of the wait for each reason."""
 _NO_FAILURE = (*_UNREACHED, *UNDER_WAY, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
 _OF_ERRORS = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
-"""Their errors are listed under another subject than their own."""
+"""Reasons whose errors are listed under a different subject than their condition."""
 _DRIFT_SHOWN = 86400
-"""For so many seconds a drift is told: it is repaired at once, and people look later."""
+"""How long drift is reported. It is repaired immediately, but operators look later."""
 
 
 def waiting(
@@ -34,7 +33,7 @@ def waiting(
     before: Iterable[ReportedWait],
     now: int,
 ) -> Iterator[ReportedWait]:
-    """`conditions` are those of `found` with their times, and `before` is what was reported last."""
+    """Yield the `waiting` entries, taking start times from `conditions` and the last report (`before`)."""
     since = {(each.assignment, each.on, each.requirement): each.since for each in before}
     for key in ((wait.assignment, wait.on, wait.requirement) for each in found if (wait := each.wait)):
         yield ReportedWait(*key, since=min(since.get(key) or now, now))
@@ -43,10 +42,10 @@ def waiting(
         if each.reason in _UNDER_WAY:
             yield ReportedWait(each.subject, *_UNDER_WAY[each.reason], each.since)
         elif each.reason is Reason.AWAITS_TAKE_OVER:
-            # Of a wait in this list, status shows on whom it is, so that the command has to stand there.
+            # Status shows the `on` field of a wait, so the fix command must be in that field.
             on = f"a person ({details.get(each.message) or each.message})"
             yield ReportedWait(each.subject, on, "its start", each.since)
-        # An edge that can't reach one site works all the same.
+        # An edge that cannot reach one site still works.
         elif (
             each.reason in _UNREACHED
             and declaration
@@ -56,7 +55,7 @@ def waiting(
 
 
 def failed(found: Iterable[PullFinding], conditions: Iterable[Condition]) -> list[ApplyFailure]:
-    """The errors of steps, and of whatever has none the `conditions` that have failed by lasting."""
+    """Return the `failed` entries: step errors, then failed conditions of subjects without an error."""
     errors = [each.error for each in found if each.error]
     listed = {assignment_of(each.subject) for each in errors}
     return errors + [
@@ -69,7 +68,7 @@ def failed(found: Iterable[PullFinding], conditions: Iterable[Condition]) -> lis
 
 
 def remarks(conditions: Iterable[Condition]) -> list[str]:
-    """The pauses of assignments, for which format 1 has no list."""
+    """Return assignment pauses as remarks, because format 1 has no list for them."""
     paused = (each for each in conditions if each.reason is Reason.ASSIGNMENT_PAUSED)
     return [f"{each.subject}: {parse_pause(each.message)}" for each in paused]
 
@@ -77,8 +76,11 @@ def remarks(conditions: Iterable[Condition]) -> list[str]:
 def stands(
     summary: ApplySummary, rollout: Rollout | None, before: Sequence[AssignmentNote], now: int
 ) -> Iterator[AssignmentNote]:
-    """Every assignment that does not simply run as declared; `before` is what was reported last. No condition
-    of a node tells of a drift or a rollout, so this goes by the `summary`."""
+    """Yield the `stands` entries for rolled back, starting, drifted and held assignments.
+
+    They come from `summary`, because no condition covers drift or rollouts. `before` is the last reported
+    list.
+    """
     for each in summary.failing:
         if each.put_back:
             yield AssignmentNote(each.assignment, RunState.ROLLED_BACK, each.since, each.why)

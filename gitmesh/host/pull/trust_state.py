@@ -1,4 +1,4 @@
-"""What a node verifies against: the root that it trusts, and the highest numbers that it has seen."""
+"""The node's stored trust root, and the highest sequence numbers that it has seen."""
 
 from __future__ import annotations
 
@@ -22,14 +22,16 @@ ROOT_FILE = f"{HOME}/trust/root.json"
 
 
 def trusted_root(root: RootDir) -> TrustedRoot:
-    """The root that the node trusts now. Raises FileNotFoundError before its first pull, and
-    `VerificationError`."""
+    """Load the trust root. Raises `VerificationError`, and FileNotFoundError before the first pull."""
     return open_root(root.read(ROOT_FILE))
 
 
 def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: Notes) -> TrustedRoot:
-    """The newest root among `files`, reached from the one that this node trusts, or from the first one, whose
-    sha256 is `pinned`. Each step is kept before it counts. Raises `VerificationError`."""
+    """Follow the chain of trust roots in `files`, then store and return the newest.
+
+    The chain starts at the node's current root, or at the first root, whose SHA-256 is `pinned`. Raises
+    `VerificationError`.
+    """
     roots, before = Bundle.from_files(files).roots, load_counters(root)
     lost = not root.exists(COUNTERS) and root.exists(ACCEPTED)
     try:
@@ -48,7 +50,7 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
             "the stored sequence numbers were lost, so this pull could accept any unexpired deploy"
         )
     if roots.get(trusted.root.version, trusted.blob) != trusted.blob:
-        # Its deploys may still verify, by a key that both name, while this node goes on trusting lost ones.
+        # Deploys may still verify through a shared key, while this node keeps trusting lost keys.
         why = (
             f"trust root {trusted.root.version} on origin is not the one that this node trusts; if the "
             "mesh's trust was reset, reset it on this node too (docs/how-to/reset-trust.md)"
@@ -56,8 +58,8 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
         notes.failed.append(ApplyFailure("root", why))
     trusted, counters, accepted = walk_roots(trusted, roots, before)
     if accepted:
-        # A root that takes a key away resets its counter; a kill after either write repeats no more
-        # than that, since the version goes up last.
+        # Removing a key resets its counter. The version is raised last, so a crash between these writes only
+        # repeats that reset.
         save_counters(root, replace(counters, root_version=before.root_version))
         root.write(ROOT_FILE, trusted.blob, 0o600)
         save_counters(root, counters)
@@ -65,7 +67,7 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
 
 
 def load_counters(root: RootDir) -> Counters:
-    """What was seen before. Damaged, it is as good as lost: nobody has to log in for it (S42)."""
+    """Load the counters. A damaged file is deleted, so that recovery needs no operator (S42)."""
     try:
         return decode_document(Counters, json.loads(root.read(COUNTERS)), "counters", strict=True)
     except FileNotFoundError:
@@ -76,6 +78,6 @@ def load_counters(root: RootDir) -> Counters:
 
 
 def save_counters(root: RootDir, counters: Counters) -> None:
-    """Keep them; the same again write nothing."""
+    """Save the counters if they changed."""
     blob = json.dumps(encode_document(counters, strict=True), sort_keys=True).encode()
     root.update(COUNTERS, blob, 0o600)

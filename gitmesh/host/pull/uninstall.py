@@ -1,6 +1,6 @@
-"""Takes gitmesh off a machine. No data is removed, and no key but the node's own (E5).
+"""Uninstall gitmesh from a machine, keeping all data and every key except the node's own (E5).
 
-It goes by what is there, so that it ends what an earlier run, or somebody's `rm`, left half done.
+It works from the files present, so it can finish an interrupted or manual removal.
 """
 
 from __future__ import annotations
@@ -48,17 +48,19 @@ _OF_THE_NODE = (
     "policy.yaml",
     "node.yaml",
 )
-"""In `ETC`, in the order of their removal. Whatever else lies there may be the mesh's only copy of a key."""
+"""The node's files in `ETC`, in removal order. Any other file may be the only copy of a mesh key."""
 _OWN_UNITS = (f"timers.target.wants/{TIMER}", TIMER, SERVICE, BOOT)
 _USUAL_ROOT = "/var/lib/mesh"
 _TO_RUN = (FILES, CONTENT, may_start.SCRIPT, job_ended.SCRIPT, job_turn.SCRIPT, jobs_again.SCRIPT)
-"""What units need beside their secrets."""
+"""The files that units need in addition to their secrets."""
 
 
 class Footprint(Struct, frozen=True):
-    """What gitmesh has on a machine: the paths of its `units` below the root, the `assignments` that they are
-    of, the ids of their `meshes`, and by whole path what `stays`, with what that is. `declaration` is the
-    last that it took."""
+    """The gitmesh unit paths on a machine, with their assignment and mesh ids.
+
+    `retained` describes each absolute path that uninstalling keeps. `declaration` is the last accepted
+    declaration.
+    """
 
     units: tuple[str, ...]
     assignments: tuple[str, ...]
@@ -69,12 +71,12 @@ class Footprint(Struct, frozen=True):
 
 
 def handover_folder(mesh: str) -> str:
-    """Where services that are handed over have their files, below the root."""
+    """Return the root-relative folder for the files of services that keep running after uninstalling."""
     return f"var/lib/{mesh}-services"
 
 
 def find_footprint(root: RootDir) -> Footprint:
-    """Raises OSError."""
+    """Scan the machine for files to remove and data to keep. Raises OSError."""
     units = tuple(unit_files(root))
     heads = [found for each in units if (found := UNIT_HEADER.match(root.read(each).decode()))]
     declaration = None
@@ -99,7 +101,7 @@ def find_footprint(root: RootDir) -> Footprint:
 
 
 def _staying(root: RootDir, declaration: Declaration | None) -> Iterator[tuple[str, str]]:
-    """The later of two words for a path says more."""
+    """Yield (path, description) for each path to keep. Later descriptions are more specific."""
     usual = _USUAL_ROOT if declaration is None else declaration.root.rstrip("/")
     for module in root.entries(usual):
         with suppress(NotADirectoryError):
@@ -121,14 +123,17 @@ def _staying(root: RootDir, declaration: Declaration | None) -> Iterator[tuple[s
 
 
 def _state(root: RootDir, stays: Mapping[str, str]) -> Iterator[str]:
-    """What is to go of `HOME`: somebody may have placed a directory in there."""
+    """Return the entries of `HOME` to remove, except those that contain a retained data directory."""
     paths = (f"/{HOME}/{each}" for each in root.entries(HOME))
     return (each for each in paths if not holds_any(each, stays))
 
 
 def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable[[str], None]) -> None:
-    """End the services and remove the rest. With `kept_in`, a folder below the root, they go on as the
-    machine's own with their files there. Raises OSError and `ContainerError`."""
+    """Stop the services and remove gitmesh's files. Raises OSError and `ContainerError`.
+
+    If `kept_in` names a folder below the root, the services continue as standalone units with their files
+    there.
+    """
     live = has_systemd(root.path)
     if live:
         run("systemctl", "disable", "--now", TIMER)
@@ -139,13 +144,13 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable
     ):
         units = tuple(unit_files(root))
         started = sorted({started_by(each) for each in units} - {""})
-        # Only what runs is started again: what a person stopped stays so.
+        # Restart only running units, so that manually stopped units stay stopped.
         running = [each for each in started if live and kept_in and _runs(each)]
         if kept_in:
             _copy_what_runs(root, kept_in)
         if live:
             doing("stopping the services")
-            # The pull too: one that waits for the lock, or has just let go of it, would write its notes anew.
+            # Stop the pull too: one that awaits or has just released the lock would recreate its files.
             run("systemctl", "stop", SERVICE, *started, BOOT, "gitmesh-image-*", "gitmesh-git-*")
             run("systemd-cat", f"--identifier={LEAVES}", "echo", "uninstalling gitmesh from this machine")
         if has_podman(root.path) and not kept_in:
@@ -167,7 +172,7 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable
 
 
 def _runs(unit: str) -> bool:
-    """Of containers and timers: jobs, networks and volumes come with them."""
+    """Return whether `unit` is an active container or timer. Those start jobs, networks and volumes."""
     own = unit.endswith(".timer") or re.fullmatch(r"[^.]+\.[^.]+\.[^.]+\.service", unit)
     return bool(own) and run("systemctl", "is-active", unit).stdout.strip() in ("active", "activating")
 
@@ -208,8 +213,10 @@ def _moved(text: str, kept_in: str) -> str:
 
 
 def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
-    """The same unit, with nothing that leans on gitmesh or that one would take for its own. The controller's
-    job is gitmesh itself, and goes."""
+    """Rewrite a unit so that it neither depends on gitmesh nor looks managed by it.
+
+    The controller's job runs gitmesh itself and is removed instead.
+    """
     found, text = root.stat(path), root.read(path).decode()
     head, _, body = text.partition("\n")
     if found is not None and " gitmesh-controller@" not in head:
@@ -217,7 +224,7 @@ def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
         body = body.replace(f"Description={UNIT_DESCRIPTION_PREFIX}", "Description=")
         body = body.replace("gitmesh.mesh=", "gitmesh.left=")
         own = path.replace(UNITS, ETC_UNITS)
-        # Where a person has masked or replaced it, theirs stays.
+        # Keep an administrator's mask or replacement unit.
         if own == path or not root.exists(own):
             root.write(
                 own,
@@ -230,7 +237,7 @@ def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
 
 
 def _remove_own(root: RootDir, stays: Mapping[str, str]) -> None:
-    """What makes the machine a node goes last."""
+    """Remove gitmesh's units, state and configuration, with the enrolment files last."""
     with suppress(DamagedStateError):
         if (metrics := metrics_file(root.path, read_settings(root.path))) is not None:
             metrics.unlink(missing_ok=True)

@@ -1,8 +1,8 @@
-"""`gitmesh pull --upgrade`: brings PostgreSQL's data to the major version that waits for it (G8).
+"""`gitmesh pull --upgrade`: migrate PostgreSQL data to the declared major version (G8).
 
-Both servers run as they are declared, but without a network. The old one has the name of its service's
-container meanwhile, and podman gives a name once: so no two servers run on the same files, which PostgreSQL
-does not notice across containers. What is to be undone is noted first, for the pull after a kill.
+Both servers run as declared, but without a network. The old server takes its service's container name, which
+podman keeps unique. That prevents two servers on the same files, which PostgreSQL cannot detect across
+containers. An undo record is written first, so the next pull can clean up after a crash.
 """
 
 from __future__ import annotations
@@ -67,28 +67,28 @@ from gitmesh.host.runtimes.units import MeshOwner, volume_name
 
 _UNDO = f"{HOME}/upgrade.json"
 _HELPERS = "upgrade"
-"""Stands for an assignment in the paths of the two servers' files; no assignment's id is without an `@`."""
+"""The assignment id in the temporary servers' file paths. Real ids contain `@`, so it cannot collide."""
 _SHARED = f"{SECRETS}/{_HELPERS}/sockets"
 _LABEL = "gitmesh.upgrade"
 _LEFT_OUT = ("network", "network-alias", "publish", "pid", "health-", "no-healthcheck", "stop-")
-"""Options of a service that the two servers go without."""
+"""Prefixes of the container options that the temporary servers omit."""
 _LOG = 1 << 30
 """Bytes of write-ahead log that a server keeps by default."""
 
 
 class UpgradeError(Exception):
-    """Why the data is not brought over; the old data is as it was."""
+    """The upgrade is not possible or has failed. The old data is unchanged."""
 
 
 class _Undo(Struct, frozen=True):
-    """A try that has not ended: it writes to `location`, which was empty, and stops these `units`."""
+    """The undo record of an upgrade that writes to the empty `location` and stops `units`."""
 
     location: str
     units: tuple[str, ...]
 
 
 class _Version(Struct, frozen=True):
-    """An assignment's server: its `container`, and the folder `cluster` in its directory at `location`."""
+    """A PostgreSQL server's `container`, and its `cluster` folder within the directory at `location`."""
 
     filled: FilledAssignment
     container: str
@@ -97,9 +97,11 @@ class _Version(Struct, frozen=True):
 
 
 def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str], None]) -> str:
-    """Bring over the data of that assignment of the accepted deploy; `say` hears of each step. Returns the
-    command by which a commit says that it is there, or nothing where one has. Raises `UpgradeError`,
-    `ContainerError`, and as a pull does."""
+    """Migrate the data of the assignment `id_`, reporting each step to `progress`.
+
+    Return the command that confirms the move, or an empty string if a commit already does. Raises
+    `UpgradeError`, `ContainerError` and the errors of `pull`.
+    """
     waits = "waiting for a running pull to finish"
     with RootDir(installation.root) as root, exclusive_lock(installation.root / HOME, lambda _: say(waits)):
         end_upgrade(root)
@@ -118,7 +120,7 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
         _check_later(new, name)
         before: list[FilledAssignment | None] = [*last_applied(node).values()]
         if history := node.state.tried().get(id_):
-            # Where a commit said `moved` too early, the old version is no longer what was applied last.
+            # If a commit set `moved` too early, the last applied version is no longer the old version.
             before.append(earlier_bundles(node, bundle).assignment(history.worked, id_))
         old = _old_version(root, filter(None, before), new, name)
         said = filled.directories[name].moving is None
@@ -131,8 +133,10 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
 
 
 def end_upgrade(root: RootDir) -> None:
-    """End the servers of a try. Unless it came to its marker, remove what it wrote, and start what it
-    stopped. The caller holds the node's lock. Raises `ContainerError`, `DamagedStateError` and OSError."""
+    """Remove an upgrade's temporary servers, and undo the upgrade unless it wrote its marker.
+
+    The caller must hold the node's lock. Raises `ContainerError`, `DamagedStateError` and OSError.
+    """
     blob = root.read_if_there(_UNDO)
     if blob is None:
         return
@@ -147,16 +151,16 @@ def end_upgrade(root: RootDir) -> None:
     for folder in (FILES, SECRETS):
         root.remove_tree(f"{folder}/{_HELPERS}")
     if not root.exists(f"{undo.location}/{MARKER}"):
-        # First, since the old server may need the room.
+        # Delete first, because the old server may need the space.
         run("find", root.shown(undo.location), "-mindepth", "1", "!", "-path", "*/lost+found*", "-delete")
         for unit in undo.units:
-            with suppress(ContainerError):  # systemd goes on trying, and status says why
+            with suppress(ContainerError):  # systemd keeps retrying, and status shows the error
                 systemctl("start", unit)
                 manual_changes.record_start(root, unit)
     root.remove(_UNDO)
 
 
-# --- what there is, before anything is changed ---------------------------------------------------------
+# --- Preflight checks ---
 
 
 def _by_hand(why: str) -> UpgradeError:
@@ -164,7 +168,7 @@ def _by_hand(why: str) -> UpgradeError:
 
 
 def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
-    """The database would stay down, and status would call nothing wrong."""
+    """Raise `UpgradeError` during a pause: the database would stay down without status reporting it."""
     pause = paused_now(root, None, now)
     if pause or id_ in paused_assignments(root, now):
         name = id_ if pause is None else "" if pause.here else node_of(id_)
@@ -174,7 +178,7 @@ def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
 
 
 def _directory(root: RootDir, filled: FilledAssignment) -> str:
-    """The one that waits for data of another version."""
+    """Return the name of the one local directory that awaits an upgrade, or raise `UpgradeError`."""
     names = [name for name, each in filled.directories.items() if each.earlier and is_awaited(root, each)]
     if not names:
         raise UpgradeError(
@@ -190,7 +194,7 @@ def _directory(root: RootDir, filled: FilledAssignment) -> str:
 
 
 def _version(filled: FilledAssignment, location: str) -> _Version:
-    """The server that has its cluster in the directory at `location`."""
+    """Return the one PostgreSQL server whose cluster is in `location`, or raise `UpgradeError`."""
     found = []
     for name, each in filled.containers.items():
         writes = (one.location for one in each.spec.mounts.values() if not one.read_only)
@@ -214,7 +218,10 @@ def _version(filled: FilledAssignment, location: str) -> _Version:
 
 
 def _check_later(new: _Version, name: str) -> None:
-    """No pg_dumpall reads a later server. What lies in the new directory is the way back then."""
+    """Raise `UpgradeError` for a downgrade, because pg_dumpall cannot read a newer server.
+
+    In that case the target directory holds the data needed for a rollback.
+    """
     image = new.filled.containers[new.container].spec.image
     has = version_in(variables_of(image).get(POSTGRESQL.version, ""), POSTGRESQL.upgrade)
     had = new.filled.directories[name].earlier
@@ -226,9 +233,9 @@ def _check_later(new: _Version, name: str) -> None:
 
 
 def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Version, name: str) -> _Version:
-    """Of what the node ran `before`, the server that has the data of the directory `name`."""
+    """Return the server in `before` that has the data of directory `name`, or raise `UpgradeError`."""
     awaited = new.filled.directories[name]
-    # The marker alone does not tell: what an earlier upgrade has left behind has it too.
+    # The marker is not enough, because directories left by earlier upgrades have it too.
     marker, origin = awaited.marker, awaited.left if awaited.moving is None else awaited.moving.location
     for filled in before:
         for each in filled.directories.values():
@@ -239,7 +246,7 @@ def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Versio
                 raise UpgradeError(
                     f"the data is not in {root.shown(old.cluster)}; run `gitmesh pull` for details"
                 )
-            # Without one of these the old server would start again after the copy.
+            # Without either record, the old server would start again after the copy.
             noted = root.read_if_there(f"{kept}/{NEXT_PLACE}") == root.shown(new.location).encode()
             if not (noted or isinstance(expected_in(root, kept), AwaitedContent)):
                 raise UpgradeError("no pull has prepared the upgrade yet; run `gitmesh pull` for details")
@@ -252,7 +259,7 @@ def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Versio
 
 
 def _is_brought(root: RootDir, old: _Version, new: _Version, subs: Collection[str]) -> bool:
-    """Raises `UpgradeError` where something else is in the new directory."""
+    """Return whether the data is already migrated. Raise `UpgradeError` if the target has other content."""
     there = root.read_if_there(f"{new.location}/{MARKER}")
     if there == root.read(f"{old.location}/{MARKER}"):
         return True
@@ -274,10 +281,11 @@ def _check_room(root: RootDir, old: _Version, new: _Version) -> None:
         )
 
 
-# --- the work ------------------------------------------------------------------------------------------
+# --- Migration ---
 
 
 def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: Callable[[str], None]) -> None:
+    """Dump the old server into the new server, then write the marker. A failure is undone."""
     name = owner.unit(old.filled.id, old.container)
     unit = f"{name}.service"
     ran = state_of(unit)
@@ -291,7 +299,7 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
         source = ClusterServer(root, name, old.cluster)
         if ran == "active":
             check_dump(source, target)
-            source.shell("sql -c CHECKPOINT")  # or its stop may take longer than its service waits
+            source.shell("sql -c CHECKPOINT")  # otherwise stopping may exceed the unit's timeout
         for each in (*settings_left_behind(source, target), *_beside(root, old)):
             say(f"not migrated: {each}")
         say("stopping the old server and restarting it in isolation")
@@ -302,7 +310,7 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
                 f"a server is still running on {root.shown(old.cluster)} or was killed; start the old "
                 "server and stop it cleanly first"
             )
-        podman("rm", "--ignore", name)  # what a power cut has left; this ends nothing that runs
+        podman("rm", "--ignore", name)  # left by a power failure; a running container is not removed
         source = _start(root, owner, old, name, SOCKETS)
         check_dump(source, target)
         for each in load_dump(source, target):
@@ -318,17 +326,17 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
     finally:
         try:
             end_upgrade(root)
-        except KeyboardInterrupt:  # the command takes only one
+        except KeyboardInterrupt:  # the command ignores any further Ctrl-C
             end_upgrade(root)
             raise
         except ContainerError:
-            # With the marker it is done, and the next pull clears away what is left.
+            # If the marker exists the upgrade is complete, and the next pull finishes the cleanup.
             if not root.exists(f"{new.location}/{MARKER}"):
                 raise
 
 
 def _make_directories(root: RootDir, old: _Version, new: _Version) -> None:
-    """Those that the old version does not have, as a pull would make them."""
+    """Create the directories that only the new version has, as a pull would."""
     had = {each.location for each in old.filled.directories.values()}
     for each in new.filled.directories.values():
         if each.location == new.location or not (each.location in had or each.moving):
@@ -341,17 +349,16 @@ def _make_directories(root: RootDir, old: _Version, new: _Version) -> None:
 
 
 def _beside(root: RootDir, old: _Version) -> list[str]:
-    """What the old directory has that is not the cluster."""
+    """Return the paths in the old directory that are outside the cluster."""
     names = set() if old.cluster == old.location else set(root.entries(old.location)) - {MARKER, "lost+found"}
     paths = (f"{old.location}/{each}" for each in sorted(names))
     return [root.shown(each) for each in paths if not is_at_or_below(old.cluster, each)]
 
 
 def _start(root: RootDir, owner: MeshOwner, version: _Version, name: str, sockets: str) -> ClusterServer:
-    """Start a server as it is declared, with copies of its files; it sees the old one's socket in
-    `sockets`."""
+    """Start a server without a network, with copies of its files and the shared sockets at `sockets`."""
     container = version.filled.containers[version.container]
-    # Others may have the folder of its own socket too.
+    # Other containers may share the server's declared socket folder.
     own = (SOCKETS, SOCKETS.removeprefix("/var"))
     mounts = {path: each for path, each in container.spec.mounts.items() if path not in own}
     tmpfs = {path: size for path, size in container.spec.plain.get("tmpfs", {}).items() if path != sockets}
@@ -374,5 +381,5 @@ def _start(root: RootDir, owner: MeshOwner, version: _Version, name: str, socket
     )
     flags = (f"--{key}={value}" for key, value in options)
     started = podman("run", "--detach", *flags, made.image, *made.command)
-    # By its id: its name is the service's again if somebody starts that.
+    # Use the id, because the name returns to the service if someone starts it.
     return ClusterServer(root, started.strip(), version.cluster)

@@ -1,1 +1,1 @@
-"""The seven steps of a pull, a module each; `host.pull.pipeline` has their order."""
+"""The seven steps of a pull, one per module. `host.pull.pipeline` runs them in order."""

@@ -1,4 +1,4 @@
-"""Step 5: make the machine what the filled declaration says, and put back what does not work."""
+"""Step 5: apply the admitted declaration, and roll back changes that fail."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from gitmesh.trust.documents import ApplyFailure
 
 
 class ApplyStepResult(Struct, frozen=True):
-    """What was done by which `runtime`, and the assignments that anything `runs` of afterwards."""
+    """The apply summary, the runtime used, and the assignments present afterwards (`runs`)."""
 
     summary: ApplySummary
     runtime: Runtime
@@ -34,10 +34,10 @@ class ApplyStepResult(Struct, frozen=True):
 
 
 def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | None) -> ApplyStepResult:
-    """`clock` tells the time after what may have taken long."""
+    """Configure WireGuard and apply the assignments. `clock` returns the time after slow operations."""
     bundle = admitted.bundle
     runtime = runtime_of(node.root, bundle.declaration, bundle.values, node.installed.runtime)
-    network = _network(node, bundle.declaration)  # first: containers publish at its address
+    network = _network(node, bundle.declaration)  # first, because containers bind to this address
     remarks = list(runtime.prepare())
     paused = {
         id_: f"paused on its node until {in_utc(each.until)}: {each.reason}"
@@ -62,9 +62,9 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
 
 
 def _with_renamed(node: LocalNode, declaration: Declaration, filled: FilledDeclaration) -> FilledDeclaration:
-    """`filled` with those left alone that run nothing, and whose place goes to one that waits for a value.
+    """Return `filled`, preserving container-less assignments whose directory a waiting one will use.
 
-    After a rename they are what tells the same wait for data from that of a move which was taken back (G8).
+    After a rename, their records distinguish a continuing wait for data from a reverted move (G8).
     """
     waiting = (declaration.assignments[each.assignment] for each in filled.waiting)
     places = {each.location for spec in waiting for each in spec.directories.values()}
@@ -77,7 +77,7 @@ def _with_renamed(node: LocalNode, declaration: Declaration, filled: FilledDecla
 
 
 def _network(node: LocalNode, declaration: Declaration) -> Notes:
-    """Bring the mesh's own WireGuard up, or take it away. Where that fails, the rest is still applied."""
+    """Configure or remove WireGuard. A failure is returned, so that services are still applied."""
     try:
         if declaration.wireguard is None:
             return Notes(new=["wireguard: interface removed"] if wireguard.take_down(node.root) else [])

@@ -1,4 +1,4 @@
-"""Step 1: get this node's documents from git. Nothing of them is believed yet."""
+"""Step 1: fetch this node's documents from git. They are not trusted yet."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from gitmesh.repo.git.transport import DamagedRepoError, RepoError, init_bare, r
 
 
 class FetchResult(Struct, frozen=True):
-    """The `documents`, or else the `error` that came instead, or the `backoff` for which git was not asked.
+    """The fetched `documents`, the fetch `error`, or the `backoff` that prevented the fetch.
 
-    `accepted` is the bundle that counted last; it is empty before the first, and where it is `damaged`.
+    `accepted` is the last accepted bundle. It is empty if there is none or it is `damaged`.
     """
 
     accepted: Mapping[str, bytes]
@@ -28,7 +28,7 @@ class FetchResult(Struct, frozen=True):
 
 
 def fetch(node: LocalNode, *, timed: bool) -> FetchResult:
-    """`timed`: the timer started the pull, and no person."""
+    """Fetch the node's documents, unless the timer started the pull (`timed`) during a backoff."""
     kept = last_accepted(node)
     backoff = load_backoff(node.root, node.name)
     if timed and backoff is not None and backoff.rests(node.now):
@@ -40,7 +40,7 @@ def fetch(node: LocalNode, *, timed: bool) -> FetchResult:
 
 
 def last_accepted(node: LocalNode) -> FetchResult:
-    """What the node has without asking git."""
+    """Return only the last accepted bundle, without contacting git."""
     try:
         return FetchResult(node.state.accepted() or {})
     except DamagedStateError as damaged:
@@ -52,6 +52,6 @@ def _documents(node: LocalNode, accepted: Mapping[str, bytes]) -> FetchedDocumen
     try:
         return fetch_documents(node.cache, node.installed, accepted)
     except DamagedRepoError:
-        # The cache holds nothing that git does not have too.
+        # Everything in the cache can be fetched again.
         rebuild(node.cache)
         return fetch_documents(node.cache, node.installed, accepted)

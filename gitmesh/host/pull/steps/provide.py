@@ -1,4 +1,4 @@
-"""Step 6: serve the consumers of this node's providers, sign its own in, and purge what is named."""
+"""Step 6: provision consumers at this node's providers, test local logins, and purge orphans."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ from gitmesh.trust.secret import Secret
 
 
 class ProvideResult(Struct, frozen=True):
-    """What there is to confirm to the vault and to answer to consumers."""
+    """The confirmations and answers to publish, with the step's messages."""
 
     provision: ProvisionResult
     notes: Notes
 
 
 def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> ProvideResult:
-    """Providers come first, since a consumer on the same node signs in with what they have just set."""
+    """Provision, sign in and purge. Providers go first, because local consumers use the new logins."""
     summary, outbox = applied.summary, load_outbox(node.root)
     confirmed = last_confirms(outbox, node.name, bundle.verified.trusted.root.roles.vault.seal)
     with count_hangs():
@@ -53,7 +53,7 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
             node, bundle, applied, PreviousProvision(confirmed, last_answers(outbox, node.name))
         )
     notes = Notes(new=list(provision_result.did), remarks=[*provision_result.kept, *provision_result.remarks])
-    # Who does not run with a credential yet must not make the vault take back the one it has (D2).
+    # A consumer that does not use a new credential yet must not make the vault retire the old one (D2).
     succeeded = {each.assignment for each in summary.outcomes if each.result == APPLIED}
     sign_in_all(bundle.declaration, succeeded, bundle.values, confirmed, provision_result, summary.works)
     granted = grant_accounts(node.root, bundle.declaration, succeeded)
@@ -66,8 +66,10 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
 def _serve(
     node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, before: PreviousProvision
 ) -> ProvisionResult:
-    """Serve every consumer, and let go of those that left. Whom is recorded first, so that what a killed pull
-    made at a backend is not forgotten there."""
+    """Provision all declared consumers and clean up removed ones.
+
+    Consumers are recorded first, so that a killed pull leaves no untracked resource.
+    """
     declaration, verified = bundle.declaration, bundle.verified
     running, enter = applied.summary.running, applied.runtime.enter
 
@@ -98,10 +100,13 @@ def _serve(
 
 
 def _down(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
-    """The providers whose server does not run. What has its port then, as the old server does before a
-    take-over, gets no password of the mesh, and is not changed (G12)."""
+    """Yield the providers whose server is not running.
+
+    Another program on their port, such as the old server before a takeover, must not receive a mesh password
+    or be changed (G12).
+    """
     for id_, spec in declaration.assignments.items() if runtime.starts_containers else ():
-        with suppress(ContainerError):  # a server may run on while its engine can't be asked
+        with suppress(ContainerError):  # a server may keep running while its engine is unresponsive
             if not all(runtime.runs(id_, each) for each in servers_of(spec)):
                 yield id_
 
@@ -127,7 +132,7 @@ def _done(confirm: Confirm, last: Confirm | None, *, is_tried: bool) -> str:
 
 
 def _purge(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, notes: Notes) -> None:
-    """Remove the orphaned directories that an operator named, and say what is gone, also at providers."""
+    """Purge the listed directories, and note all purged orphans, including provider resources."""
     awaited = Reports(node.cache, node.installed, bundle.verified, applied.runs).awaited
     containers = partial(running_here, stopped=True) if applied.runtime.starts_containers else tuple
     purged = purge(

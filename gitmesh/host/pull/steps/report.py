@@ -1,4 +1,4 @@
-"""Step 7: say what came of the other steps, to whoever started the pull and, signed, to the mesh."""
+"""Step 7: build the pull's result, and publish the node's signed documents."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
 class StepResults(Struct, frozen=True):
-    """What steps 3 to 6 gave, in a pull that had a bundle to apply."""
+    """The results of steps 3 to 6, which run only if there is a bundle to apply."""
 
     filled: FillResult
     admitted: AdmitResult
@@ -49,7 +49,7 @@ class StepResults(Struct, frozen=True):
 def report(
     node: LocalNode, verified: VerifyResult, work: StepResults | None
 ) -> tuple[PullResult, Surroundings]:
-    """What the pull did, and what it found around the node's services."""
+    """Publish the node's documents, and return the pull's result and its network and disk checks."""
     result = PullResult(node.name, seq=verified.seq, stale=verified.stale, paused=verified.paused)
     result.add(verified.notes)
     found, surroundings = conditions.of_errors(node.name, verified.notes.failed), Surroundings()
@@ -59,11 +59,11 @@ def report(
         found += _findings(node, work, surroundings)
         found += _tell_release(node, result, work.admitted.bundle.declaration.gitmesh)
     elif verified.paused is not None:
-        result.runs = node.runs()  # a move away may wait for it
+        result.runs = node.runs()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
     full = isinstance(error, DiskFullError)
     _conclude(node, result, found, current, full=full)
-    # Whoever misleads this node is not to keep it quiet too. A replaced one's refs are another's now.
+    # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
     if seen := verified.newest or (current if misled or full else None):
         provision = ProvisionResult() if work is None else work.provided.provision
@@ -74,7 +74,7 @@ def report(
 
 
 def report_full_disk(node: LocalNode) -> None:
-    """A pull that a full disk has ended still says so, with what it accepted last."""
+    """Report that a full disk aborted the pull, using the last accepted deploy."""
     bundle = reopen(node, last_accepted(node).accepted, Notes())
     if bundle is not None:
         keep_room_for_git(node.root, bundle.declaration)
@@ -87,7 +87,7 @@ def report_full_disk(node: LocalNode) -> None:
 
 
 def _look_around(node: LocalNode, work: StepResults) -> Surroundings:
-    # Where nothing is started, as below `--root`, nothing connects to anybody or fills a disk.
+    # A runtime without containers, as with `--root`, makes no connections and fills no disk.
     if not work.applied.runtime.starts_containers:
         return Surroundings()
     running = work.applied.summary.running.intersection(work.applied.runs)
@@ -95,7 +95,7 @@ def _look_around(node: LocalNode, work: StepResults) -> Surroundings:
 
 
 def _tell_work(node: LocalNode, result: PullResult, work: StepResults) -> None:
-    """What was done, and what runs."""
+    """Add the steps' changes, remarks and assignment states to `result`."""
     summary, rollout = work.applied.summary, work.admitted.bundle.verified.deploy.rollout
     result.outcomes, result.runs = summary.outcomes, work.applied.runs
     result.add(work.filled.notes, work.applied.notes, work.provided.notes, *map(_notes, summary.outcomes))
@@ -120,7 +120,7 @@ def _notes(outcome: ApplyResult) -> Notes:
 
 
 def _findings(node: LocalNode, work: StepResults, surroundings: Surroundings) -> Iterable[PullFinding]:
-    """What waits or has failed, of steps 3 to 6."""
+    """Return the waits and failures of steps 3 to 6."""
     declaration, summary = work.admitted.bundle.declaration, work.applied.summary
     found = [
         *conditions.fill_conditions(work.admitted.declaration),
@@ -134,11 +134,11 @@ def _findings(node: LocalNode, work: StepResults, surroundings: Surroundings) ->
 
 
 def _tell_release(node: LocalNode, result: PullResult, wanted: str | None) -> list[PullFinding]:
-    """Say why another gitmesh than the declared one runs; the other is taken once this pull has ended."""
+    """Record the declared version and return failures to switch to it. Switching follows the pull."""
     result.gitmesh = wanted
     if wanted in (None, __version__):
         return []
-    from gitmesh.host.pull.release import release_problems  # here, since nearly no pull needs it
+    from gitmesh.host.pull.release import release_problems  # lazy: rarely needed
 
     failed, remarks = release_problems(node.root, wanted)
     result.remarks += remarks
@@ -148,8 +148,11 @@ def _tell_release(node: LocalNode, result: PullResult, wanted: str | None) -> li
 def _conclude(
     node: LocalNode, result: PullResult, found: list[PullFinding], bundle: OpenedBundle | None, *, full: bool
 ) -> None:
-    """Tell what was `found`: without secrets, each condition since when it stands and so whether it has
-    failed, and the same in the lists of format 1."""
+    """Store the findings in `result` as redacted conditions and as format 1 lists.
+
+    Each condition keeps its start time from the last report, which determines whether a wait has become a
+    failure.
+    """
     if full and not any(each.condition.reason is Reason.DISK_FULL for each in found):
         found = [*found, PullFinding(disk_full(node.name))]
     found = [_masked(node, each, bundle) for each in found]
@@ -172,7 +175,7 @@ def _masked(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) ->
 def _push(
     sender: Sender, contents: Mapping[str, Json], result: PullResult, surroundings: Surroundings
 ) -> bool:
-    """Push what is new of the node's own (F7); False where a full disk was in the way."""
+    """Push the documents that are due (F7). Return False if a full disk prevented the push."""
     try:
         sender.push(contents)
     except RepoError as wrong:

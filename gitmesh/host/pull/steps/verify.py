@@ -1,9 +1,8 @@
-"""Step 2: find out which bundle counts, and keep it before anything is applied.
+"""Step 2: verify the fetched bundle, and store it before anything is applied.
 
-A document that does not count changes nothing: the node then goes on with what it accepted last.
-
-On the vault's node the vault runs here, before the bundle is opened (`local_vault`). Sealed values are opened
-here too (`host.fill.open_bundle`); step 3 only puts them in place.
+If verification fails, the node continues with its last accepted bundle. On the vault node, the vault runs
+before the bundle is opened (`local_vault`). This step also decrypts sealed values (`host.fill.open_bundle`);
+step 3 only fills them in.
 """
 
 from __future__ import annotations
@@ -39,24 +38,27 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
 class VerifyResult(Struct, frozen=True, kw_only=True):
-    """What counts, and what this pull goes on with."""
+    """The outcome of verification, and the bundle that the pull continues with."""
 
     newest: OpenedBundle | None
-    """what was fetched, where it counts"""
+    """The fetched bundle, if it passed verification."""
     current: OpenedBundle | None
-    """what is to be applied; None where what runs is left as it is"""
+    """The bundle to apply, or None to leave the services unchanged."""
     seq: int
-    """the deploy that the node stands at"""
+    """The number of the node's current deploy."""
     error: VerificationError | RepoError | None
     stale: str
-    """why nothing newer counts, in words"""
+    """The reason why no newer deploy was accepted, or an empty string."""
     paused: ReportedPause | None
     notes: Notes
 
 
 def verify(node: LocalNode, fetched: FetchResult) -> VerifyResult:
-    """Raises `VerificationError`, `RepoError` or `DamagedStateError` where nothing was ever accepted that the
-    node could go on with."""
+    """Verify the fetched documents and choose the bundle to apply.
+
+    Raises `VerificationError`, `RepoError` or `DamagedStateError` if there is no accepted bundle to fall back
+    to.
+    """
     notes = Notes()
     if fetched.damaged:
         notes.remarks.append(f"{fetched.damaged}; the documents were fetched and verified again")
@@ -98,12 +100,14 @@ def _open_fetched(
 
 
 def _await_forgotten(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
-    """Take an empty directory or server that the node knows nothing of for a loss, and no beginning: where it
-    has another machine's place, or has reported a later deploy than `seen`, the last that it remembers, as
-    after a lost disk or a snapshot. A paused node asks too, since its next report replaces that one.
+    """Mark unknown directories and resources as awaiting data if the node has lost its state.
 
-    Where it came back from one backup with git, that report is gone as well. So it does the same at the
-    numbers that a deploy leaves out after git was restored."""
+    That is the case if it replaces another machine, or has reported a deploy later than `seen`, the last that
+    it remembers. A paused node checks too, because its next report overwrites that evidence.
+
+    If the node and git were restored together, that report is lost, so the gap in deploy numbers after a git
+    restore also counts.
+    """
     verified = bundle.verified
     replaces = verified.slice.epoch > 1 and node.state.is_new()
     if not replaces and verified.deploy.seq <= seen:
@@ -123,7 +127,7 @@ def _await_forgotten(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
 def _with_absent_refs(
     error: VerificationError | RepoError, absent: Sequence[str]
 ) -> VerificationError | RepoError:
-    """Where a document is missing, `error` with the refs that the fetch did not find."""
+    """Return `error`, with the `absent` refs appended if it is about a missing document."""
     if absent and isinstance(error, VerificationError) and error.why is VerificationReason.MISSING:
         return VerificationError(error.why, f"{error.message}: origin has no {', '.join(absent)}")
     return error
@@ -132,7 +136,7 @@ def _with_absent_refs(
 def _keep_outcome(
     node: LocalNode, error: VerificationError | RepoError | None, notes: Notes
 ) -> Backoff | None:
-    """Remember whether the node was turned away, and say what else may be behind an `error`."""
+    """Update and return the backoff, adding a hint if a wrong clock or a rename may explain `error`."""
     why = error.why if isinstance(error, VerificationError) else None
     if why is VerificationReason.EXPIRED:
         notes.remarks.append(clock.clock_ahead_hint(node.now))
@@ -156,13 +160,13 @@ def _choose(
     paused: ReportedPause | None,
     notes: Notes,
 ) -> tuple[OpenedBundle | None, int]:
-    """The bundle to apply, if any, and the deploy that the node then stands at."""
+    """Return (bundle to apply or None, current deploy number), accepting `newest` unless paused."""
     if newest is not None and paused is None:
         _accept(node, newest, notes)
         return newest, newest.verified.deploy.seq
     if newest is not None:
         save_counters(node.root, newest.counters)
-    # A paused node applies nothing, but once after a boot what it ran before.
+    # A paused node applies nothing, except its previous bundle once after a boot.
     if paused is not None and node.root.exists(APPLIED_SINCE_BOOT):
         return None, int(node.state.accepted_name().partition("-")[0] or 0)
     if not accepted:
@@ -172,7 +176,7 @@ def _choose(
 
 
 def _accept(node: LocalNode, bundle: OpenedBundle, notes: Notes) -> None:
-    """Counters and bundle are durable first, so that a kill can't let an older deploy count again."""
+    """Store the counters and bundle, so that a crash cannot revive an older deploy; finish key renewal."""
     seq = bundle.verified.deploy.seq
     if seq > load_counters(node.root).deploy.seq:
         notes.new.append(f"accepted deploy {seq}")
@@ -192,10 +196,11 @@ def reopen(
     *,
     older_root: bool = False,
 ) -> OpenedBundle | None:
-    """What was accepted before, every signature checked again; its numbers and its age were then (S4).
+    """Open an accepted bundle again, checking its signatures but not its counters or age (S4).
 
-    None, saying why, where it does not count any more. `known` keys are needed only to tell the vault. With
-    `older_root` it may have been made under an earlier root, if the newest one's keys have signed it.
+    Return None if there is no bundle, or with a remark if it no longer verifies. `known` keys are needed only
+    for reporting to the vault. `older_root` allows a bundle from an earlier trust root if keys of the newest
+    root signed it.
     """
     if not accepted:
         return None
