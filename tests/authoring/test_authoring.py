@@ -35,7 +35,7 @@ def test_documented_examples_resolve(page: str) -> None:
 
 
 def mesh_of(application: str) -> dict[str, bytes]:
-    """The template with an application's module, and an assignment of it."""
+    """Return the template's files plus the application's module and assignment."""
     folder = HERE / application
     own = {
         each.relative_to(folder).as_posix(): each.read_bytes() for each in folder.rglob("*") if each.is_file()
@@ -60,7 +60,7 @@ def test_it_resolves_and_composes(application: str) -> None:
 @pytest.mark.rule("A2", "A5")
 @pytest.mark.parametrize("application", APPLICATIONS)
 def test_it_is_linted(application: str) -> None:
-    """Nothing is refused; one env-file more than the template's is counted where there is no other way."""
+    """An application adds an env file only if it cannot read secrets from files."""
     found = lint(mesh_of(application))
     assert found.refusals == found.warnings == ()
     no_files = application in ("hedgedoc", "zammad")

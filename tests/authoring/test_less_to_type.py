@@ -1,4 +1,4 @@
-"""Nobody types what gitmesh can know: the lines for HTTP, a public name, where an image keeps its data."""
+"""Defaults for module authors: the HTTP shorthand, public names and image data paths."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One small mistake at a time in a YAML file: what a hurried person writes."""
+"""Generate variants of a YAML file that each contain one small mistake."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ruamel.yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 
 
 def mistakes(text: str) -> Iterator[tuple[str, str]]:
-    """Each mistake in words, and the text with it: a line gone, a key or word misspelt, another type."""
+    """Yield (description, mutated text) for each deleted line, misspelling and wrong type."""
     lines = text.splitlines(keepends=True)
     for number, line in enumerate(lines):
         yield f"without line {number + 1}: {line.strip()}", "".join(lines[:number] + lines[number + 1 :])
@@ -20,7 +20,7 @@ def mistakes(text: str) -> Iterator[tuple[str, str]]:
         slip = _misspelt(said)
         if slip is not None:
             yield f"{where}: `{slip}` for `{said}`", text[:start] + slip + text[end:]
-        # An empty value has no place of its own: its mark may be that of the next key.
+        # An empty value has no position: its mark may point to the next key.
         if said and not is_key and node.style not in ("|", ">"):
             yield f"{where}: a list for `{said}`", f"{text[:start]}[[]]{text[end:]}"
 
@@ -38,6 +38,6 @@ def _scalars(node: Node, is_key: bool) -> Iterator[tuple[ScalarNode, bool]]:
 
 
 def _misspelt(said: str) -> str | None:
-    """The scalar's text with its last letter changed; None where it has no letter."""
+    """Return the scalar with its last letter changed, or None if it has no letters."""
     at = max((index for index, letter in enumerate(said) if letter.isalpha()), default=None)
     return None if at is None else f"{said[:at]}{'y' if said[at] == 'x' else 'x'}{said[at + 1 :]}"

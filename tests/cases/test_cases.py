@@ -1,9 +1,9 @@
-"""Small meshes in, exact refusals or declarations out.
+"""Golden tests that compare the refusals or declarations of small meshes.
 
-A case folder under `refused` or `resolved` lies over `base`: its files replace or join the base's, and
-those named in its `removed` file are gone. What comes out stands in `expected.txt` or `expected.json`;
-GITMESH_BLESS=1 writes it anew, to be read in the diff. The rule of a refused case is the one that its
-code's page names; what a case proves besides stands in `proves.toml`.
+Each folder under `refused` or `resolved` overlays `base`, and its `removed` file lists files to delete. The
+output is stored in `expected.txt` or `expected.json`; set GITMESH_BLESS=1 to regenerate it, then review the
+diff. A refused case proves the rule named on its code's page. `proves.toml` lists any other rules that a case
+proves.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ NOT_MESH = {"expected.txt", "expected.json", "removed", "record.json"}
 
 
 def mesh_files(case: Path) -> dict[str, bytes]:
-    """The base with the case's files over it."""
+    """Return the base mesh overlaid with the case's files."""
     files = _files(HERE / "base") | {
         name: blob for name, blob in _files(case).items() if name not in NOT_MESH
     }
@@ -49,13 +49,13 @@ def _files(folder: Path) -> dict[str, bytes]:
 
 
 def record_of(case: Path) -> Record:
-    """The case's record, or an empty one."""
+    """Return the case's record, or an empty record if it has none."""
     kept = case / "record.json"
     return from_json(json.loads(kept.read_text())) if kept.exists() else Record()
 
 
 def refusals_of(case: Path) -> tuple[dict[str, bytes], tuple[Refusal, ...]]:
-    """The case's files, and everything it is refused for."""
+    """Return the case's files and refusals."""
     files = mesh_files(case)
     mesh, refusals = load(files)
     resolution = resolve(mesh, record_of(case))
@@ -96,14 +96,14 @@ def test_every_resolved_case_says_what_it_proves() -> None:
 def test_every_code_has_a_case() -> None:
     covered = {name.partition("--")[0] for name in REFUSED}
     elsewhere = {
-        # What can't stand in a case folder, since git or the editor would not keep it: proven in tests/repo.
+        # Git or an editor would not preserve these in a case folder. See tests/repo.
         Code.FILE_KIND.value,
         Code.FILE_NAME.value,
         Code.FILE_TOO_LARGE.value,
-        # What a check takes and a lint refuses: proven in tests/catalogue.
+        # Only lint refuses these. See tests/catalogue.
         Code.NAME_WRITTEN_OUT.value,
         Code.PATH_WRITTEN_OUT.value,
-        # What a check and a lint judge differently: proven side by side in tests/catalogue/test_flaws.py.
+        # Check and lint treat these differently. See tests/catalogue/test_flaws.py.
         Code.IMAGE_DIFFERS.value,
         Code.COMMAND_IGNORED.value,
         Code.SCRIPT_CRLF.value,

@@ -1,4 +1,4 @@
-"""Every refused case in every face: what holds of a face holds for each refusal there is."""
+"""Render every refused case in every output format."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_every_face_says_each_refusal_at_its_place(found: Found) -> None:
 
 @pytest.mark.rule("B10")
 def test_every_refusal_says_a_way_out(found: Found) -> None:
-    # A value of the wrong shape says in its message which one was expected.
+    # A type error states the expected type in its message instead.
     assert all(each.answers or "expected" in each.message for each in found[1])
 
 

@@ -1,4 +1,4 @@
-"""Whatever is named and is not there, the refusal suggests what it is nearest to."""
+"""A refusal for an unknown name suggests the closest match."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ APP, POSTGRES = "modules/app/module.yaml", "modules/postgres/module.yaml"
 
 @dataclass(frozen=True)
 class Slip:
-    """`wrong` for `right` at its place in a file; a path in `renamed` is a file's name."""
+    """A typo that replaces `right` with `wrong` in `file`, and the expected suggestion `meant`."""
 
     file: str
     right: str

@@ -1,4 +1,4 @@
-"""One mistake gives one refusal: what depends on something refused is silent."""
+"""One mistake causes one refusal, without follow-on errors."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.real import PROJECT
 BASE = mesh_files(HERE / "resolved" / "the-base")
 TEMPLATE = dict(open_tree(PROJECT / "mesh-repo-template").files)
 EVERY = 30
-"""Of the template's mistakes, one in so many; each resolves nine modules on three nodes."""
+"""Sampling interval for template mutations, which each resolve nine modules on three nodes."""
 
 
 def refused(files: dict[str, bytes]) -> tuple[Refusal, ...]:
@@ -25,7 +25,7 @@ def refused(files: dict[str, bytes]) -> tuple[Refusal, ...]:
 
 
 def several(files: dict[str, bytes], file: str, every: int = 1) -> dict[str, list[str]]:
-    """The mistakes in `file` that are refused more than once."""
+    """Return the mutations of `file` that cause more than one refusal."""
     found = {}
     for said, text in list(mistakes(files[file].decode()))[::every]:
         refusals = refused({**files, file: text.encode()})

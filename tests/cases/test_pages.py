@@ -1,7 +1,7 @@
-"""Each page's mesh shows what the page is about: laid over `pages`, it is refused with that code alone.
+"""The example on each `explain` page, overlaid on `pages`, is refused with only that page's code.
 
-A page writes a file as a fenced block whose first line, a comment, is the file's path; what the commit was
-resolved with before is a block `# record.json`.
+Each fenced block starts with a comment that names its file. A `# record.json` block holds the previous
+record.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ BLOCK = re.compile(r"^```(yaml|json)\n# (\S+)\n(.*?)^```$", re.MULTILINE | re.DO
 
 
 def blocks(page: str) -> dict[str, str]:
-    """The page's files by path."""
+    """Return the page's example files by path."""
     return {path: text for _, path, text in BLOCK.findall(page)}
 
 

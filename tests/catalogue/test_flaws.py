@@ -1,4 +1,4 @@
-"""What can't run is refused by a check; what looks wrong and may work is a warning of the lint."""
+"""Check refuses modules that cannot run; lint warns about suspicious modules that may work."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ URL = "env: {URL: {file: '${keys:url}'}}"
 
 
 def mesh(keys: str, more: str = "", image: str = "app:1", script: bytes = b"") -> dict[str, bytes]:
-    """The template with one more module assigned, whose container `app` has `keys`."""
+    """Return the template plus an assigned module whose container `app` has `keys`."""
     said = f"image: 'docker.io/library/{image}@sha256:{'0' * 64}'"
     text = f"module: app\n{more}\ncontainers:\n  app: {{{said}, {keys}}}\n  cache: {{{said}}}\n"
     return template() | {"modules/app/module.yaml": text.encode(), "modules/app/begin": script, ASSIGNED: b""}
@@ -106,7 +106,7 @@ def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes], tmp_path
 
 
 def warned_by_check(folder: Path, files: dict[str, bytes]) -> list[str]:
-    """The codes of the warnings of a mesh that resolves: as text and as JSON they are the same."""
+    """Return the warning codes from `check`, asserting that text and JSON output agree."""
     make(folder, {path: blob.decode() for path, blob in files.items()})
     text, said = (gitmesh("check", "--repo", folder, "--format", form) for form in ("text", "json"))
     codes = [each["code"] for each in json.loads(said.stdout)["warnings"]]

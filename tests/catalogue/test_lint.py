@@ -1,4 +1,4 @@
-"""`gitmesh catalogue lint`: each kind of finding, what is counted, and the definitions that ship."""
+"""`gitmesh catalogue lint`: findings, counts and the shipped definitions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ RATCHET = "catalogue-ratchet.yaml"
 
 
 def module(said: str = "", **containers: str) -> dict[str, str]:
-    """A catalogue of one module, whose container has the keys given."""
+    """Return a catalogue with one module whose container has the given keys."""
     keys = "\n".join(f"    {key.replace('_', '-')}: {value}" for key, value in containers.items())
     return {
         "modules/app/module.yaml": f"module: app\n{said}\ncontainers:\n  app:\n    image: {IMAGE}\n{keys}\n",
@@ -57,7 +57,7 @@ def run(folder: Path, *arguments: str, code: int = 0) -> Result:
 
 
 def found(folder: Path, *arguments: str, code: int = 3) -> list[tuple[str, str, int, int]]:
-    """What is refused: code, file, line and column."""
+    """Return (code, file, line, column) for each refusal."""
     said = json.loads(run(folder, *arguments, "--format", "json", code=code).output)
     SCHEMA.validate(said)
     assert said["result"] == ("refused" if code else "clean")
@@ -145,7 +145,7 @@ def test_a_link_among_the_definitions_is_refused(tmp_path: Path) -> None:
     assert [each[0] for each in found(tmp_path)] == ["file-kind"]
 
 
-# --- what is counted -----------------------------------------------------------------------------------
+# --- counted findings ----------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("A2", "A3")
@@ -220,7 +220,7 @@ def test_what_is_no_yaml_has_its_references_found_still(tmp_path: Path) -> None:
     assert "2:4: retired: ${seat:…}" in run(tmp_path, "--retired").output
 
 
-# --- faces, and what ships ------------------------------------------------------------------------------
+# --- output formats and shipped definitions ------------------------------------------------------------
 
 
 def test_annotations_of_a_workflow(tmp_path: Path) -> None:

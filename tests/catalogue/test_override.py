@@ -1,4 +1,4 @@
-"""A mesh changes a line of a vendored module, sees the plan of an update, and lets a catalogue go."""
+"""Overriding a vendored module, previewing an update and removing a catalogue."""
 
 from __future__ import annotations
 

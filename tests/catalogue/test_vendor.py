@@ -1,4 +1,4 @@
-"""Vendored catalogues (G15): pinned by commit and digest, moved by a reviewed difference, never hostile."""
+"""Vendored catalogues: pinning, reviewed updates and untrusted content (G15)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ SHOP = {
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Path:
-    """A catalogue's repository, with one commit."""
+    """Create a catalogue repository with one commit."""
     folder = make(tmp_path / "shop", SHOP)
     commit(folder)
     return folder
@@ -60,7 +60,7 @@ def vendor(mesh: Path, source: object, *arguments: str, code: int = 0) -> Result
 
 
 def held(mesh: Path) -> dict[str, str]:
-    """What the mesh holds of the catalogue."""
+    """Return the mesh's vendored files by path."""
     folder = mesh / "catalogue/shop"
     return {
         each.relative_to(folder).as_posix(): each.read_text()
@@ -70,13 +70,13 @@ def held(mesh: Path) -> dict[str, str]:
 
 
 def refused(mesh: Path) -> list[str]:
-    """The codes that a check of the mesh says."""
+    """Return the refusal codes that `check` reports."""
     done = CliRunner().invoke(cli, ["check", "--repo", str(mesh), "--format", "json"])
     return [each["code"] for each in json.loads(done.output)["refusals"]]
 
 
 def change(shop: Path, **texts: str) -> str:
-    """The shop's next commit, with other texts; `a__b` is a/b.yaml."""
+    """Commit new file contents to the catalogue. The keyword `a__b` means a/b.yaml."""
     return commit(make(shop, {f"{name.replace('__', '/')}.yaml": text for name, text in texts.items()}))
 
 
@@ -245,7 +245,7 @@ def test_an_interrupted_update_is_refused_and_done_again(
     failed: list[str] = []
 
     def fail(operation: str, path: str) -> None:
-        """From then on, so that nothing can be put back either."""
+        """Fail all later operations too, so that rollback also fails."""
         if failed or (operation == "rename" and path.endswith("ticket.yaml")):
             failed.append(path)
             raise OSError(28, os.strerror(28), path)

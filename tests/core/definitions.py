@@ -1,4 +1,4 @@
-"""Modules written in a few lines, and what the check of a definition says of them."""
+"""Helpers that build small modules and check their definitions."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ IMAGE = "image: 'docker.io/library/app:1@sha256:abc'"
 
 
 def with_container(lines: str) -> str:
-    """A module with one container that has `lines`."""
+    """Return a module with one container that contains `lines`."""
     indented = "\n".join(f"    {line}" for line in lines.strip("\n").split("\n"))
     return f"{HEAD}containers:\n  app:\n    {IMAGE}\n{indented}\n"
 

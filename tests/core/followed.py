@@ -1,4 +1,4 @@
-"""Commits that follow one another: the record that each leaves is what the next resolves with."""
+"""Resolve a sequence of commits, passing each commit's record to the next."""
 
 from __future__ import annotations
 
@@ -37,8 +37,11 @@ AT_SPARTA = {APP: SAID + "pins: {database: postgres@sparta}\n"}
 
 
 def after(record: Record, *changes: Changes) -> tuple[Resolution, set[Code]]:
-    """The base with files changed (None: gone) resolved with `record`, and the codes it is refused for.
-    Its record stands another resolution of the same commit, JSON and the schema."""
+    """Resolve the changed base mesh against `record` and return (resolution, refusal codes).
+
+    A change of None deletes the file. Also assert that the new record is stable when resolved again,
+    round-trips through JSON and matches its schema.
+    """
     files = mesh_files(NOTHING)
     for path, text in {path: text for each in changes for path, text in each.items()}.items():
         if text is None:
@@ -53,28 +56,28 @@ def after(record: Record, *changes: Changes) -> tuple[Resolution, set[Code]]:
     assert from_json(json.loads(json.dumps(written))) == found.record
     if not codes:
         again = resolve(mesh, found.record)
-        # But for the formats, which follow one deploy after mesh.yaml.
+        # Ignore `formats`, which lags one deploy behind mesh.yaml.
         same = replace(again.record, formats=found.record.formats)
         assert (same, again.refusals) == (found.record, ()), "a commit resolved again changes nothing"
     return found, codes
 
 
 def declared(resolution: Resolution, node: str = "athens") -> Declaration:
-    """A node's declaration, which fits its schema."""
+    """Return a node's declaration after validating it against the schema."""
     found = compose(resolution)[node]
     DECLARATION.validate({"v": 1, **encode(found)})
     return found
 
 
 def deployed(*changes: Changes) -> Record:
-    """The record of a first deploy."""
+    """Return the record of a first deploy."""
     found, codes = after(Record(), *changes)
     assert not codes
     return found.record
 
 
 def follows(record: Record, *changes: Changes) -> Record:
-    """The record of a commit that is not refused."""
+    """Return the next record, asserting that the commit is not refused."""
     found, codes = after(record, *changes)
     assert not codes
     return found.record

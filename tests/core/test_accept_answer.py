@@ -1,4 +1,4 @@
-"""A generation in rotations.yaml accepts a changed answer, and reaches its reader alone (B12)."""
+"""A generation in rotations.yaml accepts a changed answer and affects only its reader (B12)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ credential: {login: user, secret: password, by: vault, rotation: two, check: red
 
 
 def with_files(changes: Mapping[str, str | None]) -> tuple[Resolution, list[Refusal]]:
-    """The case's mesh with files changed (None: gone), resolved; and everything it is refused for."""
+    """Return (resolution, refusals) for the changed case. A change of None deletes the file."""
     files = {path: blob for path, blob in CASE.items() if path not in changes}
     files |= {path: text.encode() for path, text in changes.items() if text is not None}
     mesh, refusals = load(files)
@@ -68,7 +68,7 @@ def test_an_answer_is_nothing_to_reveal() -> None:
 
 @pytest.mark.parametrize(("rotation", "generation"), [("two", 2), ("never", 0)])
 def test_accepting_an_answer_rotates_no_secret_that_is_never_rotated(rotation: str, generation: int) -> None:
-    """A contract may give an answer beside a credential, and one line of rotations.yaml is for both."""
+    """One line of rotations.yaml covers both a contract's answer and its credential."""
     resolution, refusals = with_files(
         {
             "contracts/analytics-site.yaml": ANALYTICS_WITH_LOGIN.replace(

@@ -1,4 +1,4 @@
-"""An assignment's schema for its module: it takes what `check` takes, and refuses each kind of mistake."""
+"""A module's assignment schema accepts and rejects the same input as `check`."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from tests.cli.small_mesh import FILES
 from tests.real import shared
 
 DIALECTS = (Draft202012Validator, Draft7Validator)
-"""The second is all that an older YAML language server knows."""
+"""Older YAML language servers support only draft 7."""
 
 
 def fits(wanted: Mapping[str, Any], value: Any) -> bool:
-    """Whether a value fits under both dialects, which have to agree."""
+    """Return whether the value is valid, asserting that both dialects agree."""
     [answer] = {dialect(wanted).is_valid(value) for dialect in DIALECTS}
     return answer
 
 
 def files_of(folder: Path) -> dict[str, bytes]:
-    """A mesh's files by name; the keys of a node are its enrolment's, and nothing of theirs is asked here."""
+    """Return a mesh's files by path. Node keys come from enrolment and are irrelevant here."""
     found = {
         str(each.relative_to(folder)): each.read_bytes()
         for each in sorted(folder.rglob("*"))
@@ -50,7 +50,7 @@ def files_of(folder: Path) -> dict[str, bytes]:
 
 
 def meshes() -> list[dict[str, bytes]]:
-    """The template's and the example mesh's."""
+    """Return the files of the template and of the example mesh."""
     return [files_of(asset("mesh-repo-template")), files_of(shared("example-mesh"))]
 
 
@@ -114,7 +114,7 @@ containers:
 
 
 def small(more: Mapping[str, str] = {}) -> Mesh:
-    """The small mesh with a gitea that requires a little of everything."""
+    """Return the small mesh with a gitea module that has every kind of requirement."""
     texts = {**FILES, "modules/gitea/module.yaml": MODULE, **more}
     mesh, _ = load({name: text.encode() for name, text in texts.items()})
     assert "gitea" in mesh.modules
@@ -128,7 +128,7 @@ LEAST: dict[str, Any] = {
 
 
 def with_(part: str, value: Any) -> dict[str, Any]:
-    """What the assignment says at least, and something more of one part."""
+    """Return the minimal assignment with `value` added under `part`."""
     return {**LEAST, part: {**LEAST.get(part, {}), **value} if isinstance(value, dict) else value}
 
 

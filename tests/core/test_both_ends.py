@@ -1,4 +1,4 @@
-"""One resolution tells both ends: nobody is told another's values (B19, B20)."""
+"""Providers and consumers get matching values, and no consumer gets another's (B19, B20)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ IDS = ("app@athens.database", "app@athens.reports", "bpp@athens.database", "bpp@
 
 
 def two_apps() -> dict[str, Declaration]:
-    """Two modules on athens, each with two requirements that sparta's postgres answers, under a prefix."""
+    """Declare two modules on athens that each use two prefixed databases on sparta."""
     app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
     app = app.replace("  web: ", "  reports:  {module: postgres-database, as: rep}\n  web: ").replace(
         "URL: '${web:url}'", "URL: '${web:url}'\n      REPORTS_FILE: {file: '${reports:url}'}"
@@ -33,7 +33,7 @@ def two_apps() -> dict[str, Declaration]:
 
 
 def check_of(found: dict[str, Declaration], id_: str) -> CheckSpec:
-    """What the consumer is told."""
+    """Return the consumer's side of a requirement."""
     assignment, _, requirement = id_.rpartition(".")
     return found["athens"].assignments[assignment].checks[requirement]
 

@@ -35,7 +35,7 @@ def _mesh(choice: str | None = None) -> Mesh:
 def _oracle(
     seat: str | None, holder: str | None, pin: str | None, able: set[str], chosen: str | None, old: str | None
 ) -> str:
-    """The rules as their sentence says them, with no thought for messages."""
+    """Apply the provider selection rules literally, without building messages."""
     if seat:
         if holder is None:
             return Code.SEAT_UNHELD

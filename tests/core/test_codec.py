@@ -1,4 +1,4 @@
-"""Nouns to JSON and back."""
+"""Encoding model structs as JSON and decoding them."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_anything_else_is_malformed(change: Callable[[Any], object], where: str)
 
 
 def test_the_form_is_the_documents_and_not_the_nouns() -> None:
-    """A condition stands in a signed report, and in the outbox of its node."""
+    """A condition is stored both in signed reports and in the node's outbox."""
     condition = Condition("app@athens", Reason.AWAITS_VAULT, "waits")
     assert encode(condition).keys() == {"subject", "reason", "message"}
     assert encode(condition, strict=True).keys() == set(Condition.__struct_fields__)
@@ -126,7 +126,7 @@ def test_true_is_no_format() -> None:
 
 
 def _objects(schema: Any) -> Iterator[set[str]]:
-    """The keys of each object that a schema describes."""
+    """Yield the keys of each object that a schema describes."""
     if isinstance(schema, dict) and "properties" in schema:
         yield set(schema["properties"])
     for each in schema.values() if isinstance(schema, dict) else schema if isinstance(schema, list) else ():
@@ -134,7 +134,7 @@ def _objects(schema: Any) -> Iterator[set[str]]:
 
 
 def _nouns(kind: Any) -> Iterator[type[Struct]]:
-    """The nouns that are objects in the JSON of `kind`."""
+    """Yield the struct types that appear as JSON objects within `kind`."""
     inner = get_args(kind)
     if isinstance(kind, type) and issubclass(kind, Struct) and kind is not TextWithHoles:
         yield kind
@@ -150,7 +150,7 @@ def test_the_schema_names_the_keys_of_every_noun(kind: type[Struct]) -> None:
     for noun in _nouns(kind):
         keys = {each.rstrip("_").replace("_", "-") for each in noun.__struct_fields__}
         if noun is Orphan:
-            # No document has the one, and a declaration is composed without the other.
+            # `gone` is never serialised, and declarations omit `versions`.
             keys -= {"gone", "versions"} if kind is Declaration else {"gone"}
         if noun is AssignmentRecord:
             keys -= {"not-started"}  # derived from the last deploy, never stored

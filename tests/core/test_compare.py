@@ -1,4 +1,4 @@
-"""What becomes of a container: the one decision that a plan says and a host carries out."""
+"""The container comparison that both planning and applying use."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ EDITED = replace(OLD, content={"content /a": "2"})
 
 
 def at_versions(**versions: int) -> ContainerFingerprint:
-    """The web container's marks, with the database's secret at a version."""
+    """Return the web container's fingerprint for the given secret versions."""
 
     def version(hole: Hole) -> Json:
         return None if isinstance(hole, AnswerHole) else versions.get(hole.secret.partition("@")[0], 0)

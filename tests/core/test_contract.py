@@ -275,7 +275,7 @@ def test_both_patterns() -> None:
     assert intersect_patterns("a", "a") == "a"
 
 
-# --- made values ---------------------------------------------------------------------------------------
+# --- generated values ----------------------------------------------------------------------------------
 
 
 def test_the_length_of_a_made_value() -> None:
@@ -314,7 +314,7 @@ MADE = {"secret": "p", "by": "vault", "rotation": "two", "check": "none"}
 def _hashed(
     hash_: Json, of: Mapping[str, Json] = SECRET_FIELD, credential: Mapping[str, Json] = MADE
 ) -> dict[str, Any]:
-    """The parts of a contract whose field `a` is a hash of its credential `p`."""
+    """Return the parts of a contract whose field `a` is a hash of its credential `p`."""
     return {"fields": {"a": hash_, "p": of}, "credential": credential}
 
 

@@ -1,4 +1,4 @@
-"""A server that is to look for its data in another folder is refused until a commit says it is meant."""
+"""Changing a server's data folder is refused until a commit confirms the change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The release of gitmesh that nodes run: said once, declared to each, told in the plan."""
+"""The gitmesh release in mesh.yaml appears in every declaration and in the plan."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.core.test_resolve import NOTHING, declarations, resolved
 
 
 def with_release(said: str) -> dict[str, str | None]:
-    """The base, with a release said in mesh.yaml."""
+    """Return a change that sets the release in mesh.yaml."""
     return {"mesh.yaml": f"{mesh_files(NOTHING)['mesh.yaml'].decode()}gitmesh: {said}\n"}
 
 

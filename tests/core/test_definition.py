@@ -1,4 +1,4 @@
-"""A module's definition against the contracts, as a whole."""
+"""Checking a whole module definition against the contracts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A module's containers and jobs: what they name, what they take over, where their files lie."""
+"""References, inheritance and file paths in a module's containers and jobs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Absolute paths that a module's own code takes where a variable is missing (A3)."""
+"""Absolute paths that a module's scripts use as defaults for environment variables (A3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A container's files: where they lie, and whether their format can say what stands in them."""
+"""Container files: valid paths, and values that each format can represent."""
 
 from __future__ import annotations
 

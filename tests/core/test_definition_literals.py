@@ -1,4 +1,4 @@
-"""Domain names, nodes and meshes that a definition writes out (A2)."""
+"""Hard-coded domain, node and mesh names in a definition (A2)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gitmesh.repo.yaml.document import check, read
 
 
 def _literals(said: str, more: str = "", names: tuple[str, ...] = ()) -> list[Literal]:
-    """What is found of one environment value."""
+    """Return the hard-coded names in one environment variable's value."""
     text = f"""
 module: app
 requires: {{web: {{operator: {{type: string}}}}}}

@@ -1,4 +1,4 @@
-"""What a module provides, against the contracts that it claims."""
+"""Checking a module's `provides` section against its contracts."""
 
 from __future__ import annotations
 

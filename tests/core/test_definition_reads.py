@@ -1,4 +1,4 @@
-"""Where a module's texts read answers, and whether they may there."""
+"""The places in a module that allow each kind of reference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a module requires, against the contracts: refused at parse, where, and what answers it."""
+"""Checking a module's `requires` section against the contracts."""
 
 from __future__ import annotations
 

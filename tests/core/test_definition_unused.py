@@ -1,4 +1,4 @@
-"""Fields that a provider makes for each consumer are read, or listed as unused (A10)."""
+"""A consumer must read each per-consumer field or list it as unused (A10)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _module(text: str) -> Module:
 
 
 def _refusals(env: str, more: str = "", provider: str = PROVIDER) -> list[Refusal]:
-    """What is refused of a consumer with this environment."""
+    """Return the refusals for a consumer with the given environment."""
     value, _ = read("contracts/bucket.yaml", CONTRACT.encode())
     contract, refused = parse_contract("contracts/bucket.yaml", value)
     assert refused == []

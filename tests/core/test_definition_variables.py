@@ -1,4 +1,4 @@
-"""A container's variables: each is said once, and can be said where it stands."""
+"""Environment variables must be defined once and have representable values."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_the_file_of_a_variable_has_a_place_of_its_own(lines: str, keys: tuple[s
 
 
 def test_what_was_taken_over_is_refused_where_it_is_written() -> None:
-    """The container that says it may come after the one that is like it; the mistake is one."""
+    """The mistake is reported once, even if the inheriting container comes first."""
     text = with_container("env: {A: '${db:nothing}', B: /nowhere}\nmounts: {/x: http}")
     worker = "  worker: {like: app, command: [work], env: {C: '${db:no}'}}\n"
     head, tail = text.split("  app:\n")

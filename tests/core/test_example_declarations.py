@@ -1,7 +1,7 @@
-"""Every module of the example mesh composes to what its declarations by hand show; each difference is named.
+"""Compare the example mesh's declarations with its reference declarations, listing each difference.
 
-Those were written before the formats were: a login was a part of a secret there, and an answer named its
-consumer otherwise. So both sides are read as text, in which a hole is its kind and whose it is.
+The reference predates the current formats: logins were part of secrets, and answers named their consumers
+differently. Both sides are therefore normalised to text that shows each hole as its kind and owner.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def composed(example_mesh: Path) -> dict[str, Json]:
 
 
 def text_of(value: Json) -> str:
-    """Text with holes, of either side."""
+    """Normalise text with holes from either format."""
     match value:
         case list():
             return "".join(map(text_of, value))
@@ -46,7 +46,7 @@ def text_of(value: Json) -> str:
 
 
 def tree_of(value: Json, holes: Json = None, at: str = "") -> Json:
-    """A structured file's content, its texts as `text_of` has them."""
+    """Normalise a structured file's content with `text_of`."""
     if at in (holes or {}):
         return text_of(holes[at])
     match value:
@@ -61,7 +61,7 @@ def tree_of(value: Json, holes: Json = None, at: str = "") -> Json:
 
 
 def file_of(spec: Json) -> Json:
-    """What is in a file: its text or its tree; of one that is copied, that it is."""
+    """Return a file's text or tree, or "copied" for a verbatim file."""
     if "from" in spec or "content" in spec:
         return "copied"
     if "format" in spec and spec["format"] != "text":
@@ -71,7 +71,7 @@ def file_of(spec: Json) -> Json:
 
 
 def container_of(spec: Json) -> dict[str, Json]:
-    """What both sides say of a container, in one spelling."""
+    """Normalise the container settings that both formats contain."""
     return {
         "image": spec["image"],
         "user": spec.get("user"),
@@ -99,7 +99,7 @@ def _env_file(spec: Json) -> dict[str, Json]:
 
 
 def consumers_of(spec: Json) -> dict[str, Json]:
-    """By provision and consumer, what an assignment serves there."""
+    """Return the values that an assignment serves, by contract and consumer."""
     return {
         f"{contract} for {each.get('for', each.get('to'))}": {
             "as": each["as"],
@@ -113,7 +113,7 @@ def consumers_of(spec: Json) -> dict[str, Json]:
 def _mounts(spec: Json) -> Iterator[tuple[str, str]]:
     for path, each in spec.get("mounts", {}).items():
         location = each if isinstance(each, str) else each.get("location", each.get("from"))
-        # By hand a volume is named for its module alone, so that two of one machine would share it.
+        # The reference names volumes by module only, so two on one machine would collide.
         yield path, location.replace("volume:immich_athens-", "volume:immich-")
 
 

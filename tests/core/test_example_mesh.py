@@ -1,4 +1,4 @@
-"""The example mesh of the reference folder, against its resolution by hand; each difference is named here."""
+"""Compare the example mesh's resolution with the reference resolution, listing each difference."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.repo.load.commit import load
 
 
 def loaded(example_mesh: Path) -> Mesh:
-    """The example, without what is told of it beside."""
+    """Load the example mesh without its documentation and reference declarations."""
     files = {
         str(each.relative_to(example_mesh)): each.read_bytes()
         for each in sorted(example_mesh.rglob("*"))
@@ -99,7 +99,7 @@ def test_which_secrets_there_are(resolution: Resolution, example_mesh: Path) -> 
     assert (
         differences
         == {
-            # By hand it goes to the node whose host job reads it; so it does here, as a file of the job.
+            # As in the reference, the secret goes to the node whose host job reads it, here as a file.
         }
     )
 

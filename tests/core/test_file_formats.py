@@ -1,4 +1,4 @@
-"""Each writer says exactly one value, or refuses (S21)."""
+"""Each file writer encodes a value unambiguously or rejects it (S21)."""
 
 from __future__ import annotations
 
@@ -108,13 +108,13 @@ def test_ini_has_keys_before_its_sections_and_repeats_the_key_of_a_list() -> Non
 
 
 def docker_reads(text: str) -> dict[str, str]:
-    """`docker --env-file`: each line literally; blank lines and those that begin with # are skipped."""
+    """Parse like `docker --env-file`: literal lines, skipping blank lines and comments."""
     lines = [line for line in text.split("\n") if line.strip() and not line.lstrip().startswith("#")]
     return dict(line.split("=", 1) for line in lines)
 
 
 def compose_reads(text: str) -> dict[str, str]:
-    """compose: quotes, backslashes, `$` and blank-# comments mean something; blanks are trimmed."""
+    """Parse like Compose, which interprets quotes, backslashes, `$` and comments and trims spaces."""
     read = {}
     for line in text.splitlines():
         name, _, value = line.partition("=")
@@ -161,7 +161,7 @@ def test_an_environment_is_literal() -> None:
 
 
 def java_reads(text: str) -> dict[str, str]:
-    """As `java.util.Properties.load`, for lines without continuations."""
+    """Parse like `java.util.Properties.load`, without line continuations."""
     read = {}
     for line in text.split("\n")[:-1]:
         assert not line.startswith(("#", "!"))

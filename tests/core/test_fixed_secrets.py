@@ -1,4 +1,4 @@
-"""Secrets that an application takes no other value of, over one commit after another."""
+"""Secrets whose value must never change, across successive commits."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ OWN = "app@athens"
 
 
 def module(key: str, name: str = "key") -> dict[str, str]:
-    """The base's app, whose secret is called `name` and says this."""
+    """Return the base app with a secret requirement `name` that has the options in `key`."""
     text = MODULE.replace("  key:      {module: secret}", f"  {name}: {{module: secret, {key}}}")
     return {APP: text.replace("${key:value}", f"${{{name}:value}}")}
 
@@ -74,7 +74,7 @@ def test_it_is_known_on_another_node() -> None:
 
 
 def test_what_only_goes_is_no_loss() -> None:
-    """The vault keeps it as long as the data, and gives it back should the module require it again."""
+    """The vault keeps the secret as long as the data, in case the module requires it again."""
     record = follows(Record(), MESH, NEVER)
     text = MODULE.replace("  key:      {module: secret}\n", "").replace(
         "      KEY_FILE: {file: '${key:value}'}\n", ""

@@ -1,4 +1,4 @@
-"""`fresh` typed for `moved`: what was left is not purged unwarned, and the two together are answered (G8)."""
+"""Confusing `fresh` with `moved` causes a purge warning, and using both is refused (G8)."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_moved_after_fresh_is_told_the_way_back(name: str, file: str, text: str,
 def test_one_commit_says_one_of_the_two(name: str, file: str, text: str, back: str) -> None:
     first = deployed(BOTH, AT_SPARTA)
     assert after(first, says(file, text, name, "fresh", "moved"))[1] == {Code.MOVE_UNSAID}
-    # What has moved, and is lost later, begins anew beside the word of that time.
+    # If moved data is lost later, `fresh` may be added next to the earlier `moved`.
     follows(follows(first, says(file, text, name, "moved")), says(file, text, name, "fresh", "moved"))
 
 

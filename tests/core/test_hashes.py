@@ -1,4 +1,4 @@
-"""Hashes that a contract wants of a secret: who has them, of which value, and what can't be hashed."""
+"""Hashed secret fields: recipients, source values and invalid uses."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ USERS = "'/etc/users/${consumer:as}': {each: postgres-database, text: '${consume
 
 
 def hashed(app: str = "", postgres: str = "", serves: str = SERVES) -> dict[str, str | None]:
-    """The base, whose databases have a bcrypt hash of the password; `app` is added to its environment,
-    `postgres` to PostgreSQL's files, and `serves` stands in place of the database."""
+    """Return changes that add a bcrypt password hash to the database contract.
+
+    `app` extends the app's environment, `postgres` extends PostgreSQL's files, and `serves` replaces the
+    served database field.
+    """
     said = {path: mesh_files(NOTHING)[path].decode() for path in (APP, POSTGRES, CONTRACT)}
     field = "  hash: {type: string, hashed: {of: password, with: bcrypt}}\n  url:  "
     files = f"    publish: [sql]\n    files: {{{postgres}}}\n"
@@ -37,7 +40,7 @@ def hashed(app: str = "", postgres: str = "", serves: str = SERVES) -> dict[str,
 
 
 def enrolled() -> dict[str, str | None]:
-    """The base's nodes with keys."""
+    """Return the base mesh's node files with generated keys."""
     files: dict[str, str | None] = {}
     for number, node in enumerate(("athens", "sparta", "delphi")):
         sign, seal = SigningKey.generate().public_text, SealingKey.generate().public_text
@@ -47,7 +50,7 @@ def enrolled() -> dict[str, str | None]:
 
 
 def told(changes: dict[str, str | None]) -> dict[str, Json]:
-    """Each node's slice."""
+    """Return each node's slice."""
     resolution, refusals = resolved({**changes, **enrolled()})
     assert refusals == ()
     found = compose(resolution)

@@ -1,4 +1,4 @@
-"""How an assignment is judged from what successive pulls see of it (E4, G11)."""
+"""Assessing an assignment's health across successive pulls (E4, G11)."""
 
 from __future__ import annotations
 

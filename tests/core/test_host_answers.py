@@ -1,4 +1,4 @@
-"""What the host and the mesh answer: facts, machines, accesses and placements (B6, B15, B16, B18)."""
+"""Host and mesh requirements: facts, machines, access and placement (B6, B15, B16, B18)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NAME = "web.name: app.example.org"
 
 
 def app(requires: str = "", mounts: str = "", env: str = "") -> dict[str, str | None]:
-    """The base's app with more requirements, mounts and variables."""
+    """Return the base app with extra requirements, mounts and environment variables."""
     text = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
     text = text.replace("  http: ", f"{requires}  http: ")
     text = text.replace("{/data: data}", f"{{/data: data{mounts}}}").replace(

@@ -1,7 +1,6 @@
-"""The contracts' schemas against the public JSON-Schema-Test-Suite, for each keyword of the subset.
+"""Run the public JSON-Schema-Test-Suite for each keyword that contracts support.
 
-Each case agrees with the suite, or is one of the deliberate differences below, which are exact: one that
-is gone fails the test as one that is new does.
+The list of deliberate differences is exact: both new and obsolete differences fail the test.
 """
 
 from __future__ import annotations
@@ -126,11 +125,11 @@ DIFFERENCES: dict[str, tuple[tuple[str, str], ...]] = {
     ),
     "A schema that nothing fits is a mistake.": (("enum", "refused: empty enum"),),
 }
-"""Why a case differs, to the keyword and the cases that do."""
+"""The differing (keyword, case) pairs, by reason."""
 
 
 def groups(keyword: str) -> list[dict[str, Any]]:
-    """The suite's groups for a keyword, each a schema and its cases."""
+    """Return the suite's groups for a keyword, each with a schema and its cases."""
     read: list[dict[str, Any]] = json.loads(
         shared(f"vectors/jsonschema/tests/draft2020-12/{keyword}.json").read_bytes()
     )
@@ -138,12 +137,12 @@ def groups(keyword: str) -> list[dict[str, Any]]:
 
 
 def plain(schema: Json) -> Json:
-    """The schema without the dialect that the suite names in each."""
+    """Return the schema without its `$schema` key."""
     return {k: v for k, v in schema.items() if k != "$schema"} if isinstance(schema, dict) else schema
 
 
 def differences(keyword: str) -> list[str]:
-    """The cases that our reading answers in another way; a refused schema stands for all of its cases."""
+    """Return the cases whose result differs from the suite. A refused schema counts once."""
     found = []
     for group in groups(keyword):
         schema = plain(group["schema"])

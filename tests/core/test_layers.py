@@ -1,4 +1,4 @@
-"""Values that an operator gives, in layers, and one handed value for many (B5, G17)."""
+"""Layered operator values, and supplied secrets shared by many nodes (B5, G17)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MANY = 300
 
 
 def workers(values: str, assignment: str = NAME) -> str:
-    """What athens's app is told, with these layers."""
+    """Return the WORKERS value that app@athens gets from the given layers."""
     found = declarations({**LABELLED, "values/app.yaml": values, APP: assignment})
     told = found["athens"].assignments["app@athens"].containers["app"].env["WORKERS"]
     assert isinstance(told, str)
@@ -66,7 +66,7 @@ def test_a_layers_value_is_held_against_its_type_where_it_stands() -> None:
 
 @pytest.mark.rule("B5")
 def test_an_operators_value_needs_no_provider() -> None:
-    """B5's last sentence: nothing but the module, its node and the value."""
+    """The mesh needs only the module, its node and the value (B5)."""
     module = (
         "module: app\nrequires:\n  workers: {operator: {type: integer}}\n"
         "containers:\n  app:\n    image: docker.io/library/app:1.0@sha256:" + "0" * 64 + "\n"
@@ -91,7 +91,7 @@ HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 
 def many_with_mail() -> dict[str, str | None]:
-    """Three hundred nodes with one module that reads one handed value."""
+    """Return files for 300 nodes whose module reads the same supplied secret."""
     files: dict[str, str | None] = {
         "modules/mail/module.yaml": MAIL,
         "spreads/mail.yaml": "module: mail\nlabel: linux\n",

@@ -1,4 +1,4 @@
-"""Whose content a directory has: the table of `core.model.marker`, row by row."""
+"""Classifying directory content by the decision table in `core.model.marker`."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_anothers_content_is_nobodys_beginning(expected: str) -> None:
 
 
 def test_a_marker_of_before_a_rename_is_its_own() -> None:
-    """An older mesh does not say what a requirement was called."""
+    """An older mesh does not declare a requirement's previous name."""
     earlier = replace(MINE, directory="files")
     assert classify_content(earlier, MINE, DirectoryContent(earlier, more=True), others={"config"}) is GOES_ON
 

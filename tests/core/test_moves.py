@@ -1,4 +1,4 @@
-"""What stays through moves, renames and drops: one commit after another, each with the record before it."""
+"""State that survives moves, renames and removals across successive commits."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_a_module_that_is_renamed_keeps_identity_ports_and_data() -> None:
     assert kept.ports == before.of("app@athens").ports
     assert kept.resources == before.of("app@athens").resources
     assert kept.moving == {"data": DataOrigin("athens", "/var/lib/mesh/app/data")}
-    # What it said of an earlier move is not said of this one.
+    # The confirmation of an earlier move does not apply to this move.
     moved = {APP: SAID + "moved: {data: true}\n"}
     renamed["assignments/athens/shop.yaml"] = SAID + "as: app_athens\nmoved: {data: true}\n"
     assert after(follows(before, moved), renamed)[1] == {Code.MOVED_LEFTOVER}
@@ -117,7 +117,7 @@ def test_a_renamed_node_is_one_mistake_until_it_says_what_it_was() -> None:
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("was", ["", "was: sparta-of-old\n"], ids=["nothing", "another-name"])
 def test_a_machine_renamed_under_a_name_that_it_no_longer_has_is_asked_about(was: str) -> None:
-    """Whoever renames it did not know its last name, or renames it back: the deploy knows it."""
+    """The deploy knows the node's last name even if `was` is outdated or the rename is reverted."""
     files = mesh_files(NOTHING)
     node = files["nodes/athens.yaml"].decode()
     corinth = "assignments/corinth/app.yaml"
@@ -131,7 +131,7 @@ def test_a_machine_renamed_under_a_name_that_it_no_longer_has_is_asked_about(was
     record = follows(before, renamed, {"nodes/corinth.yaml": f"{node}was: athens\n"})
     assert not record.of("app@corinth").moving
     assert record.of("app@corinth").ports == before.of("app@athens").ports
-    # Another machine, with the old one still there to copy from, or with the data there already.
+    # A different machine is accepted if the old one still exists or the data is already copied.
     still = follows(
         before, renamed, {"nodes/athens.yaml": node, "nodes/corinth.yaml": node.replace("11", "19")}
     )
@@ -188,7 +188,7 @@ def test_moved_counts_for_no_move_to_another_machine_after_that() -> None:
     back = follows(waits, by_hand)
     assert not back.of("app@athens").moving
 
-    # A revert of the return has the word of then: at once, or in two deploys.
+    # Reverting the return restores the old `moved`, whether in one deploy or two.
     assert after(back, there)[1] == {Code.MOVED_LEFTOVER}
     forgotten = follows(back, here)
     found, codes = after(forgotten, there)
@@ -274,7 +274,7 @@ def test_a_provider_is_being_left_until_the_new_one_is_confirmed() -> None:
     assert [(id_, each.where) for id_, each in left.orphans.items()] == [("o1", "postgres@sparta")]
     assert follows(left, both, there) == left
     assert Code.PROVIDER_IN_USE not in after(left, gone, there)[1]
-    # A word about the move that is over is none about the next: the data is with the second provider.
+    # The completed move does not confirm the next one: the second provider has the data.
     again = {**both, APP: SAID + "pins: {database: postgres@sparta}\n"}
     assert follows(left, again).of("app@athens").leaving == {"database": "postgres@delphi"}
 
@@ -291,7 +291,7 @@ def test_one_that_moves_back_leaves_nobody() -> None:
 
 @pytest.mark.rule("D9", "D5")
 def test_data_that_was_brought_over_is_nobodys_orphan_when_it_moves_again_at_once() -> None:
-    """The deploy of the second move is the first one that could know that the first move is over."""
+    """The second move's deploy is the first that could learn that the first move finished."""
     many = {**MESH, STORE: "uses: []\n", "assignments/athens/postgres.yaml": "uses: []\n"}
     before = deployed(many, {APP: SAID + "pins: {database: postgres@sparta}\n"})
     there = follows(follows(before, many, {APP: PINNED}), many, {APP: PINNED + "moved: {data: true}\n"})
@@ -370,11 +370,11 @@ def test_a_guarded_seat_moves_by_break_glass_alone() -> None:
 
 
 def follows_vault(before: Record) -> Record:
-    """The record of a commit in which nobody holds the vault, whatever it is refused for."""
+    """Return the record of a commit without a vault holder, ignoring refusals."""
     return after(before, {"assignments/delphi/vault.yaml": "uses: []\n"})[0].record
 
 
-# --- there and back ------------------------------------------------------------------------------------
+# --- reverted moves ------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G8")
@@ -421,7 +421,7 @@ def test_one_that_moved_is_told_from_one_that_is_new() -> None:
 @pytest.mark.rule("G8")
 @pytest.mark.rule("B14")
 def test_a_second_database_keeps_its_name_through_a_move() -> None:
-    """Its word is part of a digest where the name is long, so that no `as` could say it."""
+    """A long identity hashes its suffix, so no `as` value could express it."""
     module = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
     two = module.replace("module: app\n", "module: audited-app\n").replace(
         "  web:", "  audit:    {module: postgres-database, as: audit}\n  web:"

@@ -1,4 +1,4 @@
-"""Names: public ones compared normalised (B9), and those that the mesh makes (B14)."""
+"""Normalised public names (B9) and generated identities (B14)."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ NAMES = st.from_regex(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", fullmatch=True)
 @given(NAMES, NAMES, st.none() | NAMES)
 @pytest.mark.rule("B14")
 def test_c91_every_name_made_of_the_longest_ids_fits(module: str, node: str, word: str | None) -> None:
-    """A name is shortened only with a digest; a login fits twenty characters, a label of DNS its 63."""
+    """Shortened names include a digest. Logins fit 20 characters and DNS labels fit 63."""
     identity = make_identity(module, node, word)
     assert len(identity) <= LONGEST
     assert all(len(each) <= 20 for each in logins(identity))

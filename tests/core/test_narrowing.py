@@ -1,4 +1,4 @@
-"""Narrowing a contract: what loosens or contradicts it is refused, and the rest is `allOf`."""
+"""Narrowing acts like `allOf`, and refuses to loosen or contradict the contract."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def test_what_fits_the_narrowed_is_what_fits_both(kind: str, data: st.DataObject
 
 
 def _speaks_of(wrong: str, value: Any) -> bool:
-    """Whether a contradiction is about values of this type: `minLength` says nothing of an integer."""
+    """Return whether the contradiction applies to the value's type (`minLength` ignores integers)."""
     kinds = {"Length": str, "imum": int, "Items": list, "items": list}
     named = [kind for part, kind in kinds.items() if part in wrong]
     return any(isinstance(value, kind) and not isinstance(value, bool) for kind in named) if named else True

@@ -1,4 +1,4 @@
-"""What goes wrong is told once, again after a while, and that it is over."""
+"""Notification timing: first notice, reminders and recovery."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ FAILED = {"failed gitea@athens": "no space"}
 
 
 def walk(looks: Mapping[int, Mapping[str, str]], pace: NoticeTiming = PACE) -> dict[int, DueNotices]:
-    """What is told at each time, each time with what was kept of the last."""
+    """Return the notices due at each time, carrying the history forward."""
     kept: Mapping[str, NoticeHistory] = {}
     found = {}
     for now, standing in looks.items():
@@ -23,7 +23,7 @@ def walk(looks: Mapping[int, Mapping[str, str]], pace: NoticeTiming = PACE) -> d
 
 
 def told(looks: Mapping[int, Mapping[str, str]], pace: NoticeTiming = PACE) -> dict[int, str]:
-    """The kinds of what is told, by time."""
+    """Return the kinds of notice that are due, by time."""
     kinds = ("new", "again", "over")
     return {
         now: " ".join(kind for kind in kinds if getattr(each, kind))

@@ -1,4 +1,4 @@
-"""Data that no assignment has any more: it keeps an id, is taken up again, or purged (D5, G8)."""
+"""Orphaned data gets an id and is later reclaimed or purged (D5, G8)."""
 
 from __future__ import annotations
 

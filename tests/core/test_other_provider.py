@@ -1,4 +1,4 @@
-"""Data waits for another provider as for another directory, or begins anew where a commit says so (G8)."""
+"""A consumer that changes provider waits for its data unless the commit sets `fresh` (G8)."""
 
 from __future__ import annotations
 
@@ -272,7 +272,7 @@ def test_a_source_that_nobody_could_wait_for_or_a_shell_would_read_is_refused() 
 
 
 def said_to_have_moved() -> Resolution:
-    """Its database is pinned to delphi and said to be there, and no deploy has heard that it works."""
+    """Resolve a database move to delphi that has `moved` set but is not yet reported healthy."""
     return after(deployed(BOTH, AT_SPARTA), BOTH, {APP: PINNED + "moved: [database]\n"})[0]
 
 

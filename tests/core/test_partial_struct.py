@@ -1,4 +1,4 @@
-"""What a noun hides stays hidden, and what it does not compare makes no difference."""
+"""Structs that exclude fields from `repr` or comparison."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""The comparison of two declarations: empty for equals, and each step with what says so."""
+"""The steps and reasons that result from comparing two declarations."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ APP, STORE = "app@athens", "store@athens"
 
 
 def steps(old: Declaration | None, new: Declaration | None, assignment: str, **versions: Any) -> list[Step]:
-    """The steps of one assignment; none where nothing changes."""
+    """Return the planned steps for one assignment."""
     return [
         step for each in plan(old, new, **versions) if each.assignment == assignment for step in each.steps
     ]
 
 
 def changed(assignment: str, **changes: Any) -> list[Step]:
-    """The steps for one changed assignment of the declaration."""
+    """Return the steps that result from changing one assignment."""
     return steps(DECLARATION, with_assignment(DECLARATION, assignment, **changes), assignment)
 
 
@@ -184,14 +184,14 @@ def test_what_changes_of_the_node_itself() -> None:
 
 
 def resolved(world: World, record: Record) -> Resolution | None:
-    """The resolution of a generated mesh, where it has one."""
+    """Resolve a generated mesh, or return None if it is refused."""
     mesh, refusals = load(files_of(world))
     resolution = resolve(mesh, record)
     return None if refusals or resolution.refusals else resolution
 
 
 def run_and_stopped(planned: MeshPlan) -> tuple[set[tuple[str, str]], set[tuple[str, str]]]:
-    """The containers that are started, and those that are stopped."""
+    """Return the started containers and the stopped containers."""
     found: dict[Verb, set[tuple[str, str]]] = {Verb.START: set(), Verb.STOP: set()}
     for node in planned.nodes.values():
         for each in node:

@@ -1,4 +1,4 @@
-"""What a commit does to a whole mesh: what of its data stays, and who reads a secret."""
+"""Mesh-wide plans: the effects of a commit on data and secrets."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ DATABASE = "`gitea_athens` of postgres@sparta"
 
 
 def resolved(files: dict[str, str], record: Record = EMPTY) -> Resolution:
-    """The resolution of a mesh that has one."""
+    """Resolve the files, asserting that nothing is refused."""
     mesh, refused = load({path: text.encode() for path, text in files.items()})
     resolution = resolve(mesh, record)
     assert not refused and not resolution.refusals, (refused, resolution.refusals)
@@ -37,7 +37,7 @@ def resolved(files: dict[str, str], record: Record = EMPTY) -> Resolution:
 
 
 def planned(old: Resolution, files: dict[str, str]) -> tuple[MeshPlan, Resolution]:
-    """What the files do upon a resolution, and theirs."""
+    """Return the plan from `old` to `files`, and the new resolution."""
     new = resolved(files, old.record)
     return plan_mesh(old, new), new
 

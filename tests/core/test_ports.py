@@ -1,4 +1,4 @@
-"""Ports: what is given does not move, and what is fixed does not meet (B17)."""
+"""Allocated ports are stable, and fixed ports must not conflict (B17)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MESH = Mesh("hellas", "x", NOWHERE, nodes={"athens": ATHENS})
 
 
 def wanted(module: str, place: int | None = None, **asks: Json) -> PortRequest:
-    """A port requirement `p` of `module` on athens."""
+    """Return a request for the port requirement `p` of `module` on athens."""
     requirement = Requirement("p", ProviderKind.HOST, "port", NOWHERE, {"listens": 80, **asks})
     return PortRequest(
         Assignment(module, "athens", NOWHERE, place={"p": place} if place else {}), requirement
@@ -28,14 +28,14 @@ def wanted(module: str, place: int | None = None, **asks: Json) -> PortRequest:
 
 
 def given_to(each: Iterable[PortRequest], record: Record = EMPTY) -> tuple[dict[str, int], list[str]]:
-    """By module, its port; and the subjects of what is refused."""
+    """Return the ports by module and the subjects of any refusals."""
     ports, refusals = allocate_ports(MESH, record, sorted(each, key=lambda one: one.key))
     assert {each.code for each in refusals} <= {Code.PORT_HELD}
     return {id_.partition("@")[0]: port for (id_, _), port in ports.items()}, [x.subject for x in refusals]
 
 
 def recorded(ports: dict[str, int]) -> Record:
-    """The record of those ports."""
+    """Return a record that contains the given ports."""
     return Record({f"{name}@athens": AssignmentRecord(name, {"p": port}) for name, port in ports.items()})
 
 
@@ -75,8 +75,7 @@ def test_what_binds_by_itself_may_bind_everywhere() -> None:
 
 @pytest.mark.rule("B10", "B17")
 def test_c95_every_conflict_is_in_one_report() -> None:
-    """A range of ports does not fit: a port requirement is one number, and a module
-    that listens on many runs on the host's network with a grant."""
+    """Port ranges are unsupported: a module that needs one uses the host network with a grant."""
     _, refused = given_to(
         [wanted("a", number=53), wanted("b", number=53), wanted("c", number=80), wanted("d", place=80)]
     )
@@ -132,7 +131,7 @@ def test_ports_stand_while_others_come_and_go(commits: list[set[str]]) -> None:
 
 @pytest.mark.rule("B17", "B20")
 def test_c97_the_port_is_in_the_declaration_and_the_route_names_it() -> None:
-    """No engine chooses a port at a start: it is written down, so that a reboot changes nothing."""
+    """Ports are declared, not chosen by the engine, so a reboot cannot change them."""
     found = declarations()
     (publish,) = found["athens"].assignments["app@athens"].containers["app"].publish
     (route,) = found["delphi"].assignments["edge@delphi"].provides["route"].consumers

@@ -1,4 +1,4 @@
-"""Reading what can't differ only once refuses what reading everything would."""
+"""The field check skips repeated reads but finds the same refusals as an exhaustive check."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ containers:
 
 
 def everything(resolution: Resolution) -> list[Refusal]:
-    """What each part of each answer is refused for, read one by one."""
+    """Return the refusals from reading every field of every binding."""
     refusals = []
     for (assignment, name), answered in sorted(resolution.bindings.items(), key=lambda item: item[0]):
         if answered.requirement.kind is not ProviderKind.MODULE:
@@ -57,7 +57,7 @@ def everything(resolution: Resolution) -> list[Refusal]:
 def test_as_if_everything_were_read(case: str) -> None:
     mesh, _ = load(mesh_files(HERE / case))
     resolution = resolve(mesh, record_of(HERE / case))
-    # Of a draft it reads `reader` and `answers`, which a resolution has too.
+    # A resolution has all the attributes that the check reads from a draft.
     assert check_readable(resolution) == everything(resolution)
 
 
@@ -83,7 +83,7 @@ def test_each_consumer_is_refused_for_where_it_is_and_for_what_was_said_of_it() 
     found = check_readable(resolution)
     assert found == everything(resolution)
     assert [each.subject for each in found] == [
-        "near@delphi.store",  # a local port leaves
-        "near@sparta.store.name",  # too long, as it is asked
+        "near@delphi.store",  # a local port is used from another node
+        "near@sparta.store.name",  # the parameter is too long
         "near@sparta.store",
     ]

@@ -1,4 +1,4 @@
-"""The one form, and everything that is not it."""
+"""Parsing `${requirement:field}` references."""
 
 from __future__ import annotations
 

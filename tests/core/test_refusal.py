@@ -1,4 +1,4 @@
-"""Refusals in order, and as one where they come of one mistake."""
+"""Sorting refusals and merging those with the same root cause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Registries of images: who is told of one, and who receives its credential (C4, G17)."""
+"""Declaring image registries and their credentials to nodes (C4, G17)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 
 def with_registries(said: str) -> dict[str, str | None]:
-    """The base, whose images are all docker.io's, with registries said in mesh.yaml."""
+    """Return changes that set `registries` in the base mesh, whose images are all on docker.io."""
     mesh = mesh_files(NOTHING)["mesh.yaml"].decode()
     return {"mesh.yaml": f"{mesh}registries: {said}\n", "handed/hub.yaml": HANDED}
 

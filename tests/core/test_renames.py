@@ -1,4 +1,4 @@
-"""Requirements that a module calls otherwise: each commit with the record before it."""
+"""Renaming a module's requirements across successive commits."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MODULE = mesh_files(NOTHING)[APP].decode()
 
 
 def renamed(*names: tuple[str, str], says: dict[str, str] | None = None) -> dict[str, str]:
-    """The base's app with requirements called otherwise, `(old, new)`; `says` has what their `was` names."""
+    """Return the base app with (old, new) requirement renames. `says` holds their `was` values."""
     text = MODULE
     for old, new in names:
         text = text.replace(f"  {old}:", f"  {new}:", 1).replace(f"${{{old}:", f"${{{new}:")
@@ -69,7 +69,7 @@ def test_a_rename_that_is_reverted_leaves_nothing_behind() -> None:
 
 @pytest.mark.rule("G8")
 def test_what_has_its_first_name_again_is_known_by_that_whatever_its_module_says() -> None:
-    """Of a secret the record has nothing but its names."""
+    """The record stores only the names of a secret."""
     before = follows(Record(), MESH)
     record = follows(before, MESH, renamed(*ALL, says=WAS))
     back = renamed(says=dict(ALL))
@@ -81,7 +81,7 @@ def test_what_has_its_first_name_again_is_known_by_that_whatever_its_module_says
 
 
 def test_a_mesh_that_begins_with_the_new_name_keeps_the_first_one_too() -> None:
-    """So a later rename may name the first one, whichever release of a catalogue a mesh began with."""
+    """A later rename can then use the original name, whichever catalogue release came first."""
     record = follows(Record(), MESH, renamed(("data", "files"), says={"files": "data"}))
     assert record.of("app@athens").was == {"files": "data"}
     record = follows(record, MESH, renamed(("data", "content"), says={"content": "data"}))
@@ -89,7 +89,6 @@ def test_a_mesh_that_begins_with_the_new_name_keeps_the_first_one_too() -> None:
 
 
 def test_what_has_data_of_its_own_is_not_taken_for_another() -> None:
-    """A `was` that comes too late moves nothing."""
     placed = {
         "assignments/athens/app.yaml": "values: {web.name: app.example.org}\nplace: {files: /srv/new}\n"
     }
@@ -108,7 +107,7 @@ def test_a_mesh_in_older_formats_is_told_which_release_it_needs() -> None:
 
 
 def test_an_assignment_may_go_on_naming_a_requirement_as_before() -> None:
-    """A catalogue that renames one costs nobody an edit, whatever `gitmesh assign` had pinned."""
+    """A rename in a catalogue requires no edits to existing assignments."""
     said = (
         "values: {web.name: app.example.org, workers: 3}\npins: {database: postgres@sparta}\n"
         "place: {data: /srv/app, http: 8080}\n"
@@ -143,7 +142,7 @@ def test_a_lasting_secret_that_is_renamed_is_asked_about_as_a_directory_is() -> 
 
 
 def copied(old: str, new: str, *, keeps_using: bool = False) -> dict[str, str]:
-    """The base's app with a key, in which the line of `old` was copied for `new`."""
+    """Return the base app with a fixed key and the requirement `old` duplicated as `new`."""
     (text,) = renamed((old, new)).values()
     line = next(each for each in MODULE.splitlines() if each.startswith(f"  {old}:"))
     text = text.replace("requires:\n", f"requires:\n{line}\n")

@@ -1,4 +1,4 @@
-"""Resolution as a whole, on small meshes made of the case folders' base."""
+"""End-to-end resolution of small variations of the base mesh."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NOTHING = HERE / "resolved" / "the-base"
 def resolved(
     changes: Mapping[str, str | None] | None = None, record: Record | None = None
 ) -> tuple[Resolution, tuple[Refusal, ...]]:
-    """The base with files changed (None: gone), resolved; and everything it is refused for."""
+    """Return (resolution, refusals) for the changed base mesh. A change of None deletes the file."""
     files = mesh_files(NOTHING)
     for path, text in (changes or {}).items():
         if text is None:
@@ -37,7 +37,7 @@ def resolved(
 
 
 def declarations(changes: Mapping[str, str | None] | None = None) -> dict[str, Declaration]:
-    """The declarations of a mesh that resolves."""
+    """Return the declarations, asserting that nothing is refused."""
     resolution, refusals = resolved(changes)
     assert refusals == ()
     return compose(resolution)

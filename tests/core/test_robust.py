@@ -1,4 +1,4 @@
-"""Whatever a commit says, load and resolve end with refusals or a resolution, and nothing else."""
+"""Loading and resolving damaged files never crashes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LINES = [(path, number) for path, blob in sorted(BASE.items()) for number in ran
 
 
 def changed(edits: list[tuple[tuple[str, int], str]]) -> dict[str, bytes]:
-    """The base with lines dropped, repeated, cut short or exchanged for another file's."""
+    """Return the base mesh with the given line mutations applied."""
     lines = {path: blob.decode().split("\n") for path, blob in BASE.items()}
     for (path, number), how in edits:
         of_file = lines[path]

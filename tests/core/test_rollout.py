@@ -1,4 +1,4 @@
-"""Whom a changed module reaches first (G16)."""
+"""Staged rollout of changed modules (G16)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a job runs: every form that is kept, and what is said of the others."""
+"""Valid and invalid job schedules."""
 
 from __future__ import annotations
 

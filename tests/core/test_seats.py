@@ -1,4 +1,4 @@
-"""Who holds a seat: one assignment, wherever else its module runs (B8)."""
+"""Only one assignment holds a seat, even if its module runs on several nodes (B8)."""
 
 from __future__ import annotations
 
@@ -39,8 +39,7 @@ def test_a_second_holder_is_refused_naming_the_first_and_holds_nothing() -> None
 
 @pytest.mark.rule("B13", "C9")
 def test_the_vault_is_where_the_root_says() -> None:
-    """Its seat moves in the commit whose root names another vault, and in no other: not away from a node that
-    is revoked either, where nobody could run it."""
+    """The vault seat moves only with a trust root that names the new vault, even from a revoked node."""
     files = mesh_files(NOTHING)
     files["assignments/athens/vault.yaml"] = files.pop("assignments/delphi/vault.yaml")
     mesh, _ = load(files)

@@ -1,4 +1,4 @@
-"""A spread's mistakes: said once, however many nodes it reaches (B10)."""
+"""A mistake in a spread is reported once for all of its nodes (B10)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ containers:
 
 
 def files(said: str, nodes: int = 0) -> dict[str, str | None]:
-    """The base with an agent on every node, and more nodes."""
+    """Return changes that add an agent spread and extra nodes."""
     more: dict[str, str | None] = {
         f"nodes/n{each}.yaml": f"address: 10.7.1.{each}\n" for each in range(nodes)
     }
@@ -57,7 +57,7 @@ def test_an_assignments_own_file_misses_its_own() -> None:
 
 @pytest.mark.rule("B10", "B17")
 def test_what_differs_by_node_stays_apart() -> None:
-    """Two nodes on which different assignments hold the port: two mistakes, with two ways out."""
+    """Different assignments hold the port on two nodes, so each conflict needs its own fix."""
     _, refusals = resolved(
         files("every: true\nvalues: {server: x}\n")
         | {

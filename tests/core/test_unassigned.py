@@ -1,4 +1,4 @@
-"""An application that comes back has its key and its data, whatever their requirements were called since."""
+"""A reassigned application recovers its key and data, even after requirement renames."""
 
 import pytest
 
@@ -15,7 +15,7 @@ AWAY = {APP: None, "mesh.yaml": MESH["mesh.yaml"] + "allow: {drop: [athens]}\n"}
 
 
 def module(*names, says=None):
-    """The app, whose key encrypts its data."""
+    """Return the app module with a fixed key that encrypts its data."""
     files = renamed(*names, says=says).items()
     return {path: text.replace("module: secret", "module: secret, takes: never") for path, text in files}
 
@@ -67,7 +67,7 @@ def test_its_database_is_purged_on_the_machine_that_its_server_has_moved_to(purg
     found, codes = after(follows(record, AWAY, purge if purged_first else move), AWAY, move, purge)
     assert not codes
     assert declared(found, "delphi").purging[id_].where == "postgres@delphi"
-    # The machine waits for its consumer to stop, and may remember that by a name of long ago.
+    # The node waits for the consumer to stop, and may know it by an old name.
     provision = declared(found, "delphi").assignments["postgres@delphi"].provides["postgres-database"]
     assert provision.left == {"app_athens": "app@athens.database"}
 

@@ -1,4 +1,4 @@
-"""An image that needs other data than there is: said before the merge, and the same of its revert (G8)."""
+"""Image changes and reverts that need a data migration are reported before the merge (G8)."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ HELD = "holds: [mesh-store]\n"
 
 
 def postgres(version: str) -> Changes:
-    """The module with that image, whose data a person brings over."""
+    """Return the postgres module at `version`, with manual migration."""
     return _with("postgres", "17.6", version, "{major: manual}", "      PGDATA: /var/lib/postgresql/data\n")
 
 
 def app(version: str) -> Changes:
-    """The module with that image, which migrates its data by itself."""
+    """Return the app module at `version`, with automatic migration."""
     return _with("app", "1.0", version, "{minor: automatic}")
 
 
@@ -50,7 +50,7 @@ def placed(where: str, more: str = "") -> Changes:
 
 
 def refused(record: Record, *changes: Changes) -> Refusal:
-    """What a commit is refused for, which is its data alone."""
+    """Return the commit's only refusal, asserting that it concerns an upgrade."""
     found, codes = after(record, MESH, *changes)
     assert codes == {Code.UPGRADE_UNSAID}
     (refusal,) = found.refusals
@@ -120,7 +120,7 @@ def test_the_next_version_is_placed_in_no_volume_of_an_engine() -> None:
 
 @pytest.mark.rule("G8")
 def test_what_the_makers_image_of_a_server_reads_is_known_where_its_module_is_silent() -> None:
-    """So it is in modules that were written before they could say it."""
+    """This covers modules that predate the `upgrade` key."""
     record = deployed(MESH)
     assert record.of("postgres@sparta").versions == {"postgres": "17"}
     path = "modules/postgres/module.yaml"
@@ -296,7 +296,7 @@ def test_fresh_on_the_directory_of_the_old_version_is_said_to_remove_nothing() -
 )
 def test_the_plan_says_that_a_server_looks_elsewhere_for_its_data(was: str, now: str, anew: bool) -> None:
     old = postgres("17.6")
-    base = planned(Record(), old)  # in formats whose record can't have it refused
+    base = planned(Record(), old)  # older formats cannot refuse this change
     head = planned(base.record, {path: str(text).replace(was, now) for path, text in old.items()})
     (changed,) = plan(compose(base)["sparta"], compose(head)["sparta"])
     assert (Verb.BEGIN_EMPTY in [each.verb for each in changed.steps]) == anew
@@ -339,7 +339,7 @@ def test_what_runs_on_until_its_upgrade_is_not_cut_off_meanwhile(change: str) ->
 
 
 def awaiting(held: str, upgraded: bool, port: int = 5432) -> Changes:
-    """The commit before the upgrade of the server or of its consumer, or the one that begins it."""
+    """Return the commit before the server's or consumer's upgrade, or the commit that starts it."""
     if held == "the server":
         data = ", data: /srv/pg-18" * upgraded
         return {**postgres("18.1" if upgraded else "17.6"), STORE: f"{HELD}place: {{sql: {port}{data}}}\n"}

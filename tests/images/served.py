@@ -1,4 +1,4 @@
-"""Debian's docker-registry on this machine, with images that have a configuration and no layers."""
+"""A local docker-registry that serves images with a configuration but no layers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Registry:
         self.address, self.login = address, None
 
     def push(self, image, architectures=("amd64", "arm64"), **config):
-        """Let `name:tag` be an image; answers its digest. That of one architecture has no index."""
+        """Push `name:tag` and return its digest. A single-architecture image has no index."""
         name, tag = image.split(":")
         config["Labels"] = {"tag": tag}
         builds = [self._build(name, tag, each, config) for each in architectures]
@@ -63,7 +63,7 @@ def _described(blob, kind):
 
 @contextmanager
 def serving(folder: Path, *, private=False):
-    """A registry that skopeo may ask without TLS; a `private` one lets in `LOGIN` alone."""
+    """Run a registry that skopeo can query without TLS. If `private`, require `LOGIN`."""
     require(shutil.which("skopeo") and shutil.which("docker-registry"), "no skopeo or no docker-registry")
     registry = Registry(f"127.0.0.1:{free_port('127.0.0.1')}")
     config = {

@@ -1,4 +1,4 @@
-"""What is known of images: each file can be read, says where it is from, and speaks of what there is."""
+"""Image fact files parse, cite a source and refer to existing contracts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A registry is asked through skopeo; here it is one of the test's own, on this machine."""
+"""Querying a local test registry through skopeo."""
 
 from __future__ import annotations
 

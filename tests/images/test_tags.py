@@ -1,4 +1,4 @@
-"""Which tag is the next one."""
+"""Selecting the newest matching image tag."""
 
 import re
 

@@ -1,7 +1,6 @@
 """A direct implementation of docs/concepts/resolution.md, without optimisations or messages.
 
-Written from the rules, not from `gitmesh.core`, of which nothing is imported: where the two differ, one of
-them is wrong.
+It imports nothing from `gitmesh.core`, so any disagreement is a bug in one of the two.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from tests.oracle.meshes import Kind, Place, Want, World
 
 @dataclass
 class Said:
-    """What the oracle says of a commit: refusals as (code, subject), and the answers."""
+    """The expected result for a commit: refusals as (code, subject), and the resolved values."""
 
     refused: set[tuple[str, str]] = field(default_factory=set)
     providers: dict[tuple[str, str], str] = field(default_factory=dict)
@@ -22,11 +21,11 @@ class Said:
     identities: dict[str, str] = field(default_factory=dict)
     values: dict[str, int] = field(default_factory=dict)
     made: set[str] = field(default_factory=set)
-    """Assignments for which a provider made something, or that have a directory."""
+    """Assignments that have a provisioned resource or a directory."""
 
 
 def say(world: World, before: Said | None = None) -> Said:
-    """What holds of `world`, where `before` is what held when it was last deployed."""
+    """Return the expected result for `world`, given the result `before` of the last deploy."""
     said = Said()
     before = before or Said()
     moved = _moved(world, before, said)
@@ -48,7 +47,7 @@ def say(world: World, before: Said | None = None) -> Said:
 
 
 def _seats(world: World, said: Said) -> dict[str, str]:
-    """A seat is held by one assignment; a second asking for it is refused."""
+    """Return the holder of each seat, refusing any second claim."""
     holders: dict[str, str] = {}
     for place in sorted(world.places, key=lambda each: each.id):
         for seat in place.holds:
@@ -69,7 +68,7 @@ def _used(kind: Kind, place: Place) -> list[Want]:
 def _provider(
     world: World, holders: dict[str, str], place: Place, want: Want, before: Said, said: Said
 ) -> None:
-    """The holder of the seat it names; a pin; the one on its own node; the only one; else a person."""
+    """Choose the seat holder, pin, same-node provider or sole provider, else require a choice."""
     key = (place.id, want.name)
     subject = f"{place.id}.{want.name}"
     able = [each.id for each in world.places if _answers(world.kind(each.module), want)]
@@ -83,7 +82,7 @@ def _provider(
             said.refused.add(("no-provider", subject))
         return
     if recorded is not None and pin is None and recorded not in [each.id for each in world.places]:
-        return  # Its provider was unassigned under it, which is said of the provider.
+        return  # the refusal names the unassigned provider instead
     if pin is not None:
         if pin in able:
             said.providers[key] = pin
@@ -94,7 +93,7 @@ def _provider(
     chosen = dict(world.choose).get(want.contract)
     by_rule = mine[0] if len(mine) == 1 else able[0] if len(able) == 1 else None
     if recorded in able:
-        # What was recorded stands; only a person moves it, by a pin or for the mesh.
+        # Only a pin or a mesh-wide choice changes a recorded provider.
         if by_rule is not None and by_rule != recorded:
             said.refused.add(("provider-changed", ""))
         elif by_rule is None and chosen in able:
@@ -112,7 +111,7 @@ def _provider(
 
 
 def _answers(kind: Kind, want: Want) -> bool:
-    """Whether the module provides it and accepts what is asked; a size that is not asked for is 1."""
+    """Return whether the module provides the contract and accepts the size, which defaults to 1."""
     most = dict(kind.offers).get(want.contract)
     if most is None:
         return False
@@ -120,8 +119,10 @@ def _answers(kind: Kind, want: Want) -> bool:
 
 
 def _unheld(world: World, holders: dict[str, str], before: Said, said: Said) -> None:
-    """A seat that is needed and unheld is refused, the vault also for each consumer's credential. Where its
-    holder was unassigned under a consumer, that is refused, and not this as well."""
+    """Refuse required seats without a holder. Every credential requires the vault seat.
+
+    If the holder was unassigned while in use, only that removal is refused.
+    """
     standing = {each.id for each in world.places}
     needed = set()
     known = set()
@@ -138,7 +139,7 @@ def _unheld(world: World, holders: dict[str, str], before: Said, said: Said) -> 
 
 
 def _left_behind(world: World, before: Said, said: Said) -> None:
-    """A provider with consumers can't be unassigned."""
+    """Refuse to unassign a provider that has consumers."""
     standing = {each.id for each in world.places}
     for place in world.places:
         for want in _used(world.kind(place.module), place):
@@ -150,8 +151,11 @@ def _left_behind(world: World, before: Said, said: Said) -> None:
 
 
 def _dropped(world: World, before: Said, moved: set[str], said: Said) -> None:
-    """All of a node, or three or more that are more than half of the mesh, go only where `drop` names the
-    nodes; what it names has to lose something. What is refused as in use or as moved is not dropped."""
+    """Refuse mass removals that `drop` does not allow, and `drop` entries that remove nothing.
+
+    A mass removal empties a node, or removes at least three assignments and over half of the mesh.
+    Assignments refused as in use or moved do not count.
+    """
     gone = set(before.identities) - {each.id for each in world.places}
     in_use = {subject for code, subject in said.refused if code == "provider-in-use"}
     most = len(gone) >= 3 and len(gone) > len(before.identities) / 2
@@ -166,7 +170,7 @@ def _dropped(world: World, before: Said, moved: set[str], said: Said) -> None:
 
 
 def _made(world: World, said: Said) -> None:
-    """Whose provider keeps something for it: a credential's account, or what the provider answers with."""
+    """Record the assignments for which a provider stores an account or an answer."""
     for place in world.places:
         if place.module == "vault":
             said.made.add(place.id)
@@ -176,7 +180,7 @@ def _made(world: World, said: Said) -> None:
 
 
 def _moved(world: World, before: Said, said: Said) -> dict[str, str]:
-    """One that is gone with something made for it, and a new one of its module: is it the same?"""
+    """Detect undeclared moves: a removed stateful assignment and a new one of the same module."""
     standing = {each.id for each in world.places}
     new = sorted(each.id for each in world.places if each.id not in before.identities)
     moved = {}
@@ -189,8 +193,10 @@ def _moved(world: World, before: Said, said: Said) -> dict[str, str]:
 
 
 def _followed(before: Said, moved: dict[str, str]) -> Said:
-    """All else is judged as if a move had been said, so that saying it brings no other refusal: what moved
-    keeps its providers and its consumers. Of several that it may be, a new one is the last."""
+    """Carry providers and consumers across undeclared moves, so the fix causes no new refusal.
+
+    If several old assignments match a new one, the last wins.
+    """
     names = {old: new for new, old in {new: old for old, new in moved.items()}.items()}
     providers = {
         (names.get(consumer, consumer), want): names.get(provider, provider)
@@ -200,7 +206,7 @@ def _followed(before: Said, moved: dict[str, str]) -> Said:
 
 
 def _value(world: World, place: Place, said: Said) -> None:
-    """The assignment's, else its label's, else the mesh's, else the default, else refused."""
+    """Take the value from the assignment, label, mesh or default, in that order, or refuse."""
     kind = world.kind(place.module)
     if kind.value == "none":
         return
@@ -218,7 +224,7 @@ def _value(world: World, place: Place, said: Said) -> None:
 
 
 def _names(world: World, said: Said) -> None:
-    """A public name has one holder; names are compared without case and the last dot."""
+    """Refuse duplicate public names, ignoring case and a trailing dot."""
     held = set()
     for place in sorted(world.places, key=lambda each: each.id):
         for want, name in place.names:
@@ -231,7 +237,7 @@ def _names(world: World, said: Said) -> None:
 
 
 def _ports(world: World, before: Said, said: Said) -> None:
-    """What stands stays; then what is newly placed; then the lowest free, assignments by id."""
+    """Allocate recorded ports, then placed ports, then the lowest free ports in assignment order."""
     for machine in world.machines:
         mine = [each for each in sorted(world.places, key=lambda each: each.id) if each.node == machine.name]
         wanted = [(place, n) for place in mine for n in range(world.kind(place.module).ports)]
@@ -269,7 +275,7 @@ def _ports(world: World, before: Said, said: Said) -> None:
 
 
 def _circles(world: World, said: Said) -> None:
-    """Requirements that wait, for a credential or an answer, must not wait for one another in a circle."""
+    """Refuse cycles among requirements that wait for a credential or an answer."""
     wants = {(place.id, want.name): want for place in world.places for want in world.kind(place.module).wants}
     edges = {
         (consumer, provider)

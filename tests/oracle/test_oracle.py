@@ -18,7 +18,7 @@ from tests.oracle.naive import Said, say
 pytestmark = pytest.mark.integration
 
 WITHOUT_SUBJECT = {Code.CYCLE, Code.PROVIDER_CHANGED, Code.DROP_UNSAID}
-"""Refused once for all that they touch; whom the refusal names is a matter of its words."""
+"""Codes reported once for many subjects. The subject they name is not compared."""
 
 
 def _resolve(world: World, record: Record) -> tuple[Resolution, set[tuple[str, str]]]:
@@ -71,13 +71,13 @@ def test_a_first_commit(world: World) -> None:
 
 @st.composite
 def _changed(draw: st.DrawFn) -> tuple[World, World]:
-    """A mesh, and what it becomes: assignments go, come, or lose their pins."""
+    """Generate a mesh and a successor that adds, removes or unpins assignments."""
     world = draw(worlds())
     used = sorted(say(world).providers.items())
     kept = [each for each in world.places if draw(st.integers(0, 9)) > 0]
     new = [each for each in _possible(world) if draw(st.integers(0, 9)) == 9]
     if used:
-        # What matters most is what happens to a consumer: its provider goes, or another comes to its node.
+        # Favour the important cases: a consumer loses its provider or gains one on its own node.
         (consumer, _), provider = draw(st.sampled_from(used))
         if draw(st.booleans()):
             kept = [each for each in kept if each.id != provider]
@@ -97,7 +97,7 @@ def _changed(draw: st.DrawFn) -> tuple[World, World]:
 
 
 def _possible(world: World) -> list[Place]:
-    """Every assignment that there could be besides, with an empty file."""
+    """Return the assignments that could be added with an empty file."""
     standing = {each.id for each in world.places}
     every = [Place(kind.name, machine.name) for kind in world.kinds for machine in world.machines]
     return [
@@ -108,12 +108,12 @@ def _possible(world: World) -> list[Place]:
 
 
 def _nameless(kind: Kind) -> bool:
-    """Whether an empty assignment of it says enough: a public name is each assignment's own to give."""
+    """Return whether the module can be assigned without a public name."""
     return all(want.contract != "delta" or want.optional for want in kind.wants)
 
 
 def _without(world: World, place: Place, names: set[str]) -> Place:
-    """The assignment with the pins that name one of `names`, and no public name for what it does not use."""
+    """Keep only the assignment's pins to `names`, and drop public names that become unused."""
     pins = tuple(pin for pin in place.pins if pin[1] in names)
     optional = {each.name for each in world.kind(place.module).wants if each.optional}
     unused = optional - {*place.uses, *dict(pins)}
@@ -122,7 +122,7 @@ def _without(world: World, place: Place, names: set[str]) -> Place:
 
 
 def _of(*ids: str) -> World:
-    """These assignments, where an app needs a base, and a base what dns makes for it."""
+    """Return a mesh with these assignments, in which app requires base and base requires dns."""
     kinds = (
         Kind("app", (Want("store", "alpha"),)),
         Kind("base", (Want("zone", "gamma"),), offers=(("alpha", 9),)),

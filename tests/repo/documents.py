@@ -1,4 +1,4 @@
-"""What tests of strict YAML ask of a text."""
+"""Helpers for tests of the strict YAML reader."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from gitmesh.repo.yaml import document
 
 
 def refused(text: str) -> list[tuple[Code, int, int]]:
-    """The code, line and column of each refusal of `text`."""
+    """Return the code, line and column of each refusal of `text`."""
     value, refusals = document.read("modules/x/module.yaml", text.encode())
     assert value is None
     assert all(refusal.subject and refusal.message and refusal.answers for refusal in refusals)

@@ -1,4 +1,4 @@
-"""Git's own server program behind HTTP on the loopback, for whoever has the password."""
+"""A password-protected git HTTP server on the loopback interface."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from pathlib import Path
 
 
 class _Git(BaseHTTPRequestHandler):
-    """One request, given to `git http-backend` as CGI has it."""
+    """A request handler that runs `git http-backend` through CGI."""
 
     folder: Path
     login: str
 
     def log_message(self, *_: object) -> None:
-        """Nothing: each line would stand in a test's output."""
+        """Keep request logs out of the test output."""
 
     def do_GET(self) -> None:
         if self.headers["Authorization"] != f"Basic {b64encode(self.login.encode()).decode()}":
@@ -57,7 +57,7 @@ class _Git(BaseHTTPRequestHandler):
 
 @contextmanager
 def serve(folder: Path, login: str) -> Iterator[str]:
-    """Serve the repositories in `folder` to who says `login`, `user:password`; gives the address."""
+    """Serve `folder`, requiring `login` (`user:password`), and yield the server's address."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), type("Git", (_Git,), {"folder": folder, "login": login}))
     threading.Thread(target=server.serve_forever).start()
     try:

@@ -1,4 +1,4 @@
-"""A real sshd on the loopback, whose accounts are keys with forced commands, as a mesh's git server has."""
+"""A real sshd on the loopback interface, with forced commands like a mesh's git server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SSHD = shutil.which("sshd") or "/usr/sbin/sshd"
 
 @dataclass(frozen=True)
 class Server:
-    """A running sshd. `options` are what an account's ssh needs: its key, and the known host key."""
+    """A running sshd. `options` returns an account's ssh options for its key and the host key."""
 
     folder: Path
     port: int
@@ -44,7 +44,7 @@ class Server:
 
 
 def keypair(folder: Path, name: str) -> str:
-    """Make an ed25519 key pair `name`, and give its public line."""
+    """Generate the ed25519 key pair `name` and return the public key."""
     made = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", name, "-f", str(folder / name)]
     subprocess.run(made, check=True, capture_output=True)
     return (folder / f"{name}.pub").read_text().strip()
@@ -52,7 +52,7 @@ def keypair(folder: Path, name: str) -> str:
 
 @contextmanager
 def serve(folder: Path, accounts: Mapping[str, str]) -> Iterator[Server]:
-    """Run sshd with `accounts`: name to the environment its forced command sets (`GITMESH_NODE=athens`)."""
+    """Run sshd. `accounts` maps names to forced-command environments (`GITMESH_NODE=athens`)."""
     require(
         Path(SSHD).exists() and shutil.which("git-shell"), "sshd (openssh-server) and git-shell are needed"
     )

@@ -1,4 +1,4 @@
-"""The cache of read files: with it, without it, and with it spoilt, every answer is the same."""
+"""Loading gives the same result with a warm, missing or corrupt parse cache."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NODE = b"address: 10.7.0.11\n"
 
 
 def loaded(files: Mapping[str, bytes], path: Path) -> tuple[Mesh, list[Refusal]]:
-    """As the commands load: with the cache at `path`, which is then kept."""
+    """Load the files with the cache at `path` and save it, as commands do."""
     cache = Cache(path)
     result = load(files, cache)
     cache.keep()
@@ -94,7 +94,7 @@ def test_each_finding_is_a_value_of_its_own(tmp_path: Path) -> None:
     assert cache.find("node", NODE) == (True, {"labels": ["linux"]})
 
 
-# --- what is spoilt ------------------------------------------------------------------------------------
+# --- corrupt caches ------------------------------------------------------------------------------------
 
 
 def _signed(body: bytes) -> bytes:
@@ -223,7 +223,7 @@ def test_where_it_is(environment: dict[str, str], place: str | None, tmp_path: P
 
 
 def check(mesh: Path, home: Path, **environment: str) -> subprocess.CompletedProcess[bytes]:
-    """`gitmesh check` in a process of its own."""
+    """Run `gitmesh check` in a subprocess."""
     command = [sys.executable, "-m", "gitmesh", "check", "--format", "json", "--repo", str(mesh)]
     own = {**os.environ, "XDG_CACHE_HOME": str(home), "PYTHONPATH": str(PROJECT), **environment}
     return subprocess.run(command, env=own, capture_output=True, check=False)

@@ -1,4 +1,4 @@
-"""Strict YAML: what is read, what is refused and where, and that its two readers never disagree."""
+"""Strict YAML: accepted input, refusals and their locations."""
 
 from __future__ import annotations
 
@@ -308,7 +308,7 @@ def test_columns_do_not_count_a_byte_order_mark() -> None:
     assert refusal.at.span == Span(1, 4, 1, 7)
 
 
-# --- places --------------------------------------------------------------------------------------------
+# --- source locations ----------------------------------------------------------------------------------
 
 TEXT = b"""\xef\xbb\xbf# c
 values: {web.name: x,  workers: 4}
@@ -385,7 +385,7 @@ def test_reading_needs_no_slow_import() -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-# --- what word processors make of YAML -----------------------------------------------------------------
+# --- typographic characters ----------------------------------------------------------------------------
 
 
 @pytest.mark.rule("S25", "B10")

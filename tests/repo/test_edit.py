@@ -1,4 +1,4 @@
-"""Edits change the lines they are about, and nothing else."""
+"""YAML edits change only the affected lines."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_put_then_drop_gives_back_every_byte(form: str, folder: str) -> None:
 @pytest.mark.parametrize(
     ("before", "keys", "value", "after"),
     [
-        # files that say nothing yet
+        # empty files
         (b"", ["a", "b"], "c", b"a: {b: c}\n"),
         (b"# c", ["a"], 1, b"# c\na: 1"),
         (b"# c\r\n", ["a"], 1, b"# c\r\na: 1\r\n"),
@@ -210,7 +210,7 @@ VALUES = st.recursive(
 
 
 def blocks(value: Any, indent: str = "") -> str:
-    """A map as block YAML with comments, its inner values in flow style by turns."""
+    """Render a map as commented YAML, alternating between block and flow values."""
     lines = []
     for number, (key, each) in enumerate(value.items()):
         if isinstance(each, dict) and each and number % 2 == 0:
@@ -243,18 +243,20 @@ def test_an_edit_says_just_what_was_asked(old: dict[str, Any], keys: list[str], 
     assert strictly_equal({key: value for key, value in value_of(after).items() if key != keys[0]}, others)
 
 
-# --- there and back, in every document that ships ------------------------------------------------------
+# --- round trips in shipped documents ------------------------------------------------------------------
 
 
 def documents(mesh: str) -> list[bytes]:
-    """Every YAML file of the template, or of the example mesh."""
+    """Return every YAML file of the template or the example mesh."""
     folder = asset("mesh-repo-template") if mesh == "template" else shared(mesh)
     return [each.read_bytes() for each in sorted(folder.rglob("*.yaml"))]
 
 
 def maps_in(value: Any, at: tuple[str, ...] = ()) -> list[tuple[tuple[str, ...], dict[str, Any]]]:
-    """Every map of a document that is reached by keys alone, with its keys; an empty one is not kept as
-    one when its only entry goes."""
+    """Return (key path, map) for each map that keys alone can reach.
+
+    Empty nested maps are skipped because dropping a map's only entry removes the map.
+    """
     found = [(at, value)] if isinstance(value, dict) and (value or not at) else []
     for key, each in value.items() if isinstance(value, dict) else ():
         found += maps_in(each, (*at, key))

@@ -1,4 +1,4 @@
-"""What an editor is given: each file has the schema of its own, and finds it by its name."""
+"""Editor schemas and their mapping to file paths."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ def mesh() -> Mesh:
 
 
 def globbed(path: str, files: str) -> bool:
-    """Whether a pattern of `yaml.schemas` covers a path, as the language server reads it."""
+    """Return whether the language server would match a `yaml.schemas` pattern to the path."""
     pattern = "[^/]*".join(map(re.escape, files.split("*")))
     return re.fullmatch(f"(.*/)?{pattern}", path) is not None
 
 
 def mapped(mesh: Mesh, path: str) -> dict[str, Any]:
-    """The one schema that the settings map a file to."""
+    """Return the only schema that the settings map to the file."""
     settings = json.loads(with_schemas(None, editor_schemas(mesh)) or b"")["yaml.schemas"]
     [found] = [each for each, files in settings.items() if globbed(path, files)]
     return {each.path: dict(each.schema) for each in editor_schemas(mesh)}[found]

@@ -1,4 +1,4 @@
-"""What is typed after the schemas were written: they flag it just where `gitmesh check` refuses it."""
+"""Generated editor schemas flag the same edits that `gitmesh check` refuses."""
 
 from __future__ import annotations
 

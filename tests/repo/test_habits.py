@@ -1,4 +1,4 @@
-"""What is written out of habit is refused with what a module says instead."""
+"""Compose syntax in a module is refused with the gitmesh equivalent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ IMAGE = f"docker.io/example/app:1@sha256:{'0' * 64}"
 
 
 def answers(text: str) -> list[tuple[str, list[str]]]:
-    """What a module's file is refused for, each with its answers."""
+    """Return (message, fixes) for each refusal of a module file."""
     value, refused = read("modules/app/module.yaml", text.encode())
     assert refused == []
     found = check("module", "modules/app/module.yaml", value)

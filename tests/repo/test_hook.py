@@ -1,4 +1,4 @@
-"""The pre-receive hook of a bare repository, by real pushes: who may update what, and what main must be."""
+"""The pre-receive hook, tested with real pushes: ref permissions and validation of main."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def clone(tmp_path: Path) -> Path:
 
 
 def commit(repo: Path, code: int) -> str:
-    """A commit for which the stand-in check exits with `code`."""
+    """Create a commit for which the fake check exits with `code`."""
     (repo / "mesh.yaml").write_text(f"code: {code} #\n")
     git(repo, "add", ".")
     assert git(repo, "commit", "-q", "--allow-empty", "-m", "x").returncode == 0
@@ -73,7 +73,7 @@ def commit(repo: Path, code: int) -> str:
 
 
 def alone(repo: Path, message: str = "another") -> str:
-    """A commit without history, as machines write them."""
+    """Create a parentless commit, as nodes do."""
     return git(repo, "commit-tree", "-m", message, "HEAD^{tree}").stdout.strip()
 
 

@@ -1,4 +1,4 @@
-"""A remote that sends what no git would, or never ends, harms nothing here."""
+"""Malformed, oversized or stalled responses from a remote cause no local damage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Remotes over HTTP, as forges have them: a node or a controller says a password that stands in a file."""
+"""HTTP remotes with credentials stored in a file."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def address(tmp_path: Path) -> Iterator[str]:
 
 @pytest.fixture
 def node(tmp_path: Path, address: str) -> Iterator[Installation]:
-    """A node whose forge is at the address, with its credentials there."""
+    """Yield a node that has credentials for the test server."""
     url = f"http://{address}/mesh.git"
     file = tmp_path / "root" / CREDENTIALS
     file.parent.mkdir(parents=True)
@@ -57,7 +57,7 @@ def test_a_node_reaches_a_forge_with_the_credentials_that_it_was_handed(
 
 @pytest.mark.rule("C6")
 def test_what_a_forge_refuses_once_stays_in_the_file(node: Installation, tmp_path: Path) -> None:
-    """git's own helper would take it out, and a forge that errs for a minute would lock its nodes out."""
+    """Git's own helper would erase the password, so a brief server fault would lock nodes out."""
     file = node.root / CREDENTIALS
     own = tmp_path / "own.git"
     init_bare(own)
@@ -81,7 +81,7 @@ def test_credentials_that_others_may_read_are_refused_with_the_fix(node: Install
 def test_a_person_reaches_it_with_what_their_own_git_asks(
     address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A helper of theirs, also one that their clone alone names; and it is asked, never told."""
+    """The user's credential helper is queried but never updated, even if it is clone-local."""
     url, own, clone = f"http://{address}/mesh.git", tmp_path / "own.git", tmp_path / "clone"
     init_bare(own)
     monkeypatch.setenv("HOME", str(tmp_path))

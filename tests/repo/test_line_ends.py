@@ -1,4 +1,4 @@
-"""A working tree is read with the line ends that a commit of it would have."""
+"""A working tree is read with the line endings that git would commit."""
 
 from __future__ import annotations
 

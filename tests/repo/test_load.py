@@ -1,4 +1,4 @@
-"""One commit's files into a mesh, and everything they are refused for."""
+"""Loading a commit's files into a mesh, and the resulting refusals."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ containers:
 
 
 def _load(**changed: str | None) -> tuple[Mesh, list[Refusal]]:
-    """The base with other files in it; `assignments__athens__app` stands for that path."""
+    """Load the base mesh with changed files. In a keyword, `__` stands for `/`."""
     return _load_files({key.replace("__", "/") + ".yaml": text for key, text in changed.items()})
 
 
@@ -364,7 +364,7 @@ def test_a_spread_is_refused_once() -> None:
     ]
 
 
-# --- nodes, handed values, acts ------------------------------------------------------------------------
+# --- nodes, supplied secrets and requests --------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

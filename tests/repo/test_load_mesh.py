@@ -1,4 +1,4 @@
-"""mesh.yaml, the nodes and the names of files: what they say, and what they are refused for."""
+"""Validation of mesh.yaml, node files and file names."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ def test_c80_a_name_is_one_before_it_becomes_a_path(path: str) -> None:
 
 @pytest.mark.parametrize("name", ["Web", "web.example", "1web", "web-", "w\u00e9b"])
 def test_c94_a_name_is_never_lowered_silently(name: str) -> None:
-    """The importer, which proposes the lowered form, comes with the importer's own cases."""
+    """The importer suggests the lower-case name; its own tests cover that."""
     mesh, refusals = _load_files({f"nodes/{name}.yaml": "address: 10.7.0.19\n"})
     assert [each.code for each in refusals] == [Code.FILE_NAME]
     assert sorted(mesh.nodes) == ["athens", "sparta"]

@@ -1,4 +1,4 @@
-"""Commits as flat mappings of files: what is written, and what of a hostile commit is not read."""
+"""Writing and reading commits as flat file mappings, and rejecting malformed commits."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def write(repo: Path, files: dict[str, bytes], *parents: str, when: int = 1_700_
 
 
 def raw(repo: Path, kind: str, content: bytes) -> str:
-    """Write an object as it is, whatever git thinks of it."""
+    """Write a git object without validation."""
     blob = f"{kind} {len(content)}".encode() + b"\0" + content
     name = hashlib.sha1(blob).hexdigest()
     path = repo / "objects" / name[:2] / name[2:]

@@ -1,4 +1,4 @@
-"""What the schemas say besides: words for an editor, and the language of contracts, said once."""
+"""Schema descriptions for editors, and the single definition of the contract schema subset."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from gitmesh.repo.yaml import validate
 from gitmesh.repo.yaml.document import read
 from tests.repo.test_schemas import walk
 
-# --- what an editor shows ------------------------------------------------------------------------------
+# --- descriptions --------------------------------------------------------------------------------------
 
 
 def _described(loaded: Any, said: Any) -> bool:
-    """Whether a property has a description, its own or that of what it refers to."""
+    """Return whether a property or its `$ref` target has a description."""
     if "description" in said:
         return True
     target = loaded
@@ -32,7 +32,7 @@ def _described(loaded: Any, said: Any) -> bool:
 
 
 def _undescribed(loaded: Any, part: Any, at: str) -> Any:
-    """Each property without a description, but those of an `if`, which no editor shows."""
+    """Yield properties without a description, except those under `if`, which editors never show."""
     if isinstance(part, list):
         for number, each in enumerate(part):
             yield from _undescribed(loaded, each, f"{at}/{number}")
@@ -109,12 +109,12 @@ def test_what_the_meta_schema_refuses_the_code_refuses_too(written: Any) -> None
     if not fits_meta:
         assert faults or _only_said_by_the_file(written)
     for _, said in faults:
-        # What JSON Schema can't say of one keyword: how two of them go together, and a pattern's cost.
+        # JSON Schema cannot express keyword interactions or the cost of a pattern.
         assert not fits_meta or re.search("does not apply to|is greater than|the pattern", said), said
 
 
 def _only_said_by_the_file(written: Any) -> bool:
-    """Notes are for people: only the meta-schema holds them to a form; and so with lists said twice."""
+    """Return whether the schema has annotations or repeated types, which only the meta-schema checks."""
     return any(
         isinstance(part, dict) and ({"title", "description", "examples"} & part.keys() or _repeats(part))
         for part in walk(written)

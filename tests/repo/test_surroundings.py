@@ -1,4 +1,4 @@
-"""The states that a git repository is found in: handled, or named with a way out."""
+"""Unusual repository states either work or are reported with a fix."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def everything(folder: Path) -> dict[str, bytes]:
     return {str(each): each.read_bytes() for each in sorted(folder.rglob("*")) if each.is_file()}
 
 
-# --- where a checkout stands ---------------------------------------------------------------------------
+# --- kinds of checkout ---------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("arguments", [(), ("--revision", "HEAD"), ("--staged",)])
@@ -207,7 +207,7 @@ def test_c85_a_deploy_branch_of_an_unsafe_name_is_refused_in_its_file(mesh: Path
         git(mesh, "checkout", "-q", "mesh.yaml")
 
 
-# --- what git's own tools leave ------------------------------------------------------------------------
+# --- git artefacts -------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("F6")
@@ -247,7 +247,7 @@ def test_c64_conflict_markers_are_refused_by_name(mesh: Path, path: str, first: 
 
 
 def test_c64_c65_git_neither_merges_nor_rewrites_a_sealed_file(mesh: Path) -> None:
-    """By the template's .gitattributes: no line ends, and no markers, in what is encrypted whole."""
+    """The template's .gitattributes keeps line conversion and conflict markers out of encrypted files."""
     sealed = mesh / "handed/relay.yaml"
     sealed.parent.mkdir()
     contents = {}

@@ -1,4 +1,4 @@
-"""The `git` command into and out of bare repositories: real remotes over file and ssh."""
+"""Fetching and pushing with real remotes over file and SSH transports."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def git(repo: Path, *arguments: str) -> str:
 
 @pytest.fixture
 def served(tmp_path: Path) -> Path:
-    """A remote with refs for two nodes and a main."""
+    """Create a remote with three node refs and a deploy branch."""
     repo = tmp_path / "served.git"
     init_bare(repo)
     for ref in (ATHENS, ATHENS + "2", ATHENS + "-east", "refs/heads/deploy"):
@@ -100,7 +100,7 @@ def test_a_ref_that_is_not_there_is_absent(served: Path, own: Path) -> None:
 
 
 def test_of_thousands_of_refs_most_may_be_absent(served: Path, own: Path) -> None:
-    """As the reports of a large mesh whose nodes are yet to pull."""
+    """This happens with the report refs of a large mesh whose nodes have not pulled yet."""
     absent = [f"refs/gitmesh/node/n{number}" for number in range(2000)]
     assert fetch(own, str(served), absent) == {}
     assert fetch(own, str(served), [ATHENS, *absent]).keys() == {ATHENS}
@@ -156,7 +156,7 @@ def test_many_packs_become_one(served: Path, own: Path, monkeypatch: pytest.Monk
 def test_what_was_pushed_before_is_no_file_each_here_nor_there(
     served: Path, own: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An hourly report for years: git cleans what it packs, and here a fetch does."""
+    """Hourly reports must not accumulate: git cleans up the server, and fetch cleans up locally."""
     for key, value in (("gc.autoPackLimit", "5"), ("gc.autoDetach", "false")):
         git(served, "config", key, value)
     monkeypatch.setattr("gitmesh.repo.git.transport.LOOSE", 0)
@@ -249,7 +249,7 @@ def test_of_two_racing_pushes_one_wins(served: Path, own: Path, tmp_path: Path) 
 def test_what_a_hook_says_is_told(served: Path, own: Path) -> None:
     hook = served / "hooks" / "pre-receive"
     hook.parent.mkdir()
-    # As Gitea says it: with `error:` above and below.
+    # Gitea surrounds its message with empty `error:` lines.
     hook.write_text("#!/bin/sh\nprintf 'error:\\nerror: %s\\nerror:\\n' 'x is protected' >&2\nexit 1\n")
     hook.chmod(0o755)
     with pytest.raises(PushDeclinedError) as refused:
@@ -335,7 +335,7 @@ def test_a_branch_that_may_only_go_forward_is_no_race(served: Path, own: Path) -
         push(own, str(served), [Update("refs/heads/deploy", commit(own, b"other"), expect=before)])
 
 
-# --- errors with a way out -----------------------------------------------------------------------------
+# --- errors with suggested fixes -----------------------------------------------------------------------
 
 
 def test_a_remote_that_is_not_there(own: Path, tmp_path: Path) -> None:
@@ -477,7 +477,7 @@ def test_row_30_a_changed_host_key_is_refused(served: Path, own: Path, tmp_path:
         server.know("stranger")
         with pytest.raises(RemoteError, match="host key") as caught:
             fetch(own, server.url(served), [ATHENS], access=access)
-        # As on a node, the key is not in ssh's usual file; nor is the server at its usual port.
+        # As on a node, the known_hosts file is not the default one. The port is non-standard too.
         assert str(server.folder) in str(caught.value.command)
         subprocess.run(str(caught.value.command), shell=True, check=True, capture_output=True)
         with pytest.raises(RemoteError, match="host key") as caught:
@@ -490,7 +490,7 @@ def test_row_30_a_changed_host_key_is_refused(served: Path, own: Path, tmp_path:
 @pytest.mark.real
 @pytest.mark.rule("S31")
 def test_a_server_that_goes_away_meanwhile_is_given_up(served: Path, own: Path, tmp_path: Path) -> None:
-    """As where its cable is pulled: nobody ends the connection, and the clock would wait for minutes."""
+    """Simulate a pulled cable: the connection stays open, and the overall timeout takes minutes."""
     session = tmp_path / "session"
     gone = f"echo $PPID > {session}; kill -STOP $PPID;"
     with serve(tmp_path / "sshd", {"athens": gone}) as server:

@@ -1,4 +1,4 @@
-"""Reading a mesh repo: one grammar for a working tree and for a commit, and nothing hostile is read."""
+"""Working trees and commits follow the same path rules, and unsafe entries are never read."""
 
 from __future__ import annotations
 
@@ -323,7 +323,7 @@ def test_an_editors_lock_is_ignored(tmp_path: Path) -> None:
     assert open_tree(tmp_path, None).refusals == ()
 
 
-# --- raw trees, as no git would make them --------------------------------------------------------------
+# --- malformed trees -----------------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -436,7 +436,7 @@ def test_row_32_a_missing_or_broken_object_is_a_named_error(tmp_path: Path) -> N
     assert len(open_tree(tmp_path, "HEAD").files) == 2
 
 
-# --- errors with a way out -----------------------------------------------------------------------------
+# --- errors with suggested fixes -----------------------------------------------------------------------
 
 
 def test_no_repository_no_commit_no_revision(tmp_path: Path) -> None:

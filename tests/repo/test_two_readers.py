@@ -1,4 +1,4 @@
-"""The fast reader and the slow one never disagree, and both read YAML as its own test suite says."""
+"""The fast and slow YAML readers agree with each other and with the YAML test suite."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.repo.documents import slowly, value_of
 
 
 def agree(text: str) -> None:
-    """What `read` gives must be what the slow reader gives alone."""
+    """Assert that `read` gives the same result as the slow reader."""
     if re.search(fast_path._DOUBTFUL, text):
         assert fast_path._suspicious(text)
     value, refusals = document.read("f.yaml", text.encode("utf-8", "surrogatepass"))
@@ -42,7 +42,7 @@ def test_the_readers_agree_on_real_files(folder: str) -> None:
 
 
 def test_the_template_is_read_fast() -> None:
-    """To load the slow reader is a sixth of its check."""
+    """Importing the slow reader would take a sixth of the time to check the template."""
     assert [text for text in real("template") if not is_safe_for_fast_reader(text)] == []
 
 
@@ -156,13 +156,13 @@ def test_the_readers_agree_on_anything(opening: str, pieces: list[str], ending: 
 
 @lru_cache(maxsize=2)
 def real(folder: str) -> list[str]:
-    """The real documents of a folder of the reference, or of the template."""
+    """Return the YAML documents of a reference folder or the template."""
     base = asset("mesh-repo-template") if folder == "template" else shared(folder)
     return [file.read_text("utf-8") for file in sorted(base.rglob("*.yaml"))]
 
 
 def mutated(data: st.DataObject, text: str) -> str:
-    """Some lines of a document with a few small mistakes, and perhaps other line ends."""
+    """Return an excerpt of `text` with a few mutations and possibly different line endings."""
     lines = text.splitlines(keepends=True)
     start = data.draw(st.integers(0, max(len(lines) - 1, 0)))
     text = "".join(lines[start : start + data.draw(st.integers(1, 40))])
@@ -221,7 +221,7 @@ def suite() -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def plain(shown: str) -> str:
-    """The text that the suite means by its visible signs."""
+    """Replace the suite's visible whitespace symbols with the real characters."""
     for sign, meant in {"␣": " ", "↵": "", "∎\n": "", "∎": "", "←": "\r", "⇔": "\ufeff"}.items():
         shown = shown.replace(sign, meant)
     return re.sub("—*»", "\t", shown)

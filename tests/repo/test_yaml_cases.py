@@ -1,4 +1,4 @@
-"""Real cases of YAML: each is a file that broke some other program."""
+"""YAML input that has broken other programs."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.cli.small_mesh import FILES
 
 
 def refused(text: str) -> list[tuple[Code, tuple[int, int]]]:
-    """The code and place of each refusal."""
+    """Return the code and location of each refusal."""
     value, refusals = read("modules/x/module.yaml", text.encode())
     assert value is None
     return [(each.code, place(each)) for each in refusals]
@@ -35,7 +35,7 @@ def place(refusal: Refusal) -> tuple[int, int]:
 
 
 def environment(written: str) -> Any:
-    """The refusals of a module with `written` as a variable's value, or the text that it has there."""
+    """Load `written` as an environment value and return the refusal codes or the parsed value."""
     module = FILES["modules/gitea/module.yaml"].replace("env:\n", f"env:\n      WORD: {written}\n", 1)
     texts = {**FILES, "modules/gitea/module.yaml": module}
     mesh, refusals = load({name: text.encode() for name, text in texts.items()})

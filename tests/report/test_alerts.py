@@ -1,4 +1,4 @@
-"""docs/alerts.yml under Prometheus's own promtool, with the metrics that pulls write."""
+"""Test docs/alerts.yml with promtool, using the metrics that pulls write."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ALERTS = ("GitmeshNodeSilent", "GitmeshFailed", "GitmeshTakesNoDeploys")
     ],
 )
 def test_an_hour_later_just_the_right_alert_fires(tmp_path: Path, pulled, code, minutes, fires) -> None:
-    """The node pulls for so many `minutes`, and its series end then."""
+    """The node pulls for `minutes` minutes, and then its time series end."""
     require(shutil.which("promtool"), "no promtool here (Debian: prometheus)")
     series: dict[str, list[str]] = {}
     for minute in range(minutes + 1):

@@ -1,4 +1,4 @@
-"""From what nodes report to what people are told: one cause, and nobody else is blamed (G10)."""
+"""Status reduces node reports to root causes and does not blame affected services (G10)."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ def cut_off(reason: Reason, who=APPS, whom: str = DATABASE) -> list[Condition]:
 
 
 def told(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
-    """Nodes that report these conditions, just now unless `ages` say otherwise; the others did at 12:38."""
+    """Return the overview for nodes that report `conditions`.
+
+    Unless `ages` overrides it, those nodes reported just now and the others at 12:38.
+    """
     found, approved = [], world.slice_of("athens")
     for name, ids in nodes.items():
         age = (ages or {}).get(name, 5 if name in conditions else 120)

@@ -1,4 +1,4 @@
-"""What an editing command did, against its frozen schema."""
+"""The JSON result of editing commands matches its frozen schema."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node's commands as they are pasted elsewhere. A shell stands for ssh; `tests/lab` has the real one."""
+"""Node commands wrapped for remote use. A shell replaces ssh here; `tests/lab` uses real ssh."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.real import require
 
 pytestmark = pytest.mark.rule("G8")
 ACL = struct.pack("<I" + "HHi" * 5, 2, 1, 6, -1, 2, 4, 1, 4, 4, -1, 16, 4, -1, 32, 0, -1)
-"""The user with the number 1 may read."""
+"""An ACL that gives read access to UID 1."""
 
 
 def by_address(node: str) -> str:
@@ -31,7 +31,7 @@ def by_address(node: str) -> str:
 
 @pytest.fixture
 def copy(tmp_path: Path) -> str:
-    """The line that brings `old's` to `at/$new one`, which a node waits for."""
+    """Return the command that copies `old's` to `at/$new one` for a waiting node."""
     require(shutil.which("rsync"), "no rsync is installed here (Debian: rsync)")
     (old := tmp_path / "old's").mkdir(0o750)
     (old / "file").write_bytes(os.urandom(100_000))
@@ -54,7 +54,7 @@ def pasted(line: str) -> subprocess.CompletedProcess[str]:
 
 
 def looks(folder: Path) -> dict[str, object]:
-    """All that a copy is to keep."""
+    """Return the content and metadata that a copy must preserve."""
     found: dict[str, object] = {}
     for each in (folder, *folder.iterdir()):
         its = each.lstat()
@@ -88,7 +88,7 @@ def test_a_copy_is_the_same_and_keeps_what_it_replaces(tmp_path: Path, copy: str
     [
         (" | sh -c ", " | head -c 50000 | sh -c "),
         (" | sh -c ", " | head -c 0 | sh -c "),
-        (" . || ", " . unreadable || "),  # tar ends its archive in good order, and fails
+        (" . || ", " . unreadable || "),  # tar writes a complete archive but fails
         ("/awaited/", "/awaited/no-longer-"),
     ],
 )

@@ -1,6 +1,6 @@
-"""Three cases in each face for programs, held byte for byte: what a workflow or an editor was built on.
+"""Golden output of three cases in each format that workflows and editors depend on.
 
-GITMESH_BLESS=1 writes the files anew, to be read in the diff.
+Set GITMESH_BLESS=1 to regenerate the files, then review the diff.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def test_a_face_is_what_it_was(name: str, face: str) -> None:
             found = json.dumps(as_json.refused(refusals, files), indent=1) + "\n"
         case "sarif.json":
             log = sarif.log(refusals, files)
-            # The version, and the pages that it holds as help, change for reasons of their own.
+            # The version and help text change independently of the format.
             driver = log["runs"][0]["tool"]["driver"]
             del driver["semanticVersion"]
             for rule in driver["rules"]:

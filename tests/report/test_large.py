@@ -1,4 +1,4 @@
-"""Plans and pictures of a mesh of forty nodes stay readable."""
+"""Plans and graphs stay readable for a mesh of forty nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a report says of each assignment: one word for how it stands, and why (G7, G10)."""
+"""Deriving each assignment's state and its reason from a node's report (G7, G10)."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_a_consumer_is_told_what_its_provider_says() -> None:
 def test_a_pause_is_said_with_reason_and_end_and_ends_by_itself() -> None:
     here = read(replace(REPORT, paused=ReportedPause("new disk", NOW + 60, here=True)))
     assert here.paused.startswith("paused on the machine until 20") and here.paused.endswith(" UTC: new disk")
-    # What git says counts before the node has seen it.
+    # A pause in git applies even before the node has pulled it.
     approved: dict[str, Any] = {"state": NodeState.PAUSED, "pause": ReportedPause("repair", NOW + 60)}
     assert read(**approved).paused.endswith(": repair") and read(**approved).assignments == {APP: "paused"}
     assert read(now=NOW + 60, **approved).assignments == {APP: "applied"}
@@ -124,7 +124,7 @@ def test_what_was_left_by_one_that_lacks_its_data_is_not_called_orphaned() -> No
 
 @pytest.mark.rule("G10", "E5")
 def test_what_an_assignment_has_is_not_nobodys() -> None:
-    """What a node left under another name may be another's, or have another's in it."""
+    """A directory left under an old name may be, or contain, another assignment's data."""
     has = AssignmentRecord("app_old", places={"data": "/srv/app", "films": "/srv/media/films"})
     moving = {"data": DataOrigin("athens", "/srv/moving")}
     away = AssignmentRecord("app_sparta", places={"data": "/srv/old"}, moving=moving)

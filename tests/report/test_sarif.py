@@ -1,4 +1,4 @@
-"""Refusals as SARIF 2.1.0: the shape that the standard asks for, held key by key."""
+"""Refusals rendered as SARIF 2.1.0."""
 
 from __future__ import annotations
 

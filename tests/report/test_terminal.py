@@ -1,4 +1,4 @@
-"""How refusals look to a person, whatever the repo's files hold."""
+"""Terminal rendering of refusals, including unusual and hostile file content."""
 
 from __future__ import annotations
 

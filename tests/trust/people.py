@@ -1,4 +1,4 @@
-"""Operators with SSH keys: real ones that ssh-keygen makes, and a FIDO token of bytes."""
+"""Test operators with real SSH keys or a simulated FIDO token."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.real import require
 
 
 def operator(folder: Path, name: str, passphrase: str = "") -> SshSigner:
-    """An operator's real key in `folder`, made by ssh-keygen."""
+    """Generate an operator's key in `folder` with ssh-keygen."""
     require(shutil.which("ssh-keygen"), "ssh-keygen is not installed")
     path = folder / name
     command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", passphrase, "-C", name, "-f", str(path)]
@@ -26,12 +26,12 @@ def operator(folder: Path, name: str, passphrase: str = "") -> SshSigner:
 
 
 def string(value: bytes) -> bytes:
-    """A string of SSH's wire format."""
+    """Encode a string in the SSH wire format."""
     return struct.pack(">I", len(value)) + value
 
 
 def blob(key: SshKey, inner: bytes, **changes: bytes) -> bytes:
-    """A signature's bytes around `inner`, with parts of it changed by name."""
+    """Wrap `inner` in an SSHSIG blob. `changes` replaces fields by name."""
     parts = {"public": key.blob, "namespace": NAMESPACE.encode(), "reserved": b"", "algorithm": b"sha512"}
     parts |= {name: each for name, each in changes.items() if name in parts}
     version = changes.get("version", struct.pack(">I", 1))
@@ -40,21 +40,24 @@ def blob(key: SshKey, inner: bytes, **changes: bytes) -> bytes:
 
 
 def to_sign(message: bytes, namespace: bytes = NAMESPACE.encode(), algorithm: bytes = b"sha512") -> bytes:
-    """What a key signs of `message`."""
+    """Return the bytes that SSHSIG signs for `message`."""
     digest = hashlib.new(algorithm.decode(), message).digest()
     return b"SSHSIG" + b"".join(string(each) for each in (namespace, b"", algorithm, digest))
 
 
 def armour(signature: bytes) -> bytes:
-    """As ssh-keygen writes it."""
+    """Armour a signature as ssh-keygen does."""
     body = base64.encodebytes(signature).decode()
     return f"-----BEGIN SSH SIGNATURE-----\n{body}-----END SSH SIGNATURE-----\n".encode()
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A FIDO token whose private key a test holds; `flags` is 1 where somebody touches it. It counts its
-    signatures, so that no two of one message are the same."""
+    """A simulated FIDO token.
+
+    `flags` is 1 if the user touched it. A different `counter` gives a different signature of the same
+    message.
+    """
 
     key: SigningKey
     flags: int = 1
@@ -63,16 +66,15 @@ class Token:
 
     @property
     def public(self) -> SshKey:
-        """Its public key."""
         return SshKey(TOKEN, self.key.public, self.application)
 
     @property
     def public_text(self) -> str:
-        """As a role spells it."""
+        """Return the public key as a role lists it."""
         return str(self.public)
 
     def sign(self, message: bytes) -> bytes:
-        """The signature of `message`, with the flags and a counter."""
+        """Sign `message`, including the flags and counter."""
         counted = struct.pack(">BI", self.flags, self.counter)
         application = hashlib.sha256(self.application.encode()).digest()
         made = self.key.sign(application + counted + hashlib.sha256(to_sign(message)).digest())
@@ -81,20 +83,18 @@ class Token:
 
 @dataclass(frozen=True, slots=True)
 class Person:
-    """An operator whose SSH key a test holds, where no ssh-keygen is needed to make the same bytes."""
+    """An operator who creates SSH signatures in process, without ssh-keygen."""
 
     key: SigningKey
 
     @property
     def public(self) -> SshKey:
-        """Their public key."""
         return SshKey(PLAIN, self.key.public)
 
     @property
     def public_text(self) -> str:
-        """As a role spells it."""
+        """Return the public key as a role lists it."""
         return str(self.public)
 
     def sign(self, message: bytes) -> bytes:
-        """The signature of `message`."""
         return blob(self.public, string(PLAIN.encode()) + string(self.key.sign(to_sign(message))))

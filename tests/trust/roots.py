@@ -1,4 +1,4 @@
-"""Roots as tests make them by hand."""
+"""Helpers that build and sign trust roots."""
 
 from collections.abc import Sequence
 
@@ -8,11 +8,11 @@ from gitmesh.trust.keys import Signer
 
 
 def merge_roles(controller: str, vault: VaultRole) -> Roles:
-    """The roles of a mesh where a merge approves: the controller's key, `ed25519:…`, holds them all."""
+    """Return the roles for approval by merge, in which the controller's key has every signing role."""
     role = Role((controller,), 1)
     return Roles(role, role, DeployerRole((controller,)), vault)
 
 
 def sign_root(root: Root, keys: Sequence[Signer]) -> bytes:
-    """The root's envelope; a later root is signed by the keys of the one before it too."""
+    """Return the signed root. A successor also needs the previous root's keys."""
     return sign_document(root, keys)

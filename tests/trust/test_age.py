@@ -1,4 +1,4 @@
-"""age, on which operators' values and the vault's store rest: its own vectors, with the library used."""
+"""Run age's test vectors against the library that protects supplied secrets and the vault."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ DIFFERENT = {
     "stanza_missing_body": "a stanza of another recipient without its last line is passed over: documented",
     "stanza_missing_final_line": "the same",
 }
-"""Where the library differs from the suite. Nothing that nobody encrypted to the identity is read."""
+"""Known differences from the suite. None accepts data that was not encrypted to the identity."""
 
 
 @dataclass(frozen=True, slots=True)
 class Vector:
-    """One file of the suite: what is expected, by which identity, and the age file."""
+    """A test vector: the expected result, the identity and the age file."""
 
     name: str
     expect: str
@@ -33,7 +33,7 @@ class Vector:
 
 
 def vectors() -> Iterator[Vector]:
-    """Those that an X25519 identity opens; passphrases and post-quantum identities are not used here."""
+    """Yield the X25519 vectors. gitmesh uses neither passphrases nor post-quantum identities."""
     for file in sorted(shared("vectors/age/testdata").iterdir()):
         head, _, body = file.read_bytes().partition(b"\n\n")
         said = dict(line.split(": ", 1) for line in head.decode().splitlines())

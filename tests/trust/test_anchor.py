@@ -1,4 +1,4 @@
-"""The roots that were seen before: whoever writes to origin can't put others in their place."""
+"""Write access to origin is not enough to replace previously seen trust roots."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.trust.world import CONTROLLER, NOW, STRANGER
 
 
 def roots(versions: int, key: SigningKey = CONTROLLER, issued: int = NOW) -> dict[str, bytes]:
-    """A history of roots that `key` signs."""
+    """Return a chain of root files signed by `key`."""
     return {
         f"trust/{version}.root.json": sign_root(
             world.root(version=version, root_keys=(key,), approvers=(key,), deployer=key, issued=issued),

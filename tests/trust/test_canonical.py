@@ -1,4 +1,4 @@
-"""The one byte form of JSON."""
+"""Canonical JSON encoding."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_row_27_refused_with_no_other_exception(name: str) -> None:
         b'{"a":[1,-1,9007199254740991,true,""],"b":{}}',
         '{"é":"\U0001f600\u2028"}'.encode(),
         b'"\\n\\u001f\\""',
-        '"\\n\u0303"'.encode(),  # a mark after an escape composes with nothing
+        '"\\n\u0303"'.encode(),  # a combining mark does not combine with an escape
         b"[" * DEPTH + b"]" * DEPTH,
     ],
 )

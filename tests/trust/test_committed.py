@@ -1,4 +1,4 @@
-"""What `check` says of the roots of a commit: the first that no node would come to, and one that waits."""
+"""How `check` validates the committed chain of trust roots and a pending root."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def signed(version: int, signer: SigningKey = CONTROLLER, mesh: str = MESH) -> b
     [
         ({}, None, ""),
         ({NEXT: THIRD}, None, ""),
-        ({NEXT: signed(3, STRANGER)}, None, ""),  # it waits for those who may sign it
+        ({NEXT: signed(3, STRANGER)}, None, ""),  # still awaiting authorised signatures
         ({"trust/4.root.json": signed(4)}, "trust/4.root.json", "root 3 is missing"),
         ({"trust/2.root.json": signed(2, STRANGER)}, "trust/2.root.json", "not signed by"),
         ({"trust/2.root.json": THIRD}, "trust/2.root.json", "found 3"),

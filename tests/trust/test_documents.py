@@ -1,4 +1,4 @@
-"""The documents against their shape, and against `schemas/published`."""
+"""Document parsers agree with the schemas in `schemas/published`."""
 
 from __future__ import annotations
 
@@ -183,7 +183,7 @@ def _places(value: Json, at: tuple[str | int, ...] = ()) -> Iterator[tuple[str |
         value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
     )
     for key, each in entries:
-        if key != "schema":  # any JSON may stand there
+        if key != "schema":  # this key allows any JSON
             yield from _places(each, (*at, key))
 
 

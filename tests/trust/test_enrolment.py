@@ -1,4 +1,4 @@
-"""Enrolments: what makes one count, and that nobody else can make one (C7)."""
+"""Verifying enrolments and rejecting forged ones (C7)."""
 
 from __future__ import annotations
 

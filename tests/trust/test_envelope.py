@@ -1,4 +1,4 @@
-"""Signed envelopes: who signed, and what kind."""
+"""Signed envelopes: signers, thresholds and document kinds."""
 
 from __future__ import annotations
 

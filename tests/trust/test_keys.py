@@ -1,4 +1,4 @@
-"""Public keys' spelling, and the files of private ones."""
+"""Public key encoding and private key files."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def key_file(tmp_path: Path) -> Path:
 
 
 def _fixed_by(fix: str | None, path: Path) -> None:
-    """Running the command that the refusal names makes the key usable."""
+    """Assert that the suggested command makes the key usable."""
     assert fix is not None
     subprocess.run(fix.split(), check=True)
     assert read_key(path, SigningKey).public

@@ -1,6 +1,6 @@
-"""Where people hold the roles of the root: the rows of the attack table that are about who signed.
+"""Signature attacks on a mesh whose root and approver roles belong to operators.
 
-Two of three sign: Alice with a key in a file, Bob with a token, Carol with a key in a file.
+Two of three must sign. Alice and Carol have key files, and Bob has a FIDO token.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FRESH_DEPLOYER = signing("new deployer")
 
 
 def rooted(version: int = 1, **changes: Any) -> Root:
-    """A root whose roles two of the three hold."""
+    """Return a root whose roles require two of the three operators."""
     held: dict[str, Any] = {"root_keys": PEOPLE, "root_threshold": 2, "approvers": PEOPLE, "threshold": 2}
     return world.root(version=version, **{**held, **changes})
 
@@ -41,7 +41,7 @@ def start() -> TrustedRoot:
 
 
 def approved(*signers: Signer, seq: int = 1) -> World:
-    """A deploy of what `signers` approved."""
+    """Return a deploy approved by `signers`."""
     deploy = World(seq)
     deploy.approvers = signers
     return deploy
@@ -90,13 +90,13 @@ def test_row_11_the_controllers_key_approves_nothing_where_people_do() -> None:
         (
             [ALICE, ALICE.key],
             VerificationReason.SIGNATURE,
-        ),  # the same raw key as a machine's takes the first one's place
+        ),  # a raw signature by the same key replaces the first signature
         (
             [ALICE, dataclasses.replace(BOB, flags=0)],
             VerificationReason.THRESHOLD,
         ),  # a token that nobody touched
         ([ALICE, dataclasses.replace(BOB, application="ssh:elsewhere")], VerificationReason.THRESHOLD),
-        ([ALICE, Person(BOB.key)], VerificationReason.THRESHOLD),  # a token's key that is no token's any more
+        ([ALICE, Person(BOB.key)], VerificationReason.THRESHOLD),  # a token's key used as a plain SSH key
         ([ALICE, Token(CAROL.key)], VerificationReason.THRESHOLD),
         ([ALICE, Person(STRANGER)], VerificationReason.THRESHOLD),
         ([BOB.key, CAROL.key], VerificationReason.SIGNATURE),
@@ -109,7 +109,7 @@ def test_row_13_what_is_no_approval_by_two_of_three_people(
 
 
 def _with_signatures(bundle: Bundle, entries: Sequence[tuple[str, str]]) -> Bundle:
-    """`bundle` with these hints and signatures on its approval."""
+    """Return `bundle` with these (key id, signature) pairs on its approval."""
     value = canonical.decode(bundle.approval or b"")
     value["signatures"] = [{"keyid": hint, "sig": made} for hint, made in entries]
     return replace(bundle, approval=canonical.encode(value))
@@ -128,7 +128,7 @@ def test_row_13_a_persons_signature_under_two_hints_or_from_another_document() -
 
 @pytest.mark.rule("S13")
 def test_row_13_two_different_signatures_of_one_person_count_once() -> None:
-    """A token makes another signature each time, and whoever has a key can do the same."""
+    """A token signs differently each time, and any key holder can do the same."""
     made = [
         canonical.decode(approved(each).bundle().approval or b"")["signatures"][0]["sig"]
         for each in (BOB, dataclasses.replace(BOB, counter=8))
@@ -148,7 +148,7 @@ def test_row_14_people_hand_over_to_people() -> None:
     for signers, why in (
         (new[:2], VerificationReason.SIGNATURE),  # the new ones alone
         ((ALICE, BOB), VerificationReason.SIGNATURE),  # the old ones alone
-        ((CAROL,), VerificationReason.THRESHOLD),  # who is both counts once on each side
+        ((CAROL,), VerificationReason.THRESHOLD),  # a member of both groups counts once in each
         ((CAROL, new[0]), VerificationReason.THRESHOLD),
         ((ALICE, CAROL), VerificationReason.THRESHOLD),
         ((ALICE, CAROL, dataclasses.replace(dora, flags=0)), VerificationReason.THRESHOLD),

@@ -1,4 +1,4 @@
-"""A value revealed to a person: it opens with their key, and what the vault did not make so is refused."""
+"""A revealed secret opens only with the recipient's key, and forgeries are rejected."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def key(tmp_path: Path) -> tuple[AgeKey, Path]:
 
 
 def forged(to: AgeKey, value: Json, **changes: Any) -> RevealedValue:
-    """What a vault could have encrypted; `changes` are of the document afterwards."""
+    """Encrypt `value` as a vault would, then apply `changes` to the document."""
     bound = RevealedValue(MESH, NOW, 1, SECRET, 1, to.public_text, "")
     header = {name: each for name, each in payload_of(bound).items() if name != "ct"}
     inner = {"ctx": canonical.digest(canonical.encode(header)), "value": value}

@@ -1,4 +1,4 @@
-"""How a root is made and pinned."""
+"""Creating and pinning a trust root."""
 
 from __future__ import annotations
 
@@ -77,7 +77,6 @@ def test_genesis_refuses_it_too() -> None:
 
 
 def test_the_edges_of_a_root() -> None:
-    """A role of 32 keys that all sign, the second in which it expires, and the longest that is read."""
     keys = [signing(str(number)) for number in range(roots.KEYS)]
     root = world.root(root_keys=keys, root_threshold=roots.KEYS)
     assert open_root(sign_root(root, keys)).root == root

@@ -1,4 +1,4 @@
-"""Any bit of any document flipped: it is refused, or only the hint that names a key changed (S28)."""
+"""Flipping any bit of a document invalidates it, unless the bit is in a key id hint (S28)."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from tests.trust.world import CONTROLLER, FRESH, MESH, NOW, World, files_of, pul
 
 Opens = Callable[[bytes], object]
 
-# --- every kind of document, and what reads it ---------------------------------------------------------
+# --- a sample and a reader for each kind of document ---------------------------------------------------
 
 _VERIFIED = pull(World().bundle())
 _PEOPLE = (Person(signing("alice")), Token(signing("bob's token")))
-"""One with a key in a file, one with a token: both have to sign."""
+"""Two required signers, one with a key file and one with a token."""
 _ROLE = Role(tuple(each.public_text for each in _PEOPLE), 2)
 _BY_PEOPLE = replace(world.root(version=1), roles=replace(world.root().roles, root=_ROLE, approver=_ROLE))
 _OPERATORS = open_root(sign_root(_BY_PEOPLE, _PEOPLE))
@@ -103,7 +103,7 @@ DOCUMENTS = _documents()
 
 
 def without_hints(blob: bytes) -> object:
-    """What an envelope says but for its hints, which anyone may change."""
+    """Return the envelope without its key id hints, which are not authenticated."""
     value = json.loads(blob)
     for each in value["signatures"]:
         del each["keyid"]
@@ -122,7 +122,7 @@ def test_every_kind_is_flipped() -> None:
 @pytest.mark.rule("S28")
 @pytest.mark.parametrize("name", DOCUMENTS)
 def test_row_28_a_flipped_bit_is_refused_or_in_the_keyid_hint(name: str) -> None:
-    """Of every byte, one bit; which one goes round with its place."""
+    """Flip one bit of every byte, rotating through the bit positions."""
     blob, opens = DOCUMENTS[name]
     assert opens(blob)
     for at in range(len(blob)):
@@ -138,7 +138,7 @@ def test_row_28_a_flipped_bit_is_refused_or_in_the_keyid_hint(name: str) -> None
 @pytest.mark.rule("S28")
 @pytest.mark.parametrize("name", ["deploy", DocumentKind.ROOT, "a root of people"])
 def test_row_28_every_bit_of_a_signature_counts(name: str) -> None:
-    """The last character of its base64 has bits that mean nothing; they may not be set either."""
+    """Even the unused bits of the last base64 character must be zero."""
     blob, opens = DOCUMENTS[name]
     for entry in json.loads(blob)["signatures"]:
         at = blob.index(entry["sig"].encode())

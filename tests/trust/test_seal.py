@@ -1,4 +1,4 @@
-"""Sealed values and confirms: bound to their place, signed by their sender."""
+"""Sealed values and confirmations are bound to their header and signed by their sender."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SSH signatures: OpenSSH's own vectors, real keys and agents, and everything that is none."""
+"""SSH signatures: OpenSSH test vectors, real keys and agents, and invalid input."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_row_66_the_signatures_of_openssh_itself(name: str) -> None:
     made = parse_armoured((folder / f"{name}.sig").read_bytes())
     message, namespace = (folder / "signed-data").read_bytes(), (folder / "namespace").read_text().strip()
     assert key.verifies(message, made, namespace)
-    assert not key.verifies(message, made)  # made for another namespace than gitmesh's
+    assert not key.verifies(message, made)  # signed for a different namespace
     assert not key.verifies(message + b"\n", made, namespace)
 
 
@@ -96,7 +96,7 @@ def test_row_66_a_token_counts_only_where_somebody_touched_it() -> None:
     unnamed = Token(ALICE, application="")
     assert unnamed.public.verifies(MESSAGE, unnamed.sign(MESSAGE))
     assert SshKey.parse(str(unnamed.public)) == unnamed.public
-    # The same raw key is another key: a file is no token, and a token no file.
+    # A plain key and a token key are distinct even if their raw bytes match.
     assert not KEY.verifies(MESSAGE, touched.sign(MESSAGE))
     assert not touched.public.verifies(MESSAGE, good())
 
@@ -151,7 +151,7 @@ def test_a_private_key_in_its_place_is_named_as_that() -> None:
 
 @pytest.mark.rule("S67")
 def test_row_67_a_key_of_low_order_verifies_nothing() -> None:
-    # The neutral element, with which one signature would fit every message.
+    # With the neutral element as key, one signature would match every message.
     low = SshKey(PLAIN, bytes([1]) + bytes(31))
     assert not low.verifies(MESSAGE, blob(low, inner(bytes([1]) + bytes(63))))
 
@@ -165,7 +165,7 @@ def test_an_operator_signs_with_their_own_ssh_keygen(tmp_path: Path) -> None:
     envelope = sign(DocumentKind.APPROVAL, PAYLOAD, [alice])
     assert open_envelope(envelope, DocumentKind.APPROVAL, [alice.public]).payload == PAYLOAD
     with pytest.raises(VerificationError):
-        open_envelope(envelope, DocumentKind.APPROVAL, [alice.public.raw])  # an SSH signature is no raw one
+        open_envelope(envelope, DocumentKind.APPROVAL, [alice.public.raw])  # SSH and raw signatures differ
     listed = subprocess.run(
         ["ssh-keygen", "-l", "-f", f"{alice.file}.pub"], check=True, capture_output=True, text=True
     )
@@ -191,7 +191,7 @@ def test_row_13_a_key_counts_once_however_it_is_spelled_and_added(tmp_path: Path
 
 @pytest.fixture
 def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A real ssh-agent for this test."""
+    """Run a real ssh-agent during the test."""
     require(shutil.which("ssh-agent"), "ssh-agent is not installed")
     started = subprocess.run(["ssh-agent", "-s"], check=True, capture_output=True, text=True)
     said = dict(re.findall(r"^(SSH_[A-Z_]+)=([^;]+);", started.stdout, re.MULTILINE))

@@ -1,4 +1,4 @@
-"""How a root follows another: proposed, signed one by one, and what the roots before it make of that."""
+"""Proposing a successor root, collecting its signatures and verifying it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def of(keys: tuple[Signer, ...], threshold: int) -> Role:
 
 
 def rooted(current: TrustedRoot, keys: tuple[Signer, ...], threshold: int) -> TrustedRoot:
-    """`current` with this root role next, and unsigned."""
+    """Return an unsigned successor of `current` with the given root role."""
     after = successor_root(current, LATER)
     return replace(
         current, root=replace(after, roles=replace(after.roles, root=of(keys, threshold))), blob=b""
@@ -51,12 +51,12 @@ def test_row_14_a_root_is_the_next_one_when_old_and_new_signed_enough(tmp_path: 
     assert [(each.version, each.count, len(each.keys)) for each in waits.lacks] == [(1, 1, 1), (2, 2, 2)]
     for key, left in ((token, [1, 2]), (OLD, [2]), (alice, [])):
         with pytest.raises(VerificationError):
-            next_root(current, waits.blob)  # not before the last of them
+            next_root(current, waits.blob)  # invalid until the last signature is added
         waits = with_signature(current, read_pending_root(current, waits.blob), key)
         assert [each.version for each in waits.lacks] == left
     assert waits.path == "trust/2.root.json"
     assert next_root(current, waits.blob).root == after
-    # And the one after it is theirs: the old key alone signs nothing any more.
+    # Only the new keys can sign the following root.
     second = open_root(waits.blob)
     third = with_signature(second, propose(second, successor_root(second, LATER)), alice)
     with pytest.raises(VerificationError) as caught:

@@ -1,7 +1,7 @@
-"""python-tuf as an oracle: the same story told to both, and the same roots and numbers taken or refused.
+"""gitmesh and python-tuf accept and reject the same roots and sequence numbers.
 
-Only where the two mean the same: a chain of roots with thresholds, expiry, and numbers that never go back.
-TUF's timestamp stands for the deploy: its version is a number that only grows.
+Only shared concepts are compared: root chains, thresholds, expiry and monotonic versions. TUF's timestamp
+represents the deploy.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ KEYS = [signing(f"GMCANARY oracle {number}") for number in range(4)]
 
 
 class Key(TufSigner):
-    """A key of gitmesh as TUF signs with it."""
+    """A TUF signer that wraps a gitmesh key."""
 
     def __init__(self, key: SigningKey) -> None:
         public = key.public.hex()
@@ -45,22 +45,20 @@ class Key(TufSigner):
 
     @property
     def public_key(self) -> SSlibKey:
-        """Its public half."""
         return self._public
 
     @classmethod
     def from_priv_key_uri(cls, priv_key_uri: str, public_key: object, secrets_handler: object = None) -> Key:
-        """Not by a URI."""
+        """Reject loading by URI, which these tests do not need."""
         raise ValueError(priv_key_uri)
 
     def sign(self, payload: bytes) -> Signature:
-        """Its signature."""
         return Signature(self._public.keyid, self._key.sign(payload).hex())
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The next root of a story: how far its number moves, its keys and threshold, who signs it, its life."""
+    """A successor root: version increment, keys, threshold, signers and lifetime."""
 
     by: int
     keys: tuple[int, ...]
@@ -81,7 +79,7 @@ STEPS = st.builds(
 
 
 def tuf_root(version: int, keys: Sequence[int], threshold: int, days: int, signers: Sequence[int]) -> bytes:
-    """TUF's root that says so."""
+    """Return the equivalent signed TUF root."""
     expires = datetime.datetime.fromtimestamp(NOW, datetime.UTC) + datetime.timedelta(days=days)
     said = TufRoot(version=version, expires=expires, consistent_snapshot=False)
     for number in keys:
@@ -133,7 +131,7 @@ def test_row_14_tuf_takes_and_refuses_the_same_roots(steps: list[Step]) -> None:
         except VerificationError:
             we = False
         assert we is they, step
-    # An expired root is taken on the way to a newer one, and nothing counts under it.
+    # An expired root may lead to a newer root, but cannot verify other documents.
     try:
         check_root(ours.root, NOW)
         we = True
@@ -171,6 +169,6 @@ def test_row_01_tuf_takes_and_refuses_the_same_numbers(numbers: list[int]) -> No
             ours = ours.advance(HighWaterMark(number, f"{position:064x}"), "deploy")
             we = "newer"
         except VerificationError as refused:
-            # TUF keeps what it has where the number is the same, and does not say that the content differs.
+            # For an equal version, TUF keeps its copy and does not report different content.
             we = "same" if refused.why is VerificationReason.EQUIVOCATION else "older"
         assert we == they, numbers

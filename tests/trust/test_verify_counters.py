@@ -1,4 +1,4 @@
-"""Rolled back, frozen, run ahead or shown twice: what counters and expiries hold against."""
+"""Counters and expiry defeat rollback, freeze, fast-forward and equivocation attacks."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_row_06_a_time_that_was_signed_too_early_is_taken_back_by_a_newer_deploy
     seen = pull(ahead.bundle()).counters
     assert seen.newest == NOW + 400 * DAY
     assert pull(World(4).bundle(), seen).counters.newest == NOW
-    # Not by the same one again, nor by one that this machine's clock does not agree with, nor by anybody.
+    # A repeated or forged deploy cannot correct it, nor can one that contradicts the local clock.
     refused(VerificationReason.EXPIRED, lambda: pull(ahead.bundle(), seen))
     refused(VerificationReason.EXPIRED, lambda: pull(World(4).bundle(), seen, now=NOW + DAY))
     refused(VerificationReason.EXPIRED, lambda: pull(World(4).bundle(), seen, now=NOW - 2 * DAY))
@@ -107,7 +107,7 @@ def test_row_07_a_clock_years_ahead_is_refused_and_leaves_no_trace() -> None:
     seen = pull(World().bundle()).counters
     refused(VerificationReason.EXPIRED, lambda: pull(World(2).bundle(), seen, now=NOW + 3650 * DAY))
     assert pull(World(2).bundle(), seen).counters.deploy.seq == 2
-    # Nor does one that is ahead by less, so that nothing has expired by it.
+    # A smaller clock error that expires nothing is not recorded either.
     assert pull(World(2).bundle(), seen, now=NOW + DAY - 1).counters.newest == NOW
 
 

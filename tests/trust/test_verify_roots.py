@@ -1,4 +1,4 @@
-"""Which roots follow which, and what a new one ends."""
+"""Verifying root succession, and the approvals that a new root invalidates."""
 
 from __future__ import annotations
 

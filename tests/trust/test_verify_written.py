@@ -1,4 +1,4 @@
-"""What the vault and the nodes wrote, and whose it must be."""
+"""Verifying vault indexes, and the answers and reports of nodes."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""A mesh of two nodes and everything that is signed in it, for the tests of `gitmesh.trust`.
+"""Signed documents of a two-node mesh, for the tests of `gitmesh.trust`.
 
-`athens` runs app@athens, a consumer; `sparta` holds the vault and provides. One controller key is deployer
-and approver unless a test says otherwise. Each builder takes changes by name, so that a test shows what is
-wrong.
+`athens` runs the consumer app@athens; `sparta` runs the vault and the provider. By default one controller key
+deploys and approves. Each builder accepts keyword overrides, so a test states only the fault.
 """
 
 from __future__ import annotations
@@ -57,12 +56,12 @@ RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 
 
 def signing(name: str) -> SigningKey:
-    """A signing key that is the same in each run."""
+    """Return a deterministic signing key."""
     return SigningKey(hashlib.sha256(f"GMCANARY sign {name}".encode()).digest())
 
 
 def sealing(name: str) -> SealingKey:
-    """A sealing key that is the same in each run."""
+    """Return a deterministic sealing key."""
     return SealingKey(hashlib.sha256(f"GMCANARY seal {name}".encode()).digest())
 
 
@@ -86,7 +85,7 @@ def root(
     vault_epoch: int = 1,
     **changes: Any,
 ) -> Root:
-    """A root that says so; `changes` replace its own fields."""
+    """Return a root with the given roles. `changes` overrides its other fields."""
     vault_role = VaultRole(vault.public_text, VAULT_SEAL.public_text, RECIPIENT, vault_epoch, "sparta")
     roles = replace(
         merge_roles(deployer.public_text, vault_role),
@@ -97,11 +96,11 @@ def root(
 
 
 def trusted(*signers: Signer, **changes: Any) -> TrustedRoot:
-    """Such a root, signed by the controller or by `signers`."""
+    """Return a verified root, signed by `signers` or by the controller."""
     return open_root(sign_root(root(**changes), signers or (CONTROLLER,)))
 
 
-# --- what the controller publishes ---------------------------------------------------------------------
+# --- controller documents ------------------------------------------------------------------------------
 
 DECLARATION = canonical.encode({"v": 1, "node": "athens", "text": "with holes"})
 OTHER_DECLARATION = canonical.encode({"v": 1, "node": "sparta", "text": "another's"})
@@ -110,7 +109,7 @@ DECLARED = {"app@athens.stats": SITE, "app@athens.search": SITE}
 
 
 def slice_secret(name: str, **changes: Any) -> SliceSecret:
-    """What a slice says of a secret."""
+    """Return a secret's entry in a slice."""
     field = "password" if name == PASSWORD else "value"
     role = SecretRole.PRESENT if name == PASSWORD else SecretRole.OWN
     schema = {"type": "string"}
@@ -133,7 +132,7 @@ def slice_secret(name: str, **changes: Any) -> SliceSecret:
 
 
 def slice_of(node: str, /, **changes: Any) -> Slice:
-    """A node's slice."""
+    """Return a node's slice."""
     if node == "athens":
         secrets = {name: slice_secret(name) for name in VALUES}
         answers_from = {"sparta": AnswersFrom(SIGN["sparta"].public_text, 1)}
@@ -161,7 +160,7 @@ def slice_of(node: str, /, **changes: Any) -> Slice:
 
 
 class World:
-    """One deploy, and how it is signed. Set an attribute before `bundle` to have it otherwise."""
+    """A deploy and its signers. Change attributes before calling `bundle` to vary it."""
 
     def __init__(self, seq: int = 1, approval_seq: int = 1) -> None:
         self.slices = {node: slice_of(node) for node in SIGN}
@@ -172,14 +171,13 @@ class World:
         self.roots: dict[int, bytes] = {}
 
     def shards(self) -> dict[str, bytes]:
-        """The shards, by number; there is one."""
+        """Return the only shard, keyed by its number."""
         listed = {node: canonical.digest(unsigned_bytes(each)) for node, each in self.slices.items()}
         return {
             "0": unsigned_bytes(Slices({node: listed[node] for node in listed if shard_of(node, 1) == "0"}))
         }
 
     def approval_document(self) -> Approval:
-        """The approval."""
         whole = Approval(
             mesh=MESH,
             issued=NOW,
@@ -194,7 +192,7 @@ class World:
         return replace(whole, **self.approval)
 
     def bundle(self, node: str = "athens") -> Bundle:
-        """What `node` fetches."""
+        """Return the bundle that `node` fetches."""
         approval = sign_document(self.approval_document(), self.approvers)
         payload = canonical.from_base64(canonical.decode(approval)["payload"])
         whole = Deploy(
@@ -218,7 +216,7 @@ class World:
 
 
 def own_keys(node: str = "athens", **changes: Any) -> OwnKeys:
-    """The keys that a node has."""
+    """Return a node's own public keys."""
     return replace(OwnKeys(SIGN[node].public_text, SEAL[node].public_text, 1), **changes)
 
 
@@ -233,12 +231,12 @@ def pull(
     start: TrustedRoot | None = None,
     **more: Any,
 ) -> VerifiedBundle:
-    """`verify`, as that node."""
+    """Verify the bundle as `node`."""
     return verify(bundle, start or trusted(), counters, node, own_keys(node), now, **more)
 
 
 def refused(why: VerificationReason, attempt: Callable[[], object]) -> VerificationError:
-    """The refusal of `attempt`, which must be for `why` and show no secret."""
+    """Return the error from `attempt`, asserting that its reason is `why` and it leaks no secret."""
     with pytest.raises(VerificationError) as caught:
         attempt()
     assert caught.value.why is why
@@ -246,11 +244,11 @@ def refused(why: VerificationReason, attempt: Callable[[], object]) -> Verificat
     return caught.value
 
 
-# --- what the vault and the nodes write ----------------------------------------------------------------
+# --- vault and node documents --------------------------------------------------------------------------
 
 
 def index(signer: SigningKey = VAULT, versions: Mapping[str, int] | None = None, **changes: Any) -> bytes:
-    """The vault's index for athens."""
+    """Return the signed vault index for athens."""
     entries = {name: IndexSecret("a", 1, "idle") for name in VALUES}
     entries |= {name: IndexSecret("a", version, "idle") for name, version in (versions or {}).items()}
     whole = VaultIndex(MESH, NOW, "athens", 1, 1, 1, entries)
@@ -258,7 +256,7 @@ def index(signer: SigningKey = VAULT, versions: Mapping[str, int] | None = None,
 
 
 def header(name: str = PASSWORD, **changes: Any) -> SealedHeader:
-    """Where a value of athens belongs."""
+    """Return the header of a secret sealed to athens."""
     field = "password" if name == PASSWORD else "value"
     return replace(SealedHeader(MESH, "athens", 1, 1, name, "app@athens", field, "a", 1), **changes)
 
@@ -266,32 +264,32 @@ def header(name: str = PASSWORD, **changes: Any) -> SealedHeader:
 def sealed(
     where: SealedHeader, value: str = VALUES[PASSWORD], to: str = "athens", signer: SigningKey = VAULT
 ) -> bytes:
-    """A value sealed for the place `where`."""
+    """Return a value sealed under the header `where`."""
     return seal.seal(where, Secret(value), SEAL[to].public, signer)
 
 
 def answers(signer: SigningKey | None = None, fields: Any = None, **changes: Any) -> bytes:
-    """What sparta answers athens."""
+    """Return sparta's signed answers for athens."""
     given = {"stats": {"site": "abc"}} if fields is None else fields
     whole = Answers(MESH, NOW, "sparta", 1, 1, 1, "athens", {"app@athens": given})
     return sign_document(replace(whole, **changes), [signer or SIGN["sparta"]])
 
 
 def report(signer: SigningKey | None = None, **changes: Any) -> bytes:
-    """What athens reports."""
+    """Return a signed report from athens."""
     whole = Report(MESH, NOW, "athens", 1, 1, 1, "a" * 64, (), (), (), (), "0.1.0")
     return sign_document(replace(whole, **changes), [signer or SIGN["athens"]])
 
 
 def confirms(signer: SigningKey | None = None, node: str = "athens", epoch: int = 1, seq: int = 1) -> bytes:
-    """What athens confirms to the vault."""
+    """Return a node's sealed confirmations for the vault."""
     confirmed = {PASSWORD: Confirm("a", 1, authenticated=True)}
     key = signer or SIGN[node]
     return seal.seal_confirms(confirmed, MESH, NOW, node, epoch, seq, key, VAULT_SEAL.public)
 
 
 def files_of(bundle: Bundle) -> dict[str, bytes]:
-    """What `Bundle.from_files` reads."""
+    """Return the bundle's files, as `Bundle.from_files` expects them."""
     found = {
         "approval.json": bundle.approval,
         "deploy.json": bundle.deploy,
