@@ -7,7 +7,6 @@ import re
 import tomllib
 from collections.abc import Iterator
 from functools import lru_cache
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,7 +18,7 @@ from gitmesh.assets import asset
 from gitmesh.repo.yaml import document, fast_path
 from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.strict import strictly_equal
-from tests.real import shared
+from tests.real import PROJECT, shared
 from tests.repo.documents import slowly, value_of
 
 
@@ -237,7 +236,7 @@ def test_row_25_every_invalid_case_of_the_suite_is_refused() -> None:
 
 @pytest.mark.rule("S25")
 def test_row_25_the_valid_cases_that_are_refused_are_those_written_down() -> None:
-    listed = tomllib.loads((Path(__file__).parent / "yaml_refused.toml").read_text())
+    listed = tomllib.loads((PROJECT / "tests/repo/yaml_refused.toml").read_text())
     assert all(each["why"] for each in listed.values())
     refused_ones = [
         name
