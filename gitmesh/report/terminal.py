@@ -9,7 +9,7 @@ from gitmesh.report.locations import LocatedRefusal, SourceLocation, locate_refu
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import pluralize
 
-_ANSI_COLOURS = {"red": 31, "yellow": 33, "blue": 34}
+_ANSI_COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34}
 DEPLOYS = "nothing is deployed"
 """The consequence of a refused commit, shown in the summary line."""
 
