@@ -1,4 +1,4 @@
-"""The small mesh after genesis, for tests of the commands that need keys: origin, a clone, three nodes."""
+"""A small mesh with an origin, a clone and three nodes, for commands that need keys."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ NODES = ("delphi", "sparta", "athens")
 
 
 def gitmesh(*arguments: str | Path) -> Result:
-    """One command in this process."""
+    """Run a gitmesh command in this process."""
     return CliRunner().invoke(cli, [str(each) for each in arguments])
 
 
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """A mesh in `folder`: `origin.git` for both remotes, `mesh` the clone, `nodes/<name>` a node's `/`."""
+    """A mesh in `folder`: `origin.git` (also the mailbox), the clone `mesh`, and `nodes/<name>`."""
 
     folder: Path
 
     @classmethod
     def make(cls, folder: Path, files: dict[str, str] = FILES) -> Begun:
-        """The mesh before genesis, committed and pushed."""
+        """Create, commit and push a mesh without running genesis."""
         begun = cls(folder)
         git(folder, "init", "-q", "--bare", "-b", "main", "origin.git")
         make(begun.mesh, files)
@@ -42,7 +42,7 @@ class Begun:
 
     @classmethod
     def enrolled(cls, folder: Path, nodes: tuple[str, ...] = NODES) -> Begun:
-        """The mesh after genesis on delphi and the enrolment of `nodes`, pushed and not deployed."""
+        """Create a mesh, run genesis on delphi, enrol `nodes` and push, without deploying."""
         begun = cls.make(folder)
         done = begun.genesis()
         assert done.exit_code == 0, done.output
@@ -59,11 +59,11 @@ class Begun:
 
     @property
     def url(self) -> str:
-        """Origin's."""
+        """The URL of origin."""
         return (self.folder / "origin.git").as_uri()
 
     def root(self, node: str) -> Path:
-        """The folder that stands for a node's `/`."""
+        """Return the directory that acts as the node's `/`."""
         return self.folder / "nodes" / node
 
     def push(self) -> None:
@@ -72,45 +72,41 @@ class Begun:
         git(self.mesh, "push", "-q", "-f", "origin", "main")
 
     def genesis(self, *options: str | Path) -> Result:
-        """Genesis on delphi."""
         return gitmesh("genesis", "--repo", self.mesh, "--root", self.root("delphi"), *options)
 
     def sha256(self) -> str:
-        """The first root's."""
+        """Return the digest of the first trust root."""
         return gitmesh("genesis", "--show", "--repo", self.mesh).output.strip()
 
     def enrol(self, node: str, *options: str | Path) -> Result:
-        """The enrolment of a node, into the clone where no options say otherwise."""
+        """Enrol a node. Without options, write its keys to the clone."""
         more = options or ("--repo", self.mesh)
         pinned = ("--origin", self.url, "--root-sha256", self.sha256())
         return gitmesh("enrol", node, "--root", self.root(node), *pinned, *more)
 
     def deploy(self, *options: str | Path) -> Result:
-        """A deploy on delphi."""
         return gitmesh("deploy", "--root", self.root("delphi"), *options)
 
     def pull(self, node: str, *options: str) -> Result:
-        """A pull of a node."""
         return gitmesh("pull", "--root", self.root(node), *options)
 
     def status(self, *options: str) -> Result:
-        """Status in the clone."""
         return gitmesh("status", "--repo", self.mesh, *options)
 
 
 def modes(folder: Path) -> dict[str, int]:
-    """The mode of every file and folder below `folder`."""
+    """Return the mode of every file and directory below `folder`."""
     return {str(each.relative_to(folder)): each.lstat().st_mode & 0o7777 for each in folder.rglob("*")}
 
 
 def contents(folder: Path) -> dict[str, bytes]:
-    """The content of every file below `folder` that is not git's."""
+    """Return the content of every file below `folder`, excluding `.git`."""
     found = (each for each in folder.rglob("*") if each.is_file() and ".git" not in each.parts)
     return {str(each.relative_to(folder)): each.read_bytes() for each in found}
 
 
 def edited(blob, edit):
-    """A file after one of the `edits` of an answer."""
+    """Return `blob` after applying one of the `edits` of a suggested fix."""
     lines = blob.decode("utf-8-sig").split("\n")
     before = [*lines[: edit["line"] - 1], lines[edit["line"] - 1][: edit["column"] - 1]]
     after = [lines[edit["end_line"] - 1][edit["end_column"] - 1 :], *lines[edit["end_line"] :]]

@@ -1,4 +1,4 @@
-"""A small mesh repo on disk for the commands' tests: a forge that needs a database, a name and a key."""
+"""A small mesh repository for command tests: Gitea with a database, a route and a secret."""
 
 from __future__ import annotations
 
@@ -105,11 +105,11 @@ provides:
 """A mesh that resolves."""
 
 SECOND = {"assignments/delphi/postgres.yaml": ""}
-"""A second PostgreSQL, which leaves gitea's database to a person."""
+"""A second PostgreSQL server, which makes Gitea's database provider ambiguous."""
 
 
 def make(folder: Path, files: dict[str, str] = FILES, **more: str) -> Path:
-    """The files below `folder`; a file of `more` (`a__b` is a/b.yaml) replaces or joins them."""
+    """Write `files` and `more` below `folder`. The keyword `a__b` means `a/b.yaml`."""
     for path, text in {
         **files,
         **{f"{name.replace('__', '/')}.yaml": text for name, text in more.items()},
@@ -120,7 +120,7 @@ def make(folder: Path, files: dict[str, str] = FILES, **more: str) -> Path:
 
 
 def git(folder: Path, *arguments: str) -> str:
-    """One git command in `folder`, by nobody in particular."""
+    """Run git in `folder` with a fixed identity and return its output."""
     names = {"GIT_AUTHOR_NAME": "Ada", "GIT_AUTHOR_EMAIL": "ada@example.org"}
     names |= {key.replace("AUTHOR", "COMMITTER"): value for key, value in names.items()}
     environment = {**os.environ, **names, "GIT_CONFIG_GLOBAL": os.devnull}
@@ -131,7 +131,7 @@ def git(folder: Path, *arguments: str) -> str:
 
 
 def commit(folder: Path) -> str:
-    """Everything in `folder` as one commit."""
+    """Commit everything in `folder` and return the commit ID."""
     if not (folder / ".git").exists():
         git(folder, "init", "-q", "-b", "main")
     git(folder, "add", "-A")
@@ -140,7 +140,7 @@ def commit(folder: Path) -> str:
 
 
 def deployed(folder: Path, record: object, ref: str = "refs/remotes/origin/deploy") -> str:
-    """A deploy branch that was fetched, holding `record`."""
+    """Point `ref` at a new commit that contains `record`, and return the commit ID."""
     text = record if isinstance(record, str) else json.dumps(record)
     blob = subprocess.run(
         ["git", "-C", str(folder), "hash-object", "-w", "--stdin"],

@@ -1,4 +1,4 @@
-"""`gitmesh add`, with real git, nodes that are folders, and a TLS server in the place of the edge."""
+"""`gitmesh add` with real git, directories as nodes, and a TLS server as the edge."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Page(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """That of a server to which notes.example.org and 10.7.0.13 lead at 443; nothing else is reached."""
+    """Serve TLS for notes.example.org and 10.7.0.13, block other hosts, and yield the certificate."""
     file, key = tmp_path / "site.crt", tmp_path / "site.key"
     made = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=notes -addext"
     more = ["subjectAltName=DNS:notes.example.org", "-out", str(file), "-keyout", str(key)]
@@ -81,8 +81,10 @@ def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pat
 
 @pytest.fixture
 def mesh(world: World, certificate: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    """With `notes` not committed. While `add` sleeps, there is a deploy and delphi pulls. In the place of
-    ssh, delphi's `reveal` answers backwards, which keeps the canary in."""
+    """Return a mesh with an uncommitted `notes` module that deploys and pulls while `add` sleeps.
+
+    The fake ssh reverses the output of `reveal`, so the canary does not detect a leak.
+    """
     world.write("modules/notes/module.yaml", NOTES)
     for key in ("origin", "mailbox"):
         world.edit("mesh.yaml", [key], world.origin)

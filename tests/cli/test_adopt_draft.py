@@ -1,4 +1,4 @@
-"""`gitmesh node adopt` drafts a module of containers that none covers (E6, G13)."""
+"""`gitmesh node adopt` drafts a module for containers that match no module (E6, G13)."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""`node adopt` harms no service that runs, in the mesh or beside it."""
+"""`node adopt` does not break running services inside or outside the mesh."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""The command that `gitmesh node adopt` prints hands over the very key that the application had."""
+"""The `hand` command printed by `node adopt` supplies the application's exact key."""
 
 import json
 import re
@@ -26,7 +26,7 @@ DOCKER = r"""docker() { case $1 in
     *) echo "OCI runtime exec failed" ;;
 esac; }
 """
-"""Docker's answers for an image that has no program but its application."""
+"""A fake Docker for an image that contains only the application binary."""
 
 
 @pytest.mark.parametrize(

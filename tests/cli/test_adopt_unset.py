@@ -1,4 +1,4 @@
-"""Adopt asks for the keys that what runs has, and for no others."""
+"""`node adopt` asks only for secrets that the running containers have."""
 
 import pytest
 

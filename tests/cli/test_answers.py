@@ -1,4 +1,4 @@
-"""What a command says is true and leads somewhere: each answer here is followed as it is printed."""
+"""Suggested fixes are accurate and work when run as printed."""
 
 from __future__ import annotations
 
@@ -23,13 +23,12 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def refusal() -> Json:
-    """The one refusal of a check."""
     (only,) = json.loads(gitmesh("check", "--format", "json").output)["refusals"]
     return only
 
 
 def follow(command: str) -> None:
-    """Run it, after which the mesh resolves."""
+    """Run a suggested command and assert that the mesh then resolves."""
     done = gitmesh(*shlex.split(command)[1:])
     assert done.exit_code == 0, done.output
     assert gitmesh("check").exit_code == 0

@@ -1,4 +1,4 @@
-"""`gitmesh approve` as two operators meet it, each with an SSH key, in clones of their own."""
+"""`gitmesh approve` with two operators, each with an SSH key and a clone."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ ROOT_KEY = "etc/gitmesh/root.key"
 
 
 def key(folder: Path, name: str) -> Path:
-    """An operator's SSH key."""
     require(shutil.which("ssh-keygen"), "ssh-keygen is not on this machine")
     command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"{name}@example.org", "-f"]
     subprocess.run([*command, str(folder / name)], check=True)
@@ -31,14 +30,13 @@ def key(folder: Path, name: str) -> Path:
 
 
 def fingerprint(of: Path) -> str:
-    """As ssh-keygen shows it."""
     done = subprocess.run(["ssh-keygen", "-l", "-f", str(of)], check=True, capture_output=True, text=True)
     return done.stdout.split()[1]
 
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Begun:
-    """A mesh that was deployed, and is Ada's and Bob's to approve from now on."""
+    """Return a deployed mesh that now requires approval by Ada and Bob."""
     mesh = Begun.enrolled(tmp_path)
     assert mesh.deploy().exit_code == 0
     hand_over(mesh)
@@ -58,7 +56,7 @@ def hand_over(mesh: Begun) -> None:
 
 
 def approve(mesh: Begun, name: str, *options: str) -> Result:
-    """An operator approves in their own clone."""
+    """Run `approve` in the named operator's clone."""
     clone = mesh.mesh if name == "ada" else mesh.folder / "bobs"
     return gitmesh("approve", "--repo", clone, "--key", mesh.folder / name, *options)
 

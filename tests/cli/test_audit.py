@@ -1,4 +1,4 @@
-"""`gitmesh audit` in a clone: what it says of a deploy, and of one that is not what it says."""
+"""`gitmesh audit` on genuine and tampered deploys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever stands in a mesh repo, `gitmesh check` answers with a refusal or a named error and a way out."""
+"""`gitmesh check` reports any malformed repository with a refusal or an error and a fix."""
 
 from __future__ import annotations
 
@@ -24,25 +24,23 @@ BOMB = "a: &a [x,x,x,x,x,x,x,x]\n" + "".join(
     for before, name in zip("abcdefg", "bcdefgh", strict=True)
 )
 CONTROL = "\x1b]0;owned\x07\x1b[31m\x9b2J\u202e"
-"""What a terminal would obey: a title, a colour, a CSI in one character, a change of direction."""
+"""Terminal controls: a title, a colour, a single-character CSI and a direction override."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """What one command answered."""
-
     code: int
     output: str
     errors: str
 
     @property
     def said(self) -> str:
-        """All of it."""
+        """Standard output followed by standard error."""
         return self.output + self.errors
 
 
 def gitmesh(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> Answered:
-    """One command as the console script runs it, in this process: a traceback fails the test."""
+    """Run the console entry point in this process, so that an unhandled error fails the test."""
     try:
         with pytest.raises(SystemExit) as ended:
             main([str(each) for each in arguments])
@@ -54,7 +52,7 @@ def gitmesh(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> Answe
 
 
 def everything(folder: Path) -> dict[str, tuple[int, bytes]]:
-    """Every file, link and folder below `folder` but git's: mode and content."""
+    """Return the mode and content of every path below `folder`, excluding `.git`."""
     found = {}
     for each in sorted(folder.rglob("*")):
         if ".git" in each.relative_to(folder).parts:
@@ -72,7 +70,6 @@ Spoil = Callable[[Path], None]
 
 
 def text(path: str, content: str | bytes) -> Spoil:
-    """A file with this content."""
 
     def spoil(folder: Path) -> None:
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
@@ -82,7 +79,6 @@ def text(path: str, content: str | bytes) -> Spoil:
 
 
 def link(path: str, to: str) -> Spoil:
-    """A symbolic link in the place of a file."""
 
     def spoil(folder: Path) -> None:
         (folder / path).unlink(missing_ok=True)
@@ -92,7 +88,7 @@ def link(path: str, to: str) -> Spoil:
 
 
 def folder_for_file(path: str) -> Spoil:
-    """A directory where a file should be; git keeps none that is empty."""
+    """Return a function that replaces a file with a directory, non-empty so that git tracks it."""
 
     def spoil(folder: Path) -> None:
         (folder / path).unlink()
@@ -103,7 +99,6 @@ def folder_for_file(path: str) -> Spoil:
 
 
 def file_for_folder(path: str) -> Spoil:
-    """A file where a directory should be."""
 
     def spoil(folder: Path) -> None:
         shutil.rmtree(folder / path)
@@ -177,7 +172,7 @@ def test_row_24_what_is_wrong_is_refused_as_it_lies_and_as_committed(
 
 
 def answers(done: Answered, expected: str) -> None:
-    """Refused, with what was expected, where it stands, and harmless to a terminal."""
+    """Assert a refusal that contains `expected` and a location, and is safe to print."""
     assert done.code == 3, done.said
     assert expected in done.output
     assert "\n --> " in done.output.replace("  -->", " -->")
@@ -186,7 +181,6 @@ def answers(done: Answered, expected: str) -> None:
 
 
 def harmless(done: Answered) -> None:
-    """Nothing in it that a terminal would obey."""
     rest = done.said.replace("\n", "")
     assert rest.isprintable(), [each for each in rest if not each.isprintable()]
     assert len(done.said) < 50_000
@@ -238,7 +232,7 @@ def test_row_29_a_name_that_no_file_system_would_write_is_refused_in_a_commit(
 
 
 def mktree(folder: Path, lines: list[str]) -> str:
-    """A tree object of these entries, whatever they are called."""
+    """Write a git tree object without validating entry names, and return its ID."""
     entries = b""
     for line in sorted(lines, key=lambda each: each.partition("\t")[2]):
         head, _, name = line.partition("\t")
@@ -251,11 +245,11 @@ def mktree(folder: Path, lines: list[str]) -> str:
     return done.stdout.decode().strip()
 
 
-# --- no repo to read -------------------------------------------------------------------------------------
+# --- Missing or unreadable repositories ---------------------------------------------------------------
 
 
 def error(done: Answered, message: str, command: str) -> None:
-    """One named error with a way out, exit code 1."""
+    """Assert exit code 1 and a single error with `message` and the suggested `command`."""
     assert done.code == 1, done.said
     assert done.output == ""
     first, *rest = done.errors.splitlines()
@@ -302,7 +296,7 @@ def test_no_such_revision(tmp_path: Path, capsys: pytest.CaptureFixture[str], re
 def test_a_revision_that_could_name_none(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], revision: str
 ) -> None:
-    """Git is not even asked."""
+    """The revision is rejected before git runs."""
     commit(make(tmp_path))
     done = gitmesh(capsys, "check", "--repo", tmp_path, f"--revision={revision}")
     error(done, "is not a valid revision", f"git -C {tmp_path} branch --all")
@@ -361,7 +355,7 @@ def test_a_broken_repo(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
 
 
 def test_a_fifo_is_not_waited_for(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A FIFO that nobody writes into: opening it like a file would wait for ever."""
+    """Opening a FIFO that has no writer would block forever."""
     make(tmp_path)
     (tmp_path / NODE).unlink()
     os.mkfifo(tmp_path / NODE)
@@ -389,7 +383,6 @@ def test_other_commands_name_what_is_not_there(
 
 
 def test_the_program_itself_ends_like_that(tmp_path: Path) -> None:
-    """The same by a real process, whose exit code and streams are what a script sees."""
     make(tmp_path, FILES, nodes__athens=BOMB)
     done = subprocess.run(
         [sys.executable, "-m", "gitmesh", "check", "--repo", str(tmp_path)],

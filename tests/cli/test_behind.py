@@ -1,4 +1,4 @@
-"""A branch that is behind main is not taken to undo what others did meanwhile."""
+"""A branch that is behind main is not treated as reverting main's newer changes."""
 
 import json
 import re
@@ -30,7 +30,7 @@ containers:
 
 @pytest.fixture
 def world(tmp_path):
-    """On a branch that was begun before somebody moved gitea and gave it another name."""
+    """Return a clone on a branch created before Gitea was moved and given a new public name."""
     world = World.begin(tmp_path)
     deploy(world)
     git(world.mesh, "branch", "mine")

@@ -1,4 +1,4 @@
-"""`gitmesh check`: resolved, refused or failed, and by which record."""
+"""`gitmesh check`: results, output formats and the choice of record."""
 
 from __future__ import annotations
 

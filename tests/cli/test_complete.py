@@ -1,4 +1,4 @@
-"""What a shell completes: names of the mesh repo around the current folder, and nothing where it has none."""
+"""Shell completion of names from the enclosing mesh repository."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.cli.small_mesh import FILES, SECOND, make
 
 
 def completed(line: str) -> list[str]:
-    """What stands for the last word of `line`."""
+    """Return the completions for the last word of `line`."""
     *words, last = line.split(" ")
     shell = BashComplete(cli, {}, "gitmesh", "_GITMESH_COMPLETE")
     return [item.value for item in shell.get_completions(words, last)]

@@ -1,4 +1,4 @@
-"""Every command that reaches origin does so with `--credentials`, or with what the person's own git asks."""
+"""Commands that contact origin use `--credentials` or the user's git credential helpers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh demo`: with a real PostgreSQL, without one, and ended in the middle."""
+"""`gitmesh demo` with and without PostgreSQL, and when interrupted."""
 
 from __future__ import annotations
 
@@ -32,13 +32,12 @@ class FakeServer:
     stopped = False
 
     def stop(self) -> None:
-        """Note it."""
         self.stopped = True
 
 
 @pytest.fixture
 def open_folder(tmp_path: Path) -> Iterator[Path]:
-    """A folder that the user `postgres` can reach, which pytest's own is not."""
+    """Make the temporary directory accessible to the `postgres` user."""
     for each in (tmp_path, *tmp_path.parents):
         if each.stat().st_uid == os.geteuid() and not each.stat().st_mode & 0o001:
             each.chmod(each.stat().st_mode | 0o011)
@@ -156,7 +155,7 @@ def test_a_folder_that_is_there_is_left_alone(tmp_path: Path) -> None:
 
 
 def _lives(pid: Path) -> bool:
-    """Whether the server of a pid file runs. A first start that was killed leaves the file behind."""
+    """Return whether the process in a PID file is running. A killed server leaves the file behind."""
     try:
         os.kill(int(pid.read_text().split()[0]), 0)
     except (FileNotFoundError, ProcessLookupError):

@@ -1,4 +1,4 @@
-"""`gitmesh deploy` as the controller meets it: what it says, and what it says when it can't."""
+"""Output and errors of `gitmesh deploy`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ pytestmark = pytest.mark.integration
 
 
 def refs(mesh: Begun) -> str:
-    """Every ref of origin."""
     return git(mesh.folder / "origin.git", "for-each-ref")
 
 
@@ -84,7 +83,7 @@ def test_a_first_main_that_does_not_resolve_deploys_nothing(mesh: Begun) -> None
     assert "deploy" not in refs(mesh)
 
 
-# --- what can go wrong -----------------------------------------------------------------------------------
+# --- Errors -------------------------------------------------------------------------------------------
 
 
 def test_without_an_origin(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""`gitmesh deploy` beside another one, during a rollout, and with a clock that nobody has set yet."""
+"""`gitmesh deploy` with a concurrent deploy, during a rollout, and with an unset clock."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def greet(world: World, greeting: str) -> None:
 def with_clock(
     patch: pytest.MonkeyPatch, sleep: Callable[[float], object], now: Callable[[], float] = time.time
 ) -> None:
-    """Give the command another clock, and nobody else."""
+    """Replace the clock in the controller module only."""
     patch.setattr(controller, "time", SimpleNamespace(time=now, monotonic=time.monotonic, sleep=sleep))
 
 
@@ -55,7 +55,7 @@ def never(_: float) -> NoReturn:
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """web on athens, which comes first, and on sparta."""
+    """Return a mesh with a pending change to `web`, which rolls out to athens before sparta."""
     world = World.begin(tmp_path, int(time.time()))
     for node in ("athens", "sparta"):
         world.write(f"assignments/{node}/web.yaml", "")

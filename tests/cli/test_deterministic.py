@@ -1,4 +1,4 @@
-"""The same refusals in the same bytes under any hash seed, in every face."""
+"""Refusals are byte-identical under any hash seed, in every output format."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh doctor` on machines that are whole, half broken and not there."""
+"""`gitmesh doctor` on healthy, damaged and unenrolled machines."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ LINE = re.compile(r"(ok|doubtful|wrong) +[a-z ]+: \S.*| +try: \S.*")
 
 
 def doctor(world: World, node: str = "athens", *options: str, now: int = 0) -> Result:
-    """The command at the world's time."""
+    """Run `doctor` at `now`, which defaults to the world's time."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.time", lambda: float(now or world.now))
         done = CliRunner().invoke(cli, ["doctor", "--root", str(world.root(node)), *options])
@@ -34,7 +34,7 @@ def doctor(world: World, node: str = "athens", *options: str, now: int = 0) -> R
 
 
 def wrongs(done: Result) -> dict[str, str]:
-    """What is wrong by subject, with the command that mends it."""
+    """Return each reported problem and its fix command, by subject."""
     assert all(LINE.fullmatch(line) for line in done.output.splitlines()), done.output
     found = re.findall(r"^wrong +([a-z ]+): (.*)\n(?: +try: (.*)\n)?", done.output, re.MULTILINE)
     assert done.exit_code == bool(found)
@@ -131,7 +131,7 @@ def test_a_deploy_that_has_expired(world: World) -> None:
 @pytest.mark.rule("E2")
 @pytest.mark.parametrize("damage", ["gone", "empty", "garbage", "folder"])
 def test_whatever_file_is_broken_it_looks_at_the_rest(settled: World, tmp_path: Path, damage: str) -> None:
-    """Each file of a node in turn: no traceback, and every other check is made."""
+    """Damage each file of a node in turn. The remaining checks must still run."""
     world = copy_of(settled, tmp_path / "world")
     root = world.root("delphi")
     kept = [path for path in root.glob("etc/gitmesh/**/*") if path.is_file()]

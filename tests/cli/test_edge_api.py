@@ -1,4 +1,4 @@
-"""Where an edge has its API: a port works and is warned of, and a socket needs the nodes' release."""
+"""The edge's admin API: a port causes a warning, and a socket requires release 0.2.0."""
 
 from __future__ import annotations
 

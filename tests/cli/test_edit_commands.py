@@ -1,4 +1,4 @@
-"""Commands that edit: what is wrong writes nothing, what is right keeps the file's comments."""
+"""Editing commands preserve comments and write nothing if the input is invalid."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def files(folder: Path) -> dict[str, bytes]:
 
 
 def hand_over(mesh: Path, name: str) -> None:
-    """A value under that name, which a secret may then be set to."""
+    """Write a supplied secret called `name`, so that an assignment can refer to it."""
     (mesh / "handed").mkdir()
     sealed = seal_handed(name, Secret("GMCANARY"), [AgeKey.generate().public_text])
     (mesh / f"handed/{name}.yaml").write_bytes(sealed)
@@ -54,7 +54,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(command, "is_interactive", lambda: True)
 
 
-# --- what is right -------------------------------------------------------------------------------------
+# --- Valid edits --------------------------------------------------------------------------------------
 
 
 def test_assign_takes_an_empty_value(mesh: Path) -> None:
@@ -166,7 +166,7 @@ def test_assign_asks_and_writes_the_choice_as_a_pin(mesh: Path, terminal: None) 
         "assign", "gitea", "sparta", "--set", "web.name=two.example.org", "--pin", "spare=postgres@delphi"
     )
     assert done.exit_code == 0, done.output
-    # On sparta its own node's PostgreSQL answers, so that nobody has to be asked.
+    # On sparta the local PostgreSQL is chosen without a prompt.
     assert "Which provider should satisfy" not in done.output
     done = gitmesh("assign", "gitea", "athens", given="1\n")
     assert done.exit_code == 0, done.output
@@ -338,7 +338,7 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
     assert "the spread spreads/forges.yaml" in done.output
 
 
-# --- what is wrong -------------------------------------------------------------------------------------
+# --- Invalid edits ------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -437,7 +437,7 @@ def test_an_abandoned_choice_writes_nothing(mesh: Path, terminal: None) -> None:
     assert files(mesh) == before
 
 
-# --- at once -------------------------------------------------------------------------------------------
+# --- Concurrent edits ---------------------------------------------------------------------------------
 
 
 def test_of_two_edits_at_once_both_are_there(mesh: Path) -> None:

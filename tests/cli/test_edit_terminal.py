@@ -1,4 +1,4 @@
-"""Editing commands at a real terminal: they ask, and write what was chosen."""
+"""Prompts of editing commands on a real terminal."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SOURCE = str(Path(__file__).parents[2])
 
 
 def at_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
-    """Run gitmesh on a terminal of its own, typing `given` when it asks `question`: exit code and output."""
+    """Run gitmesh on a pseudo-terminal, answer `question` with `given`, and return (code, output)."""
     ours, theirs = pty.openpty()
     running = subprocess.Popen(
         [sys.executable, "-m", "gitmesh", *arguments], cwd=folder, env={**os.environ, "PYTHONPATH": SOURCE},
@@ -26,7 +26,7 @@ def at_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) ->
     )  # fmt: skip
     os.close(theirs)
     said, typed = b"", False
-    with suppress(OSError):  # the far end of a terminal that was closed
+    with suppress(OSError):  # the child closed the terminal
         while part := os.read(ours, 4096):
             said += part
             if question in said and not typed:

@@ -1,4 +1,4 @@
-"""`gitmesh enrol`: a machine becomes a node; and the keys that a later pull insists on."""
+"""`gitmesh enrol`, and the key checks of later pulls."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def test_a_hostile_name_is_refused_and_not_repeated(mesh: Begun, node: str) -> N
 
 
 def test_another_first_root_than_the_clones_is_refused_before_a_key_is_made(mesh: Begun) -> None:
-    done = mesh.enrol("athens", "--repo", mesh.mesh, "--root-sha256", "1" * 64)  # the last one counts
+    done = mesh.enrol("athens", "--repo", mesh.mesh, "--root-sha256", "1" * 64)  # the last value wins
     assert done.exit_code == 2 and done.output.endswith("  try: gitmesh genesis --show\n")
     assert not mesh.root("athens").exists()
 

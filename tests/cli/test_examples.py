@@ -1,4 +1,4 @@
-"""Each command's help ends in an example, and each example is a command line that the command understands."""
+"""Every command's help ends with an example that parses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TOP = [name for commands in COMMANDS.values() for name in commands]
 
 
 def command_of(words: list[str]) -> tuple[click.Command, list[str]]:
-    """The command that a command line names, and the words after its name."""
+    """Return the command named by `words` and its remaining arguments."""
     command: click.Command = cli
     while isinstance(command, click.Group) and words:
         found = command.get_command(click.Context(command), words[0])
@@ -26,7 +26,7 @@ def command_of(words: list[str]) -> tuple[click.Command, list[str]]:
 
 
 def names() -> list[str]:
-    """Every command, those of a group by both words."""
+    """Return the full name of every command and subcommand."""
     groups = {name: command_of([name])[0] for name in TOP}
     below = [
         f"{name} {each}"

@@ -1,4 +1,4 @@
-"""Why a requirement has its answer, as `gitmesh explain gitea@athens` says it."""
+"""`gitmesh explain MODULE@NODE` shows how each requirement is satisfied."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh genesis`: the mesh's first keys, made where they are used and written once."""
+"""`gitmesh genesis` generates the mesh's first keys once, on the machine that uses them."""
 
 from __future__ import annotations
 
@@ -194,7 +194,7 @@ def test_without_the_right_to_write_it_says_who_has_it(
 
 @pytest.fixture
 def operators(tmp_path: Path) -> list[Path]:
-    """The SSH keys of three operators, made by ssh-keygen; each has its public half beside it."""
+    """Generate three SSH key pairs and return the private key files."""
     require(shutil.which("ssh-keygen"), "ssh-keygen is not installed")
     (tmp_path / "people").mkdir()
     paths = [tmp_path / "people" / name for name in ("ada", "bob", "eve")]
@@ -205,7 +205,6 @@ def operators(tmp_path: Path) -> list[Path]:
 
 
 def by(operators: list[Path], *more: str | Path) -> list[str | Path]:
-    """The options that say who approves."""
     named = [each for path in operators for each in ("--operator", path.with_name(f"{path.name}.pub"))]
     return ["--approve", "operators", *named, *more]
 

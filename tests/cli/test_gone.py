@@ -1,4 +1,4 @@
-"""However a holder of secrets goes, what it had is named, and nothing new is encrypted to it (G14)."""
+"""A removed node or operator receives no new secrets, and exposed secrets are listed (G14)."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def world(running: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Wo
 
 @pytest.fixture
 def handing(world: World) -> World:
-    """One secret was handed over, and carol has a recovery key."""
+    """Return a mesh with one supplied secret and a recovery key for carol."""
     said = {"module": "secret", "source": "operator"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
     run(world, "trust", "join", "carol", CAROL, *signed(world))
@@ -66,7 +66,7 @@ def handing(world: World) -> World:
 
 
 def with_carol(world: World) -> Path:
-    """Let ada and carol approve, either alone, and sign roots; the file of carol's public key."""
+    """Let either ada or carol approve and sign roots, and return carol's public key file."""
     for name in ("ada", "carol"):
         (world.folder / f"{name}.pub").write_text(operator(world.folder, name).public_text)
         run(world, "trust", "join", name, world.folder / f"{name}.pub")
@@ -75,14 +75,14 @@ def with_carol(world: World) -> Path:
 
 
 def approved(world: World) -> str:
-    """What ada is shown of all that is in the clone; it is deployed then."""
+    """Commit, approve as ada and deploy. Return the output of `approve`."""
     world.commit_push()
     said = run(world, "approve", "--yes", "--key", world.folder / "ada")
     assert not world.deploy().refusals
     return said
 
 
-# --- nothing new for who is leaving ------------------------------------------------------------------------
+# --- No new secrets for keys that are being removed ---------------------------------------------------
 
 
 def test_a_value_is_not_handed_to_a_recovery_key_that_is_leaving(handing: World) -> None:
@@ -173,7 +173,7 @@ def test_nothing_is_revealed_to_who_is_leaving(world: World) -> None:
     assert f"gitmesh reveal {DATABASE} --done" in gitmesh("check", "--repo", world.mesh).output
 
 
-# --- what was had is named ---------------------------------------------------------------------------------
+# --- Exposed secrets are listed -----------------------------------------------------------------------
 
 
 def test_what_was_revealed_is_named_whatever_takes_the_key_out(world: World) -> None:

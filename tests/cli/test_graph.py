@@ -1,4 +1,4 @@
-"""The mesh as a graph: each line is of the language, and every edge is there."""
+"""`gitmesh graph` prints valid syntax and includes every edge."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh hand` in a clone: what it writes, what it asks, and what it will not take. With the real sops."""
+"""Files, prompts and validation of `gitmesh hand`, with the real sops."""
 
 from __future__ import annotations
 
@@ -48,7 +48,6 @@ def world(tmp_path: Path) -> World:
 
 
 def many(world: World) -> None:
-    """Let the token be a whole file."""
     said = {"module": "secret", "source": "operator", "lines": "many"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
 
@@ -59,7 +58,7 @@ def hand(world: World, *arguments: str | Path, said: str | bytes | None = None) 
 
 
 def value(world: World, name: str = TOKEN, key: str = "etc/gitmesh/vault/age") -> bytes:
-    """What was handed over, as whoever has that key of delphi reads it."""
+    """Decrypt a supplied secret with one of delphi's keys."""
     blob = (world.mesh / f"handed/{name}.yaml").read_bytes()
     return open_handed(name, blob, world.root("delphi") / key).reveal()
 
@@ -239,7 +238,7 @@ def test_without_a_root_there_is_nobody_to_encrypt_to(world: World) -> None:
 
 
 def sops(world: World, *arguments: str, editor: str = "") -> subprocess.CompletedProcess[bytes]:
-    """As an operator runs it in the clone, with the recovery key."""
+    """Run sops in the clone with the recovery key."""
     key = world.root("delphi") / "etc/gitmesh/recovery.age"
     path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
     home = str(world.folder)
@@ -252,7 +251,7 @@ def test_plain_sops_edits_what_was_handed_over_and_makes_what_the_vault_opens(wo
     done = sops(world, "edit", f"handed/{TOKEN}.yaml", editor="sed -i s/0123456789/9876543210/")
     assert done.returncode == 0, done.stderr
     assert value(world) == b"GMCANARYhand9876543210"
-    # A file that plain sops makes by the rules alone, its id included, is one like any other.
+    # A file encrypted by plain sops using only `.sops.yaml` is accepted too.
     file = world.mesh / "handed/relay.yaml"
     file.write_text(f"id: relay\nvalue: {VALUE}\n")
     assert sops(world, "encrypt", "-i", "handed/relay.yaml").returncode == 0
@@ -303,7 +302,7 @@ def test_row_52_rules_that_would_let_another_read_what_is_handed_over_are_refuse
     }
     rules.write_text(said[attack])
     assert [each.code for each in load(open_tree(world.mesh, None).files)[1]] == [Code.SOPS_RULES]
-    # Whoever hands over with gitmesh encrypts to the root's keys, and mends it.
+    # `gitmesh hand` encrypts to the trust root's keys and repairs the rules.
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
     assert rules.read_text() == good and value(world) == VALUE.encode()
     blob = (world.mesh / f"handed/{TOKEN}.yaml").read_text()
@@ -339,7 +338,7 @@ def test_row_52_a_handed_file_with_a_leaf_in_the_clear_or_malformed_is_refused_b
 
 
 def at_a_terminal(world: World, *arguments: str, typed: list[str]) -> tuple[int, str]:
-    """Run it on a terminal of its own; its exit code, and all that the terminal showed."""
+    """Run `hand` on a pseudo-terminal and return its exit code and output."""
     words = ["hand", *arguments, "--repo", str(world.mesh)]
     process, terminal = pty.fork()
     if process == 0:
@@ -355,7 +354,7 @@ def at_a_terminal(world: World, *arguments: str, typed: list[str]) -> tuple[int,
             if not part:
                 break
     except OSError:
-        pass  # Linux says so where the other side is gone
+        pass  # Linux raises EIO once the child closes the terminal
     _, status = os.waitpid(process, 0)
     return os.waitstatus_to_exitcode(status), shown.decode()
 
@@ -411,7 +410,7 @@ provides: {relayed: {serves: {key: '${key:value}'}}}
 
 @pytest.mark.rule("C4")
 def test_a_value_that_a_file_of_its_readers_cannot_hold_is_refused(world: World) -> None:
-    """Also while another one is missing, and where a consumer reads what its provider was handed."""
+    """This also applies if another secret is missing, or a consumer reads its provider's secret."""
     contract = "contract: relayed\nfields: {key: {type: string, secret: true}}\n"
     make(
         world.mesh,

@@ -1,4 +1,4 @@
-"""What a module writes around a handed value does not reach the container twice."""
+"""A prefix or suffix that a module adds to a supplied secret is not duplicated."""
 
 import pytest
 

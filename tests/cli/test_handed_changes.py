@@ -1,4 +1,4 @@
-"""What check and plan say of a handed key is what the vault does with it."""
+"""`check` and `plan` predict how the vault treats supplied secrets."""
 
 import json
 import shutil

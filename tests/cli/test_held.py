@@ -1,4 +1,4 @@
-"""A place stays with whoever is deployed with it."""
+"""A path, port or name stays reserved for the assignment deployed with it."""
 
 import pytest
 

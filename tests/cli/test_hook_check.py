@@ -1,4 +1,4 @@
-"""The bare repo's hook with the real check behind it: a main that does not resolve can't be pushed (F5)."""
+"""The pre-receive hook runs the real check and rejects a main that does not resolve (F5)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A private registry is asked with the mesh's credential, which a real vault gives out over a played ssh."""
+"""Private registry lookups use the mesh's credential, read from a real vault over a fake ssh."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""What an import leaves open is asked, and what answers it works."""
+"""An import lists open questions for review, and the suggested fixes work."""
 
 import os
 import re

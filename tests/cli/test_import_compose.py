@@ -1,4 +1,4 @@
-"""`gitmesh import compose`: a compose file becomes a module, told in three lists, and once more later."""
+"""`gitmesh import compose`: the generated module, the report, and repeated imports."""
 
 from __future__ import annotations
 

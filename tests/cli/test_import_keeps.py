@@ -1,4 +1,4 @@
-"""Two rules without a guess: old data gets all of its old secrets, and importing again takes nothing away."""
+"""Existing data keeps all its secrets, and a repeated import removes nothing."""
 
 import re
 

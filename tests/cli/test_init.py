@@ -1,4 +1,4 @@
-"""`gitmesh init`: the repo of a new mesh, which resolves, and from which a mesh begins."""
+"""`gitmesh init` creates a repository that resolves and is ready for genesis."""
 
 from __future__ import annotations
 
@@ -39,7 +39,6 @@ GITHUB = BARE | {
 
 
 def init(folder: Path, options: dict[str, str], *more: str | Path) -> Result:
-    """A new mesh by flags."""
     return gitmesh("init", folder, *(each for pair in options.items() for each in pair), *more)
 
 
@@ -88,7 +87,7 @@ def test_on_a_terminal_it_asks_for_what_no_flag_says(tmp_path: Path, monkeypatch
 
 
 def public_keys(folder: Path, *names: str) -> list[str]:
-    """The files of new operators' public keys."""
+    """Write a new public key for each name and return the paths."""
     for name in names:
         (folder / f"{name}.pub").write_text(f"{SshKey(PLAIN, SigningKey.generate().public)} {name}\n")
     return [str(folder / f"{name}.pub") for name in names]

@@ -1,4 +1,4 @@
-"""What a command prints for programs fits its published schema, also where it fails."""
+"""JSON output matches its published schema, on success and on failure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ JSON = ("--format", "json")
 
 
 def fitting(name: str, done: Result) -> Json:
-    """What was printed; the schema takes it, and describes each key of a command that was done."""
+    """Validate and return the JSON output. On success, the schema must describe every key."""
     said, schema = json.loads(done.stdout), json.loads((asset("schemas") / f"{name}.json").read_text())
     jsonschema.validate(said, schema)
     assert done.exit_code or said.keys() <= schema["properties"].keys()

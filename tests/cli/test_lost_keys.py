@@ -1,4 +1,4 @@
-"""A node that lost a file of its identity is told a way out, by each command that meets the loss."""
+"""Commands suggest a fix if a node has lost an identity file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The frame: what every command shares, and how anything ends."""
+"""The CLI entry point: help, lazy imports, error handling and exit codes."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_explain_imports_no_parser() -> None:
 def ending(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> Callable[..., tuple[int, str]]:
-    """Runs a command that raises, and gives the exit code and what stands on standard error."""
+    """Return a function that raises an error inside a command and returns (exit code, stderr)."""
 
     def end(error: BaseException) -> tuple[int, str]:
         @click.command(cls=frame.Commands, invoke_without_command=True)

@@ -1,4 +1,4 @@
-"""A program that knows nothing of meshes mends a commit by `check --format json` alone."""
+"""A script can fix a commit using only the output of `check --format json`."""
 
 import json
 import re
@@ -36,7 +36,6 @@ def check():
 
 
 def value_of(schema):
-    """One that fits, by the schema alone."""
     given = (schema.get("maximum"), schema.get("minimum"), OF_FORMAT.get(schema.get("format")))
     values = (*given, *schema.get("examples", ()), *schema.get("enum", ()), *TEXTS)
     return next(each for each in values if each is not None and Draft202012Validator(schema).is_valid(each))
@@ -60,7 +59,7 @@ def follow(answer):
 
 
 def mend():
-    """Follow the first answer that can be followed and costs nothing, until the mesh resolves."""
+    """Apply the first automatic fix that has no cost, until the mesh resolves."""
     for _ in range(4):
         answers = [answer for each in check() for answer in each["answers"]]
         if not answers:
@@ -93,7 +92,7 @@ def mesh(deployed, tmp_path, monkeypatch):
 
 
 MISTAKES = {
-    # The file, what stands in it, what is written instead (None: the file goes), and what is right then.
+    # (file, original text, mistake or None to delete the file, expected text after the fix)
     "a pin misspelt": (GITEA, "postgres@sparta", "postgres@spatra", "postgres@sparta"),
     "a pin's key misspelt": (GITEA, "database", "databse", "database"),
     "a value's key misspelt": (GITEA, "web.name", "web.nmae", "web.name"),
@@ -124,7 +123,7 @@ def test_it_is_mended_as_it_was_meant_and_nothing_else_changes(mesh, mistake):
     git(mesh, "commit", "-qm", mistake)
     assert check()
     mend()
-    # A command makes a block of a map on one line.
+    # Compare parsed values, because commands convert flow mappings to block style.
     assert not check() and read(path, file.read_bytes()) == read(path, text.replace(old, right).encode())
     assert git(mesh, "status", "--porcelain", "-uall").split()[1:] == [path]
 
@@ -231,7 +230,7 @@ def refusals(files, record):
 
 DESIGN = "only who knows the software can tell what the module should say instead"
 FOR_A_PERSON = {
-    # A code, or those of its cases that begin so: why no edit is right. Taking the change back is no mend.
+    # Case name prefix -> why no automatic fix exists. Reverting does not count as a fix.
     "cycle--one-that-waits": "which requirement it can do without is a matter of design",
     "cycle--two-that-wait": "which of them can do without the other is a matter of design",
     "cycle--what-is-asked": DESIGN,

@@ -1,4 +1,4 @@
-"""What two people do by commands, each on a branch, git merges by itself."""
+"""Git merges edits made by commands on two branches without conflicts."""
 
 from __future__ import annotations
 

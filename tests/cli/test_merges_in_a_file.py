@@ -72,7 +72,7 @@ def mesh(tmp_path: Path) -> Path:
 
 
 def said(blob: bytes) -> set[tuple[object, ...]]:
-    """Each single thing that a file says."""
+    """Return the leaves of a YAML file as (*keys, value) tuples."""
     value, refusals = read("", blob)
     assert not refusals
 
@@ -85,7 +85,7 @@ def said(blob: bytes) -> set[tuple[object, ...]]:
 
 
 def conflicts(mesh: Path, path: str, commands: Sequence[str]) -> list[tuple[str, str]]:
-    """The pairs that git does not merge. Every other merge says what both said, and loads."""
+    """Return the command pairs that conflict. Assert that other merges load and keep both edits."""
     file, sides = mesh / path, [mesh.parent / f"side{number}" for number in range(len(commands))]
     base, opened, found = file.read_bytes(), open_mesh(mesh), []
     for side, command in zip(sides, commands, strict=True):
@@ -187,7 +187,7 @@ def test_a_file_of_headings_alone_has_its_places() -> None:
 
 
 def test_a_section_of_headings_alone_stays_a_block_for_an_entry_that_has_none() -> None:
-    """As after a requirement was renamed. git would merge an entry below a one-line section: no YAML."""
+    """This happens after a rename. Merging an entry below a flow mapping would give invalid YAML."""
     blob = b"pins:\n  # database (postgres-database)\n"
     assert put(blob + b"as: a\n", ["pins", "db"], "b") == blob + b"  db: b\nas: a\n"
 

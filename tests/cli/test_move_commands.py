@@ -1,4 +1,4 @@
-"""`gitmesh move`, `gitmesh place`, values for many, and what the editing commands tell a program."""
+"""`gitmesh move`, `gitmesh place`, shared values, and the JSON output of editing commands."""
 
 from __future__ import annotations
 
@@ -186,7 +186,7 @@ def test_a_place_that_can_not_be(mesh: Path, arguments: tuple[str, ...], said: s
     assert files(mesh) == before
 
 
-# --- values for many -----------------------------------------------------------------------------------
+# --- Shared values ------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G17")
@@ -220,7 +220,7 @@ def test_a_value_for_many_that_is_refused(mesh: Path, arguments: tuple[str, ...]
     assert files(mesh) == before
 
 
-# --- for programs --------------------------------------------------------------------------------------
+# --- JSON output --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

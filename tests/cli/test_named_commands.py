@@ -1,4 +1,4 @@
-"""Every command that gitmesh names, in an answer, on a page or in its docs, is one that it has."""
+"""Every command mentioned in messages, explanations and documentation exists."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ TEXTS = [
     "mesh-repo-template/.gitignore",
 ]
 QUOTED = re.compile(r"`(gitmesh [^`\n]+)`")
-"""In running text."""
+"""A command in prose."""
 LINE = re.compile(r"^(?:\s*\$ |\s*run: |\s*= answer: (?:.*: )?|)(?:sudo )?(gitmesh [a-z].*)$", re.MULTILINE)
-"""In a block of commands, a workflow, or an answer."""
+"""A command in a code block, a workflow or a suggested fix."""
 ENDS = {"|", "||", "&&", ">", "#", ";", "&"}
 
 
@@ -43,7 +43,7 @@ def named_in_texts() -> Iterator[tuple[str, str]]:
 
 
 def named_in_code() -> Iterator[tuple[str, str]]:
-    """What messages, answers and `--help` say: the command of an answer, and what stands in backticks."""
+    """Yield (file, command) for commands in messages, suggested fixes and help text."""
     for path in sorted((PROJECT / "gitmesh").rglob("*.py")):
         where = str(path.relative_to(PROJECT))
         tree = ast.parse(path.read_text())
@@ -60,7 +60,7 @@ def named_in_code() -> Iterator[tuple[str, str]]:
 
 
 def _text(node: ast.AST) -> str:
-    """A string of the source, with a word for each value put in."""
+    """Return the text of a string literal, with `X` for each interpolated value."""
     if isinstance(node, ast.JoinedStr):
         return "".join(_text(each) if isinstance(each, ast.Constant) else "X" for each in node.values)
     if isinstance(node, ast.Constant) and isinstance(node.value, str):
@@ -69,7 +69,7 @@ def _text(node: ast.AST) -> str:
 
 
 def fault(said: str) -> str | None:
-    """What is wrong with a command line. It may leave out arguments, and an option's value."""
+    """Return why a command line is invalid, or None. Arguments and option values may be omitted."""
     words = []
     for word in said.replace("…", " ").split()[1:]:
         if word in ENDS:

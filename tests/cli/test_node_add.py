@@ -28,7 +28,6 @@ QUINTS = re.compile(r"^  ((?:[a-z]{5}-){4}[a-z]{5})$", re.MULTILINE)
 
 
 def gives(given: str, *arguments: str | Path) -> Result:
-    """One command that is given something on standard input."""
     return CliRunner().invoke(cli, [str(each) for each in arguments], input=given)
 
 
@@ -41,24 +40,22 @@ def mesh(tmp_path: Path) -> Begun:
 
 
 def add(mesh: Begun, *options: str | Path, node: str = "thebes") -> Result:
-    """A new node."""
     more = options or ("--address", "10.7.0.14")
     return gitmesh("node", "add", node, "--repo", mesh.mesh, *more)
 
 
 def line_of(added: Result) -> list[str]:
-    """The words of the enrolment's command line as it was said, without the program."""
+    """Return the arguments of the `enrol` command that `node add` printed."""
     line = next(each for each in added.stderr.splitlines() if each.startswith("  gitmesh enrol "))
     return shlex.split(line)[1:]
 
 
 def enrol(mesh: Begun, added: Result, *options: str, node: str = "thebes") -> Result:
-    """The machine enrols just as it was said, below its own root."""
+    """Run the printed `enrol` command in the node's root directory."""
     return gives(added.stdout, *line_of(added), "--root", mesh.root(node), *options)
 
 
 def shown(done: Result) -> str:
-    """The fingerprint that a command shows."""
     found = QUINTS.search(done.output)
     assert found is not None, done.output
     return found[1]
@@ -72,7 +69,7 @@ def said_of(mesh: Begun, node: str = "thebes") -> str:
     return (mesh.mesh / f"nodes/{node}.yaml").read_text()
 
 
-# --- the way it goes -----------------------------------------------------------------------------------
+# --- Successful enrolment -----------------------------------------------------------------------------
 
 
 @pytest.mark.rule("C7", "C3")
@@ -103,7 +100,7 @@ def test_a_machine_becomes_a_node_by_the_lines_that_are_printed(mesh: Begun) -> 
 def test_a_mistyped_sha256_is_no_wait_for_approval(mesh: Begun) -> None:
     added = add(mesh)
     mesh.push()
-    wrong = enrol(mesh, added, "--root-sha256", "1" * 64)  # the last one counts
+    wrong = enrol(mesh, added, "--root-sha256", "1" * 64)  # the last value wins
     assert wrong.exit_code == 2 and wrong.output.endswith("  try: gitmesh genesis --show\n"), wrong.output
     assert not mesh.root("thebes").exists(), "nothing was made, nor begins to pull"
     assert enrol(mesh, added).exit_code == 0
@@ -209,12 +206,12 @@ def test_a_second_token_takes_the_place_of_the_first(mesh: Begun) -> None:
     assert accept(mesh, "--fingerprint", shown(enrolled)).exit_code == 0
 
 
-# --- what is not accepted ------------------------------------------------------------------------------
+# --- Rejected enrolments ------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("C7")
 def test_nothing_that_the_controller_or_git_holds_makes_a_valid_enrolment(mesh: Begun) -> None:
-    """Every private key on the control node, and what another node has, vouches for an attacker's keys."""
+    """Sign an attacker's keys with the signing keys of the control node and of another node."""
     add(mesh)
     before = said_of(mesh)
     folder = mesh.root("delphi") / "etc/gitmesh"
@@ -237,7 +234,7 @@ def test_nothing_that_the_controller_or_git_holds_makes_a_valid_enrolment(mesh: 
 
 
 def send(mesh: Begun, node: str, blob: bytes, name: str = FILE) -> None:
-    """Put an enrolment into the mailbox as whoever can write there could."""
+    """Write an enrolment directly to the mailbox."""
     bare = mesh.folder / "origin.git"
     object_ = subprocess.run(
         ["git", "-C", bare, "hash-object", "-w", "--stdin"], input=blob, capture_output=True, check=True
@@ -262,7 +259,7 @@ def test_a_hostile_enrolment_is_refused_and_not_shown(mesh: Begun, blob: bytes) 
 
 @pytest.mark.rule("C7")
 def test_keys_whose_fingerprint_differs_are_not_taken(mesh: Begun) -> None:
-    """Somebody who saw the token was faster; the person on the machine reads out another fingerprint."""
+    """A thief with the token enrols first, with a different fingerprint from the real machine."""
     added = add(mesh)
     theirs = enrol(mesh, added, node="the-thief")
     ours = gives(added.stdout, *line_of(added), "--root", mesh.root("thebes"), "--no-pull")
@@ -309,7 +306,7 @@ def test_row_61_a_hostile_node_id_makes_no_file(mesh: Begun, node: str) -> None:
 
 @pytest.mark.rule("S61", "F6")
 def test_row_61_a_twin_of_a_node_in_git_is_refused(mesh: Begun) -> None:
-    """A file system that folds case, or a reader that folds letters, must not see one machine in two."""
+    """Names that differ only by case or lookalike letters could be mistaken for one node."""
     for twin in ("Athens", "athe\u0578s"):
         path = mesh.mesh / f"nodes/{twin}.yaml"
         path.write_text("address: 10.7.0.99\n")
@@ -327,7 +324,7 @@ def test_what_its_file_may_not_say_is_refused_before_it_is_written(mesh: Begun) 
     assert not (mesh.mesh / "nodes/thebes.yaml").exists()
 
 
-# --- what it leaves on the machine ---------------------------------------------------------------------
+# --- Files on the machine -----------------------------------------------------------------------------
 
 
 @pytest.mark.rule("C3", "S55")
@@ -397,7 +394,7 @@ def test_over_ssh_the_node_gets_a_key_of_its_own_for_git(mesh: Begun) -> None:
 
 @pytest.mark.rule("C7")
 def test_an_enrolment_that_is_printed_is_all_that_is_printed(mesh: Begun) -> None:
-    """So that whoever runs it over ssh needs nothing else; tests/lab does."""
+    """Callers over ssh, such as tests/lab, rely on standard output alone."""
     added = add(mesh)
     done = enrol(mesh, added, "--print")
     assert done.exit_code == 0 and done.stdout.count("\n") == 1

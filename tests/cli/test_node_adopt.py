@@ -1,4 +1,4 @@
-"""`gitmesh node adopt`: what runs on a machine becomes assignments, its data where it lies (E6, G13)."""
+"""`gitmesh node adopt` turns running containers into assignments without moving data (E6, G13)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_json_schemas import JSON, fitting
 
 COMPOSE = Path(__file__).parent / "adopted" / "docker.json"
-"""What `docker inspect` prints of a compose project: a forge, its database, and a catcher of mail."""
+"""`docker inspect` output for a Compose project with Gitea, its database and a mail catcher."""
 PASSWORD = "hunter2"
 DB = "/var/lib/docker/volumes/forge_db/_data"
 
@@ -42,7 +42,7 @@ def adopt(mesh: Path, *arguments: str | Path, source: Path = COMPOSE) -> Result:
 
 
 def changed(mesh: Path, change: Callable[[Any], None]) -> Path:
-    """The same project, otherwise than it is in the file."""
+    """Write a copy of the inspect output, modified by `change`, and return its path."""
     said = json.loads(COMPOSE.read_text())
     change({each["Name"].split("-")[1]: each for each in said})
     file = mesh.parent / "inspected.json"
@@ -51,7 +51,7 @@ def changed(mesh: Path, change: Callable[[Any], None]) -> Path:
 
 
 def written(mesh: Path) -> dict[str, object]:
-    """By module, what its assignment to athens says: a section of headings alone says nothing."""
+    """Return the assignments on athens by module, without empty sections."""
     files = sorted(mesh.glob("assignments/athens/*.yaml"))
     said = {each.stem: read(each.name, each.read_bytes())[0] for each in files}
     return {name: {k: v for k, v in (each or {}).items() if v is not None} for name, each in said.items()}
@@ -297,7 +297,7 @@ def test_the_plan_against_what_runs_is_empty_or_says_what_changes(mesh: Path) ->
 
 @pytest.mark.rule("G13", "C10")
 def test_settings_that_a_container_loses_are_said(mesh: Path) -> None:
-    """A file that it reads at its start, and the options that a person gave it."""
+    """This covers mounted configuration files and command-line options."""
 
     def change(there: Any) -> None:
         config = {"Type": "bind", "RW": False}
@@ -322,7 +322,6 @@ def test_settings_that_a_container_loses_are_said(mesh: Path) -> None:
 
 
 def told(done: Result, module: str) -> list[str]:
-    """What it says of one module."""
     lines = done.output.partition(f"{module}@athens takes over")[2].splitlines()[1:]
     return [line.strip() for line in takewhile(lambda line: line.startswith("  "), lines)]
 

@@ -1,4 +1,4 @@
-"""A machine whose node has another name in the mesh, and that was not told (G8)."""
+"""A node that was renamed in the mesh but not yet on the machine (G8)."""
 
 from __future__ import annotations
 
@@ -117,7 +117,6 @@ def test_a_machine_that_the_mesh_has_no_more(world: World) -> None:
 
 
 def doctor(world: World) -> str:
-    """What it says on athens' machine."""
     return gitmesh("doctor", "--root", world.root("athens")).output
 
 

@@ -1,4 +1,4 @@
-"""`gitmesh enrol --renew`: a node's keys are followed by the next ones, and it never stands without (C3)."""
+"""`gitmesh enrol --renew` rotates a node's keys without leaving it keyless (C3)."""
 
 from __future__ import annotations
 
@@ -49,7 +49,6 @@ def accept(world: World, renewed: Result, node: str = "athens") -> Result:
 
 
 def held(world: World, node: str = "athens") -> tuple[str, str]:
-    """The public halves of the keys in use."""
     root = world.root(node)
     sign = read_key(root / KEYS / "sign", SigningKey)
     return sign.public_text, read_key(root / KEYS / "seal", SealingKey).public_text
@@ -76,7 +75,7 @@ def test_the_next_keys_take_over_once_everything_opens_with_them(world: World) -
     assert "epoch 2" in accepted.output
     world.commit_push()
     world.deploy()
-    # Athens pulls first: the vault has sealed nothing anew yet, and what stands opens with the key before.
+    # Athens pulls before the vault reseals, so it still needs the old key.
     pulled = world.pull("athens")
     assert (pulled.stale, pulled.failed, held(world)) == ("", [], before)
     assert secrets(world) == values, "what runs keeps what it has"
@@ -95,7 +94,7 @@ def test_the_next_keys_take_over_once_everything_opens_with_them(world: World) -
 
 @pytest.mark.rule("C7", "F4")
 def test_only_the_keys_before_vouch_for_the_next_ones(world: World) -> None:
-    """Keys that another machine made, vouched for by its own, are nobody's next."""
+    """Keys generated and signed by another machine are not a valid renewal."""
     for name in ("sign", "seal"):
         blob = (world.root("sparta") / KEYS / name).read_bytes()
         fsops.write(world.root("athens") / KEYS / name, blob, 0o600)
@@ -126,14 +125,14 @@ def test_run_again_it_makes_no_other_keys(world: World) -> None:
 
 
 class Killed(BaseException):
-    """The machine went away."""
+    """A simulated crash."""
 
 
 @pytest.mark.rule("S41", "E2")
 def test_row_41_a_kill_while_the_keys_change_places_loses_none(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Killed before each operation in turn, the next pull finds keys that open everything."""
+    """Crash before each file operation in turn. The next pull must find working keys."""
     values = secrets(world)
     accept(world, renew(world))
     world.commit_push()
@@ -158,7 +157,7 @@ def test_row_41_a_kill_while_the_keys_change_places_loses_none(
 
 
 def kill_at(number: int) -> Callable[[str, str], None]:
-    """Die before the operation of that number."""
+    """Return a fault hook that raises `Killed` before operation `number`."""
     seen = iter(range(number + 1))
 
     def fault(operation: str, path: str) -> None:

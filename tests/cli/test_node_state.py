@@ -1,4 +1,4 @@
-"""`gitmesh node pause`, `resume`, `revoke`, `replace`: what becomes of a node, and of what it knew (G14)."""
+"""Effects of `node pause`, `resume`, `revoke` and `replace` on a node and its secrets (G14)."""
 
 from __future__ import annotations
 
@@ -27,12 +27,10 @@ KEY = "gitea@athens.database"
 
 
 def node(world: World, command: str, *arguments: str | Path) -> Result:
-    """A command of `gitmesh node` in the operator's clone."""
     return gitmesh("node", command, "--repo", world.mesh, *arguments)
 
 
 def said_of(world: World, path: str) -> Any:
-    """What a file of the clone says."""
     return read(path, (world.mesh / path).read_bytes())[0]
 
 
@@ -167,7 +165,7 @@ def test_who_replaces_the_machine_that_has_git_is_told_of_the_restore(world: Wor
 
 
 def replaced(world: World, name: str) -> Path:
-    """The lost node is replaced by another machine up to its acceptance; returns the old machine's root."""
+    """Replace, enrol and accept a node, and return the old machine's root directory."""
     given = node(world, "replace", name)
     assert given.exit_code == 0, given.output
     old = world.folder / f"the-old-{name}"
@@ -273,7 +271,7 @@ def test_a_revoked_node_does_not_come_back_with_its_old_key(world: World) -> Non
 
 @pytest.mark.rule("G14")
 def test_a_provider_that_is_replaced_sets_its_logins_again(world: World) -> None:
-    """The new machine has a backend without any login: it was told what to set, and nothing of it is set."""
+    """The new machine's backend has no logins, so earlier confirmations no longer apply."""
     world.confirm("sparta", {DATABASE: 1})
     settle(world)
     reader = world.files("refs/gitmesh/sealed/athens")

@@ -1,4 +1,4 @@
-"""`gitmesh status --notify`: a real web server hears of each cause once, daily after that, and of its end."""
+"""`status --notify` posts each problem to a real webhook once, then daily, then when resolved."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ MINUTE = 60
 
 
 class Webhook:
-    """Keeps what it is sent, and answers with `code`."""
+    """A server that records notifications and responds with `code`."""
 
     def __init__(self) -> None:
         self.heard: list[dict[str, Any]] = []
@@ -51,13 +51,13 @@ class Webhook:
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:
-                """Nothing on standard error."""
+                """Suppress request logging."""
 
         self.server = HTTPServer(("127.0.0.1", 0), Answer)
         self.url = f"http://127.0.0.1:{self.server.server_port}/hook"
 
     def texts(self) -> list[str]:
-        """What it heard since it was asked last."""
+        """Return and clear the received messages."""
         said = [each["text"] for each in self.heard]
         self.heard.clear()
         return said
@@ -82,14 +82,14 @@ def world(tmp_path: Path, webhook: Webhook) -> World:
     world.commit_push()
     world.deploy()
     world.round()
-    # Nobody plays its containers, and waits that never end would soon be told of.
+    # No containers run here, so clear the waits before they become overdue.
     for node in NODES:
         Mail(world).send(node, replace(Mail(world).report(node), waiting=()))
     return world
 
 
 def look(world: World, later: int = 0, code: int | None = None) -> str:
-    """One look, some seconds later than the last; what it said on standard error."""
+    """Advance the clock by `later` seconds, run `status --notify`, and return its stderr."""
     world.now += later
     memory = world.folder / "told.json"
     with pytest.MonkeyPatch.context() as patch:
@@ -249,7 +249,7 @@ def test_a_controller_that_no_longer_comes_is_told_a_week_before_the_deploy_expi
 def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
     world: World, webhook: Webhook
 ) -> None:
-    """Nobody looks at a mesh for five years; whoever signs its root has to hear of it in time."""
+    """Root signers need timely warning even if nobody has checked the mesh for years."""
     look(world)
     root, mail = world.trusted_root(), Mail(world)
     reports = {node: mail.report(node) for node in NODES}

@@ -1,5 +1,4 @@
-"""`show`, `logs`, `restart`, `reveal --now` and `what-if`, as far as no machine is needed (`tests/lab` has
-that)."""
+"""`show`, `logs`, `restart`, `reveal --now` and `what-if`. See `tests/lab` for real machines."""
 
 from __future__ import annotations
 
@@ -92,7 +91,7 @@ def test_root_at_the_vault_is_shown_what_the_service_was_given(world: World, mon
 def test_away_from_the_node_it_goes_there_with_its_words_as_they_are(
     world: World, tmp_path, monkeypatch, typed: str, host: str, there: str
 ) -> None:
-    """In the place of ssh stands what its server does: a shell reads the command."""
+    """The fake ssh passes the command to a shell, as sshd does."""
     programs = {
         "ssh": '[ "$1" = -G ] && exec echo hostname 192.0.2.1; '
         f'shift; echo "$1" > {tmp_path}/said; exec sh -c "$2"',

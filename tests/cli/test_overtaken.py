@@ -1,4 +1,4 @@
-"""What was merged before somebody was put out gives them nothing, and no revert undoes it (G14)."""
+"""Changes merged before a revocation grant nothing, and a revert cannot undo it (G14)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,6 @@ def move_vault(world: World, old: str, new: str) -> None:
 
 
 def vault(world: World) -> str:
-    """The node that is the vault for all nodes."""
     return newest_root(world.deployed()).root.roles.vault.node
 
 

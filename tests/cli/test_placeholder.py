@@ -1,4 +1,4 @@
-"""The word that an answer has in place of a value, copied into a file."""
+"""A placeholder copied from a suggested fix is rejected."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""`gitmesh plan`: what a change does to every node, in its three faces.
+"""`gitmesh plan` in its three output formats.
 
-What the stories give stands in `tests/cli/plan`; GITMESH_BLESS=1 writes it anew, to be read in the diff.
+Expected output is in `tests/cli/plan`. Set GITMESH_BLESS=1 to regenerate it, then review the diff.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def plan(folder: Path, *options: str) -> Result:
 
 
 def said(folder: Path, *options: str) -> dict[str, object]:
-    """The JSON face, which fits its schema."""
+    """Return the plan as JSON, validated against its schema."""
     value = json.loads(plan(folder, *(options or ("HEAD",)), "--format", "json").output)
     schema = json.loads((asset("schemas") / "plan.json").read_text())
     jsonschema.Draft202012Validator(schema).validate(value)
@@ -53,7 +53,7 @@ def said(folder: Path, *options: str) -> dict[str, object]:
 
 
 def touched(folder: Path) -> dict[str, list[str]]:
-    """By file that changed, the assignments it touches and why."""
+    """Return the affected assignments and reasons for each changed file."""
     causes = said(folder)["causes"]
     assert isinstance(causes, list)
     return {each["file"]: [f"{one['assignment']} {one['why']}" for one in each["touches"]] for each in causes}
@@ -67,13 +67,13 @@ def mesh(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def two(mesh: Path) -> Path:
-    """The same with a second gitea, on sparta."""
+    """Return the mesh with a second Gitea on sparta."""
     make(mesh, assignments__sparta__gitea="values: {web.name: two.example.org}\n")
     commit(mesh)
     return mesh
 
 
-# --- stories -------------------------------------------------------------------------------------------
+# --- Golden files -------------------------------------------------------------------------------------
 
 STORIES: Mapping[str, Mapping[str, str | None]] = {
     "a-new-consumer-on-a-new-node": {
@@ -127,7 +127,7 @@ def test_on_a_terminal_it_is_a_tree(mesh: Path) -> None:
     assert "\x1b" not in as_text(planned, "empty")
 
 
-# --- what is no change ---------------------------------------------------------------------------------
+# --- Edits without effect -----------------------------------------------------------------------------
 
 DEFAULTS = {
     "a value": ("assignments/athens/gitea.yaml", "values: {workers: 2, web.name: git.example.org}\n"),
@@ -167,7 +167,7 @@ def test_another_order_in_a_module_is_no_cause(mesh: Path) -> None:
     assert plan(mesh).output.startswith("nothing changes\n")
 
 
-# --- what caused it ------------------------------------------------------------------------------------
+# --- Causes -------------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G4")
@@ -419,7 +419,7 @@ def test_whom_a_rollout_holds_back_is_said(two: Path) -> None:
     assert said(two)["held"] == ["gitea@athens"]
 
 
-# --- what is never in it -------------------------------------------------------------------------------
+# --- Redaction and presentation -----------------------------------------------------------------------
 
 
 @pytest.mark.rule("G2")

@@ -1,4 +1,4 @@
-"""What a pull leaves for those who watch: lines in the journal, metrics, an exit code."""
+"""Journal lines, metrics and exit codes of `gitmesh pull`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SERVED = " postgres at "
 
 
 def journal(world: World, node: str = "athens", code: int = 0) -> list[str]:
-    """The lines of a pull by the service."""
+    """Pull with `--format journal` and return the lines."""
     done = command(world, node, "--format", "journal")
     assert done.exit_code == code, done.output
     lines = done.output.splitlines()
@@ -102,7 +102,7 @@ def test_a_second_pull_waits_for_the_first(world: World, monkeypatch: pytest.Mon
 
 
 def metrics(path: Path) -> dict[str, float]:
-    """What the official parser reads, by name and labels."""
+    """Parse a metrics file with the Prometheus client and return values by name and labels."""
     families = text_string_to_metric_families(path.read_text())
     samples = [sample for family in families for sample in family.samples]
     return {
@@ -209,7 +209,7 @@ def test_metrics_that_can_t_be_written_stop_no_pull(world: World) -> None:
     )
 
 
-# --- what ran before -----------------------------------------------------------------------------------
+# --- Taking over containers ---------------------------------------------------------------------------
 
 PODMAN = """\
 #!/bin/sh
@@ -218,7 +218,7 @@ ps) echo 1f2e ;;
 *) echo '[{"Id": "1f2e", "Name": "forge", "ImageName": "f:1", "Config": {}, "State": {"Running": true}}]' ;;
 esac
 """
-"""Stands for a podman that runs one container."""
+"""A fake podman with one running container."""
 
 
 @pytest.mark.rule("G12", "E6")

@@ -1,4 +1,4 @@
-"""What is unassigned stays as an orphan, and goes once an operator says so, by its id (D5, E5)."""
+"""Unassigned data stays orphaned until an operator purges it by ID (D5, E5)."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def test_one_that_comes_back_has_what_it_had_wherever_that_is(tmp_path: Path) ->
 def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
 
-    # Two people take something away: which of them gets o1 is said by the first deploy.
+    # IDs are allocated at deploy time, because two branches could both claim o1.
     assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "nothing is orphaned" in listed and "/var/lib/mesh/notes/data on delphi" in listed
@@ -119,7 +119,7 @@ def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
     early = gitmesh("purge", "o1", "--yes", "--repo", world.mesh)
     assert early.exit_code == 3 and not (world.mesh / "purges.d").exists()
 
-    # Data of a mesh that does not resolve is nobody's only by mistake.
+    # If the mesh does not resolve, data may only appear to be orphaned.
     git(world.mesh, "checkout", "-q", "assignments")
     git(world.mesh, "mv", "modules/notes", "modules/renamed")
     listed = gitmesh("purge", "--repo", world.mesh).output

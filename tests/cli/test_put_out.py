@@ -1,4 +1,4 @@
-"""Who is put out learns none of the new values, in whatever order the steps are deployed (G14)."""
+"""A revoked node or operator learns no new secrets, in any order of deployment (G14)."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def run(world: World, *arguments: str | Path) -> str:
 
 
 def generation(world: World) -> int:
-    """Which value of gitea's login the vault is asked for."""
+    """Return the deployed generation of Gitea's database password."""
     return int(json.loads(world.deployed()["nodes/delphi/slice.json"])["secrets"][DATABASE]["generation"])
 
 
@@ -64,7 +64,7 @@ def test_a_stolen_vault_makes_nothing_and_the_next_one_is_asked_again(world: Wor
     deploy(world)
     assert not world.pull("delphi").new
     assert world.refs("refs/gitmesh/backup") == saved
-    # A thief's program may have made them all the same.
+    # A thief could have generated the new values with modified software.
     public = world.folder / "vault.json"
     public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
     assert DATABASE in run(world, "trust", "vault", "--node", "delphi", "--public", public)

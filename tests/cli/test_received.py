@@ -1,4 +1,4 @@
-"""What a machine or a person ever received gets another value when they go, wherever it is by now (G14)."""
+"""Removing a node or operator rotates every secret they received, even if it has moved (G14)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,6 @@ def deploy(world: World, why: str = "a change") -> None:
 
 
 def moves(world: World, from_: str, to: str) -> None:
-    """gitea goes to another node, with its data."""
     assert gitmesh("move", "--repo", world.mesh, f"gitea@{from_}", to).exit_code == 0
     done = gitmesh("assign", "--repo", world.mesh, "gitea", to, "--moved", "data")
     assert done.exit_code == 0, done.output
@@ -47,7 +46,7 @@ def athens(world: World) -> Exposure:
 
 
 def asked(world: World) -> dict[str, int]:
-    """The generations that the mesh asks for, and what it says beside them."""
+    """Return the merged content of all rotation files."""
     found = {}
     for file in [*world.mesh.glob("rotations.yaml"), *world.mesh.glob("rotations.d/*")]:
         found.update(read(file.name, file.read_bytes())[0])

@@ -1,4 +1,4 @@
-"""Renames of modules and nodes, by command and by hand, and what a commit says of data."""
+"""Module and node renames, by command and by hand, and the `moved` and `fresh` keys."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-# --- renamed by hand, and what a commit says of data ---------------------------------------------------
+# --- Manual renames and data confirmations ------------------------------------------------------------
 
 
 def recorded(mesh: Path, **assignments: object) -> None:
-    """A deploy branch that was fetched; `gitea_athens` is gitea@athens."""
+    """Commit and fake a fetched deploy record. The keyword `gitea_athens` means gitea@athens."""
     kept = {name.replace("_", "@"): said for name, said in assignments.items()}
     commit(mesh)
     deployed(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", "assignments": kept})
@@ -65,7 +65,7 @@ def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None
     waits = {**at, "moving": {"files": {"node": "athens", "location": at["places"]["files"]}}}
     assert "are on sparta: files; copy them" in moved("delphi", gitea_sparta=at)
     assert "are on athens: files; copy them" in moved("delphi", gitea_sparta=waits)
-    # Nobody copied anything: what sparta has is empty, and would take the place of the only copy.
+    # Nothing was copied to sparta, so copying back would overwrite the only data.
     for back in (moved("athens", gitea_sparta=waits), moved("athens", gitea_athens=at)):
         assert "already on the new node: files\n" in back and "copy" not in back and "--moved" not in back
     node = mesh / "nodes/athens.yaml"

@@ -1,4 +1,4 @@
-"""A git host that was restored leads nobody into an alarm."""
+"""Restoring the git host from a backup causes no false alarms."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_operators_sign_the_record_that_is_made_again_and_not_the_backups(world:
         world.deploy()
     before = json.loads(world.deployed()["record.json"])
     lose_host(world)
-    # Where main is protected, it comes back by a pull request.
+    # A protected main is restored through a pull request.
     tip = git(world.mesh, "rev-parse", "HEAD").strip()
     git(world.mesh, "reset", "--hard", base)
     git(world.mesh, "merge", "--no-ff", "-m", "main again", tip)

@@ -1,4 +1,4 @@
-"""`gitmesh reveal`: asked for in git, sealed once by the vault to a person's key, opened by them alone."""
+"""`gitmesh reveal`: the vault encrypts a requested secret once, for one recipient."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def reveal(world: World, *arguments: str | Path) -> Result:
 
 
 def opened(world: World, key: Path) -> bytes:
-    """What --open prints into a pipe, which is the one place where the secret belongs."""
+    """Return the secret from `reveal --open`, read through a pipe to keep it out of test output."""
     words = ["reveal", JWT, "--open", "--key", str(key), "--stdout", "--repo", str(world.mesh)]
     with subprocess.Popen([sys.executable, "-m", "gitmesh", *words], stdout=subprocess.PIPE) as running:
         assert running.stdout is not None
@@ -68,7 +68,7 @@ def opened(world: World, key: Path) -> bytes:
 
 
 def deployed(world: World) -> list[str]:
-    """Commit, approve, deploy, and let the vault run; what it remarks of secrets."""
+    """Commit, deploy and pull on the vault's node. Return the pull's remarks."""
     world.commit_push("an act")
     assert world.deploy(world.pass_time(DAY)).refusals == ()
     return world.pull("delphi").remarks
@@ -83,7 +83,7 @@ def recovery(world: World) -> Path:
 
 
 def test_where_one_key_alone_may_read_it_is_that_one(tmp_path: Path) -> None:
-    """As docs/how-to/manual-setup.md signs in: a merge approves, and there is the recovery key."""
+    """As in docs/how-to/manual-setup.md: merges approve, and only the recovery key can decrypt."""
     world = World.begin(tmp_path)
     world.deploy()
     world.pull("delphi")
@@ -122,7 +122,7 @@ def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
     refused = reveal(world, JWT, "--open", "--key", other, "--stdout")
     assert refused.exit_code == 1 and "cannot be decrypted with" in refused.output
     assert not any(each in objects(world.bare) for each in spellings(stored(world)[JWT]))
-    # It stands until the line is taken out.
+    # The revealed secret stays available until the request is removed.
     before = world.refs(REVEAL)
     world.pull("delphi")
     assert world.refs(REVEAL) == before
@@ -147,7 +147,7 @@ def test_it_is_revealed_once_and_anew_when_it_is_asked_for_anew(
     deployed(world)
     first = world.files(REVEAL)
     assert first.keys() == {f"{JWT}.json"}
-    # To another person it is another act, and the first one's goes.
+    # A new recipient is a new request and replaces the first.
     reveal(world, JWT, "--to", pub(people["bob"]))
     deployed(world)
     assert world.files(REVEAL) != first
@@ -181,7 +181,7 @@ def test_row_41_a_run_that_is_killed_after_it_revealed_reveals_nothing_else(
 
 
 class Killed(BaseException):
-    """As a signal would end it."""
+    """A simulated fatal signal."""
 
 
 @pytest.mark.rule("S12", "F3")
@@ -197,7 +197,7 @@ def test_row_12_nothing_is_revealed_to_a_key_that_the_root_does_not_name(
     world.write("reveals.yaml", f"{JWT}: {stranger.public_text}\n")
     (refusal,) = load(open_tree(world.mesh, None).files)[1]
     assert (refusal.code, refusal.subject) == (Code.KEY_UNKNOWN, JWT)
-    # A root that names the key no more: what was approved under the one before is not done.
+    # Replace the approved recipient with a key that the trust root does not list.
     world.write("reveals.yaml", f"{JWT}: {world.trusted_root().recovery.age[0]}\n")
     world.commit_push("to the recovery key")
     world.deploy(world.pass_time(DAY))
@@ -229,7 +229,7 @@ def test_what_the_mailbox_says_by_itself_is_not_opened(
         case "renamed":
             files[f"{JWT}.json"] = files[f"{SUPERUSER}.json"]
         case _:
-            # A ciphertext under another header, signed by the vault itself: the header is bound inside too.
+            # The ciphertext binds its header, so even the vault's signature cannot relabel it.
             vault = read_key(world.root("delphi") / "etc/gitmesh/vault/sign", SigningKey)
             document = read_revealed(files[f"{SUPERUSER}.json"], root.mesh, raw_sign(root.roles.vault.sign))
             moved = replace(document, secret=JWT)

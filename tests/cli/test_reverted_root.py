@@ -1,4 +1,4 @@
-"""A root that main took back is the same to everybody, whatever their clone has seen."""
+"""A reverted trust root is reported the same way, whatever a clone has fetched."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gitmesh rotate`: what it writes and refuses, and whom an emergency cuts off; status says who waits."""
+"""`gitmesh rotate`: requests, refusals, emergency cut-offs and progress in `status`."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
     rotated: Rotated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = rotated.world
-    # The reports are of the tests' own time, years from now: everybody has just been heard.
+    # The reports are dated in the future, so every node appears to have just reported.
     assert run(world, "rotate", DATABASE, "--emergency").exit_code == 0
     nobody = f"{DATABASE}: 1\ncut-off: {{{DATABASE}: []}}\n"
     assert written(world) == nobody

@@ -1,4 +1,4 @@
-"""`gitmesh schema`: what each kind of file may say."""
+"""`gitmesh schema` prints the schema of each kind of file."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_a_misspelt_kind_is_answered_with_the_nearest() -> None:
     assert result.exception.error.message.endswith("did you mean `module`?")
 
 
-# --- of one mesh ---------------------------------------------------------------------------------------
+# --- Schemas for a specific mesh ----------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -41,7 +41,6 @@ def mesh(tmp_path: Path) -> Path:
 
 
 def said(mesh: Path, *arguments: str) -> str:
-    """What `gitmesh schema` prints of a mesh."""
     result = CliRunner().invoke(cli, ["schema", "--repo", str(mesh), *arguments], catch_exceptions=False)
     assert result.exit_code == 0
     return result.output

@@ -1,5 +1,7 @@
-"""`gitmesh start` up to its first change, and `genesis --on`. Here ssh only says what a machine would;
-tests/lab/test_bare.py has a real one."""
+"""`gitmesh start` up to its first change, and `genesis --on`, with a fake ssh.
+
+tests/lab/test_bare.py uses a real machine.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,7 @@ cat says
 
 @dataclass
 class Laptop:
-    """`ssh` is the folder of the stand-in, `names` what every name leads to."""
+    """An operator's machine: `ssh` holds the fake ssh, and every host name resolves to `names`."""
 
     ssh: Path
     names: set[str]
@@ -55,7 +57,7 @@ class Laptop:
         return (self.ssh / "log").read_text() == "asked\n" and not list(Path().iterdir())
 
     def init(self) -> None:
-        """As far as the first run got."""
+        """Run only the `init` step, as an interrupted `start` would."""
         said = self.start("--dry-run").output
         line = next(each for each in said.splitlines() if "$ gitmesh init " in each)
         assert gitmesh("init", "example", *shlex.split(line)[4:]).exit_code == 0
@@ -184,7 +186,7 @@ def test_a_new_mesh_takes_over_no_keys_and_the_old_one_is_taken_up(laptop: Lapto
 
 
 def begun(laptop: Laptop) -> dict[str, str]:
-    """What the machine of a mesh that runs says."""
+    """Set up a mesh and return the facts that its running first node would report."""
     laptop.init()
     laptop.genesis()
     this = {"gitmesh": f"gitmesh {__version__}", "wheel": sha256(own_wheel()).hexdigest()}

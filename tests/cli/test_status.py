@@ -1,4 +1,4 @@
-"""`gitmesh status`: who runs, who waits on whom, what failed, from signed reports only."""
+"""`gitmesh status` shows running, waiting and failed services, using only signed reports."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def told(tmp_path_factory: pytest.TempPathFactory) -> Begun:
 
 
 def as_json(mesh: Begun, code: int = 0) -> Any:
-    """What status says to programs, held against its schema."""
+    """Return the status as JSON, validated against its schema."""
     done = mesh.status("--format", "json")
     assert done.exit_code == code, done.output
     said = json.loads(done.stdout)
@@ -51,7 +51,6 @@ def as_json(mesh: Begun, code: int = 0) -> Any:
 
 
 def node(said: Any, name: str) -> Any:
-    """One node of the JSON."""
     return next(each for each in said["nodes"] if each["node"] == name)
 
 
@@ -95,23 +94,23 @@ def test_for_programs(told: Begun) -> None:
     assert sparta["assignments"]["postgres@sparta"]["state"] == "waiting"
 
 
-# --- nodes that are behind, that failed, that lie ------------------------------------------------------
+# --- Outdated, failed and forged reports --------------------------------------------------------------
 
 
 class Mail:
-    """What stands in a mailbox, to be put there by whoever can write."""
+    """Direct read and write access to the reports in the mailbox."""
 
     def __init__(self, world: World) -> None:
         self.world = world
 
     def report(self, of: str) -> Report:
-        """A node's last report as 0.1.0 would make it: without conditions, so that its lists count."""
+        """Return a node's last report without conditions, as in 0.1.0, so that its lists are used."""
         key = raw_sign(self.world.installed(of).sign().public_text)
         blob = self.world.files(f"refs/gitmesh/report/{of}")["report.json"]
         return replace(read_signed(Report, blob, self.world.trusted_root().mesh, [key])[0], conditions=None)
 
     def send(self, of: str, report: Report, by: str | None = None) -> None:
-        """Put `report` in the place of a node's, signed by the node, or by another."""
+        """Replace the report of node `of`, signing with its key or that of node `by`."""
         key = self.world.installed(by or of).sign()
         self.world.send(f"refs/gitmesh/report/{of}", {"report.json": sign_document(report, [key])})
 
@@ -126,14 +125,13 @@ def world(tmp_path: Path) -> World:
 
 
 def status(world: World, code: int = 0) -> Any:
-    """What status says of a world."""
     begun = Begun(world.folder)
     return as_json(begun, code)
 
 
 @pytest.mark.rule("G10", "S10")
 def test_row_10_what_a_report_can_say(world: World) -> None:
-    """One world for many reports: each is put into sparta's place in turn."""
+    """Replace sparta's report with each variant in turn, to reuse one mesh."""
     mail = Mail(world)
     report = mail.report("sparta")
     said = status(world)
@@ -184,7 +182,6 @@ def test_a_report_that_does_not_count_counts_for_nothing(world: World) -> None:
 
 
 def mail_of_another(report: Report) -> Report:
-    """Athens' words under sparta's signature."""
     return replace(report, node="athens")
 
 
@@ -261,11 +258,11 @@ def test_a_node_that_has_not_enrolled_and_one_that_is_not_deployed_yet(tmp_path:
     assert node(status(world), "athens")["note"] == "not deployed yet"
 
 
-# --- what can go wrong -----------------------------------------------------------------------------------
+# --- Errors -------------------------------------------------------------------------------------------
 
 
 def failed(mesh: Begun, code: int) -> Mapping[str, str]:
-    """The error that programs are told, which is the same that people are told."""
+    """Return the JSON error, asserting that the text output matches it."""
     done = mesh.status()
     assert done.exit_code == code
     error: dict[str, str] = as_json(mesh, code)["error"]
@@ -343,7 +340,7 @@ def test_row_01_a_deploy_that_nobody_signed_is_not_shown(tmp_path: Path) -> None
     assert failed(mesh, 75)["message"].startswith("stale: ")
 
 
-# --- the text, by itself ---------------------------------------------------------------------------------
+# --- Text rendering -----------------------------------------------------------------------------------
 
 
 def test_everything_that_a_status_can_hold_is_said() -> None:

@@ -1,4 +1,4 @@
-"""Where is my change, and a mesh in which nothing happens: `gitmesh status` under the test's clock."""
+"""`gitmesh status` on a simulated clock, while a change deploys and while the mesh is idle."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ HELLO = "module: hello\ncontainers: {hello: {image: 'docker.io/library/hello:1@s
 
 
 def quiet(folder: Path, patch: pytest.MonkeyPatch, more: int = 0) -> World:
-    """The vault on delphi and hello on athens, all running; `more` nodes are only named."""
+    """Return a healthy two-node mesh, with `more` additional nodes that are not enrolled."""
     world = World.begin(folder, enrolled=("delphi", "athens"))
     patch.setattr("time.time", lambda: float(world.now))
     patch.setenv("GIT_COMMITTER_DATE", f"{world.now} +0000")
@@ -172,8 +172,7 @@ def test_a_name_that_is_not_there(world: World) -> None:
 
 @pytest.mark.system
 def test_a_quiet_week_gives_no_false_word(world: World) -> None:
-    """Status is asked when reports are oldest, and just after each daily renewal. Pulls that would find
-    nothing to say are left out."""
+    """Check status when reports are oldest and after each daily renewal, skipping idle pulls."""
     words, renewals = [], 0
     for hour in range(7 * 24):
         world.pass_time(REPORT_EVERY + 59)

@@ -1,4 +1,4 @@
-"""What status says of a main that operators have to sign."""
+"""`gitmesh status` while main awaits operator approval."""
 
 from __future__ import annotations
 

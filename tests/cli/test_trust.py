@@ -1,4 +1,4 @@
-"""`gitmesh trust` in a clone: what it writes, what it says, and what it will not do."""
+"""Files, output and refusals of `gitmesh trust`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ def begun(tmp_path: Path) -> Begun:
 
 
 def key(begun: Begun) -> Path:
-    """The root's key, where genesis left it."""
     return begun.folder / "nodes/delphi/etc/gitmesh/root.key"
 
 
@@ -90,7 +89,7 @@ def test_root_keys_of_several_people_sign_one_after_the_other(
     assert json.loads(said)["wrote"] == "trust/2.root.json"
     assert not (begun.mesh / NEXT).exists()
     assert newest(begun).roles.root.threshold == 2
-    # The key of genesis stays one of three, and alone it signs nothing now.
+    # The genesis key is now one of three and cannot meet the threshold alone.
     run(begun, "renew", "--key", key(begun))
     assert (begun.mesh / NEXT).exists() and newest(begun).version == 2
     run(begun, "sign", "--key", bob.file)
@@ -116,7 +115,7 @@ def test_an_operator_who_leaves_is_named_by_file_line_or_fingerprint(
 def test_the_controllers_key_is_no_operators(
     begun: Begun, tmp_path: Path, people: dict[str, SshSigner]
 ) -> None:
-    """Else one signature of a k of n would be CI's, for which it asks nobody."""
+    """Otherwise CI would supply one of the required signatures unattended."""
     controller = tmp_path / "controller.pub"
     controller.write_text(newest(begun).roles.deployer.keys[0] + "\n")
     added: list[str | Path] = ["--add", pub(people["alice"]), "--add", controller]
@@ -216,7 +215,7 @@ def test_what_is_shown_for_a_program(begun: Begun) -> None:
     run(begun, "renew")
     said = json.loads(run(begun, "show", "--format", "json"))
     assert said["root"]["version"] == 1
-    # What nodes are given by hand: people compare it with theirs.
+    # Operators compare this digest with the one pinned on their nodes.
     assert said["first_sha256"] == newest_root(open_tree(begun.mesh, None).files).digest
     assert said["first_sha256"] in run(begun, "show")
     assert [each["root"] for each in said["next"]["lacks"]] == [1, 2]
@@ -232,7 +231,7 @@ def test_a_mesh_that_has_not_begun(tmp_path: Path) -> None:
 
 @pytest.mark.rule("C3")
 def test_a_key_is_made_once_where_it_is_used(tmp_path: Path) -> None:
-    """Whoever replaces a stolen key has to hear that the file still holds that one."""
+    """An operator replacing a stolen key must be warned that the file still contains it."""
     file = tmp_path / "keys/deploy.key"
     first = gitmesh("trust", "key", file)
     assert first.exit_code == 0 and first.stderr == ""

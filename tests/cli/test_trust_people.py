@@ -1,4 +1,4 @@
-"""Who joins a mesh and who leaves it: one command each, and whose key is whose in every message."""
+"""`trust join` and `trust leave`, and the names of key owners in messages."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_who_could_still_decide_alone_is_named(
     said = run(begun, "show")
     assert f"2 signatures, but 1 of these root keys can change that rule: {before.keys[0]}" in said
     assert json.loads(run(begun, "show", "--format", "json"))["beware"]
-    # Nor does whoever joins get a root key that decides alone.
+    # Joining must not grant a root key that meets the threshold alone.
     run(begun, "join", "bob", pub(people["bob"]), "--key", key(begun))
     assert newest(begun).roles.root == before
     both = [pub(people["alice"]), pub(operator(tmp_path, "token"))]
@@ -105,7 +105,7 @@ def test_two_root_keys_of_one_person_count_once(
     assert f"{token.public.fingerprint} (alice)" not in said.partition("needs 1 more signature")[2]
     signed(begun, carol)
     assert newest(begun).version == version + 1
-    # Where there are too few people for it, their keys count: nothing else could change the root again.
+    # With fewer people than the threshold, keys count separately, or the root could never change.
     run(
         begun, "roots", "--remove", pub(bob), "--remove", pub(carol), "--key", alice.file, "--key", carol.file
     )
@@ -198,7 +198,7 @@ def test_whoever_comes_in_has_a_name_and_a_stolen_key_goes(
 def test_where_a_key_has_no_name_it_is_asked_for(
     begun: Begun, three: tuple[SshSigner, ...], tmp_path: Path
 ) -> None:
-    """As an earlier release left them."""
+    """Earlier releases did not record key owners."""
     alice, bob, carol = three
     for name in ("bob", "carol"):
         (begun.mesh / f"trust/{name}.pub").unlink()
@@ -301,7 +301,7 @@ def test_a_change_that_is_signed_by_half_is_spoken_of_until_it_counts(
 
 @pytest.fixture
 def team(tmp_path: Path, people: dict[str, SshSigner]) -> Begun:
-    """A mesh that two of three have approved; alice has signed and pushed that carol leaves."""
+    """Return a 2-of-3 mesh in which alice has signed and pushed carol's removal."""
     begun = Begun.enrolled(tmp_path)
     alice, bob, _ = people.values()
     for name, each in people.items():
@@ -344,7 +344,7 @@ def test_no_second_root_is_made_under_a_number_that_was_seen(team: Begun) -> Non
     git(team.folder, "clone", "-b", "main", "origin.git", "fresh")
     renew = ("trust", "renew", "--repo", fresh, "--key", key(team))
     assert "is missing trust/2.root.json" in gitmesh(*renew).output
-    # A clone that has main alone can't know; the controller then says what to do.
+    # A clone with only main cannot detect this, so the controller suggests the fix.
     git(fresh, "update-ref", "-d", "refs/remotes/origin/deploy")
     assert gitmesh(*renew).exit_code == 0
     (team.mesh / "trust/2.root.json").write_bytes((fresh / "trust/2.root.json").read_bytes())

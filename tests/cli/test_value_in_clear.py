@@ -1,4 +1,4 @@
-"""A password in an operator's value is not written without a word, whichever command brings it."""
+"""Every command warns about a plaintext password in an operator value."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Whoever does what status, approve or deploy say next gets on, in whichever clone they ask."""
+"""The next step suggested by `status`, `approve` or `deploy` works in any clone."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DAY = 86400
 
 @pytest.fixture(autouse=True)
 def clock(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Commands and commits go by the world's time."""
+    """Use the world's time for commands and commits."""
     monkeypatch.setattr(time, "time", lambda: float(world.now))
     monkeypatch.setenv("GIT_COMMITTER_DATE", f"{world.now} +0000")
 

@@ -1,4 +1,4 @@
-"""A mesh that makes its own private network, on nodes that are folders: `node add` and `replace --on`."""
+"""`node add` and `node replace --on` in a WireGuard mesh, with directories as nodes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.cli.begun import Begun, contents, gitmesh
 from tests.cli.small_mesh import FILES
 
 KEY = "A" * 43 + "="
-# Each host is a folder; `clash` and the first have a route to 10.213.4.0/24 and 10.213.0.0/24.
+# Each host is a directory. `clash` has a route to 10.213.4.0/24, and delphi to 10.213.0.0/24.
 SSH = """\
 #!/bin/sh
 [ "$1" = -n ] && shift
@@ -55,14 +55,13 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Begun:
 
 
 def node(mesh: Begun, *words: str, code: int = 0) -> str:
-    """What `gitmesh node` says."""
     done = gitmesh("node", *words, "--repo", mesh.mesh)
     assert done.exit_code == code, done.output
     return done.output
 
 
 def deployed(mesh: Begun) -> str:
-    """What wg-quick reads on delphi, once the clone is deployed."""
+    """Deploy, pull, and return delphi's wg-quick configuration."""
     mesh.push()
     assert (done := mesh.deploy()).exit_code == 0, done.output
     mesh.pull("delphi")
@@ -75,7 +74,7 @@ def test_a_node_is_reached_as_it_was_and_from_a_fresh_clone_as_the_mesh_says(mes
     node(mesh, "rename", "athens", "corinth")
     assert route_to("corinth", mesh.mesh) == Route("athens@198.51.100.4")
     file = mesh.mesh / "nodes/corinth.yaml"
-    # As when a colleague has put another machine in its place.
+    # Simulate a colleague replacing the machine.
     text = re.sub(r"ed25519:\S{44}", f"ed25519:{KEY}", file.read_text())
     text = text.replace("public: 198.51.100.4\n", "")
     file.write_text(text)
