@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.cli.small_mesh import FILES, SECOND, make
+from tests.real import PROJECT
 
 GITEA = "assignments/athens/gitea.yaml"
-SOURCE = str(Path(__file__).parents[2])
+SOURCE = str(PROJECT)
 
 
 def at_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:

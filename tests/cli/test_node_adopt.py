@@ -19,8 +19,9 @@ from gitmesh.repo.yaml.document import read
 from tests.canary import CANARY
 from tests.cli.begun import gitmesh
 from tests.cli.test_json_schemas import JSON, fitting
+from tests.real import PROJECT
 
-COMPOSE = Path(__file__).parent / "adopted" / "docker.json"
+COMPOSE = PROJECT / "tests/cli/adopted" / "docker.json"
 """`docker inspect` output for a Compose project with Gitea, its database and a mail catcher."""
 PASSWORD = "hunter2"
 DB = "/var/lib/docker/volumes/forge_db/_data"

@@ -19,6 +19,7 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_put_out import run, running, world
 from tests.cli.test_received import deploy
 from tests.deploy.operators import ADA, BOB, appoint, approve, rename
+from tests.real import PROJECT
 from tests.world import DATABASE, World, git
 
 __all__ = ["running", "world"]
@@ -133,7 +134,7 @@ def test_check_and_plan_refuse_the_revert_that_no_deploy_takes(world: World, cod
 def test_the_hook_refuses_that_revert_too(world: World) -> None:
     run(world, "node", "revoke", "athens")
     deploy(world)
-    git(world.bare, "config", "core.hooksPath", str(Path(__file__).parents[2] / "hooks"))
+    git(world.bare, "config", "core.hooksPath", str(PROJECT / "hooks"))
     git(world.bare, "config", "gitmesh.program", str(Path(sys.executable).with_name("gitmesh")))
     git(world.mesh, "revert", "--no-edit", "HEAD")
     pushed = subprocess.run(["git", "push", "origin", "main"], cwd=world.mesh, capture_output=True, text=True)

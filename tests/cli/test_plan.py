@@ -32,9 +32,10 @@ from gitmesh.repo.load.commit import load
 from gitmesh.report.plan import as_json, as_markdown, as_text, as_tree
 from tests.cli.small_mesh import FILES, commit, git, make
 from tests.core.test_plan_mesh import BEGUN, GONE, PLACE, planned, resolved
+from tests.real import PROJECT
 
 GITEA = "modules/gitea/module.yaml"
-GOLDEN = Path(__file__).parent / "plan"
+GOLDEN = PROJECT / "tests/cli/plan"
 SUFFIXES = {"text": "txt", "json": "json", "markdown": "md"}
 PINNED = "pins: {web: caddy@delphi}\nvalues: {web.name: git.example.org}\n"
 

@@ -263,7 +263,7 @@ def test_the_wheel_is_this_gitmesh_and_makes_itself_again(tmp_path: Path) -> Non
         assert {each.date_time[0] for each in wheel.infolist()} == {1980}, "its digest tells which it is"
         wheel.extractall(tmp_path)
     assert "gitmesh/_assets/hooks/pre-receive" in names and len(names) == len(set(names))
-    again = "from gitmesh.cli.nodes import own_wheel as it; print(it.__file__, len(list(it._files())) + 1)"
+    again = "from gitmesh.app.nodes import own_wheel as it; print(it.__file__, len(list(it._files())) + 1)"
     said = subprocess.run([sys.executable, "-c", again], cwd=tmp_path, capture_output=True, text=True).stdout
     assert said == f"{tmp_path}/gitmesh/app/nodes/own_wheel.py {len(names)}\n"
     pinned = {each.partition("==")[0] for each in own_constraints().decode().splitlines()}
