@@ -1,9 +1,8 @@
-"""The canary: what every secret of the tests begins with, and the search for it where none belongs (S53).
+"""Detect leaked secrets by the canary prefix that all test secrets share (S53).
 
-What the vault makes in a test begins with it too, and so do the private keys of nodes. It is looked for in
-what a test prints, logs or fails with, in the arguments and the environment of every program that is started,
-in what gitmesh prints as a program of its own, and at the end of the session in every file below the
-session's folder and in every object of every git repository there, inflated.
+Generated secrets and private keys have the prefix too. The search covers test output, logs and failures, the
+arguments and environment of subprocesses, and gitmesh's output. At the end it also covers every file and
+decompressed git object in the temporary directory.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ _LARGEST = 256 << 20
 
 
 def _base64(shift: int) -> bytes:
-    """Of the canary in base64, the characters that depend on nothing that stands before or after it."""
+    """Return the base64 characters of the canary at this offset that are independent of its context."""
     encoded = b64encode(bytes(shift) + _RAW + bytes(2))
     return encoded[-(-shift * 8 // 6) : (shift + len(_RAW)) * 8 // 6]
 
@@ -41,17 +40,17 @@ SPELLINGS = {
     "hex": (_RAW.hex().encode(), _RAW.hex().upper().encode()),
     "quoted for a URL": tuple(b"".join(form % each for each in _RAW) for form in (b"%%%02X", b"%%%02x")),
 }
-"""The canary by the name of its encoding, as it stands within a longer text."""
+"""The substrings to search for, by encoding."""
 
 
 def encodings(blob: bytes) -> list[str]:
-    """The encodings in which the canary stands in `blob`."""
+    """Return the encodings in which `blob` contains the canary."""
     return [name for name, spelt in SPELLINGS.items() if any(each in blob for each in spelt)]
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Where the canary was found and in which encodings; nothing of what followed it."""
+    """The location and encodings of a match, without the rest of the secret."""
 
     where: str
     encodings: tuple[str, ...]
@@ -60,17 +59,17 @@ class Found:
         return f"{self.where}: {', '.join(self.encodings)}"
 
 
-# --- where a secret belongs ----------------------------------------------------------------------------
+# --- Allowed locations ---
 
 _SECRET_FILE = re.compile(r"/run/gitmesh/secrets/[^/]+@[^/]+/")
 _KEY_FILE = re.compile(rb"(?:(?:ed25519|x25519)-private|gitmesh-enrol-1:[a-z0-9-]+):[A-Za-z0-9+/=]{44}\n?")
 
 
 def belongs(path: str, mode: int, blob: bytes) -> str | None:
-    """Why the file at `path` may hold a secret; None where it may not. Files that others may read never may.
+    """Return why the file may contain a secret, or None if it may not.
 
-    Of a node these are the two: the secrets' files of its containers, and its own keys' files. The vault's
-    store, what waits in the mailbox, what is accepted and what is reported are not among them.
+    Only containers' secret files and private key files qualify, and only if other users have no access. The
+    vault's store, the mailbox, accepted deploys and reports do not.
     """
     if mode & stat.S_IRWXO:
         return None
@@ -134,19 +133,19 @@ PLANTED = {
         "test_a_main_that_does_not_reso",
     ),
 }
-"""What tests themselves put into the clear, and how the paths of their folders begin."""
+"""The temporary folder prefixes of tests that write secrets on purpose, by reason."""
 
 
 def planted(path: str) -> str | None:
-    """Why a test may have put the canary into `path`, which begins at the session's folder."""
+    """Return why a test put the canary in `path`, relative to the temporary directory, or None."""
     return next((why for why, names in PLANTED.items() if path.startswith(names)), None)
 
 
-# --- files and repositories ----------------------------------------------------------------------------
+# --- Files and repositories ---
 
 
 def search(folder: Path) -> list[Found]:
-    """The canary in every file below `folder`, and in every object of the git repositories there."""
+    """Return the leaks in all files and git objects under `folder`."""
     found: list[Found] = []
     for where, names, files in os.walk(folder):
         names.sort()
@@ -181,7 +180,7 @@ def _in_objects(folder: Path, repo: Path) -> list[Found]:
 
 
 def _inflated(repo: Path) -> Iterator[bytes]:
-    """The content of every object of a repository: of loose ones directly, of packs by git."""
+    """Yield the decompressed content of loose and packed objects."""
     for path in repo.glob("objects/[0-9a-f][0-9a-f]/*"):
         try:
             yield zlib.decompress(path.read_bytes())
@@ -192,25 +191,24 @@ def _inflated(repo: Path) -> Iterator[bytes]:
         yield subprocess.run(command, capture_output=True, check=False).stdout
 
 
-# --- what is said and started --------------------------------------------------------------------------
+# --- Output and subprocesses ---
 
 REVEALS = frozenset({"reveal"})
-"""The commands that print a secret, since it was asked for."""
 TOKENS = (["node", "add"], ["node", "replace"])
-"""The commands that give out a one-time token, alone on its line."""
+"""The commands that print a one-time token on its own line."""
 _TOKEN = re.compile(r"^gitmesh-enrol-1:\S+$", re.MULTILINE)
 STARTS = {
     "tests/repo/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
     "tests/gates/test_workflows.py::test_what_the_check_said_": "act takes the token of a forge so",
 }
-"""By the start of a test's name, why it starts programs with the canary in their arguments."""
+"""The reasons why tests may pass the canary to subprocesses, by test id prefix."""
 _NOT_OURS = ("PYTEST_CURRENT_TEST",)
-"""Variables that pytest sets: a test's name quotes what it is given."""
+"""Ignored variables, because test ids include parameter values."""
 
 
 @dataclass
 class Watch:
-    """What was found while `test` ran, and what was left in the session's `folder` at the end."""
+    """The leaks `found` during the current test, and those `left` in `folder` at the end."""
 
     test: str = ""
     folder: Path | None = None
@@ -218,32 +216,32 @@ class Watch:
     left: list[str] = field(default_factory=list)
 
     def look(self, where: str, text: str | bytes) -> None:
-        """Look for the canary in a text."""
+        """Record a leak if `text` contains the canary."""
         blob = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
         seen = encodings(blob)
         if seen:
             self.found.append(Found(where, tuple(seen)))
 
     def taken(self) -> list[Found]:
-        """What was found since this was called last."""
+        """Return and clear the recorded leaks."""
         found, self.found = self.found, []
         return found
 
     def heard(self, event: str, arguments: tuple[Any, ...]) -> None:
-        """An audit hook: the arguments and the environment of every program that is started (S58)."""
+        """Search the arguments and environment of every new process, as an audit hook (S58)."""
         if event not in ("subprocess.Popen", "os.exec", "os.posix_spawn"):
             return
         if any(self.test.startswith(name) for name in STARTS):
             return
         program, argv, environment = arguments[0], arguments[1], arguments[-1]
-        shown = os.path.basename(os.fsdecode(program))  # noqa: PTH119 - of bytes too
+        shown = os.path.basename(os.fsdecode(program))  # noqa: PTH119 - may be bytes
         self.look(f"the arguments of {shown}", b"\0".join(map(_bytes, _flat(argv))))
         held = os.environ if environment is None else environment
         values = [item for item in held.items() if item[0] not in _NOT_OURS]
         self.look(f"the environment of {shown}", repr(values))
 
     def invoked(self, command: Sequence[str], output: str, error: BaseException | None) -> None:
-        """What a command printed, and the traceback it would have shown, locals included."""
+        """Search a command's output and its traceback, including locals."""
         name = command[0] if command else ""
         if list(command[:2]) in TOKENS:
             output = _TOKEN.sub("", output)
@@ -254,7 +252,7 @@ class Watch:
             self.look(f"the traceback of gitmesh {name}", "".join(shown.format()))
 
     def ran(self, arguments: Any, *said: str | bytes | None) -> None:
-        """What gitmesh printed as a program of its own."""
+        """Search the output of a gitmesh subprocess."""
         argv = [os.fsdecode(_bytes(each)) for each in _flat(arguments)] if isinstance(arguments, list) else []
         place = next((at for at, each in enumerate(argv) if each.rpartition("/")[2] == "gitmesh"), None)
         if place is None or REVEALS & set(argv):
@@ -275,14 +273,14 @@ def _bytes(each: Any) -> bytes:
     return os.fsencode(each) if isinstance(each, (str, bytes, os.PathLike)) else b""
 
 
-# --- secrets that carry it -----------------------------------------------------------------------------
+# --- Secrets with the canary prefix ---
 
 _START = {"hex": _RAW.hex()}
 _TRIES = 20
 
 
 def marked(make: Callable[[str, int | None, Schema], Secret]) -> Callable[[str, int | None, Schema], Secret]:
-    """The vault's `make`, whose values begin with the canary where their form and length allow it."""
+    """Wrap the vault's generator so that values start with the canary if form and length allow."""
 
     def made(form: str, length: int | None, schema: Schema) -> Secret:
         start = _START.get(form, CANARY)
@@ -297,11 +295,11 @@ def marked(make: Callable[[str, int | None, Schema], Secret]) -> Callable[[str, 
 
 
 def _fits(form: str, text: str) -> bool:
-    """Whether a mixed value still has a lower-case letter, a digit and a sign: the canary has none."""
+    """Return False if the prefix removed a character class that a mixed value requires."""
     kinds = (str.islower, str.isdigit, lambda each: not each.isalnum())
     return form != "mixed" or all(any(map(kind, text)) for kind in kinds)
 
 
 def seed() -> bytes:
-    """32 bytes for a private key that carries the canary; no more than the other 24 are random."""
+    """Return a private key seed of the canary and 24 random bytes."""
     return _RAW + os.urandom(24)

@@ -1,4 +1,4 @@
-"""Every test runs with git settings of its own, whoever runs it and wherever."""
+"""Shared fixtures, isolation from the user's environment, and the search for leaked secrets."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ pytest_plugins = ["tests.tiers"]
 
 WATCH = canary.Watch()
 
-# No test asserts a time: a machine that has much else to do is not what it is about.
-# Each run draws the same examples, so that a commit is green or is not; `./dev soak` draws new ones.
+# Deadlines would fail on a busy machine. Examples are fixed so that results are reproducible, except under
+# `./dev soak`.
 settings.register_profile("any-machine", deadline=None, derandomize="GITMESH_FUZZ" not in os.environ)
 settings.load_profile("any-machine")
 
@@ -53,28 +53,30 @@ GITCONFIG = """\
 
 
 def pytest_configure() -> None:
-    """A shell starts what it puts into the background deaf to Ctrl-C, and nohup deaf to a hang-up. Every
-    program below inherits that, and some tests end such programs so."""
+    """Install the audit hook, and stop ignoring SIGINT and SIGHUP.
+
+    Background jobs and nohup ignore these signals. Subprocesses would inherit that, and some tests send them.
+    """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
-        # Unlike being ignored, a handler is not inherited.
+        # Subprocesses inherit SIG_IGN, but not a handler.
         signal.signal(signal.SIGHUP, lambda *_: None)
     sys.addaudithook(WATCH.heard)
 
 
 def pytest_collection_finish() -> None:
-    """Python would look for cycles among all the tests and their cases, again and again."""
+    """Stop the garbage collector from repeatedly scanning the collected tests."""
     gc.freeze()
     gc.set_threshold(20_000)
 
 
-# --- the canary (tests/canary.py) ----------------------------------------------------------------------
+# --- Leak detection (tests/canary.py) ---
 
 
 @pytest.fixture(scope="session", autouse=True)
 def _secrets_carry_the_canary(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """What the vault makes, and the keys of nodes, begin with the canary; what commands say is searched."""
+    """Prefix generated secrets and keys with the canary, and search command output for it."""
     WATCH.folder = tmp_path_factory.getbasetemp()
     invoke, communicate = CliRunner.invoke, subprocess.Popen.communicate
 
@@ -101,7 +103,7 @@ def _secrets_carry_the_canary(tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """A test that lets the canary out, in what it printed or in what it started, has failed."""
+    """Fail a test that leaked the canary to its output or a subprocess."""
     outcome = yield
     report = outcome.get_result()
     for name, text in report.sections:
@@ -116,15 +118,15 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """What is found from now on belongs to this test."""
+    """Attribute further leaks to this test."""
     WATCH.test = item.nodeid
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """No secret lies in a file or in a git object that the session left, but where it belongs.
+    """Search the remaining files and git objects for leaks.
 
-    Where the tests are shared out among processes, each searches its own folder and hands on what it found.
+    Each xdist worker searches its own folder and reports to the main process.
     """
     if WATCH.folder is not None:
         WATCH.left += map(str, canary.search(WATCH.folder))
@@ -137,26 +139,26 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """What a process of pytest-xdist found in its folder."""
+    """Collect the leaks that an xdist worker found."""
     WATCH.left += getattr(node, "workeroutput", {}).get("canary", [])
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Where it was found at the end."""
+    """List the leaks found at the end."""
     if WATCH.left:
         terminalreporter.section("the canary was found where no secret belongs (tests/canary.py, PLANTED)")
         for each in WATCH.left:
             terminalreporter.line(each)
 
 
-# --- git's settings ------------------------------------------------------------------------------------
+# --- Environment and shared meshes ---
 
 
 @pytest.fixture(scope="session", autouse=True)
 def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """An empty HOME, a git identity and fixed commit times; nothing that git or gitmesh reads from outside.
+    """Isolate git and gitmesh with an empty HOME, a fixed identity and fixed commit times.
 
-    For the whole session, so that fixtures of any scope and the programs that tests start see it too.
+    The session scope also covers other fixtures and their subprocesses.
     """
     home = tmp_path_factory.mktemp("home")
     settings = home / ".gitconfig"
@@ -170,7 +172,7 @@ def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 
 def _reaches_in(name: str) -> bool:
-    """Whether a variable would carry something of the machine into a test."""
+    """Return whether the variable would leak host configuration into tests."""
     if name in ("GITMESH_REQUIRE_REAL", "GITMESH_SHARED", "GITMESH_BLESS"):
         return False
     return name.startswith(("GIT_", "GITMESH_", "SOPS_", "XDG_", "SSH_", "PG")) or name == "NO_COLOR"
@@ -191,7 +193,7 @@ def _settings(home: Path, settings: Path) -> dict[str, str]:
 
 @pytest.fixture(scope="session", autouse=True)
 def _cores_as_before() -> Iterator[None]:
-    """Commands that tests call in this process do not take its core dumps away from the tests after them."""
+    """Prevent in-process commands from disabling core dumps for later tests."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("gitmesh.host.node.memory.keep_private", lambda: None)
         yield
@@ -199,7 +201,7 @@ def _cores_as_before() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def example_mesh(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of the reference folder's example mesh. By hand the nodes' keys are elided, as `ed25519:…`."""
+    """A copy of the reference folder's example mesh, with its elided keys (`ed25519:…`) filled in."""
     copy = tmp_path_factory.mktemp("example") / "mesh"
     shutil.copytree(shared("example-mesh"), copy)
     for number, file in enumerate(sorted((copy / "nodes").iterdir())):
@@ -240,5 +242,5 @@ def settled(_settled_snapshot: World) -> Iterator[World]:
 
 @pytest.fixture
 def world(settled: World, tmp_path: Path) -> World:
-    """The same, for one test."""
+    """A copy of the `settled` mesh for one test."""
     return copy_of(settled, tmp_path / "world")

@@ -1,4 +1,4 @@
-"""What an error shows to whoever logs it with all that it carries."""
+"""Render everything that an exception could leak into a log."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import traceback
 
 
 def with_locals(error: BaseException | None) -> str:
-    """The error, what led to it, and the locals of every frame that is not a test's."""
+    """Return the exception chain and the locals of every frame outside the tests."""
     shown = []
     while error is not None:
         shown.append(repr(error))

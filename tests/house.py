@@ -1,7 +1,8 @@
-"""A mesh with the people who run it, for pages of `docs/` whose commands a test runs as they are written.
+"""Run the recipes in `docs/` as written, against a mesh with simulated operators.
 
-A line `# on athens` of a block says where the next ones run. Each machine is a folder: its home, and for a
-node its `/`; `sudo` does nothing, and `gitmesh` is given `--root` where a command takes one.
+A line such as `# on athens` selects the machine for the following commands. Each machine has a home folder,
+and each node a root folder. `sudo` grants no privileges, and `gitmesh` gets `--root` if the command supports
+it.
 """
 
 from __future__ import annotations
@@ -46,13 +47,12 @@ SUDO = """\
 given=("${@/#\\/etc\\//$TEST_ROOT/etc/}")
 exec "${given[@]/#\\/var\\//$TEST_ROOT/var/}"
 """
-"""The machine's own `/etc` and `/var` are those of its folder."""
+"""A fake sudo that maps `/etc` and `/var` into the machine's folder."""
 
 
 @dataclass
 class House:
-    """A mesh whose operators live in `homes`; `said` is all that the commands printed, `names` what the
-    page's variables stand for."""
+    """A mesh and its operators. `said` collects all output, and `names` holds the recipes' variables."""
 
     world: World
     said: str = ""
@@ -60,9 +60,9 @@ class House:
 
     @classmethod
     def begin(cls, folder: Path) -> House:
-        """A mesh that runs, where a merge approves; you, bob and carol have SSH keys."""
+        """Deploy a mesh with approval by merge, and generate the operators' SSH keys."""
         world = World.begin(folder / "world", int(time.time()))
-        # At the usual port its pulls would meet the PostgreSQL of a demo that runs meanwhile.
+        # Avoid the default port, which a concurrent demo's PostgreSQL may use.
         world.edit("nodes/sparta.yaml", ["ports"], {"from": 1100, "to": 1199})
         world.commit_push("ports that no demo has")
         house = cls(world)
@@ -97,7 +97,7 @@ class House:
         return house
 
     def copied(self, folder: Path) -> House:
-        """The same people and machines in another folder."""
+        """Return a copy of the mesh and its operators in `folder`."""
         world = copy_of(self.world, folder)
         git(folder / "homes/bob/mesh", "remote", "set-url", "origin", world.origin)
         for key in ("origin", "mailbox"):
@@ -106,7 +106,7 @@ class House:
         return House(world, self.said, {**self.names, "ORIGIN": world.origin})
 
     def home(self, name: str) -> Path:
-        """The home of a person or a machine."""
+        """Return the home of an operator or machine, creating it if necessary."""
         path = self.world.folder / "homes" / name
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o700)
@@ -126,7 +126,7 @@ class House:
             each.chmod(0o755)
 
     def run(self, block: str) -> None:
-        """Run a block, each stretch of it where it says; whoever is asked says yes."""
+        """Run each part of a block on its machine, answering yes to all prompts."""
         for place, lines in stretches(block):
             if place == "each node":
                 self.run("".join(f"# on {node}\n{lines}" for node in NODES))
@@ -165,7 +165,7 @@ class House:
         }
 
     def _carry(self, place: str) -> None:
-        """What a person carries from one machine to another: the token, and the vault's public keys."""
+        """Copy tokens and keys between machines, as an operator would."""
         for name, there, here in (
             ("athens.token", "you", "new-athens"),
             ("thebes.token", "you", "thebes"),
@@ -178,7 +178,7 @@ class House:
                 shutil.copy2(self.home(there) / name, self.home(here) / name)
 
     def _listen(self, said: str) -> None:
-        """What a person reads on one machine and says on another."""
+        """Capture printed fingerprints and keys as variables for later commands."""
         if found := re.search(r"^\s+([a-z]{5}(?:-[a-z]{5}){4})$", said, re.MULTILINE):
             self.names["FINGERPRINT"] = found[1]
         if found := re.search(r"^  ([0-9a-f]{64})$", said, re.MULTILINE):
@@ -187,18 +187,18 @@ class House:
             self.names["DEPLOYER"] = found[1]
 
     def pull(self, *nodes: str) -> None:
-        """Pulls of nodes, now."""
+        """Pull on the nodes at the real current time."""
         for node in nodes:
             self.world.pull(node, int(time.time()))
 
     def status(self) -> str:
-        """What `gitmesh status` says, whatever its exit code."""
+        """Return the output of `gitmesh status`, ignoring its exit code."""
         before = len(self.said)
         self.run("# on your machine\ngitmesh status || true\n")
         return self.said[before:]
 
     def approve_alone(self) -> None:
-        """Let you alone approve."""
+        """Make alice, the operator on "your machine", the only approver."""
         self.run("""\
 # on your machine
 gitmesh trust approvers --add ~/keys/alice.pub --threshold 1 --key ~/keys/root.key
@@ -234,13 +234,13 @@ def recipes() -> dict[str, list[str]]:
 
 
 def operator_fingerprint(path: Path) -> str:
-    """As `ssh-keygen -l` prints it."""
+    """Return the key's fingerprint from `ssh-keygen -l`."""
     said = subprocess.run(["ssh-keygen", "-l", "-f", str(path)], check=True, capture_output=True, text=True)
     return said.stdout.split()[1]
 
 
 def stretches(block: str) -> list[tuple[str, str]]:
-    """(where, commands) of a block, in order."""
+    """Return the (machine, commands) parts of a block, in order."""
     parts = re.split(r"^# on ([^,\n]+).*\n", block, flags=re.MULTILINE)
     assert not parts[0].strip(), f"commands before `# on …`: {parts[0]}"
     return list(zip(parts[1::2], parts[2::2], strict=True))

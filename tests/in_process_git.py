@@ -21,7 +21,7 @@ from gitmesh.repo.git.run import run_git
 
 @contextmanager
 def in_process_git() -> Iterator[None]:
-    """Inside, gitmesh's transport is answered from here."""
+    """Handle gitmesh's git transport in this process for the duration of the context."""
 
     def run(arguments: Sequence[str], url: str, repo: Path | None, *more) -> subprocess.CompletedProcess[str]:
         play, said = _PLAYED.get(arguments[0]), None
@@ -95,7 +95,7 @@ def _push(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | N
 
 
 _PLAYED = {"ls-remote": _ls_remote, "fetch": _fetch, "push": _push}
-"""By command, what answers as git does; None where git has to."""
+"""Functions that return a git command's output, or None to fall back to real git."""
 
 
 def _refs(repo) -> dict[str, str]:
@@ -103,7 +103,7 @@ def _refs(repo) -> dict[str, str]:
 
 
 def _led(name: str, source: str, target: str = "") -> str | None:
-    """Where a refspec leads a ref; None where it does not match."""
+    """Map a ref through a refspec, or return None if it does not match."""
     head, star, tail = source.partition("*")
     if not (name.startswith(head) and name.endswith(tail) if star else name == source):
         return None
@@ -111,7 +111,7 @@ def _led(name: str, source: str, target: str = "") -> str | None:
 
 
 def _bring(source, target, ref: str, commit: str) -> None:
-    """Give `target` all that a commit reaches, and let `ref` name it."""
+    """Copy a commit and all reachable objects to `target`, and point `ref` at it."""
     waiting = [pygit2.Oid(hex=commit)]
     while waiting:
         oid = waiting.pop()

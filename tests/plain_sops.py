@@ -1,4 +1,4 @@
-"""The makers' sops as an operator runs it: with a key, and without gitmesh."""
+"""Run upstream sops with an age key, independently of gitmesh."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.real import PROJECT, require
 def plain_sops(
     *arguments: str, key: Path, said: bytes | None = None, folder: Path | None = None, **environment: str
 ) -> subprocess.CompletedProcess[bytes]:
-    """What it answers to `arguments` and to what it is `said` on standard input, run in `folder`."""
+    """Run sops in `folder`, with `said` as standard input."""
     path = f"{os.environ.get('PATH', os.defpath)}:{PROJECT}/.venv/forge/bin"
     program = shutil.which("sops", path=path)
     require(program, "there is no sops: conda-forge has it as go-sops")

@@ -1,7 +1,6 @@
-"""What this machine's processes show to whoever looks: their arguments and their environments.
+"""Inspect the arguments and environments of running processes.
 
-Other tests run meanwhile, and some give a program a password on purpose, as a container's own client gets it.
-So a test looks here only for a secret that is its own.
+Concurrent tests pass some passwords to programs on purpose, so a test must search only for its own secret.
 """
 
 from __future__ import annotations
@@ -17,23 +16,22 @@ from tests.canary import CANARY
 
 
 def own_secret() -> str:
-    """A secret that no other test has."""
     return CANARY + secrets.token_hex(16)
 
 
 def shown() -> set[bytes]:
-    """The arguments and the environment of every process, in containers too."""
+    """Return the arguments and environment of every process, including those in containers."""
     found = set()
     for each in Path("/proc").glob("[0-9]*"):
         for name in ("cmdline", "environ"):
-            with suppress(OSError):  # it has ended, or is someone else's
+            with suppress(OSError):  # the process exited or belongs to another user
                 found.add((each / name).read_bytes())
     return found
 
 
 @contextmanager
 def watched() -> Iterator[set[bytes]]:
-    """All that is `shown` meanwhile."""
+    """Collect process snapshots for the duration of the context."""
     seen: set[bytes] = set()
     done = Event()
 

@@ -1,4 +1,4 @@
-"""What tests need from outside the project: real software, and the reference folder."""
+"""External test prerequisites: real software and the reference folder."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PROJECT = Path(__file__).resolve().parent.parent
 
 
 def require(condition: object, reason: str) -> None:
-    """Skip the test where `condition` does not hold; under GITMESH_REQUIRE_REAL=1 fail it instead."""
+    """Skip the test if `condition` is false, or fail it under GITMESH_REQUIRE_REAL=1."""
     if condition:
         return
     if os.environ.get("GITMESH_REQUIRE_REAL") == "1":
@@ -20,7 +20,7 @@ def require(condition: object, reason: str) -> None:
 
 
 def shared(path: str) -> Path:
-    """A file or folder of the reference folder; skips, saying so, where that is absent."""
+    """Return a path in the reference folder, or skip the test if it is missing."""
     base = Path(os.environ.get("GITMESH_SHARED", PROJECT.parent / "shared"))
     found = base / path
     if not found.exists():

@@ -1,10 +1,10 @@
 """Generate docs/development/rules.md, the table of rules and their tests.
 
-The rules stand in tests/rules.toml; the tests say theirs with `@pytest.mark.rule("B4")`, on a function, on
-a class, in a `pytest.param(..., marks=…)` or as the module's `pytestmark`. They are read from the source,
-so that nothing is run or imported. A case folder `tests/cases/refused/<code>--…` proves the rule that the
-code's page under gitmesh/explain names in its last line; what one proves besides, and what one under
-`resolved` proves, stands in tests/cases/proves.toml.
+tests/rules.toml defines the rules. Tests declare theirs with `@pytest.mark.rule("B4")` on a function or
+class, in `pytest.param(..., marks=…)` or in `pytestmark`. The source is parsed, never imported.
+
+A case folder `tests/cases/refused/<code>--…` covers the rule on the last line of the code's page in
+gitmesh/explain. tests/cases/proves.toml lists further rules, and those of `resolved` cases.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ A listed test covers at least part of its rule. A rule without a test is either 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Proof:
-    """A test and the rule that it says it proves."""
+    """A test and a rule that it covers."""
 
     rule: str
     test: str
@@ -50,13 +50,13 @@ class Proof:
 
 
 def rules() -> dict[str, str]:
-    """Every rule's id and sentence, in order."""
+    """Return each rule's text by id, in order."""
     read: dict[str, str] = tomllib.loads((TESTS / "rules.toml").read_text())["rules"]
     return read
 
 
 def proofs(folder: Path = TESTS) -> list[Proof]:
-    """The marks of every test below `folder`."""
+    """Return the rule markers of every test under `folder`."""
     return sorted(
         proof
         for path in sorted(folder.rglob("test_*.py"))
@@ -65,7 +65,7 @@ def proofs(folder: Path = TESTS) -> list[Proof]:
 
 
 def case_proofs(cases: Path = TESTS / "cases" / "refused", pages: Path = PAGES) -> list[Proof]:
-    """The rule of every case folder of a refusal, from the page of its code."""
+    """Return the rules of each refusal case, taken from the page of its code."""
     found = []
     for case in sorted(each.name for each in cases.iterdir()) if cases.is_dir() else []:
         page = pages / f"{case.partition('--')[0]}.md"
@@ -76,7 +76,7 @@ def case_proofs(cases: Path = TESTS / "cases" / "refused", pages: Path = PAGES) 
 
 
 def said_proofs(cases: Path = TESTS / "cases") -> list[Proof]:
-    """What `proves.toml` says of case folders. Raises ValueError for one that is not there."""
+    """Return the entries of `proves.toml`. Raise ValueError if a case folder is missing."""
     found = []
     for kind, said in tomllib.loads((cases / "proves.toml").read_text()).items():
         for case, proven in said.items():
@@ -87,12 +87,11 @@ def said_proofs(cases: Path = TESTS / "cases") -> list[Proof]:
 
 
 def everything() -> list[Proof]:
-    """The marks and the cases."""
     return sorted({*proofs(), *case_proofs(), *said_proofs()})
 
 
 def proofs_in(source: str, name: str) -> Iterator[Proof]:
-    """The marks of one module; `name` is its path below tests."""
+    """Return the rule markers of a module whose path under tests is `name`."""
     tree = ast.parse(source)
     shared = [mark for node in tree.body if _assigns_pytestmark(node) for mark in marks([node])]
     yield from _proofs_of(tree.body, f"tests/{name}", shared)
@@ -114,7 +113,7 @@ def _proofs_of(body: Iterable[ast.stmt], where: str, shared: list[tuple[str, int
 
 
 def marks(nodes: Iterable[ast.AST]) -> list[tuple[str, int]]:
-    """The rules in `pytest.mark.rule("B4")`, several in one as well, and the lines where they stand."""
+    """Return the rule id and line number of every argument to a rule marker."""
     return [
         (argument.value, call.lineno)
         for node in nodes
@@ -126,12 +125,11 @@ def marks(nodes: Iterable[ast.AST]) -> list[tuple[str, int]]:
 
 
 def unknown(found: Iterable[Proof], known: Mapping[str, str]) -> list[str]:
-    """The marks that name no rule."""
+    """Return a message for each marker that names an undefined rule."""
     return [f"{each.test} (line {each.line}) names {each.rule}" for each in found if each.rule not in known]
 
 
 def table(known: Mapping[str, str], found: Iterable[Proof]) -> str:
-    """The whole of docs/development/rules.md."""
     tests: dict[str, list[str]] = {rule: [] for rule in known}
     for each in found:
         if each.test not in tests[each.rule]:
@@ -156,7 +154,7 @@ def _row(rule: str, sentence: str, tests: list[str]) -> str:
 
 
 def main() -> int:
-    """Write the table; 1 where a mark names no rule."""
+    """Write the table and return 0, or return 1 if a marker names an undefined rule."""
     known, found = rules(), everything()
     if wrong := unknown(found, known):
         print("tests/rules.toml has no such rule:\n  " + "\n  ".join(wrong), file=sys.stderr)

@@ -1,6 +1,6 @@
-"""What gitmesh makes of a mesh, as bytes to compare: `python -m tests.said_of FOLDER [SEED]` prints it.
+"""Print a mesh's resolution as comparable bytes. Run as a module with `FOLDER [SEED]`.
 
-It runs in a process of its own, since the hash seed and the locale of a process can't be changed.
+A separate process is needed to vary the hash seed and locale.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from gitmesh.trust.canonical import encode as canonical
 
 
 def said_of(folder: Path, seed: str | None = None) -> bytes:
-    """The declarations and the record of a mesh, or its refusals; its files shuffled by `seed`."""
+    """Return a mesh's declarations and record, or its refusals. `seed` shuffles the input files."""
     files = list(open_tree(folder).files.items())
     if seed is not None:
         random.Random(seed).shuffle(files)

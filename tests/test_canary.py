@@ -1,4 +1,4 @@
-"""The search for the canary finds it wherever it is put, and a mesh at work leaves it nowhere else (S53)."""
+"""The canary search detects leaks, and a running mesh has none (S53)."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_is_clean(): pass
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
-    """A folder that is gone before the session's own search."""
+    """A folder that is removed before the final leak search."""
     yield tmp_path
     shutil.rmtree(tmp_path)
 

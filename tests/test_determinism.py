@@ -1,4 +1,4 @@
-"""One commit and one record give the same bytes, whoever asks and wherever (B22)."""
+"""A commit and a record resolve to the same bytes in every environment (B22)."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ SURROUNDINGS: dict[str, dict[str, str]] = {
 
 @pytest.fixture(scope="module", params=["template", "example", "refused"])
 def mesh(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A git repository with one commit of a mesh; one of the three is refused, for several mistakes."""
+    """A repository with one commit of a mesh. The `refused` variant has several errors."""
     folder = tmp_path_factory.mktemp("mesh") / "mesh"
     source: Path = request.getfixturevalue("example_mesh") if request.param == "example" else TEMPLATE
     shutil.copytree(source, folder, ignore=shutil.ignore_patterns(".git"))
@@ -55,7 +55,7 @@ def mesh(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 
 def run(command: list[str], environment: dict[str, str], cwd: Path, umask: int = 0o022) -> bytes:
-    """What a program of this checkout prints, with its exit code."""
+    """Run Python with this checkout, and return its output followed by its exit code."""
     own = {**os.environ, "PYTHONPATH": str(PROJECT), "PYTHONDONTWRITEBYTECODE": "1", **environment}
     done = subprocess.run(
         [sys.executable, *command], env=own, cwd=cwd, umask=umask, capture_output=True, check=False
@@ -75,7 +75,7 @@ def made(mesh: Path, environment: dict[str, str], seed: str, cwd: Path = PROJECT
 
 @pytest.fixture(scope="module")
 def expected(mesh: Path) -> dict[str, bytes]:
-    """What is said and made here, with hash seed 0."""
+    """The reference outputs, with hash seed 0."""
     plain = {"PYTHONHASHSEED": "0"}
     return {"check": check(mesh, plain), "made": made(mesh, plain, "0")}
 
@@ -92,7 +92,7 @@ def test_the_same_bytes_in_other_surroundings(
 
 @pytest.fixture(scope="module")
 def locales(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the Turkish locale, whose small i is another letter; machines rarely have it."""
+    """A folder with the rarely installed Turkish locale, which has different case rules for i."""
     folder = tmp_path_factory.mktemp("locales")
     require(Path("/usr/share/i18n/locales/tr_TR").exists(), "the sources of locales are not installed")
     turkish = ["localedef", "-i", "tr_TR", "-f", "UTF-8", str(folder / "tr_TR.UTF-8")]
@@ -141,7 +141,7 @@ def readable(mesh: Path) -> Iterator[Path]:
 @pytest.mark.real
 def test_the_same_bytes_as_another_user(readable: Path, expected: dict[str, bytes], tmp_path: Path) -> None:
     require(os.geteuid() == 0, "only root can become another user")
-    # Nobody may not be able to read this Python; what it needs is imported before.
+    # Trigger all imports first, because the user `nobody` may be unable to read this Python.
     assert said_of(readable) + b"exit code 0" == expected["made"]
     answer = tmp_path / "answer"
     with answer.open("wb") as file:

@@ -1,4 +1,4 @@
-"""What `dev` decides before it runs anything: whether the environment is right, and what may be installed."""
+"""The `dev` script: environment checks, package installation and test selection."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tools import software
 
 @pytest.fixture
 def dev(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ModuleType:
-    """The script as a module, about a project in an empty folder."""
+    """The script as a module, configured for a temporary project."""
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     loader = importlib.machinery.SourceFileLoader("dev_script", str(PROJECT / "dev"))
     spec = importlib.util.spec_from_loader("dev_script", loader)
@@ -39,7 +39,7 @@ def dev(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ModuleType:
 
 
 def fake_python(dev: ModuleType, says: str) -> None:
-    """An environment whose Python answers every question with one line."""
+    """Create an environment whose Python always prints `says`."""
     dev.PYTHON.parent.mkdir(parents=True)
     dev.PYTHON.write_text(f"#!/bin/sh\necho {says}\n")
     dev.PYTHON.chmod(0o755)
@@ -113,7 +113,7 @@ def test_the_software_list_names_existing_tests():
 def test_what_tests_write_lies_in_memory_and_goes_with_them(
     dev: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Servers run as other users, so that everybody may come in; a run that was killed left its own."""
+    """The folder is open to servers that run as other users. Leftovers of killed runs are removed."""
     monkeypatch.delenv("TMPDIR", raising=False)
     monkeypatch.setattr(dev, "MEMORY", tmp_path)
     monkeypatch.setattr(dev, "MEMORY_NEEDED", 1)

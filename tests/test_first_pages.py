@@ -19,7 +19,7 @@ from tests.real import PROJECT
 
 
 def typed(lines: str, folder: Path, **environment: str) -> str:
-    """What they print."""
+    """Run commands in `folder`, assert success, and return their output."""
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     done = subprocess.run(
         ["bash", "-ec", lines],
@@ -62,7 +62,7 @@ def test_the_steps_end_with_what_the_page_shows(tmp_path: Path) -> None:
 
 @pytest.mark.real
 def test_adopting_takes_up_drafts_and_ends_with_the_take_over_that_the_page_has(tmp_path: Path) -> None:
-    """The machine is played: its docker tells of a forge, and running.json of a wiki."""
+    """A fake docker reports a forge, and running.json describes a wiki."""
     adopt, draft, take_over, *_ = blocks((PROJECT / "docs/how-to/adopt-containers.md").read_text())
     mesh = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
     shutil.rmtree(mesh / "assignments/athens")

@@ -26,14 +26,14 @@ from tests.world import NODES, git
 
 SECTIONS = recipes()
 AS_THE_HOOK = "# on the controller\ngitmesh deploy\n"
-"""What follows each push, and is done before the next line."""
+"""The deploy that a hook would run after each push."""
 REDIS = {
     "Name": "/cache",
     "State": {"Running": True},
     "Config": {"Image": "redis:8"},
     "Mounts": [{"Type": "bind", "Source": "/srv/redis", "Destination": "/data", "RW": True}],
 }
-"""What `docker inspect` says of a container, as far as it matters."""
+"""The relevant part of a container's `docker inspect` output."""
 
 
 @pytest.fixture
@@ -61,7 +61,6 @@ def rotated(house: House) -> None:
 
 @contextmanager
 def later_gitea(house: House) -> Iterator[None]:
-    """While a registry that stands for all others has a later tag of it."""
     with serving(house.home("you")) as registry:
         house.world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
         for tag in ("1.25.3-rootless", "1.26.0-rootless"):
@@ -74,7 +73,7 @@ def updated(house: House) -> None:
 
 
 def lose_disk(house: House) -> None:
-    """PostgreSQL's directory on sparta, which had content, is empty now."""
+    """Empty PostgreSQL's previously used directory on sparta."""
     data = house.world.root("sparta") / "var/lib/mesh/postgres/data"
     (data / "pgdata").mkdir()
     house.pull("sparta")
@@ -127,7 +126,7 @@ def upgraded(house: House) -> None:
 
 
 def sort_otherwise(house: House) -> None:
-    """The image under sparta's PostgreSQL has another base system than its data was made with."""
+    """Simulate a PostgreSQL image whose base system differs from the one that created the data."""
     changed = "UPDATE pg_database SET datcollversion = 'older' WHERE datallowconn"
     house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
     house.pull("sparta")
@@ -160,7 +159,7 @@ def renamed(house: House) -> None:
 
 
 def older_password(house: House) -> None:
-    """The superuser of sparta's PostgreSQL has the password of a backup's day."""
+    """Change the superuser's password, as restoring an old backup would."""
     changed = "ALTER USER postgres PASSWORD 'older'"
     house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
     house.pull("sparta")
@@ -168,7 +167,7 @@ def older_password(house: House) -> None:
 
 
 def restored(house: House) -> None:
-    """As the application on athens finds it, also where the command is typed in a clone."""
+    """Check the data as the application, then repeat the restore from a clone and check again."""
     with gitea(house) as session:
         assert session.run("SELECT name FROM members") == [["Ada"]]
         session.run("ALTER TABLE members ADD COLUMN more text")
@@ -266,13 +265,13 @@ def test_it_does_what_it_says(house: House, title: str) -> None:
         for block in SECTIONS[title]:
             if title.startswith("Restore a database") and "hellas.postgres" in block:
                 older_password(house)
-            # tests/lab/test_upgrade.py and tests/host/test_administrator_recipes.py have these
+            # tests/lab/test_upgrade.py and tests/host/test_administrator_recipes.py run these blocks.
             if not re.search("pull --upgrade|hellas.redis|hellas.mariadb", block):
                 house.run(block.replace("git push\n", f"git push\n{AS_THE_HOOK}"))
         COMES_OF_IT[title](house)
 
 
-# --- a real PostgreSQL ---------------------------------------------------------------------------------
+# --- Real PostgreSQL ---
 
 PODMAN = """\
 #!/bin/sh
@@ -290,8 +289,7 @@ SSH = """\
 
 @contextmanager
 def served(house: House) -> Iterator[None]:
-    """While sparta's PostgreSQL runs where its container would. Gitea has a database, whose backup is on
-    sparta, and which is gone since."""
+    """Run sparta's PostgreSQL, with gitea's database dumped to a file on sparta and then dropped."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
     assert binaries is not None
@@ -302,7 +300,7 @@ def served(house: House) -> Iterator[None]:
         data, log = Path(folder) / "data", Path(folder) / "log"
         administrator, settings = Secret(password.read_text()), (f"unix_socket_directories={data}",)
         with PostgresServer(binaries, data, password, address, port, log=log, settings=settings):
-            # As its image has it.
+            # Match the image's authentication settings.
             (data / "pg_hba.conf").write_text("local all all trust\nhost all all all scram-sha-256\n")
             with PostgresSession(address, port, "postgres", administrator, "postgres") as session:
                 session.run("SELECT pg_reload_conf()")
@@ -328,14 +326,13 @@ def served(house: House) -> Iterator[None]:
 
 
 def reached(house: House) -> tuple[str, int]:
-    """Where sparta's PostgreSQL listens."""
     declared = json.loads(house.world.deployed()["nodes/sparta/declaration.json"])
     (publish,) = declared["assignments"]["postgres@sparta"]["containers"]["postgres"]["publish"]
     return publish["address"], publish["port"]
 
 
 def gitea(house: House) -> PostgresSession:
-    """A session as gitea's container has it."""
+    """Connect with the credentials of gitea's container."""
     root = house.world.root("athens")
     password = next(root.glob("run/gitmesh/secrets/gitea@athens/**/gitea__database__passwd__file"))
     return PostgresSession(*reached(house), "gitea_athens_a", Secret(password.read_text()), "gitea_athens")

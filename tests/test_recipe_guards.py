@@ -1,4 +1,4 @@
-"""Blocks of the manual that replace files, in a shell that goes on after a failure, as a person's does."""
+"""Recipes that replace files are safe in a shell that continues after errors."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ gitmesh() { echo gitmesh "$@"; }
 
 
 def typed(root: Path, block: str) -> str:
-    """What a block prints on a machine whose files are below `root`."""
+    """Run a block with system paths mapped under `root`, and return its output."""
     script = STAND_INS + re.sub(r"(?<=[ =])/(?=etc|var|opt| )", f"{root}/", block)
     environment = {"HOME": str(root), "PATH": "/usr/bin:/bin"}
     return subprocess.run(

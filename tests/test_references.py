@@ -1,4 +1,4 @@
-"""No reference leads nowhere: what comments, docstrings, schemas and pages point at is in the project."""
+"""Every reference in comments, docstrings, schemas and pages has a target in the project."""
 
 import ast
 import functools
@@ -22,7 +22,7 @@ def _files(patterns):
 
 @functools.cache
 def _prose():
-    """The text of each file that people read; of Python, its comments and docstrings."""
+    """Return each file's prose. For Python, that is its comments and docstrings."""
     texts = {path: path.read_text() for path in _files(_READ + " benchmarks/*.md")}
     for path in _files(_SOURCE):
         found = re.findall(r'(?ms)^ *r?(""".*?""")|(?:^|  )(# [^\n]*)|"""(?:.*?)"""', path.read_text())
@@ -32,14 +32,13 @@ def _prose():
 
 @functools.cache
 def _tails():
-    """Every ending of the path of a source file or page: `pull/glance.py` as well as `glance.py`."""
+    """Return every suffix of each file's path, such as `pull/glance.py` and `glance.py`."""
     paths = [each.relative_to(ROOT).parts for each in _files(f"{_READ} {_SOURCE} benchmarks/*.md")]
     return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
 
 
 @functools.cache
 def _defined(path):
-    """The names that a module gives at its top."""
     return {
         getattr(node, "name", None) or getattr(node, "id", None)
         for statement in ast.parse(path.read_text()).body
@@ -71,13 +70,13 @@ def files(_path, text):
 
 
 def dotted_names(_path, text):
-    """Those that begin with a package of ours, or end in a class: `repo.git.tree`, `snapshot.Snapshot`."""
+    """Yield unresolvable names that start with one of our packages or end in a class name."""
     for name in re.findall(r"`([a-z_]+(?:\.\w+)+)(?:\(\))?`", text):
         *module, last = parts = name.removeprefix("gitmesh.").split(".")
         if not module or last in ("py", "json", "yaml", "md"):
             continue
-        is_key = len(parts) == 2 and parts[0] in ("deploy", "vault")  # as `deploy.keep` of mesh.yaml
-        is_key |= name == "core.fsync"  # git's
+        is_key = len(parts) == 2 and parts[0] in ("deploy", "vault")  # a mesh.yaml key
+        is_key |= name == "core.fsync"  # a git setting
         ours = not is_key and (ROOT / "gitmesh" / parts[0]).is_dir()
         if (ours or re.fullmatch(r"(?:[A-Z][a-z]+)+", last)) and not _resolves(parts):
             yield name
@@ -105,7 +104,7 @@ def classes(path, text):
 
 
 def links(path, text):
-    """Links of pages, and `docs/page.md#anchor` wherever it stands."""
+    """Yield broken Markdown links, and broken page anchors mentioned in any file."""
     found = [(ROOT, each) for each in re.findall(r"(?<![\w/])docs/[\w/-]+\.md#[\w-]+", text)]
     if path.suffix == ".md":
         found += [

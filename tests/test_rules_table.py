@@ -1,4 +1,4 @@
-"""docs/development/rules.md says what the tests say, and the tests name only rules that there are."""
+"""docs/development/rules.md is current, and tests name only defined rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The demo's story, step by step through the commands: what each says, does, and never shows."""
+"""Run the demo step by step, checking its output and effects and that no secret leaks."""
 
 from __future__ import annotations
 
@@ -41,34 +41,34 @@ def _started(event, arguments):
 
 sys.addaudithook(_started)
 """
-"""Every Python that the story starts writes down the arguments and the environment of what it starts."""
+"""Startup code that logs the arguments and environment of every subprocess of the demo."""
 LOUD = ("fsync=off", "log_statement=all", "log_min_duration_statement=0", "log_min_messages=debug1",
         "log_min_error_statement=debug5", "log_error_verbosity=verbose", "log_connections=on")  # fmt: skip
 
 CADDY = {"caddy@delphi": ("edge at /var/lib/mesh/caddy/config/admin.sock", "gitea@athens.web")}
-"""What waits to the end: nobody plays Caddy."""
+"""The assignment that waits forever, because the demo runs no Caddy."""
 
 
 @dataclass
 class Told:
-    """A story, with everything that its commands have printed."""
+    """A demo and all output of its commands."""
 
     story: DemoStory
     arguments: Path
     printed: list[str] = field(default_factory=list)
     pulled: dict[str, Json] = field(default_factory=dict)
-    """what the last pull of each node said"""
+    """The result of each node's last pull."""
     capture: pytest.CaptureFixture[str] | None = None
 
     def said(self) -> str:
-        """What the story showed since it was asked last."""
+        """Return the demo's output since the last call."""
         assert self.capture is not None
         shown = self.capture.readouterr()
         self.printed += [shown.out, shown.err]
         return shown.out
 
     def waiting(self) -> dict[str, tuple[str, str]]:
-        """By assignment that waits: on whom, and for what, as `gitmesh status` has it."""
+        """Return the awaited party and requirement of each waiting assignment."""
         found = {}
         for assignment, each in self.assignments().items():
             if each["state"] == "waiting":
@@ -78,14 +78,14 @@ class Told:
         return found
 
     def assignments(self) -> dict[str, Json]:
-        """Every assignment's state, as `gitmesh status` has it."""
+        """Return the status of every assignment."""
         status = json.loads(self.story._run("status", "--format", "json", expect=0, quiet=True))
         return {key: each for node in status["nodes"] for key, each in node["assignments"].items()}
 
 
 @pytest.fixture
 def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Iterator[Told]:
-    """A story that has not begun, in a folder that PostgreSQL's user can reach."""
+    """An unstarted demo in a folder that PostgreSQL's user can access."""
     require(find_postgres(), "no PostgreSQL is installed: apt-get install postgresql")
     folder = Path(tempfile.mkdtemp(prefix="gitmesh-story-"))
     folder.chmod(0o755)
@@ -173,12 +173,12 @@ def _answered(told: Told) -> None:
 
 
 def _comments(path: Path) -> list[str]:
-    """The lines that are comments, and the comments at the end of others."""
+    """Return the file's full-line and trailing comments."""
     return [line.partition("#")[2] for line in path.read_text().splitlines() if "#" in line]
 
 
 def _pulled(told: Told, port: int) -> None:
-    """The rounds of step 4: after each, who waits on whom."""
+    """Run the pull rounds of step 4, checking the waiting assignments after each."""
     story = told.story
     gitea, postgres = (
         ("postgres@sparta", "database"),
@@ -206,7 +206,7 @@ def _pulled(told: Told, port: int) -> None:
 
 
 def _owners(story: DemoStory) -> None:
-    """Every secret file is its reader's alone: the container's `reads-as`, mode 0400."""
+    """Assert that every secret file has mode 0400 and belongs to its container's `reads-as`."""
     found = 0
     for node in NODES:
         closed = (story.node(node) / "run/gitmesh/secrets").stat().st_mode
@@ -240,7 +240,7 @@ def _nothing_new(told: Told) -> None:
 
 
 def _nothing_shown(told: Told) -> None:
-    """No secret stands anywhere but in its reader's file, in any spelling."""
+    """Assert that secrets appear in no encoding outside their readers' files."""
     story, values = told.story, _values(told.story)
     assert len(values) == 7
     base = story.folder.parent
@@ -261,14 +261,14 @@ def _nothing_shown(told: Told) -> None:
 
 
 def _processes() -> list[str]:
-    """The arguments and the environment of each of this user's processes, PostgreSQL's among them."""
+    """Return the arguments and environments of visible processes, including PostgreSQL."""
     found = [each.decode(errors="replace") for each in shown()]
     assert any("gitmesh-story-" in text and "listen_addresses" in text for text in found)
     return found
 
 
 def _values(story: DemoStory) -> dict[str, str]:
-    """Every secret's value, from the vault's store; each stands in its readers' files."""
+    """Return the vault's values, asserting that they match the delivered secret files."""
     location = next(story.node("delphi").glob("var/lib/mesh/gitmesh-vault/*"))
     store = Store(location, story.node("delphi") / "etc/gitmesh/vault/age", ())
     entries = {secret: slots for node in store.nodes() for secret, slots in store.read(node).items()}
@@ -279,7 +279,7 @@ def _values(story: DemoStory) -> dict[str, str]:
 
 
 def _files(base: Path) -> dict[str, bytes]:
-    """Every file of the story but the secret files themselves: databases, state, logs, what is temporary."""
+    """Return every file of the demo except the secret files."""
     return {
         str(each): each.read_bytes()
         for each in base.rglob("*")

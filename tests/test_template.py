@@ -1,4 +1,4 @@
-"""The mesh that ships, and the synthetic ones made of it, are meshes that resolve."""
+"""The template mesh and the synthetic meshes derived from it are valid."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ KINDS = {"contracts": "contract", "modules": "module", "nodes": "node", "assignm
 
 
 def template() -> dict[str, bytes]:
-    """The template's files by name, as a tree gives them: nothing that begins with a dot."""
+    """Return the template's files by path, without top-level dotfiles."""
     return {
         path.relative_to(TEMPLATE).as_posix(): path.read_bytes()
         for path in sorted(TEMPLATE.rglob("*"))
@@ -36,7 +36,7 @@ def template() -> dict[str, bytes]:
 
 
 def refusals_of(files: dict[str, bytes]) -> tuple[Refusal, ...]:
-    """Everything that a mesh is refused for, with an empty record."""
+    """Return the mesh's refusals, starting from an empty record."""
     mesh, refusals = load(files)
     return sort_refusals([*refusals, *resolve(mesh, Record()).refusals])
 
@@ -57,7 +57,7 @@ def test_it_resolves() -> None:
 
 @pytest.mark.rule("G8")
 def test_what_keeps_a_database_says_when_an_earlier_release_can_not_read_it() -> None:
-    """Each of them migrates it at its start, so that a revert has to be refused."""
+    """They migrate their database at startup, so a revert must be refused."""
     mesh = load(template())[0]
     keeps = [
         each
@@ -71,7 +71,7 @@ def test_what_keeps_a_database_says_when_an_earlier_release_can_not_read_it() ->
 
 @pytest.mark.rule("G8")
 def test_mariadb_brings_its_own_tables_over_to_a_newer_image() -> None:
-    """Its image does so only where it is told to, and the module's `upgrade` counts on it."""
+    """The image does so only on request, and the module's `upgrade` policy depends on it."""
     resolution = resolve(load({**template(), "assignments/athens/mariadb.yaml": b""})[0], Record())
     (container,) = compose(resolution)["athens"].assignments["mariadb@athens"].containers.values()
     assert encode(container.env["MARIADB_AUTO_UPGRADE"]) == "1"
@@ -79,7 +79,7 @@ def test_mariadb_brings_its_own_tables_over_to_a_newer_image() -> None:
 
 
 def test_gitea_is_told_to_close_its_metrics_where_nobody_scrapes_them() -> None:
-    """Its image keeps in app.ini what it was once given, so the last token would go on opening them."""
+    """The image persists settings in app.ini, so an old token would otherwise keep working."""
     gitea = compose(resolve(load(template())[0], Record()))["athens"].assignments["gitea@athens"]
     assert encode(gitea.containers["gitea"].env["GITEA__metrics__ENABLED"]) == "false"
 
@@ -105,7 +105,7 @@ def test_it_is_refused_without_what_others_need(left_out: str) -> None:
 
 @pytest.mark.rule("B10")
 def test_three_things_left_open_are_said_at_once() -> None:
-    """What the README shows and the demo begins with."""
+    """The demo starts with these refusals."""
     files = template() | {
         "assignments/athens/gitea.yaml": b"# the team's forge; ask Ada before moving it\n",
         "assignments/delphi/gitmesh-vault.yaml": b"",
@@ -126,7 +126,7 @@ def test_three_things_left_open_are_said_at_once() -> None:
 @pytest.mark.rule("D7")
 @pytest.mark.parametrize("last", ["smtp_password", "invitations_allowed"])
 def test_what_was_saved_in_vaultwarden_keeps_no_old_token(tmp_path: Path, last: str) -> None:
-    """Its start script reads this one; what it has in `config.json` counts there before its environment."""
+    """Vaultwarden prefers `config.json` to its environment, so the start script clears them."""
     saved: dict[str, str | int] = {
         "domain": "https://old.example.org", "signups_allowed": True, "admin_token": 'GMCANARY,"old',
         "smtp_host": "mail.example.org", "smtp_port": 587, "smtp_from_name": "Ours",

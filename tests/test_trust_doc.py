@@ -25,9 +25,9 @@ SECTIONS = recipes()
 CHANGE = "Publish a trust change"
 TWO_OF_THREE = "Require multiple approvals"
 VAULT = "Move the vault"
-"""Run by test_vault_doc.py."""
+"""Run by test_vault_move_recipe.py."""
 ALL_RESTORED = "Recover newer secrets"
-"""Run by years/test_all_restored.py."""
+"""Run by tests/years/test_all_restored.py."""
 SIGNED = """\
 # on your machine
 gitmesh approve --key ~/.ssh/id_ed25519 --yes
@@ -36,11 +36,10 @@ git pull -q && gitmesh approve --key ~/.ssh/id_ed25519 --yes
 # on the controller
 sudo gitmesh deploy
 """
-"""Two operators approve what was merged."""
 
 
 def secrets(house: House) -> dict[str, bytes]:
-    """Every secret file of every node, by its path."""
+    """Return the secret files of all nodes, by path."""
     found = (each for node in NODES for each in (house.world.root(node) / "run/gitmesh/secrets").rglob("*"))
     return {str(each): each.read_bytes() for each in found if each.is_file()}
 
@@ -62,37 +61,36 @@ def governed(merged: House, tmp_path_factory: pytest.TempPathFactory) -> House:
 
 @pytest.fixture
 def house(merged: House, tmp_path: Path) -> House:
-    """A mesh where a merge approves."""
+    """A mesh with approval by merge."""
     return merged.copied(tmp_path / "house")
 
 
 @pytest.fixture
 def team(governed: House, tmp_path: Path) -> House:
-    """One where two of alice, who is you, bob and carol do."""
+    """A mesh that two of alice (on "your machine"), bob and carol must approve."""
     return governed.copied(tmp_path / "team")
 
 
 def procedure(house: House, title: str) -> None:
-    """Run every block of a section."""
     for block in SECTIONS[title]:
         house.run(block)
 
 
 def change(house: House, title: str) -> None:
-    """Run a procedure that changes the root, signed, published and taken by every node."""
+    """Run a recipe that changes the root, then sign it, publish it and pull on every node."""
     procedure(house, title)
     procedure(house, CHANGE)
     house.pull(*NODES)
 
 
 def of(house: House, *names: str) -> Role:
-    """Two of these people, by the names of their keys."""
+    """Return a role with these operators' keys and a threshold of two."""
     keys = [(house.home("you") / f"keys/{name}.pub").read_text() for name in names]
     return Role(tuple(str(SshKey.parse(each)) for each in keys), 2)
 
 
 RUN: dict[str, Callable[[House], None]] = {}
-"""By section, the test that runs it."""
+"""The test of each recipe, by heading."""
 
 
 def runs(title: str) -> Callable[[Callable[[House], None]], Callable[[House], None]]:
@@ -109,7 +107,7 @@ def test_from_a_merge_to_two_of_three(team: House) -> None:
     house = team
     roles = house.world.trusted_root().roles
     assert roles.approver == roles.root == of(house, "alice", "bob", "carol")
-    # A merge alone changes nothing that runs, and one operator's signature doesn't either.
+    # Neither a merge nor a single signature changes the deploy.
     before = house.world.deployed()["approval.json"]
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
     house.world.commit_push("another name")
@@ -289,7 +287,7 @@ gitmesh hand postgres@sparta.superuser --file {password}
     house.pull("delphi")
     tells = SECTIONS["Reset with a working vault"][0].partition("# on each node\n")[2]
     house.run(f"# on sparta\n{tells}# on athens\n{tells.rstrip()}{' || true' * (left == 'nothing')}\n")
-    if left == "nothing":  # gitea's keys were not handed over
+    if left == "nothing":  # gitea's keys were not supplied
         ways_out = "".join(f"{each}\n" for each in re.findall("gitmesh assign .* --fresh .*", house.said))
         assert "--fresh key" in ways_out
         house.run(f"# on your machine\ngit pull -q\n{ways_out}git commit -am 'Other keys' && git push\n")

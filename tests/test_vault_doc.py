@@ -24,7 +24,7 @@ LEAVE = "gitmesh move gitmesh-vault@athens delphi"
 
 @pytest.fixture(scope="module")
 def governed(tmp_path_factory: pytest.TempPathFactory) -> House:
-    """A mesh where two of three operators decide."""
+    """A mesh that two of three operators must approve."""
     house = House.begin(tmp_path_factory.mktemp("governed"))
     house.guard()
     change(house, TWO_OF_THREE)
@@ -33,12 +33,11 @@ def governed(tmp_path_factory: pytest.TempPathFactory) -> House:
 
 
 def says(pulled: PullResult) -> str:
-    """Everything that a pull tells a person."""
     return "\n".join([*(each.message for each in pulled.failed), *pulled.remarks, *pulled.new])
 
 
 def loses(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
-    """delphi burns with all that it had. The controller is elsewhere."""
+    """Move the controller to another machine, and delete delphi."""
     forge = house.world.root("forge")
     for name in (CONTROLLER_KEY, "etc/gitmesh/node.yaml"):
         (forge / name).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -67,7 +66,7 @@ def test_row_49_the_vault_moves_whether_or_not_its_machine_is_there(
     house.run("# on your machine" + names_it.partition("# on your machine")[2])
     pushed, bob, signed = SECTIONS[CHANGE][0].partition("# on bob's machine")
     house.run(pushed)
-    # The new root has to reach main to be signed there; until it is, nobody approves what needs it.
+    # The new root must reach main to be signed. Changes that need it cannot be approved until then.
     stood = house.world.deployed()
     house.run("""\
 # on your machine
@@ -80,7 +79,7 @@ sudo gitmesh deploy
     assert house.said.count(awaited) == 2 and house.said.count("gitmesh trust sign --key FILE") >= 2
     assert house.world.deployed()["approval.json"] == stood["approval.json"]
     house.run(bob + signed)
-    # A timer may pull before anybody has the recovery key at hand.
+    # A timer may pull before an operator has run the recovery.
     told = "\n".join(says(house.world.pull(node, int(time.time()))) for node in there)
     assert "gitmesh vault recover" in told
     house.run(takes_it_up)
@@ -125,7 +124,7 @@ def test_who_wants_it_to_stay_is_told_a_command_that_leaves_it(tmp_path: Path) -
 
 
 def half_moved(house: House, more: str = "") -> None:
-    """The root that names the vault on athens is on main, and waits for bob."""
+    """Push a root that moves the vault to athens and still needs bob's signature."""
     keys, you, names_it = SECTIONS[VAULT][0].partition("# on your machine")
     house.run(keys)
     shutil.copy2(house.home("athens") / "vault.json", house.home("you") / "vault.json")

@@ -1,7 +1,7 @@
-"""A small real mesh in a folder: a bare origin, an operator's clone, three enrolled nodes, one controller.
+"""A small real mesh in a folder: a bare origin, an operator's clone, three nodes and a controller.
 
-Its commands are the Python functions below the CLI, called with the time that a test gives, so that days
-pass in no time: `world = World.begin(tmp_path)`, then `world.deploy()` and `world.pull("athens")`.
+It calls the functions below the CLI with a simulated clock. Start with `world = World.begin(tmp_path)`, then
+call `world.deploy()` and `world.pull("athens")`.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ from gitmesh.trust.keys import SigningKey, raw_seal, read_key
 from gitmesh.trust.seal import seal_confirms
 
 NOW = 1_800_000_000
-"""The time at which a world begins, in seconds."""
+"""The initial Unix time of a world."""
 DAY = 86_400
 NODES = ("delphi", "sparta", "athens")
-"""In the order in which they pull: delphi holds the vault, sparta PostgreSQL, athens gitea."""
+"""The nodes in pull order. delphi runs the vault, sparta PostgreSQL, and athens gitea."""
 ASSIGNMENTS = {
     "athens/gitea": "pins: {database: postgres@sparta}\nvalues: {web.name: git.example.org}\n",
     "sparta/postgres": "holds: [mesh-store]\n",
@@ -49,9 +49,9 @@ DATABASE = "gitea@athens.database"
 
 @dataclass
 class World:
-    """The mesh in `folder`: `origin.git`, the clone `mesh`, and `nodes/<name>` as each machine's root.
+    """A mesh in `folder`: `origin.git`, the clone `mesh`, and each machine's root in `nodes/<name>`.
 
-    `now` is the time that deploys and pulls take where none is given; move it with `pass_time`.
+    `now` is the default time of deploys and pulls. Advance it with `pass_time`.
     """
 
     folder: Path
@@ -59,7 +59,7 @@ class World:
 
     @classmethod
     def begin(cls, folder: Path, now: int = NOW, enrolled: tuple[str, ...] = NODES) -> World:
-        """A mesh after genesis with the nodes `enrolled`: committed and pushed, and not deployed."""
+        """Create a mesh, run genesis, enrol the given nodes and push, without deploying."""
         world = cls(folder, now)
         shutil.copytree(asset("mesh-repo-template"), world.mesh)
         git(folder, "init", "-q", "--bare", "-b", "main", "origin.git")
@@ -76,7 +76,7 @@ class World:
         world.commit_push("the mesh begins")
         return world
 
-    # --- places ----------------------------------------------------------------------------------------
+    # --- Paths ---
 
     @property
     def mesh(self) -> Path:
@@ -90,25 +90,25 @@ class World:
 
     @property
     def origin(self) -> str:
-        """Its URL."""
+        """The URL of the bare repository."""
         return self.bare.as_uri()
 
     def root(self, node: str) -> Path:
-        """The folder that stands for a node's `/`."""
+        """Return the folder that serves as the node's `/`."""
         return self.folder / "nodes" / node
 
     def installed(self, node: str) -> Installation:
-        """What enrolment left on a node: its keys are read through it."""
+        """Return the node's installation, which provides its keys."""
         return read_installation(self.root(node))
 
     def store(self) -> Path:
-        """Where the vault keeps its store: the one directory of gitmesh-vault's placement on delphi."""
+        """Return the vault's store directory on delphi."""
         return next(self.root("delphi").glob("var/lib/mesh/gitmesh-vault/*"))
 
-    # --- an operator -----------------------------------------------------------------------------------
+    # --- Operator actions ---
 
     def write(self, path: str, text: str) -> None:
-        """Write a file of the clone, its folders included."""
+        """Write a file in the clone, creating parent directories."""
         file = self.mesh / path
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
@@ -119,37 +119,37 @@ class World:
         file.write_bytes(put(file.read_bytes(), keys, value))
 
     def enrol(self, node: str) -> None:
-        """Make the node's keys, and write their public halves into the clone."""
+        """Generate the node's keys, and write the public keys to the clone."""
         first = (self.mesh / "trust/1.root.json").read_bytes()
         digest = newest_root({"trust/1.root.json": first}).digest
         keys = install(node, self.root(node), self.origin, self.origin, digest)
         publish_keys(self.mesh / "nodes" / f"{node}.yaml", keys)
 
     def commit_push(self, message: str = "a change") -> str:
-        """Commit everything in the clone and push it to main; returns the commit."""
+        """Commit all changes, push them to main, and return the commit."""
         git(self.mesh, "add", "-A")
         git(self.mesh, "commit", "-q", "--allow-empty", "-m", message)
         git(self.mesh, "push", "-q", "origin", "main")
         return git(self.mesh, "rev-parse", "HEAD")
 
-    # --- controller and nodes --------------------------------------------------------------------------
+    # --- Controller and nodes ---
 
     def pass_time(self, seconds: int) -> int:
-        """Move the clock on; returns what it says then."""
+        """Advance the clock, and return the new time."""
         self.now += seconds
         return self.now
 
     def deploy(self, now: int | None = None, cache: Path | None = None) -> DeployResult:
-        """One deploy by the controller; `cache` stands for another machine's own copy."""
+        """Run a deploy. A different `cache` simulates another controller machine."""
         return self.controller(now, cache).deploy()
 
     def controller(self, now: int | None = None, cache: Path | None = None) -> Controller:
-        """The controller, for tests that drive it themselves."""
+        """Return the controller, for tests that need to configure it."""
         key = read_key(self.root("delphi") / CONTROLLER_KEY, SigningKey)
         return Controller(cache or self.folder / "controller.git", self.origin, key, now or self.now)
 
     def pull(self, node: str, now: int | None = None) -> PullResult:
-        """One pull of a node, a whole one. What a glance takes for nothing new has to be that (E1)."""
+        """Run a full pull. If the fast check found no change, assert that the pull agrees (E1)."""
         glanced = glance(self.root(node), now or self.now)
         pulled = pull(self.installed(node), now or self.now)
         if glanced is not None:
@@ -157,20 +157,20 @@ class World:
         return pulled
 
     def name_first_release(self) -> None:
-        """Have the mesh be one of 0.1.0, with the Caddy that it had."""
+        """Switch the mesh to release 0.1.0 and that release's Caddy module."""
         self.edit("mesh.yaml", ["gitmesh"], "0.1.0")
         caddy = "modules/caddy/module.yaml"
         self.write(caddy, with_api_at_a_port((self.mesh / caddy).read_text()))
 
     def round(self, now: int | None = None) -> dict[str, PullResult]:
-        """One pull on each enrolled node, the vault's first."""
+        """Pull once on each enrolled node, starting with the vault's."""
         there = [node for node in NODES if (self.root(node) / "etc/gitmesh/node.yaml").exists()]
         return {node: self.pull(node, now) for node in there}
 
     def confirm(
         self, node: str, versions: Mapping[str, int], seq: int = 1, authenticated: bool = True
     ) -> None:
-        """Play a node's confirms: that it applied each secret in the version given."""
+        """Publish the node's confirmation that it applied these secret versions."""
         installed, root = self.installed(node), self.trusted_root()
         confirms = {
             secret: Confirm(slot="a", version=version, applied=True, authenticated=authenticated)
@@ -181,28 +181,28 @@ class World:
         )
         self.send(f"refs/gitmesh/confirms/{node}", {"confirms.json": blob})
 
-    # --- what stands on origin -------------------------------------------------------------------------
+    # --- Origin ---
 
     def trusted_root(self) -> Root:
-        """The newest root on main."""
+        """Return the newest root on main."""
         return newest_root(open_tree(self.bare, "main").files).root
 
     def refs(self, prefix: str = "refs/") -> dict[str, str]:
-        """The commit of each ref of origin below `prefix`."""
+        """Return the commit of each ref on origin under `prefix`."""
         lines = git(self.bare, "for-each-ref", "--format=%(refname) %(objectname)", prefix).splitlines()
         return dict(line.split(" ") for line in lines)
 
     def files(self, ref: str) -> dict[str, bytes]:
-        """The files of a ref of origin; none where the ref is not there."""
+        """Return the files of a ref on origin, or an empty dict if it is missing."""
         commit = self.refs(ref).get(ref)
         return {} if commit is None else read_files(self.bare, commit)
 
     def deployed(self) -> dict[str, bytes]:
-        """The files of the deploy branch."""
+        """Return the files of the deploy branch."""
         return self.files("refs/heads/deploy")
 
     def send(self, ref: str, files: Mapping[str, bytes] | None) -> None:
-        """Put a ref of origin to these files, or remove it, as whoever can write there could."""
+        """Force-push `files` to a ref on origin, or delete the ref if `files` is None."""
         cache = self.folder / "anyone.git"
         if not cache.exists():
             init_bare(cache)
@@ -211,7 +211,7 @@ class World:
 
 
 def git(where: Path, *arguments: str) -> str:
-    """git's output, without the last newline."""
+    """Run git, and return its output without trailing newlines."""
     names = {"GIT_AUTHOR_NAME": "Ada", "GIT_AUTHOR_EMAIL": "ada@example.org"}
     names |= {key.replace("AUTHOR", "COMMITTER"): value for key, value in names.items()}
     done = subprocess.run(
@@ -226,21 +226,21 @@ def git(where: Path, *arguments: str) -> str:
 
 
 def objects(repo: Path) -> bytes:
-    """The content of every object of a git repo, inflated."""
+    """Return the decompressed content of every object in the repository."""
     command = ["git", f"--git-dir={repo}", "cat-file", "--batch-all-objects", "--batch", "--unordered"]
     return subprocess.run(command, capture_output=True, check=True).stdout
 
 
 def spellings(value: str) -> set[bytes]:
-    """A secret as it could stand somewhere by mistake: plain, in base64 at any offset, in hex, in a URL."""
+    """Return the forms in which a secret could leak: plain, base64 at any offset, hex and URL-quoted."""
     raw = value.encode()
-    # Of base64, the part that does not depend on what stands before and after it.
+    # Keep only the base64 characters that are independent of the surrounding bytes.
     shifted = (base64.b64encode(b"\0" * shift + raw)[4:-4] for shift in range(3))
     return {raw, raw.hex().encode(), raw.hex().upper().encode(), quote(value, safe="").encode(), *shifted}
 
 
 def with_api_at_a_port(caddy: str) -> str:
-    """The template's module `caddy` as 0.1.0 had it, which a mesh in the first formats needs."""
+    """Convert the `caddy` module to its 0.1.0 form, which meshes in the oldest formats need."""
     changes = {
         "requires:\n": "requires:\n  api: {host: port, listens: 2019, reach: local}\n",
         "admin unix//config/admin.sock": "admin 0.0.0.0:2019",

@@ -1,7 +1,6 @@
-"""The attack table: which rows there are, and the tests that carry their number in their name.
+"""Find the tests of each attack table row by parsing the source.
 
-A row is a rule S1 to S70 of tests/rules.toml; a test of row 12 is called `test_row_12_…` and marked `S12`.
-Read from the source: nothing is run.
+The rows are rules S1 to S70 in tests/rules.toml. A test of row 12 is named `test_row_12_…` and marked `S12`.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ _NAME = re.compile(r"test_row_(\d\d)_")
 
 @dataclass(frozen=True, slots=True)
 class RowTest:
-    """A test that is named for a row: where it is, and the rules that it is marked with."""
+    """A row's test, with its location and rule markers."""
 
     row: int
     place: str
@@ -27,7 +26,7 @@ class RowTest:
 
 
 def row_tests(folder: Path = TESTS) -> list[RowTest]:
-    """Every test below `folder` that is named for a row."""
+    """Return every test under `folder` whose name contains a row number."""
     found = []
     for file in sorted(folder.rglob("test_*.py")):
         where = file.relative_to(folder).as_posix()

@@ -1,4 +1,4 @@
-"""Hostile or careless definitions held against the resolver: patterns, places, names, vendored modules."""
+"""The resolver handles hostile or careless patterns, locations, names and vendored modules."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_row_37_the_very_same_directory_is_held_too() -> None:
     ],
 )
 def test_row_62_a_module_with_very_many_requirements_ends(number: int, requirement: str, code: Code) -> None:
-    """Each is about as many as a file may hold, or more."""
+    """Each count is near or above the file size limit."""
     files = mesh_files(HERE / "refused/name-held--by-another-app")
     many = "".join(f"  r{each}: {{{requirement}}}\n" for each in range(number))
     files["modules/app/module.yaml"] = f"module: app\nrequires:\n{many}".encode()

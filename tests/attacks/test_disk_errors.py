@@ -1,4 +1,4 @@
-"""A disk that fails once, in a sync or in a read: the pull says so, and the next one makes it right (S40)."""
+"""A pull reports a failed sync or read, and the next pull recovers (S40)."""
 
 from __future__ import annotations
 
@@ -33,14 +33,12 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 
 
 def athens(world: World, folder: Path) -> Path:
-    """The node as it is before that pull."""
     folder.mkdir()
     subprocess.run(["cp", "-a", f"{world.root('athens')}/.", str(folder)], check=True)
     return folder
 
 
 def pulled(world: World, root: Path) -> Result:
-    """`gitmesh pull` of the node below `root`."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.time", lambda: float(world.now))
         return CliRunner().invoke(cli, ["pull", "--root", str(root)])
@@ -53,7 +51,7 @@ def counters(root: Path) -> Counters:
 
 
 class Fails:
-    """Stands for `fsops.fault`: the sync that is its number `at` fails, and no other one."""
+    """A replacement for `fsops.fault` that fails only sync number `at`."""
 
     def __init__(self, at: int) -> None:
         self.left = at

@@ -1,7 +1,7 @@
-"""Whatever bytes come: every reader gives what it reads, or refuses, and raises nothing else.
+"""Every parser accepts or cleanly rejects arbitrary bytes.
 
-`GITMESH_FUZZ=20000 ./dev test tests/attacks/test_fuzz.py` runs each for so many examples, as
-`.github/workflows/fuzz.yml` does each night.
+`GITMESH_FUZZ=20000 ./dev test tests/attacks/test_fuzz.py` sets the number of examples, as
+`.github/workflows/fuzz.yml` does nightly.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ pytestmark = pytest.mark.integration
 LONG = os.environ.get("GITMESH_FUZZ")
 MANY = settings(max_examples=int(LONG or 60), deadline=None, suppress_health_check=list(HealthCheck))
 if LONG:
-    # On a CI server Hypothesis takes the same examples each time; a long run is there to find others.
+    # Hypothesis repeats its examples in CI, but long runs should explore new ones.
     MANY = settings(MANY, derandomize=False)
 KEY = world.CONTROLLER
 KINDS = (Root, Approval, Deploy, VaultIndex, Answers, Confirms, Report, Enrol, Backup)
@@ -73,7 +73,7 @@ REFUSALS = (VerificationError, InvalidKeyError, NotCanonicalError, DecodeError, 
 
 ROOT = world.trusted().blob
 HONEST: tuple[bytes, ...] = tuple(blob for blob, _ in DOCUMENTS.values())
-"""A whole document of each kind, from which the bytes below are made by changing some."""
+"""One document of each kind, as input for mutation."""
 
 READERS: dict[str, Callable[[bytes], object]] = {
     "canonical": canonical.decode,
@@ -112,7 +112,7 @@ READERS: dict[str, Callable[[bytes], object]] = {
 
 @st.composite
 def changed(draw: st.DrawFn, of: tuple[bytes, ...] = HONEST) -> bytes:
-    """A whole document, one of these, with a stretch of it replaced, doubled or gone."""
+    """Draw a document with a range of bytes replaced, duplicated or removed."""
     blob = draw(st.sampled_from(of))
     start = draw(st.integers(0, len(blob)))
     end = draw(st.integers(start, min(len(blob), start + 60)))
@@ -164,8 +164,7 @@ def test_row_28_a_document_with_a_stretch_changed_is_refused_or_the_same(name: s
 
 
 def _still_says(other: dict[str, Any], honest: dict[str, Any]) -> bool:
-    """Whether an envelope has the honest payload with all its signatures. An entry more that nobody signed
-    counts for nothing, and so does what an entry says of its key."""
+    """Return whether the payload and all signatures are intact. Extra entries and key ids are ignored."""
     signatures = [{entry["sig"] for entry in each.pop("signatures")} for each in (other, honest)]
     return other == honest and signatures[0] >= signatures[1]
 

@@ -1,4 +1,4 @@
-"""What went wrong in other tools' trackers and has to go right here: sealed values, key files, places."""
+"""Pitfalls from other tools' issue trackers: sealed values, key files and secret files."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_c35_a_key_file_may_end_in_one_newline_and_in_nothing_else(kind: type[Si
             kind.from_file(each)
 
 
-# --- what a node writes --------------------------------------------------------------------------------
+# --- Secret files on a node ---
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def test_c34_a_secrets_file_is_its_value_and_not_a_byte_more(node: Node) -> None
     for value in (PASSWORD, f" {PASSWORD} "):
         node.apply(values=rotated(DATABASE, value))
         assert (node.path / PASSWORD_FILE).read_bytes() == value.encode()
-    # A newline at its end is neither delivered nor cut off: its contract says that it has one line.
+    # The contract requires one line, so a value with a trailing newline is withheld, not trimmed.
     assert "app@athens" not in node.apply(values=rotated(DATABASE, f"{PASSWORD}\n"))
     assert (node.path / PASSWORD_FILE).read_bytes() == value.encode()
 
@@ -86,7 +86,7 @@ def test_c28_c31_a_secret_is_never_read_for_quotes_comments_or_placeholders(node
     assert (node.path / PASSWORD_FILE).read_text() == ODD
     structured = node.path / PASSWORD_FILE.replace("run/secrets/password", "etc/app.json")
     assert json.loads(structured.read_text())["db"]["password"] == ODD
-    # An env-file is read in more than one way: what it can't say for all of them is delivered as a file only.
+    # Env-file parsers differ, so ambiguous values can be delivered only as files.
     line = {"PASSWORD": TextWithHoles((SecretHole(DATABASE),))}
     bare = with_container(DECLARATION, "app@athens", "web", env_file=line)
     (withheld,) = fill(bare, rotated(DATABASE, ODD)).withheld

@@ -1,4 +1,4 @@
-"""What went wrong in other tools' trackers and has to go right here: git hosts, clones and clocks."""
+"""Pitfalls from other tools' issue trackers: git hosts, clones and clocks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ pytestmark = pytest.mark.integration
 
 CLONE = "var/lib/gitmesh/git"
 LONG = 300_000
-"""Commits in the history of a repository that is not to be a node's burden."""
 
 
 @pytest.fixture
@@ -31,7 +30,7 @@ def mesh(settled: World, tmp_path: Path) -> World:
 
 
 def published(mesh: World) -> dict[str, str]:
-    """Everything on origin but main, by its commit."""
+    """Return the commit of every ref on origin except main."""
     return {ref: commit for ref, commit in mesh.refs().items() if ref != "refs/heads/main"}
 
 
@@ -52,11 +51,11 @@ def environment(root: Path) -> str:
 
 
 def made(root: Path) -> int:
-    """Which folder the clone is: another one if it was made anew."""
+    """Return an inode number that changes if the clone is recreated."""
     return (root / CLONE / "HEAD").stat().st_ino
 
 
-# --- a branch that is pushed back ----------------------------------------------------------------------
+# --- Rolled-back refs ---
 
 
 def test_c67_a_branch_pushed_back_is_refused_and_what_comes_next_needs_no_new_clone(mesh: World) -> None:
@@ -93,7 +92,7 @@ def test_c68_an_older_deploy_branch_is_built_upon_once_where_an_operator_says_so
         mesh.deploy()
 
 
-# --- clocks --------------------------------------------------------------------------------------------
+# --- Clocks ---
 
 
 @pytest.mark.rule("S6", "S7")
@@ -102,14 +101,14 @@ def test_c70_a_clock_that_is_off_is_said_and_nothing_else_depends_on_it(
 ) -> None:
     athens = mesh.root("athens")
     before, years = running(athens), 3650 * DAY
-    # Unchanged on origin and in the clone, what was accepted expires all the same.
+    # The accepted deploy expires even if origin and the clone are unchanged.
     ahead = mesh.pull("athens", mesh.now + years)
     assert "expired" in ahead.stale and any("clock shows 2037-" in each for each in ahead.remarks)
     behind = mesh.pull("athens", mesh.now - years)
     assert behind.stale == "" and any("clock shows 2017-" in each for each in behind.remarks)
     assert running(athens) == before
     assert not any("clock" in each for each in mesh.pull("athens").remarks)
-    # No decision takes its time from a commit, nor from a clock that is set while it runs.
+    # Commit dates and clock changes during a pull have no effect.
     for when in ("1980-01-01T00:00:00Z", "2090-01-01T00:00:00Z"):
         for ref in published(mesh):
             tree = git(mesh.bare, "rev-parse", f"{ref}^{{tree}}")
@@ -120,7 +119,7 @@ def test_c70_a_clock_that_is_off_is_said_and_nothing_else_depends_on_it(
         assert (pulled.stale, pulled.failed) == ("", []) and running(athens) == before
 
 
-# --- clones --------------------------------------------------------------------------------------------
+# --- Clones ---
 
 
 @pytest.mark.rule("E7")
@@ -147,7 +146,7 @@ def test_c86_a_clone_that_is_damaged_is_made_anew_and_what_runs_runs_on(mesh: Wo
     before, clone = running(athens), athens / CLONE
     for pack in clone.glob("objects/pack/*.pack"):
         blob = pack.read_bytes()
-        pack.unlink()  # another file, since this process may still have the old one mapped
+        pack.unlink()  # do not overwrite a pack that may still be mapped
         if harm == "a corrupt object":
             pack.write_bytes(blob[:20] + b"\xff" * (len(blob) - 20))
         else:
@@ -187,7 +186,6 @@ def test_c86_a_full_disk_under_the_clone_stops_nothing_and_is_over_once_there_is
 
 
 def fill(file: Path) -> None:
-    """Write to a file until its disk is full."""
     with contextlib.suppress(OSError), file.open("wb", buffering=0) as ballast:
         while ballast.write(b"x" * 4096):
             pass

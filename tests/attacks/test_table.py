@@ -1,4 +1,4 @@
-"""The attack table is whole: each row has a test with its number, and that test its mark."""
+"""Every row of the attack table has a test with the matching name and marker."""
 
 from __future__ import annotations
 

@@ -25,25 +25,23 @@ ACTORS = [
     "The vault's node",
 ]
 NAMED = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./tests/([\w/]+\.py)\)")
-"""A test, as the page names it."""
 PLACES = {each.place for each in row_tests()}
 
 
 def section(title: str, level: str = "##") -> str:
-    """What stands below a heading, up to the next of its level or above."""
+    """Return the text under a heading, including subsections."""
     found = re.search(rf"^{level} {re.escape(title)}\n(.*?)(?=^#{{2,{len(level)}}} |\Z)", DOC, re.M | re.S)
     assert found, f"the threat model has no `{level} {title}`"
     return found[1]
 
 
 def cells(text: str) -> list[list[str]]:
-    """The rows of a table, without its head."""
+    """Return the cells of a table's body, by row."""
     lines = [line for line in text.splitlines() if line.startswith("|")]
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[2:]]
 
 
 def numbers(title: str, level: str = "##") -> set[int]:
-    """The rows that a section names."""
     (said,) = re.findall(r"^\*Rows\* ([0-9, ]+)\.$", section(title, level), re.M)
     return {int(each) for each in said.split(", ")}
 

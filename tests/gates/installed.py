@@ -1,4 +1,4 @@
-"""A `gitmesh` to install that runs the one under test: a wheel without dependencies, for what uses pip."""
+"""Wrappers that let pip, shells and git hooks run the gitmesh under test."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def main():
 
 
 def wheel(folder: Path) -> Path:
-    """Write the wheel into `folder`, and give its path."""
+    """Write a wheel without dependencies that runs this checkout, and return its path."""
     made = folder / "gitmesh-0-py3-none-any.whl"
     inside = {
         "run_gitmesh.py": _RUN,
@@ -36,7 +36,7 @@ def wheel(folder: Path) -> Path:
 
 
 def program(folder: Path) -> Path:
-    """Write a program `gitmesh` that runs the one under test into `folder`, and give its path."""
+    """Write a `gitmesh` script that runs this checkout, and return its path."""
     made = folder / "gitmesh"
     made.write_text(f"#!/bin/sh\nPYTHONPATH='{PROJECT}' exec '{sys.executable}' -m gitmesh \"$@\"\n")
     made.chmod(0o755)
@@ -44,7 +44,7 @@ def program(folder: Path) -> Path:
 
 
 def guard(world: World, folder: Path) -> None:
-    """Have the bare repo of `world` checked by hooks, and deploy by itself; its program goes to `folder`."""
+    """Make origin check and deploy pushes, using a launcher in `folder`."""
     for key, value in {
         "core.hooksPath": str(PROJECT / "hooks"),
         "gitmesh.program": str(program(folder)),

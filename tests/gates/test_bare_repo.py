@@ -1,4 +1,4 @@
-"""A bare repository under both hooks: what a push may bring, and that it is deployed."""
+"""The hooks of a bare repository check and deploy pushes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def git(folder: Path, *arguments: str, **more: str) -> subprocess.CompletedProce
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh after genesis, whose bare repo is guarded and deploys by itself."""
+    """An undeployed mesh whose origin has both hooks."""
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world", now=int(time.time()))
     guard(world, tmp_path)
@@ -39,7 +39,6 @@ def world(tmp_path: Path) -> World:
 
 
 def until(true: Callable[[], object]) -> None:
-    """Wait for what happens outside of this process."""
     for _ in range(600):
         if true():
             return
@@ -53,7 +52,7 @@ def log(world: World) -> str:
 
 
 def commit(world: World, name: str | None = None, message: str = "a change") -> str:
-    """A commit that gives gitea another public name, or, without one, does not resolve."""
+    """Commit a new public name for gitea, or an invalid change if `name` is None."""
     if name is None:
         (world.mesh / GITEA).write_text("values: {}\n")
     else:
@@ -67,7 +66,7 @@ def push(world: World, *arguments: str) -> subprocess.CompletedProcess[str]:
     return git(world.mesh, "push", "origin", *arguments)
 
 
-# --- before: what may come in --------------------------------------------------------------------------
+# --- pre-receive ---
 
 
 @pytest.mark.rule("F5")
@@ -150,7 +149,7 @@ def test_a_push_larger_than_the_limit_is_refused_by_git(world: World) -> None:
     assert world.refs() == before
 
 
-# --- after: it is deployed -----------------------------------------------------------------------------
+# --- post-receive ---
 
 
 @pytest.mark.rule("F5")
@@ -176,7 +175,7 @@ def test_the_push_returns_while_the_deploy_runs(world: World, tmp_path: Path) ->
 
 @pytest.mark.rule("F5")
 def test_the_deploy_has_nothing_open_that_git_waits_for(world: World, tmp_path: Path) -> None:
-    """From 2.54 on git gives its hooks a descriptor more, and ends once nobody has it."""
+    """Since 2.54, git passes hooks an extra descriptor and waits until it is closed."""
     git(world.bare, "config", "gitmesh.program", "/bin/sleep")
     read, write = os.pipe()
     given = f'exec "$0" 5>&{write} {write}>&-'

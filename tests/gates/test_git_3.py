@@ -1,4 +1,4 @@
-"""What git 3.0 does unless told otherwise: other ids, other refs, and no bare repository found by itself."""
+"""The defaults of git 3.0: SHA-256, reftable, and no discovery of bare repositories."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ exec {git} -c safe.bareRepository=explicit "$@"
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh whose bare repository, made by an older git, is guarded by the hooks."""
+    """A mesh whose origin was created by an older git and has both hooks."""
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world", now=int(time.time()))
     guard(world, tmp_path)
@@ -37,7 +37,7 @@ def world(tmp_path: Path) -> World:
 
 @pytest.fixture
 def newer(world: World, tmp_path: Path) -> Iterator[None]:
-    """From here on `git` is one that chooses as 3.0 does. Debian's knows no reftable."""
+    """Put a git with the 3.0 defaults on PATH. Debian's does not support reftable."""
     found = shutil.which("git", path=PROJECT / ".venv/forge/bin")
     require(found, "no git of this year is installed here (conda-forge: git)")
     (tmp_path / "bin").mkdir()

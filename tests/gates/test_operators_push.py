@@ -1,4 +1,4 @@
-"""A bare repository under both hooks, where operators approve: the last signature is what deploys."""
+"""With hooks and operator approval, pushing the last signature triggers the deploy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.world import World
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:
-    """A mesh of operators, whose bare repo is guarded and deploys by itself."""
+    """A mesh with operator approval whose origin has both hooks."""
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world", now=int(time.time()))
     appoint(world)

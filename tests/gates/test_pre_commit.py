@@ -1,4 +1,4 @@
-"""The real pre-commit: what a commit would hold is checked, whatever else lies in the folder (F5)."""
+"""The pre-commit hook checks the staged content, regardless of the working tree (F5)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def git(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def with_programs(patch: pytest.MonkeyPatch, folder: Path) -> None:
-    """Have `gitmesh` on PATH, and pre-commit keep what it needs, in this folder."""
+    """Put `gitmesh` on PATH, and keep pre-commit's cache in `folder`."""
     (folder / "bin").mkdir()
     program(folder / "bin")
     patch.setenv("PATH", f"{folder / 'bin'}:{os.environ['PATH']}")
@@ -43,7 +43,7 @@ def with_programs(patch: pytest.MonkeyPatch, folder: Path) -> None:
 
 @pytest.fixture(scope="module")
 def begun(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The template as a repository with pre-commit's hook, one commit in it."""
+    """A repository with the committed template and the pre-commit hook."""
     require(PRE_COMMIT.exists(), "pre-commit is not installed; ./dev installs it")
     around = tmp_path_factory.mktemp("begun")
     folder = around / "mesh"
@@ -60,7 +60,7 @@ def begun(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def mesh(begun: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A copy of it."""
+    """A copy of the `begun` repository."""
     with_programs(monkeypatch, tmp_path)
     return shutil.copytree(begun, tmp_path / "mesh", symlinks=True)
 
@@ -70,7 +70,7 @@ def head(folder: Path) -> str:
 
 
 def refused(folder: Path, *arguments: str) -> str:
-    """What is said where a commit is refused."""
+    """Assert that committing fails, and return the output."""
     before = head(folder)
     done = git(folder, "commit", "-q", "-m", "a change", *arguments)
     assert done.returncode != 0 and head(folder) == before
@@ -149,13 +149,13 @@ def test_a_merge_that_is_not_finished_is_named(mesh: Path) -> None:
 
 
 def test_the_hooks_are_read_by_the_oldest_pre_commit_that_debian_has() -> None:
-    """3.0.4 refuses a manifest with a stage that it does not know; newer ones warn of those that it knows."""
+    """Version 3.0.4 rejects the new stage names, and later versions warn about the old ones."""
     hooks = YAML(typ="safe").load(PROJECT / ".pre-commit-hooks.yaml")
     assert len(hooks) == 2 and not [each for each in hooks if "stages" in each]
 
 
 def test_the_index_of_another_repository_is_not_read(mesh: Path, tmp_path: Path) -> None:
-    """In a hook of one repository, git's variables say nothing of another."""
+    """The git variables of a hook apply only to its own repository."""
     other = tmp_path / "other"
     shutil.copytree(mesh, other)
     (other / GITEA).write_text(BAD)
@@ -168,7 +168,7 @@ def test_the_index_of_another_repository_is_not_read(mesh: Path, tmp_path: Path)
 @pytest.mark.real
 @pytest.mark.rule("F5")
 def test_pre_commit_installs_the_projects_own_hook(mesh: Path, tmp_path: Path) -> None:
-    """`language: python` for real: pre-commit clones the project and installs it into a place of its own."""
+    """With `language: python`, pre-commit clones the project and installs it in its own environment."""
     clone = tmp_path / "gitmesh"
     names = ("gitmesh", "schemas", "hooks", "mesh-repo-template", "pyproject.toml", "README.md", "LICENSE")
     clone.mkdir()

@@ -1,4 +1,4 @@
-"""The workflows of the template and of this project: by three linters, and run for real by `act`."""
+"""Lint the GitHub workflows of the template and this project, and run the template's with `act`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PINNED = {
     "actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97": "v7.0.0",
     "actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f": "v7.0.0",
 }
-"""The actions that may be used, with their releases. From v6 on each runs on node24; GitHub has no node20."""
+"""The allowed actions and their releases. GitHub dropped node20, and v6 or later uses node24."""
 KEEP = """\
 name: keeps a file
 description: stands for the upload, which asks GitHub
@@ -45,7 +45,7 @@ runs:
 
 
 def tool(name: str) -> str:
-    """A program of the development tools; the test skips or fails where it is missing."""
+    """Return the path of a development tool. Skip or fail the test if it is missing."""
     found = shutil.which(name, path=str(Path(sys.executable).parent)) or shutil.which(name)
     require(found, f"{name} is not installed; ./dev installs it")
     assert found
@@ -118,12 +118,12 @@ def test_the_deploy_is_mains_one_at_a_time_and_daily() -> None:
     assert "${{" not in deploy["run"], "a secret enters by the environment of one shell"
 
 
-# --- run by act ----------------------------------------------------------------------------------------
+# --- Runs with act ---
 
 
 @dataclass
 class Runner:
-    """`act` on the clone of a world, with what a forge would set."""
+    """Runs `act` in a mesh's clone, with the settings that a git host would provide."""
 
     world: World
     folder: Path
@@ -156,7 +156,7 @@ class Runner:
         )
 
     def kept(self) -> str:
-        """What was kept for the comment."""
+        """Return the artifact uploaded for the pull request comment."""
         return (self.folder / "kept.md").read_text()
 
 
@@ -173,7 +173,7 @@ def runner(tmp_path: Path) -> Runner:
 
 
 def pull_request(runner: Runner) -> subprocess.CompletedProcess[str]:
-    """What a forge runs for a change: the clone stands at the change merged into main."""
+    """Commit the change, as if merged into main, and run the pull request check."""
     event = runner.folder / "event.json"
     said = {"number": 7, "head": {"ref": "x"}, "base": {"ref": "main"}}
     event.write_text(json.dumps({"pull_request": said}))
@@ -213,7 +213,7 @@ def test_a_pull_request_that_resolves_says_what_it_will_do(runner: Runner) -> No
 @pytest.mark.real
 @pytest.mark.rule("F5", "S62")
 def test_row_62_no_key_is_in_the_reach_of_a_pull_requests_job(runner: Runner) -> None:
-    """A fork's workflow that shows all it has: every variable of its job, and all that lies in its clone."""
+    """The fork's workflow prints its environment and searches its clone for keys."""
     key = (runner.world.root("delphi") / "etc/gitmesh/controller/deploy.key").read_text().strip()
     secrets = runner.folder / "secrets"
     secrets.write_text(f"GITMESH_DEPLOY_KEY={key}\n")
@@ -257,7 +257,7 @@ def test_main_is_deployed(runner: Runner, monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.rule("G16", "C10")
 @pytest.mark.parametrize("mailbox", ["", "a-token", "an ssh key"])
 def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
-    """The step's own script, with what each program of it was given."""
+    """Runs the step's script with fake programs that print their inputs."""
     said = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
     (script,) = [step["run"] for step in said["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
     (tmp_path / "bin").mkdir()
@@ -300,7 +300,7 @@ def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
 
 @pytest.mark.rule("G1", "F5")
 def test_the_deploy_can_be_told_that_the_repository_was_restored(tmp_path: Path) -> None:
-    """The controller's key is in CI alone, so that nobody else can."""
+    """Only CI has the controller key, so `--restored` cannot be run elsewhere."""
     said = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
     assert said["on"]["workflow_dispatch"]["inputs"]["restored"]["type"] == "boolean"
     (deploy,) = [step for step in said["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
@@ -373,7 +373,7 @@ def test_row_62_what_the_check_said_is_put_under_its_pull_request(
     assert done.returncode == 0, done.stdout
     text = said.read_text()
     assert f"head=mallory:{hostile}" in text, "the branch is one argument, whatever it is called"
-    # One of ours is known by the mark that both begin with, whoever else comments by the same name.
+    # A marker identifies our comment, because other workflows comment under the same name.
     assert ("pr comment 7 --body-file" in text) == (bool(found) and not ours)
     assert ("api --method PATCH repos/" in text and "/issues/comments/23 " in text) == bool(ours)
     (mark,) = set(re.findall("<!-- .*? -->", text)) or {""}

@@ -1,5 +1,4 @@
-"""A bare Debian as a hoster hands it over, and the packages and wheels that it will ask for. All is fetched
-once and kept below .venv."""
+"""Minimal Debian root filesystems, with the packages and wheels they need, cached under .venv."""
 
 from __future__ import annotations
 
@@ -20,8 +19,8 @@ _WANTED = (*PACKAGES, USERSPACE_WIREGUARD)
 _OFFERED = sha256(" ".join(_WANTED).encode() + own_constraints()).hexdigest()[:12]
 _PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
 
-# runc, since the lab's machines can't run crun, which podman would bring. async-timeout is what redis needs
-# under the Python of Debian 12 alone.
+# Lab machines need runc because they cannot run podman's default, crun. The redis client needs async-timeout
+# only on Debian 12's Python.
 _FETCH = """\
 set -eu
 offered=$1 python=$2 release=$3 version=$4
@@ -57,7 +56,7 @@ cd ../.. && mv new "$offered"
 
 
 def bare_debian(release: str) -> Path:
-    """The root folder of that release. Fails or skips where it can't be made."""
+    """Return the release's root filesystem. Skip or fail the test if it cannot be built."""
     require(os.geteuid() == 0, "only root can make a Debian")
     (CACHE / release).mkdir(parents=True, exist_ok=True)
     done = subprocess.run(
@@ -69,7 +68,7 @@ def bare_debian(release: str) -> Path:
 
 
 def offer_packages(machine: Machine) -> None:
-    """Let its apt and its pip take what is kept here, in the place of the internet."""
+    """Point the machine's apt and pip at the local cache."""
     offered = machine.debian.with_name(_OFFERED)
     machine.write("etc/apt/sources.list", f"deb [trusted=yes] file:{offered}/debs ./\n")
     machine.write("etc/pip.conf", f"[global]\nno-index = true\nfind-links = {offered}/wheels\n")

@@ -1,8 +1,7 @@
-"""Where everything of a lab runs: namespaces of processes, mounts and networks that end with this process.
+"""The PID, mount and network namespaces that contain a lab.
 
-The first process in them reads a pipe that only this one holds. When that closes, however this process ended,
-the kernel kills all that ran in there and takes its mounts and networks away: a test that failed or was
-killed has nothing to clean up.
+Their init process reads a pipe held only by this process. When the pipe closes, the kernel removes every
+process, mount and network inside, so even a killed test needs no cleanup.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ from tests.real import require
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT = {"PATH": PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", "TERM": "dumb"}
 CGROUP = "gitmesh-lab"
-"""How the names of machines' cgroups begin; the number of the enclosure's first process follows."""
+"""The prefix of machine cgroups, which is followed by the PID of the enclosure's init."""
 _KEPT = "mount -t tmpfs tmpfs /run && mkdir /run/netns && ip link set lo up && echo ready && read -r _"
 
 
 @dataclass(frozen=True)
 class Done:
-    """How a program ended, and what it said: both streams in one."""
+    """An exit status and the combined stdout and stderr."""
 
     status: int
     said: str
@@ -43,9 +42,9 @@ def run_in(
     check: bool = True,
     within: float = 120,
 ) -> Done:
-    """Run a program in the namespaces of a process, with `given` as its standard input.
+    """Run a command in the namespaces of `process`, with `given` as standard input.
 
-    It fails the test where it does not end `within` so many seconds, or, with `check`, ends with an error.
+    Fail the test after `within` seconds or, with `check`, on a non-zero exit status.
     """
     shown = " ".join(command)
     try:
@@ -67,22 +66,21 @@ def _text(blob: bytes) -> str:
 
 
 def children(process: int) -> list[int]:
-    """The children of a process."""
     return [int(each) for each in Path(f"/proc/{process}/task/{process}/children").read_text().split()]
 
 
 @dataclass(frozen=True)
 class Enclosure:
-    """`first` is the first process in it, by its number out here."""
+    """A set of namespaces. `first` is the host PID of their init process."""
 
     first: int
 
     def run(self, *command: str, check: bool = True) -> Done:
-        """Run a program in it, as root of this machine."""
+        """Run a command in the namespaces as root."""
         return run_in(self.first, ("--mount", "--net", "--pid"), command, check=check)
 
     def start(self, *command: str, log: Path) -> subprocess.Popen[bytes]:
-        """Start a program in it that stays; what it says goes to the file."""
+        """Start a background command in the namespaces, appending its output to `log`."""
         with log.open("ab") as file:
             return subprocess.Popen(
                 ["nsenter", f"--target={self.first}", "--mount", "--net", "--pid", "--", *command],
@@ -90,13 +88,13 @@ class Enclosure:
             )  # fmt: skip
 
     def kill(self, process: int) -> None:
-        """Kill a process of it, by its number out here."""
+        """Kill a process by its host PID."""
         os.kill(process, signal.SIGKILL)
 
 
 @contextmanager
 def enclosure() -> Iterator[Enclosure]:
-    """Make one; everything in it ends with the context."""
+    """Create the namespaces, and destroy them and their contents on exit."""
     require(os.geteuid() == 0, "only root can boot machines")
     unshare = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     with subprocess.Popen(
@@ -114,7 +112,7 @@ def enclosure() -> Iterator[Enclosure]:
 
 
 def _sweep() -> None:
-    """Remove the cgroups that machines left, those of a killed run too: the kernel keeps them, empty."""
+    """Remove the empty cgroups of finished or killed labs, which the kernel keeps."""
     for space in Path("/sys/fs/cgroup").glob(f"*/{CGROUP}-*"):
         if not Path(f"/proc/{space.name.split('-')[2]}").exists():
             for folder, _, _ in os.walk(space, topdown=False):

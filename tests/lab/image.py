@@ -1,4 +1,4 @@
-"""Container images of real software, made in seconds from the Debian packages that this machine has."""
+"""Build container images quickly from the Debian packages installed on the host."""
 
 from __future__ import annotations
 
@@ -51,22 +51,26 @@ _ACCOUNTS = {
 
 @dataclass(frozen=True)
 class Image:
-    """What an image holds: whole packages, or single programs, with the libraries they need; and files of its
-    own by path, all of which may be run. `changes` are lines as of a Dockerfile. BusyBox stands in for the
-    usual programs that none of them brings: name `sed` where the real image has GNU's."""
+    """An image of packages or single programs, their libraries, and extra executable `files`.
+
+    `changes` are Dockerfile instructions. BusyBox supplies missing standard tools, so list `sed` if the real
+    image has GNU sed.
+    """
 
     packages: Sequence[str] = ()
     programs: Sequence[str] = ()
     files: Mapping[str, str] = field(default_factory=dict)
     changes: Sequence[str] = ()
     folders: Mapping[str, int] = field(default_factory=dict)
-    """empty ones, each with its owner"""
+    """Empty directories and their owners."""
     copied: Mapping[str, str] = field(default_factory=dict)
-    """programs that are not Debian's, by their path in it"""
+    """Host files from outside Debian, by their path in the image."""
 
     def write(self, folder: Path) -> str:
-        """Write it as skopeo's `dir:` has images, and answer its digest. Its one layer is not compressed:
-        that and the way back would take longer than all else that is done with it."""
+        """Write the image in skopeo's `dir:` format, and return its digest.
+
+        The layer is uncompressed, because compression would dominate the run time.
+        """
         folder.mkdir()
         self.write_root(folder / "layer")
         layer = _blob(folder / "layer", "layer.v1.tar")
@@ -89,7 +93,7 @@ class Image:
         return config
 
     def write_root(self, tar: Path) -> None:
-        """Write the files of its root folder, as `podman import` takes them."""
+        """Write the root filesystem as a tar file for `podman import`."""
         with tarfile.open(tar, "w") as archive:
             paths = self._paths()
             for name, target in _LINKS.items():
@@ -98,7 +102,7 @@ class Image:
                 link = tarfile.TarInfo(name)
                 link.type, link.linkname = tarfile.SYMTYPE, target
                 archive.addfile(link)
-            # Docker makes a folder that an image leaves unsaid for root alone.
+            # Docker makes directories that the image does not list accessible only to root.
             held = (*paths, *self.files, *self.folders, *self.copied)
             above = {str(each) for path in held for each in Path(path.lstrip("/")).parents[:-1]}
             for name, mode in {**dict.fromkeys(sorted(above - _LINKS.keys()), 0o755), **_FOLDERS}.items():
@@ -120,7 +124,7 @@ class Image:
                 archive.add(path, path.lstrip("/"), recursive=False)
 
     def _paths(self) -> list[str]:
-        """The files of this machine that it holds, each where it really is."""
+        """Return the host files to include, with the targets of symlinks."""
         its = {_merged(path) for path in (*self.programs, *_packaged(self.packages))}
         found = {*_ALWAYS, *its}
         found |= {str(path) for path in Path("/usr/lib/locale/C.utf8").rglob("*")}
@@ -138,7 +142,7 @@ class Image:
 
 
 def _blob(file: Path, kind: str) -> dict[str, Any]:
-    """Name a file by its digest; answers how a manifest names it."""
+    """Rename a file to its digest, and return its manifest descriptor."""
     with file.open("rb") as opened:
         digest = file_digest(opened, "sha256").hexdigest()
     size = file.rename(file.with_name(digest)).stat().st_size
@@ -148,19 +152,19 @@ def _blob(file: Path, kind: str) -> dict[str, Any]:
 def _packaged(packages: Sequence[str]) -> set[str]:
     if not packages:
         return set()
-    # PostgreSQL's compiler alone is half of its image, and nothing here is worth compiling.
+    # PostgreSQL's JIT compiler would double the image size, and no test needs it.
     return {path for path in _said("dpkg", "-L", *packages).splitlines() if "/llvmjit" not in path}
 
 
 def _libraries(paths: Iterable[str]) -> set[str]:
-    """The shared libraries that programs and libraries among the paths are linked with."""
+    """Return the shared libraries that these files link to."""
     linked = [path for path in paths if Path(path).is_file() and (os.access(path, os.X_OK) or ".so" in path)]
     words = _said("ldd", *linked, check=False).split()
     return {word for word in words if word.startswith("/") and not word.endswith(":")}
 
 
 def _merged(path: str) -> str:
-    """A path as it is where /bin, /sbin and /lib are links."""
+    """Return the path's location on a system with a merged /usr."""
     return f"/usr{path}" if path.startswith(("/bin/", "/sbin/", "/lib/", "/lib64/")) else path
 
 

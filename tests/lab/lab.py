@@ -1,4 +1,4 @@
-"""A lab: booted machines on one network, and a way to reach them from the rest of the world."""
+"""A lab of booted machines, with a private and a simulated public network."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from tests.lab.quadlet import quadlet as fetch_quadlet
 from tests.real import require
 
 OUTSIDE = "outside"
-"""The namespace of whoever uses what the mesh serves."""
+"""The network namespace of external clients."""
 ORIGIN = "origin"
-"""The namespace of the ssh server that serves git, and its plug in the nodes' network."""
+"""The network namespace and link of the SSH server that serves git."""
 _PROGRAMS = ("systemd-nspawn", "podman", "runc", "ip", "nsenter", "unshare", "dbus-daemon")
 
 
 @dataclass(frozen=True)
 class Lab:
-    """Its machines by name, booted."""
+    """Booted machines, by name."""
 
     machines: Mapping[str, Machine]
     network: Network
     addresses: Mapping[str, str]
-    """of the machines on the nodes' network"""
+    """Each machine's address on the private network."""
     folder: Path
-    """what lies in it goes with the lab"""
+    """A working directory that is removed with the lab."""
 
     def __getitem__(self, name: str) -> Machine:
         return self.machines[name]
 
     def outside(self, *command: str, check: bool = True) -> Done:
-        """Run a program of this machine in the outside world."""
+        """Run a host program as an external client."""
         return self.network.run(OUTSIDE, *command, check=check)
 
 
@@ -51,16 +51,17 @@ def lab(
     bare: Mapping[str, Path] | None = None,
     networks: Mapping[str, str] | None = None,
 ) -> Iterator[Lab]:
-    """Boot a machine for each name, with the last number of its address on the nodes' network; `public` has
-    that number in the outside world too, and those in `quadlet` have podman's generator. Those in `bare`
-    begin with the files of that folder.
+    """Boot a machine for each entry of `names`, which gives the last octet of its address.
 
-    The ssh server of `origin` is in a network namespace of its own, with an address of its own, which that
-    machine's name leads to everywhere: the machine too reaches it over the network alone.
+    The `public` machine also joins the public network. Machines in `quadlet` get podman's generator, and
+    those in `bare` use the given root filesystem. Those in `networks` join the network with the given prefix
+    instead of the private one, and a router connects them.
 
-    Those in `networks` stand in the one with that prefix instead of the nodes', and a router joins them all.
+    The SSH server of the `origin` machine gets a separate namespace and address, so that this machine also
+    reaches git over the network.
 
-    Everything ends with the context, and `folder` is removed."""
+    On exit, everything stops and `folder` is removed.
+    """
     for program in _PROGRAMS:
         require(shutil.which(program, path="/usr/sbin:/sbin:/usr/bin:/bin"), f"{program} is not installed")
     addresses = {name: f"{(networks or {}).get(name, MESH)}.{number}" for name, number in names.items()}

@@ -1,4 +1,4 @@
-"""A booted Debian with systemd in the lab: this machine's files under an overlay, a network of its own."""
+"""A lab machine: Debian with systemd, booted from an overlay of the host's files."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.lab.enclosure import CGROUP, Done, Enclosure, children, run_in
 from tests.lab.quadlet import INSTALLED, YOUNGER
 from tests.real import PROJECT
 
-# Of this machine's /root they see nothing but the Python that gitmesh runs on, where it is there.
+# Machines see nothing of the host's /root except the Python installation, if it is there.
 _SHARED = [PROJECT, *([Path(sys.base_prefix)] if Path(sys.base_prefix).is_relative_to("/root") else [])]
 GENERATOR = "usr/lib/systemd/system-generators/podman-system-generator"
 """Where systemd looks for Quadlet."""
@@ -31,19 +31,19 @@ pids_limit = 0
 [engine]
 runtime = "runc"
 """
-"""What podman leaves alone: root of a lab's machine may raise no limit, and has no memory controller."""
+"""Podman settings for lab machines, which cannot raise limits and have no memory controller."""
 
 NEWER_PODMAN = os.environ.get("GITMESH_PODMAN")
-"""A conda-forge environment. Read at import, since no such variable reaches into a test."""
+"""A conda-forge environment. Read at import, because tests run without `GITMESH_*` variables."""
 _HEALTH = """\
 [Service]
 ExecStart=sh -c 'while sleep 1; do podman ps --quiet | xargs -rn 1 podman healthcheck run; done'
 StandardOutput=null
 """
-"""conda-forge's podman is built without systemd's timers, so that it would run no check of health."""
+"""A service that runs health checks, because conda-forge's podman lacks systemd timer support."""
 _HELPERS = 'helper_binaries_dir = ["{0}/lib/podman", "/usr/lib/podman"]\nconmon_path = ["/usr/bin/conmon"]\n'
 
-# What this machine starts at boot, and what belongs to whoever works on it, is not the new one's.
+# Remove the host's boot services and local configuration.
 _INSTALL = """\
 set -eu
 mkdir -p "$1/overlay" "$1/root" "$1/containers"
@@ -57,7 +57,7 @@ rm -rf etc/systemd/system/* etc/rc[0-9S].d/* etc/cron* etc/containers etc/gitcon
 rm -rf etc/gitmesh var/lib/gitmesh var/lib/mesh var/log/journal
 """
 
-# With cgroups of its own, or a later boot can fail with "payload subcgroup: busy".
+# Use separate cgroups, or a later boot can fail with "payload subcgroup: busy".
 _BOOT = """\
 for hierarchy in unified systemd; do
     mkdir -p "/sys/fs/cgroup/$hierarchy/$1" && echo $$ > "/sys/fs/cgroup/$hierarchy/$1/cgroup.procs"
@@ -70,42 +70,42 @@ exec systemd-nspawn "$@"
 
 @dataclass
 class Machine:
-    """`folder` keeps its containers' images and layers, and /root; all else lies in memory."""
+    """A machine that stores container data and /root in `folder`, and all other files in memory."""
 
     name: str
     enclosure: Enclosure
     folder: Path
     hosts: Mapping[str, str] = field(default_factory=dict)
-    """addresses by name, as this machine knows them"""
+    """The entries of /etc/hosts."""
     quadlet: Path | None = None
-    """podman's generator, for a machine that has it"""
+    """The Quadlet generator to install, if any."""
     ssh: str = ""
-    """the network namespace of its ssh server, where that has one of its own"""
+    """A separate network namespace for the SSH server, if any."""
     size: str = "1g"
-    """of that memory, which is its disk"""
+    """The size of the in-memory disk."""
     debian: Path = Path("/")
-    """the files that it begins with; others than this machine's get no gitmesh"""
+    """The base filesystem. gitmesh is installed only if this is the host's."""
     _booted: subprocess.Popen[bytes] | None = None
 
     @property
     def files(self) -> Path:
-        """Its root folder as seen from here, booted or not; without what is mounted in it."""
+        """The host path of the root directory, without inner mounts. Also valid while powered off."""
         return Path(f"/proc/{self.enclosure.first}/root{self.folder}/root")
 
     @property
     def home(self) -> Path:
-        """Its /root as seen from here."""
+        """The host path of the machine's /root."""
         return self.folder / "home"
 
     def install(self) -> None:
-        """Make its files: a Debian that has gitmesh and podman, and was never booted."""
+        """Create the machine's filesystem without booting it."""
         self.enclosure.run("sh", "-c", _INSTALL, "sh", str(self.folder), self.size, str(self.debian))
         names = "".join(f"{address} {name}\n" for name, address in self.hosts.items())
         for path, text in {
             "etc/hostname": f"{self.name}\n",
             "etc/hosts": f"127.0.0.1 localhost\n{names}",
             "etc/machine-id": "",
-            # The usual one, which is safe from quantum computers, costs more than the pull that it is for.
+            # The default post-quantum key exchange costs more than a whole pull.
             "etc/ssh/sshd_config.d/lab.conf": "KexAlgorithms curve25519-sha256\n",
             "etc/containers/containers.conf": _CONTAINERS,
             "etc/containers/policy.json": '{"default": [{"type": "insecureAcceptAnything"}]}\n',
@@ -123,7 +123,7 @@ class Machine:
             self.add_quadlet(self.quadlet)
 
     def add_quadlet(self, generator: Path) -> None:
-        """Give its podman that generator, as an upgrade of Debian does."""
+        """Install the Quadlet generator, as a Debian upgrade would."""
         (self.files / GENERATOR).parent.mkdir(parents=True, exist_ok=True)
         if newer := NEWER_PODMAN:
             (self.files / "usr/bin/podman").unlink()
@@ -148,16 +148,16 @@ class Machine:
         shutil.copy(generator, self.files / GENERATOR)
 
     def write(self, path: str, text: str) -> None:
-        """Put a file in place, which may be new."""
+        """Create or replace a file on the machine."""
         file = self.files / path
         file.parent.mkdir(parents=True, exist_ok=True)
         file.unlink(missing_ok=True)
         file.write_text(text)
 
-    # --- power -----------------------------------------------------------------------------------------
+    # --- Power ---
 
     def boot(self) -> None:
-        """Switch it on, and wait until systemd has started everything."""
+        """Boot the machine, and wait until systemd has finished starting."""
         space = f"{CGROUP}-{self.enclosure.first}-{self.name}"
         self._booted = self.enclosure.start(
             *("sh", "-c", _BOOT, "sh", space),
@@ -172,20 +172,20 @@ class Machine:
         self._await_boot()
 
     def reboot(self) -> None:
-        """Let systemd stop everything in its order, and boot again."""
+        """Shut down cleanly and boot again."""
         assert self._booted is not None
         self.run("systemctl", "reboot", check=False)
         self._booted.wait(timeout=120)
         self.boot()
 
     def cut_power(self) -> None:
-        """Kill everything that runs on it, at once."""
+        """Kill all of the machine's processes immediately."""
         assert self._booted is not None
         init = self._init()
         if init is not None:
             self.enclosure.kill(init)
         self._booted.wait()
-        # Its network namespace stays. A kernel would forget the rules that lead ports to dead containers.
+        # The network namespace survives, so flush the NAT rules as a real power failure would.
         inside = ("nsenter", f"--net=/run/netns/{self.name}", "--")
         for verb in ("--flush", "--delete-chain"):
             self.enclosure.run(*inside, "iptables", "--table", "nat", verb)
@@ -206,7 +206,7 @@ class Machine:
         return self._init() is not None
 
     def _init(self) -> int | None:
-        """Its first process, by its number out here; None while it is off."""
+        """Return the host PID of the machine's init, or None if it is off."""
         assert self._booted is not None
         with suppress(OSError, ValueError):
             (nspawn,) = children(self._booted.pid)
@@ -215,22 +215,22 @@ class Machine:
                 return init
         return None
 
-    # --- on it -----------------------------------------------------------------------------------------
+    # --- Commands ---
 
     def run(self, *command: str, given: str | bytes = b"", check: bool = True, within: float = 120) -> Done:
-        """Run a program on it, as root; see `run_in`."""
+        """Run a command on the machine as root. See `run_in`."""
         init = self._init()
         if init is None:
             pytest.fail(f"{self.name} is off")
         return run_in(init, _INSIDE, command, given=given, check=check, within=within)
 
     def reaches(self, host: str, port: int) -> bool:
-        """Whether something takes a connection there, within two seconds."""
+        """Return whether a TCP connection succeeds within two seconds."""
         return self.run("busybox", "nc", "-w", "2", host, str(port), check=False).status == 0
 
     @contextmanager
     def full_disk(self) -> Iterator[None]:
-        """Fill its disk to the last byte for a while."""
+        """Fill the disk completely for the duration of the context."""
         filling = "cat /dev/zero > /var/filling 2>/dev/null; cat /dev/zero >> /var/filling"
         self.shell(filling, check=False)
         try:
@@ -239,5 +239,5 @@ class Machine:
             self.shell("rm /var/filling")
 
     def shell(self, script: str, check: bool = True) -> str:
-        """What a shell script says that root runs on it."""
+        """Run a shell script as root, and return its output."""
         return self.run("sh", "-c", script, check=check).said

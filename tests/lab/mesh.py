@@ -17,12 +17,12 @@ from tests.lab.lab import Lab
 from tests.real import PROJECT
 
 FIRST = "delphi"
-"""Where the operator works; it has git, the vault, the controller and the way in from outside."""
+"""The operator's machine, which hosts git, the vault, the controller and the public proxy."""
 REPO = "/srv/git/hellas.git"
 PAUSES = (0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 3)
-"""Seconds after each look at what is waited for; the last goes on."""
+"""The seconds between polls. The last value repeats."""
 
-# systemd would let it start five times in ten seconds. A pull that takes long goes on beside the next look.
+# reset-failed avoids systemd's limit of five starts in ten seconds. Slow pulls continue in the background.
 _PULL = """\
 systemctl --quiet is-active gitmesh.timer || exit 0
 systemctl reset-failed gitmesh.service
@@ -40,16 +40,16 @@ git config --global user.email ada@example.org
 
 
 class House:
-    """See the module."""
+    """Operator commands and status queries for a mesh in a lab."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         self._first = lab[FIRST]
 
-    # --- what has to be there --------------------------------------------------------------------------
+    # --- Prerequisites ---
 
     def prepare(self) -> None:
-        """Root on the first machine has a key, which lets it in as `git` there and as root everywhere."""
+        """Give the operator an SSH key for the `git` account and for root on every machine."""
         for machine in self.lab.machines.values():
             machine.shell("install -d -m 0700 ~/.ssh && systemctl --quiet enable --now ssh")
         self._first.shell(_OPERATOR)
@@ -62,51 +62,50 @@ class House:
         line = line.replace("ssh-ed25519 AAAA… ada", key.strip())
         self._first.run("runuser", "-u", "git", "--", "tee", "/srv/git/.ssh/authorized_keys", given=line)
 
-    # --- the operator ----------------------------------------------------------------------------------
+    # --- Operator commands ---
 
     def sh(self, script: str, check: bool = True, folder: str = "~/hellas") -> str:
-        """What lines of shell say, run in the operator's clone."""
+        """Run a script in the operator's clone, and return its output."""
         command = ("bash", "-euo", "pipefail", "-c", f"cd {folder}\n{script}")
         return self._first.run(*command, check=check, within=300).said
 
     def deploy(self, message: str) -> None:
-        """Commit everything, push and deploy it, and fetch the record of that."""
+        """Commit, push and deploy all changes, then fetch the new record."""
         self.sh(f"git add -A && git commit --quiet -m '{message}' && git push --quiet && gitmesh deploy")
         self.sh("git fetch --quiet")
 
     def file(self, path: str) -> Path:
-        """A file of the operator's clone."""
+        """Return the host path of a file in the clone."""
         return self._first.home / "hellas" / path
 
     def edit(self, path: str, before: str, after: str) -> None:
-        """Change a text in a file of the clone."""
+        """Replace text in a file of the clone."""
         text = self.file(path).read_text()
         assert before in text, f"{path} does not say {before}"
         self.file(path).write_text(text.replace(before, after))
 
     def use_image(self, name: str, reference: str) -> None:
-        """Let modules take the image of that repository and tag from where `reference` says."""
+        """Replace the image `name` with `reference` in all modules."""
         use_image(self.file("modules"), name, reference)
 
     def fit_caddy(self) -> None:
-        """Tell Caddy that nobody out there vouches for a lab's names."""
+        """Make Caddy use local certificates, because the lab has no public authority."""
         self.edit("modules/caddy/module.yaml", "admin unix/", "local_certs\n          admin unix/")
         # Debian's Caddy is older than this option.
         self.edit("modules/caddy/module.yaml", "          metrics\n", "")
 
-    # --- looking ---------------------------------------------------------------------------------------
+    # --- Status queries ---
 
     def stands(self, assignment: str) -> str:
-        """How `gitmesh status` says that it stands."""
+        """Return the assignment's state in `gitmesh status`, or "gone"."""
         return str(self._said(assignment).get("state", "gone"))
 
     def why(self, assignment: str) -> str:
-        """Why `gitmesh status` says that it waits or failed."""
+        """Return the reasons why the assignment is waiting or failed."""
         return "; ".join(self._said(assignment).get("why", ()))
 
     def rotation(self, secret: str) -> tuple[str, list[str]]:
-        """The phase of a rotation and the nodes that it waits on, as `gitmesh status` says; both empty where
-        none runs."""
+        """Return the rotation's phase and awaited nodes, both empty if none is in progress."""
         running = (each for each in self._status()["rotations"] if each["secret"] == secret)
         return next(((each["phase"], sorted(each["waits-on"])) for each in running), ("", []))
 
@@ -122,38 +121,37 @@ class House:
         return status
 
     def causes(self) -> dict[str, dict[str, Any]]:
-        """By subject, each cause that `gitmesh status` names."""
+        """Return the causes that `gitmesh status` reports, by subject."""
         return {each["subject"]: each for each in self._status()["causes"]}
 
     def is_settled(self) -> bool:
-        """Whether `gitmesh status` says that every node runs what was deployed last."""
+        """Return whether every node runs the latest deploy."""
         return bool(self._status().get("settled"))
 
     def reaches_git(self, node: str) -> bool:
-        """Whether its pulls do, by what its journal said last of that."""
+        """Return whether the node's pulls reach git, according to its journal."""
         asked = "journalctl --boot --quiet -t gitmesh -o cat -n 1 --grep='keeps running deploy'"
         said = self.lab[node].shell(asked, check=False)
         return not said or said.startswith("resolved: ")
 
     def doctor(self, node: str) -> dict[str, str]:
-        """How `gitmesh doctor` finds things there, by what it looked at."""
+        """Return the states that `gitmesh doctor` reports on the node, by subject."""
         said = self.lab[node].run("gitmesh", "doctor", "--format", "json", check=False).said
         return {each["subject"]: each["state"] for each in json.loads(said)["findings"]}
 
     def runs(self, node: str, container: str) -> bool:
-        """Whether podman runs it there."""
+        """Return whether the container is running on the node."""
         asked = ("podman", "ps", "--quiet", f"--filter=name=^{container}$")
         return bool(self.lab[node].run(*asked, check=False).said.strip())
 
     def next_minute(self) -> None:
-        """Start now what the timer of each machine would start within a minute. Timers that came every few
-        seconds would keep the processors busy with pulls that find nothing."""
+        """Trigger a pull on every running machine. Faster timers would waste CPU on empty pulls."""
         running = [each for each in self.lab.machines.values() if each.is_on]
         with ThreadPoolExecutor() as together:
             list(together.map(lambda each: each.shell(_PULL, check=False), running))
 
     def until(self, what: str, holds: Callable[[], object], within: float = 400) -> None:
-        """Let the nodes pull until something holds. Else fail, with what their pulls said last."""
+        """Trigger pulls until `holds` is true, or fail with diagnostics after `within` seconds."""
         end, pauses = time.monotonic() + within, chain(PAUSES, repeat(PAUSES[-1]))
         while not holds():
             if time.monotonic() > end:
@@ -162,14 +160,14 @@ class House:
             time.sleep(next(pauses))
 
     def told(self) -> str:
-        """What `gitmesh status` and the nodes' journals say, for whoever looks for a mistake."""
+        """Return the status and recent journal entries, for failure messages."""
         journal = "journalctl --no-pager -q -t gitmesh -n 40 -o cat"
         logs = [f"--- {name}\n{each.shell(journal, check=False)}" for name, each in self.lab.machines.items()]
         return "\n".join([self.sh("gitmesh status", check=False), *logs])
 
 
 def use_image(modules: Path, name: str, reference: str) -> None:
-    """As `House.use_image`, for the modules in a folder."""
+    """Replace the image `name` with `reference` in every module under `modules`."""
     repository, _, tag = name.partition(":")
     pinned = re.compile(rf"docker\.io/{repository}:{re.escape(tag)}@\S+")
     for file in modules.glob("*/module.yaml"):
@@ -177,10 +175,10 @@ def use_image(modules: Path, name: str, reference: str) -> None:
 
 
 def start_lines() -> list[str]:
-    """The ten commands of docs/how-to/manual-setup.md, a line each."""
+    """Return the commands of docs/how-to/manual-setup.md."""
     return blocks((PROJECT / "docs/how-to/manual-setup.md").read_text())[0].splitlines()
 
 
 def blocks(text: str) -> list[str]:
-    """The fenced blocks of a page."""
+    """Return the fenced code blocks of a Markdown page."""
     return re.findall(r"^```\w*\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""The lab's networks, in its enclosure alone: one between the nodes, one for the rest of the world."""
+"""The lab's private and public networks, which exist only inside its enclosure."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ from tests.lab.enclosure import Done, Enclosure
 MESH = "10.77.0"
 """The nodes' private network; its `.1` is the enclosure itself."""
 WORLD = "203.0.113"
-"""Where public names lead to."""
+"""The simulated public network."""
 FAR = "198.51.100"
-"""Another hoster's part of the world."""
+"""The public network of a second hosting provider."""
 _BRIDGES = {MESH: "mesh", WORLD: "world", FAR: "far"}
 
 
 @dataclass(frozen=True)
 class Network:
-    """Bridges in the enclosure, and a namespace with a cable to them for each machine."""
+    """Bridges in the enclosure, connected to one network namespace per machine."""
 
     enclosure: Enclosure
 
     def lay(self) -> None:
-        """Make the bridges."""
+        """Create the bridges."""
         for prefix, bridge in _BRIDGES.items():
             self._ip("link", "add", bridge, "type", "bridge")
             self._ip("address", "add", f"{prefix}.1/24", "dev", bridge)
             self._ip("link", "set", bridge, "up")
 
     def join(self, name: str, *addresses: str) -> None:
-        """Make the namespace `name`, with a cable for each address."""
+        """Create the namespace `name`, with a veth pair for each address."""
         self._ip("netns", "add", name)
         self._ip("-n", name, "link", "set", "lo", "up")
         for address in addresses:
@@ -42,24 +42,25 @@ class Network:
             self._ip("-n", name, "link", "set", bridge, "up")
 
     def route(self, addresses: Mapping[str, str]) -> None:
-        """Let the enclosure be the router between these namespaces, each of which has that address."""
+        """Route between these namespaces through the enclosure, given each one's address."""
         self.enclosure.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
         for name, address in addresses.items():
             self._ip("-n", name, "route", "add", "default", "via", f"{address.rpartition('.')[0]}.1")
 
     def cut(self, name: str) -> None:
-        """Pull the plug of a machine on the nodes' network.
+        """Disconnect a machine from the private network.
 
-        The others forget where it was, or they would not notice for half a minute, and then wait for it."""
+        Neighbour caches are flushed, or other machines would take half a minute to notice.
+        """
         self._ip("link", "set", _cable("mesh", name), "down")
         self._ip("-all", "netns", "exec", "ip", "neighbour", "flush", "all")
 
     def restore(self, name: str) -> None:
-        """Put it back."""
+        """Reconnect the machine."""
         self._ip("link", "set", _cable("mesh", name), "up")
 
     def run(self, name: str, *command: str, check: bool = True) -> Done:
-        """Run a program of this machine in the namespace `name`."""
+        """Run a host program in the namespace `name`."""
         return self.enclosure.run("nsenter", f"--net=/run/netns/{name}", "--", *command, check=check)
 
     def _ip(self, *arguments: str) -> None:
@@ -67,5 +68,5 @@ class Network:
 
 
 def _cable(bridge: str, name: str) -> str:
-    """The end at the bridge; the kernel takes 15 characters."""
+    """Return the name of the bridge-side interface, which may have at most 15 characters."""
     return f"{bridge[0]}-{name}"

@@ -1,4 +1,4 @@
-"""Podman's Quadlet generator: this machine's own, or that of Debian 13's package, which Debian 12 runs."""
+"""Locate podman's Quadlet generator, or download Debian 13's, which also runs on Debian 12."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.real import PROJECT, require
 
 INSTALLED = Path("/usr/libexec/podman/quadlet")
 CACHE = PROJECT / ".venv/quadlet"
-"""Kept between runs, and gone with the environment that `./dev` makes."""
+"""A cache that lasts as long as the virtual environment."""
 _FETCH = """\
 set -eu
 # Two files of tests may ask at once.
@@ -48,13 +48,15 @@ case "$1 $*" in
 esac
 exec podman.old "$@"
 """
-"""In place of a podman before 4.4, which it runs: it does what a generator of a later time counts on. A real
-machine has both of one age."""
+"""A wrapper that gives podman before 4.4 the behaviour that a newer Quadlet expects.
+
+Real machines have matching versions.
+"""
 
 
 @cache
 def quadlet() -> Path:
-    """The generator; fetched with apt where this machine has none. Fails or skips where that can't be."""
+    """Return the generator's path, downloading it if needed. Skip or fail the test if unavailable."""
     if INSTALLED.exists():
         return INSTALLED
     found = CACHE / "quadlet"

@@ -18,11 +18,11 @@ http: {{addr: '{place}'}}
 log: {{level: error}}
 """
 _TRUST = f'[[registry]]\nlocation = "{PLACE}"\ninsecure = true\n'
-"""It has no TLS, which has to be said to podman."""
+"""Podman configuration that allows this registry without TLS."""
 
 
 class Registry:
-    """Debian's docker-registry, beside the machines."""
+    """Debian's docker-registry, running in the lab's enclosure."""
 
     def __init__(self, lab: Lab) -> None:
         require(shutil.which("skopeo"), "skopeo is not installed")
@@ -35,7 +35,7 @@ class Registry:
             machine.write("etc/containers/registries.conf", _TRUST)
 
     def publish(self, name: str, image: Image) -> str:
-        """Push the image; answers how a module names it, with its digest."""
+        """Push the image, and return its pinned reference."""
         files = self._folder / name.replace("/", "-").replace(":", "-")
         digest = image.write(files)
         plainly = ("--insecure-policy", "--dest-tls-verify=false", "--preserve-digests")
@@ -44,6 +44,6 @@ class Registry:
         return f"{PLACE}/{name}@{digest}"
 
     def publish_all(self, images: dict[str, Image]) -> dict[str, str]:
-        """Push several; by name, how a module names each."""
+        """Push the images, and return their pinned references by name."""
         with ThreadPoolExecutor(2) as together:
             return dict(zip(images, together.map(self.publish, images.keys(), images.values()), strict=True))

@@ -19,7 +19,7 @@ _POSTGRES = "/usr/lib/postgresql"
 
 
 def images() -> dict[str, Image]:
-    """By repository and tag."""
+    """Return the base images, by repository and tag."""
     servers = sorted(Path(_POSTGRES).glob("*/bin/initdb"))
     require(servers, "PostgreSQL's server is not installed")
     version = servers[-1].parts[-3]
@@ -52,7 +52,7 @@ def images() -> dict[str, Image]:
 
 
 def first_hour(authority: str) -> dict[str, Image]:
-    """The shipped modules' images with conda-forge's Gitea and Caddy, which trusts that certificate."""
+    """Return the template's images with conda-forge's Gitea and a Caddy that trusts `authority`."""
     forge = PROJECT / ".venv/forge/bin"
     for each in ("gitea", "caddy"):
         require((forge / each).exists(), f"no {each} (conda-forge has it)")
@@ -75,7 +75,7 @@ def first_hour(authority: str) -> dict[str, Image]:
                 'ENTRYPOINT ["/entrypoint"]',
             ),
         ),
-        # As the makers' image: at SIGTERM it would wait for its clients on other machines to leave.
+        # Stop like the official image. On SIGTERM the server would wait for remote clients.
         postgres: replace(images()[postgres], changes=(*images()[postgres].changes, "STOPSIGNAL SIGINT")),
         caddy: Image(
             copied={"usr/bin/caddy": str(forge / "caddy")},
@@ -86,7 +86,7 @@ def first_hour(authority: str) -> dict[str, Image]:
 
 
 def applications() -> dict[str, Image]:
-    """What the compose files of `projects` name, and the mesh's PostgreSQL and Caddy."""
+    """Return the images of the Compose files in `projects`, plus PostgreSQL and Caddy."""
     gitea = shutil.which("gitea") or shutil.which("gitea", path=PROJECT / ".venv/forge/bin")
     require(gitea, "no gitea (conda-forge has it)")
     for each in ("radicale", "webdis", "redis-server", "docker-registry", "prometheus"):

@@ -1,9 +1,8 @@
-"""README's first screen as written: from a Debian without Python, git or podman to Gitea's own sign-in.
+"""Run the README's quick start, from Debian without Python, git or podman to Gitea's sign-in.
 
-Gitea and Caddy are conda-forge's, and the certificate is of Debian's pebble. The laptop has gitmesh already,
-and its shipped modules name the lab's registry and that authority. The first machine is a Debian 12, the
-second a Debian 13, and each of the three stands in a network of its own. Timers are as they ship. Each test
-goes on from the one before.
+Gitea and Caddy come from conda-forge, and pebble issues the certificates. The laptop already has gitmesh,
+with modules that use the lab's registry and authority. The servers run Debian 12 and 13 with unmodified
+timers, and each machine is in a separate network. The tests share state and run in order.
 """
 
 from __future__ import annotations
@@ -56,14 +55,14 @@ certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
 
 @contextmanager
 def world(folder: Path) -> Iterator[Lab]:
-    """A laptop whose key root of two bare servers takes."""
+    """Boot two minimal servers, and a laptop with root SSH access to both."""
     for program in ("pebble", "chromedriver", "certutil"):
         require(shutil.which(program), f"{program} is not installed")
     bare = {SERVER: bare_debian("bookworm"), SECOND: bare_debian("trixie")}
     names, networks = {LAPTOP: 9, SERVER: 7, SECOND: 4}, {SERVER: WORLD, SECOND: FAR}
     with lab(folder, names, bare=bare, networks=networks) as booted:
         for machine in booted.machines.values():
-            machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # refuses at once
+            machine.write("etc/resolv.conf", "nameserver 127.0.0.1\n")  # lookups fail immediately
         laptop = booted[LAPTOP]
         laptop.shell(_LAPTOP)
         key = (laptop.home / ".ssh/id_ed25519.pub").read_text()
@@ -114,7 +113,7 @@ def recipe(title: str) -> str:
 
 
 def sign_in(booted: Lab, site: str, password: str) -> None:
-    """With Chromium."""
+    """Sign in to Gitea with Chromium."""
     page = booted[LAPTOP].run("/usr/bin/python3", str(_BROWSER), f"https://{site}", given=password).said
     assert "admin@noreply.localhost" in page
 
@@ -127,7 +126,7 @@ def test_two_commands_end_signed_in(booted: Lab, capsys: pytest.CaptureFixture[s
     said += typed(booted, f"{ADD} --yes").said
     with capsys.disabled():
         took = f"start {started - began:.0f} s, add {time.monotonic() - started:.0f} s"
-        print(f"\nfrom a bare Debian: {took}", file=sys.stderr)  # xdist passes on no standard output
+        print(f"\nfrom a bare Debian: {took}", file=sys.stderr)  # xdist does not forward standard output
     sign_in(booted, SITE, password_in(said))
     assert not booted[SERVER].shell("find /etc /root /srv -name root.key -o -name recovery.age")
     prose = re.sub(r"(?m)^\S*[$#] .*", "", said)
@@ -135,7 +134,7 @@ def test_two_commands_end_signed_in(booted: Lab, capsys: pytest.CaptureFixture[s
 
 
 def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
-    """As docs/how-to/troubleshooting.md has it, for this mesh's one machine."""
+    """Follows docs/how-to/troubleshooting.md, adapted to a single node."""
     (block,) = sections("how-to/troubleshooting.md")["View logs and inspect a service"]
     logs, *others = re.sub("athens|sparta", SERVER, block).splitlines()
 
@@ -163,7 +162,7 @@ def test_a_second_machine_in_another_network_takes_the_databases_consumer(booted
 
 
 def test_another_machine_takes_its_place(booted: Lab) -> None:
-    """It has nothing of the first but packages and the directories, as from a backup."""
+    """Only packages and data directories remain, as after restoring a backup."""
     password = revealed(booted, SECOND)
     booted[SECOND].shell("gitmesh leave --yes && rm -rf /etc/gitmesh")
     typed(booted, f"set -e; cd example\n{recipe('Replace a node')}")
@@ -172,12 +171,12 @@ def test_another_machine_takes_its_place(booted: Lab) -> None:
 
 
 def unasked(title: str) -> str:
-    """A recipe in the mesh repo, for where there is no terminal."""
+    """Return a script that runs the recipe in the mesh repository without prompts."""
     return f"set -e; cd example\n{recipe(title).replace(START, f'{START} --yes')}"
 
 
 def test_run_again_both_bring_this_gitmesh_and_commit_nothing_of_the_owners(booted: Lab) -> None:
-    """The first machine has another one; the second has lost its own, as with Debian's next Python."""
+    """The first node has a different build. The second lost its packages, as after a Python upgrade."""
     hook = "/srv/git/example.git/hooks/post-receive"
     source = f"{VENV}/lib/*/site-packages/gitmesh/fsops.py"
     booted[SERVER].shell(f"echo '# of old' | tee -a {hook} {source} > {VENV}/installed.sha256")
@@ -208,7 +207,7 @@ def test_undo_leaves_the_data_and_start_takes_it_up_again(booted: Lab) -> None:
 
 def pull_until_well(booted: Lab) -> None:
     for _ in range(20):
-        time.sleep(4)  # systemd starts no unit more often
+        time.sleep(4)  # stay within systemd's start rate limit
         for name in (SERVER, SECOND):
             booted[name].shell("systemctl start gitmesh.service", check=False)
         if "all services are healthy" in (
@@ -219,7 +218,7 @@ def pull_until_well(booted: Lab) -> None:
 
 
 def test_the_first_machine_comes_back_from_a_backup_that_is_older_than_a_secret(booted: Lab) -> None:
-    """It has nothing of the one before but packages and images."""
+    """Only packages and images remain on the machine."""
     passwords = {SITE: revealed(booted, SERVER), SECOND_SITE: revealed(booted, SECOND)}
     typed(booted, unasked("Back up the first node"))
     rotate = f"gitmesh rotate gitea@{SECOND}.internal && git add rotations.d && git commit -m later"

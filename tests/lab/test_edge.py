@@ -1,4 +1,4 @@
-"""Caddy's admin API and the other containers of its node, in a mesh that comes from the module of 0.1.0."""
+"""Other containers cannot reach Caddy's admin API after upgrading the 0.1.0 module."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_no_neighbour_reaches_the_api_and_the_way_there_and_back_needs_no_hand(t
             return "got it" in delphi.shell(asked, check=False)
 
         def serves(api_is_open: bool) -> str:
-            """The site's certificate, once the module that was deployed has its route."""
+            """Wait for the site, check access to the admin API, and return the site's certificate."""
             house.until("it is deployed", house.is_settled, within=200)
             site = f"{SITE} https://git.example.org/api/healthz"
             house.until("the site answers", lambda: delphi.shell(site, check=False) == "200", within=90)

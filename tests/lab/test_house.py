@@ -1,10 +1,10 @@
-"""A mesh on real machines, from nothing: timers pull, podman runs, and whatever happens ends where it should.
+"""The life cycle of a mesh on booted machines, with real timers and podman.
 
-The bare repository lies on the first machine, and ssh serves it from a network namespace of its own: every
-node has a network between itself and git, that machine too, and one plug takes git from all of them.
+The first machine serves git over SSH from a separate network namespace, so cutting one link disconnects every
+node from git.
 
-Each test goes on where the one before it ended. Gitea is a stand-in (`software.py`), which keeps a line for
-each visit in its database on another machine, and shows them all: nothing that was written may be missing.
+The tests share state and run in order. A Gitea stand-in (`software.py`) stores each visit in a database on
+another machine, and no visit may be lost.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ GITEA, POSTGRES = "hellas.gitea.gitea", "hellas.postgres.postgres"
 
 
 class Site:
-    """The stand-in behind its public name, as the outside world sees it."""
+    """An external client of the Gitea stand-in."""
 
     def __init__(self, house: House) -> None:
         self._house = house
         self._tries = 0
         self.visits: list[str] = []
-        """those that were answered"""
+        """The paths of successful visits."""
         self.wrong = ""
-        """what it said in place of its last answer; nothing where it did not run"""
+        """The body of the last response if it was an error. Empty if the service was not running."""
 
     def answers(self, path: str) -> bool:
-        """Visit it; whether it answered. Then it shows every visit that it ever answered, in their order."""
+        """Visit the site and return whether it responded. A response must list all earlier visits."""
         self._tries += 1
         path = f"{path}-{self._tries}"
         said = self._house.lab.outside(
@@ -56,16 +56,16 @@ class Site:
         return True
 
     def shows_all(self, said: str) -> None:
-        """Nothing is missing of what it answered; one that it had no time to answer may be there too."""
+        """Assert that all successful visits are listed in order. Interrupted ones may appear too."""
         assert [each for each in said.split() if each in self.visits] == self.visits
 
     def comes_back(self, path: str, within: float = 400) -> None:
-        """Visit it until it answers."""
+        """Visit the site until it responds."""
         self._house.until(f"{SITE}/{path} answers", lambda: self.answers(path), within)
 
     @contextmanager
     def visited(self) -> Iterator[None]:
-        """Visit it all the time meanwhile: whenever it runs, its database lets it in."""
+        """Visit continuously in the background, asserting that no database error occurs."""
         over = Event()
 
         def visit() -> None:
@@ -98,8 +98,7 @@ def site(house: House) -> Site:
 
 @pytest.mark.rule("C6", "E1")
 def test_ten_lines_make_a_site_with_its_database_on_another_machine(house: House, site: Site) -> None:
-    """docs/how-to/manual-setup.md as written. Between its lines the images are made to come from the lab's
-    registry, and Caddy is told that nobody out there vouches for a lab's names."""
+    """Runs docs/how-to/manual-setup.md, with the lab's registry and local certificates."""
     lines = start_lines()
     assert len(lines) <= 10
     registry = Registry(house.lab)
@@ -111,13 +110,13 @@ def test_ten_lines_make_a_site_with_its_database_on_another_machine(house: House
     house.fit_caddy()
     house.sh(lines[-1])
     site.comes_back("first")
-    # The other machines have podman run by services, where theirs has no Quadlet.
+    # Machines without Quadlet use plain service units instead.
     assert (house.lab["sparta"].files / f"etc/containers/systemd/{POSTGRES}.container").exists()
 
 
 @pytest.mark.rule("E2")
 def test_a_boot_without_a_network_brings_everything_back(house: House, site: Site) -> None:
-    """Secrets are only in memory: they come from what was accepted last, since git can't be reached."""
+    """Secrets exist only in memory, so they must be restored from the last accepted deploy."""
     lab = house.lab
     lab.network.cut("sparta")
     lab["sparta"].cut_power()
@@ -157,7 +156,6 @@ def test_a_full_disk_loses_nothing(house: House, site: Site) -> None:
 
 @pytest.mark.rule("E2")
 def test_without_git_a_node_goes_on(house: House, site: Site) -> None:
-    """Its pulls change nothing that runs; afterwards it takes what it missed."""
     sparta = house.lab["sparta"]
     house.lab.network.cut("sparta")
     assert sparta.run("gitmesh", "pull", check=False).status == 75
@@ -168,8 +166,7 @@ def test_without_git_a_node_goes_on(house: House, site: Site) -> None:
 
 @pytest.mark.rule("E2", "E3")
 def test_a_mesh_goes_on_while_nobody_reaches_git(house: House, site: Site) -> None:
-    """Not even the machine that has the repository does, while the nodes reach each other. What is killed or
-    stopped comes back, and once git does, all take what is deployed then."""
+    """Nodes still reach each other, and accept new deploys once git is back."""
     nodes = (FIRST, "sparta")
     house.lab.network.cut(ORIGIN)
     house.until("all say so", lambda: not any(house.reaches_git(each) for each in nodes))
@@ -203,7 +200,7 @@ def test_what_does_not_become_healthy_is_put_back(house: House, site: Site) -> N
 
 @pytest.mark.rule("G8")
 def test_a_directory_that_is_placed_elsewhere_waits_for_its_data(house: House, site: Site) -> None:
-    """It is stopped until somebody moves the data with the command that `status` says."""
+    """The service stays stopped until the operator runs the command that status prints."""
     sparta = house.lab["sparta"]
     house.sh("gitmesh place postgres@sparta data /srv/postgres")
     house.deploy("a new disk")
@@ -235,7 +232,7 @@ def test_a_site_moves_to_another_node_with_its_database(house: House, site: Site
 
 @pytest.mark.rule("D2", "D3", "S44")
 def test_a_rotation_waits_for_a_machine_that_is_off(house: House, site: Site) -> None:
-    """Its login is there when it comes back, and goes once the site there signed in with the new one."""
+    """The old login is kept until the node returns and uses the new one."""
     secret, athens = "gitea@athens.database", house.lab["athens"]
     (before,) = logins(house)
     with site.visited():
@@ -256,12 +253,12 @@ def test_a_rotation_waits_for_a_machine_that_is_off(house: House, site: Site) ->
 
 
 def logins(house: House) -> list[str]:
-    """The logins that PostgreSQL has for the site."""
+    """Return the site's PostgreSQL logins."""
     return asked(house, "select rolname from pg_roles where rolcanlogin and rolname like 'gitea%'").split()
 
 
 def asked(house: House, statement: str, database: str = "postgres") -> str:
-    """What PostgreSQL answers its administrator."""
+    """Run a statement as the administrator, and return its output."""
     psql = ("psql", "--username=postgres", f"--dbname={database}", "-At", "--command", statement)
     return house.lab["sparta"].run("podman", "exec", POSTGRES, *psql).said
 
@@ -269,7 +266,7 @@ def asked(house: House, statement: str, database: str = "postgres") -> str:
 @pytest.mark.rule("E5", "D5", "G3")
 def test_what_is_unassigned_leaves_its_data(house: House, site: Site) -> None:
     house.sh("gitmesh unassign gitea athens --yes")
-    # It was all that athens had, which a commit has to mean.
+    # Removing a node's last assignment needs explicit permission.
     house.edit("mesh.yaml", "mesh: hellas\n", "mesh: hellas\nallow: {drop: [athens]}\n")
     house.deploy("no gitea")
     house.until("it stopped", lambda: not house.runs("athens", GITEA))

@@ -1,6 +1,6 @@
-"""A move from a laptop on which no node's name leads anywhere, between machines without a key for another.
+"""Move data from a laptop that cannot resolve node names, between nodes without mutual SSH access.
 
-Each test goes on from the one before. What `gitmesh status` prints is pasted into dash: it has no pipefail.
+The tests share state and run in order. Commands printed by status run in dash, which has no pipefail.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ PUSH = "git add -A && git commit -qm On && git push -q"
 
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """notes runs on delphi. The laptop has a clone, from which sparta has joined."""
+    """A mesh with notes on delphi, and a laptop that added sparta from its own clone."""
     with lab(tmp_path_factory.mktemp("lab") / "machines", {"laptop": 9, "sparta": 12, FIRST: 13}) as booted:
         house, laptop = House(booted), booted["laptop"]
         house.prepare()
@@ -75,18 +75,17 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
 
 
 def typed(house: House, line: str, check: bool = True) -> Done:
-    """Run a line on the laptop."""
     return house.lab["laptop"].run("dash", "-c", f"cd ~/hellas && {line}", check=check)
 
 
 def change(house: House, line: str) -> None:
-    """Commit on the laptop what a line changes, and deploy that."""
+    """Run a command on the laptop, then commit and deploy its changes."""
     typed(house, f"git fetch -q && {line} && {PUSH}")
     house.sh("git pull -q && gitmesh deploy")
 
 
 def printed(house: House, word: str) -> str:
-    """The command with that word, once status has it on a line of its own."""
+    """Wait until status prints a command containing `word` on its own line, and return it."""
     found: list[str] = []
 
     def is_there() -> bool:
@@ -95,7 +94,7 @@ def printed(house: House, word: str) -> str:
         return bool(found)
 
     house.until(f"status has a command with {word}", is_there, within=90)
-    print(found[0])  # shown where the test fails
+    print(found[0])  # shown if the test fails
     return found[0]
 
 

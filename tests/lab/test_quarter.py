@@ -1,8 +1,10 @@
-"""A quarter of a year on machines that nobody looks at, and their end. After each event every service is up
-again by itself, with all that was written; state, journal and memory don't grow with the pulls between.
+"""The typical incidents of three unattended months, followed by uninstalling gitmesh.
 
-The mesh is that of docs/how-to/manual-setup.md, and each test goes on where the one before it ended.
-`GITMESH_PULLS` says how many pulls the events are spread over, on both machines together.
+After each incident, services must recover with all their data. State, journal and memory must not grow with
+the number of pulls.
+
+The mesh follows docs/how-to/manual-setup.md. The tests share it and run in order. `GITMESH_PULLS` sets the
+total number of pulls between incidents on both machines.
 """
 
 from __future__ import annotations
@@ -25,12 +27,11 @@ from tests.real import PROJECT
 pytestmark = [pytest.mark.system, pytest.mark.real]
 PULLS = int(os.environ.get("GITMESH_PULLS", "40"))
 STRETCHES = 5
-"""So often the machines are left to themselves."""
 NOT_OURS = (
     r" hellas\.(caddy\.caddy|gitea\.gitea|postgres\.postgres)\["
     r"| container (health_status|exec_died) | [0-9a-f]{64}\S*\.service"
 )
-"""Lines of the journal that containers write themselves, and podman of each check of health."""
+"""Journal lines from containers and from podman's health checks."""
 LASTING = "systemd,systemd-journal,conmon,aardvark-dns,ssh"
 """The processes that gitmesh starts or uses, and that outlive a pull."""
 DATA = "/var/lib/mesh/postgres/data"
@@ -58,7 +59,7 @@ def at_first(house: House, site: Site) -> dict[str, dict[str, int]]:
 
 
 def sizes(machine: Machine) -> dict[str, int]:
-    """What must not grow: in kilobytes, in files, and in lines."""
+    """Return the sizes (in kilobytes) and counts that must not grow."""
     said = machine.shell(
         "journalctl --sync; echo state $(du -sk --apparent-size /var/lib/gitmesh | cut -f 1);"
         "echo memory $(du -sk /run/gitmesh /run/containers /run/libpod /tmp | awk '{s += $1} END {print s}');"
@@ -71,19 +72,19 @@ def sizes(machine: Machine) -> dict[str, int]:
 
 
 def left_alone(house: House, site: Site) -> None:
-    """All is well again, and a stretch of pulls changes nothing."""
+    """Wait for recovery, then assert that repeated pulls restart nothing and leak no resources."""
     site.comes_back("after")
     blames(house, {})
     machines, pulls = list(house.lab.machines.values()), PULLS // STRETCHES // 2
     containers = [each.shell("podman ps --quiet") for each in machines]
     before = list(map(sizes, machines))
-    # systemd would let it start five times in ten seconds.
+    # reset-failed avoids systemd's limit of five starts in ten seconds.
     often = (
         f"for _ in $(seq {pulls}); do systemctl reset-failed gitmesh; systemctl start gitmesh || exit; done"
     )
     with ThreadPoolExecutor() as together:
         list(together.map(lambda each: each.run("sh", "-c", often, within=60 + 20 * pulls), machines))
-    # Room for a pull that is at work, and for the controller's job, which signs in every five minutes.
+    # Allow for a pull in progress, and for the controller's SSH login every five minutes.
     room = {
         "state": 100,
         "memory": 100,
@@ -146,7 +147,7 @@ def test_a_firewall_is_loaded_anew_and_docker_moves_in(house: House, site: Site)
     site.comes_back("reloaded")
     delphi = house.lab[FIRST]
     engine = "dockerd --storage-driver=vfs --data-root=/var/lib/containers/docker"
-    # Debian's own unit raises limits, which root of the lab may not.
+    # Debian's unit raises resource limits, which lab machines cannot do.
     unit = f"[Service]\nType=notify\nExecStart={engine}\n[Install]\nWantedBy=multi-user.target\n"
     delphi.write("etc/systemd/system/docker.service", unit)
     delphi.shell("echo 0 > /proc/sys/net/ipv4/ip_forward; systemctl --quiet enable --now docker")
@@ -208,7 +209,7 @@ def test_an_upgrade_of_debian_takes_its_python_and_brings_quadlet(house: House, 
 
 
 def test_a_clock_jumps_ahead_and_back(house: House, site: Site) -> None:
-    """The machines share their clock, so it jumps for gitmesh alone."""
+    """The machines share the host's clock, so only gitmesh sees the jump."""
     for machine in house.lab.machines.values():
         for jump in ("+400 days", "-400 days"):
             machine.shell(f"faketime '{jump}' gitmesh pull", check=False)
@@ -217,7 +218,7 @@ def test_a_clock_jumps_ahead_and_back(house: House, site: Site) -> None:
 
 
 def test_no_event_left_anything_behind(house: House, at_first: dict[str, dict[str, int]]) -> None:
-    """Each stretch has some room, in which what a reboot or an upgrade leaves each time would be lost."""
+    """The tolerance of each idle period could hide a small leak per reboot or upgrade."""
     room = {"state": 400, "memory": 400}
     for name, machine in house.lab.machines.items():
         then, now = at_first[name], sizes(machine)
@@ -249,7 +250,7 @@ def test_a_machine_leaves_with_its_services_and_keeps_their_data(house: House, s
     delphi = house.lab[FIRST]
     image = house.file("../busybox").read_text()
     delphi.shell(f"podman run --quiet --detach --name=theirs {image} busybox sleep inf")
-    # Nodes push their reports meanwhile, which git packs; and Caddy takes its socket along.
+    # Ignore git objects, which are repacked as reports arrive, and Caddy's socket.
     listing = "find /var/lib/mesh /srv/git -maxdepth 3 ! -type s | grep -Ev '[.]git/(objects/|gc[.])'"
     data = set(delphi.shell(listing).splitlines())
     said = delphi.shell("gitmesh leave --yes")
@@ -264,5 +265,5 @@ def test_a_machine_leaves_with_its_services_and_keeps_their_data(house: House, s
         "find /etc/systemd /etc/containers /usr/local/lib/systemd /usr/local/share /run /var/lib -maxdepth 3"
     )
     found = delphi.shell(f"{left} -name '*gitmesh*' -o -name 'hellas*' 2> /dev/null").split()
-    # What the lab's podman leaves for being older than its Quadlet.
+    # The lab's podman leaves .cid files because it is older than its Quadlet.
     assert [each for each in found if not re.search(r"^/var/lib/mesh/|\.cid$", each)] == []

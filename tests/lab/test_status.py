@@ -1,4 +1,4 @@
-"""What goes wrong on real machines, and what `gitmesh status` says of it: its cause, and nobody else.
+"""`gitmesh status` reports exactly the root cause of failures on booted machines.
 
 The mesh follows docs/how-to/manual-setup.md. Tests share it, so each repairs its own damage.
 """
@@ -23,13 +23,13 @@ from tests.lab.software import images
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G10")]
 POSTGRES = "hellas.postgres.postgres"
 NO_AUTHORITY = f"acme_ca https://{MESH}.1:14000/directory"
-"""Nobody listens there."""
+"""An ACME server address at which nothing listens."""
 NO_DATABASE = "gitea@delphi has no database"
 
 
 @contextmanager
 def begun(folder: Path) -> Iterator[House]:
-    """Deployed, with a Caddy that gets no certificate. `busybox` is an image for modules of one's own."""
+    """Deploy a mesh whose Caddy gets no certificate. The file ~/busybox names a spare image."""
     with lab(folder, {"sparta": 12, FIRST: 13}, public=FIRST, quadlet=["sparta"]) as booted:
         house, lines = House(booted), start_lines()
         house.prepare()
@@ -53,7 +53,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
 
 
 def blames(house: House, reasons: dict[str, str]) -> dict[str, str]:
-    """Wait until these subjects are wrong for these reasons, and nobody else is or waits; their sentences."""
+    """Wait until status reports exactly these reasons, none merely waiting, and return their messages."""
     found = {}
 
     def holds() -> bool:
@@ -116,7 +116,7 @@ def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
     house.lab["sparta"].run("systemctl", "stop", "first")
     blames(house, wrong)
 
-    # The port has long been free when the same container fails for something else.
+    # A later failure of the same container must not be blamed on the port.
     house.edit("modules/second/module.yaml", "httpd, -f", "htpd, -f")
     house.deploy("another mistake")
     assert (
@@ -168,7 +168,7 @@ def test_a_full_disk_also_where_git_lies_on_it(house: House, node: str) -> None:
 
 
 def test_a_full_disk_on_which_root_alone_finds_room(house: House) -> None:
-    """As on ext4, which keeps a share for root. The lab's disks keep none, so git is told to refuse."""
+    """ext4 reserves space for root. Lab disks do not, so git is configured to reject pushes."""
     delphi, config = house.lab[FIRST], "git config --file /srv/git/hellas.git/config"
     delphi.shell(f"{config} receive.hideRefs refs/gitmesh")
     with delphi.full_disk():
@@ -196,7 +196,7 @@ def test_a_deploy_that_fails_and_a_main_that_does_not_resolve(house: House) -> N
 
 def test_a_machine_that_is_killed(house: House) -> None:
     house.lab["sparta"].cut_power()
-    house.lab.network.cut("sparta")  # its namespace outlives it, and would go on answering
+    house.lab.network.cut("sparta")  # its namespace would otherwise keep responding
     said = blames(house, {"sparta": "node-silent"})
     assert said["sparta"].endswith(f", and delphi cannot reach it: {NO_DATABASE}")
     assert house.stands("postgres@sparta") == "stale"

@@ -1,6 +1,6 @@
 """`gitmesh pull --upgrade`, from Debian's PostgreSQL to conda-forge's, with podman and systemd.
 
-Each test goes on from the one before. The node pulls only when a test says so.
+The tests share state and run in order. The node's pull timer is disabled.
 """
 
 from __future__ import annotations
@@ -63,11 +63,11 @@ CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN pg_sleep(60
 INSERT INTO odd VALUES (1);
 """
 BREAKS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
-"""Each run has the first two, and GITMESH_BROKEN_UPGRADES=4 all."""
+"""The first two run by default. Set GITMESH_BROKEN_UPGRADES=4 to run all."""
 
 
 def later_image(earlier: Image) -> Image:
-    """Of another user, with the folders of the official image from 18 on, and without any extension."""
+    """Return a version 18 image with a different user, the official layout and no extra extensions."""
     require(
         (FORGE / "bin/pg_dumpall").exists(), "no PostgreSQL from conda-forge is here (./dev test gets it)"
     )
@@ -94,7 +94,7 @@ def later_image(earlier: Image) -> Image:
 
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """The old server has data, and the clone has the new image in its module."""
+    """A mesh whose old server has data, with the new image uncommitted in the clone."""
     debians = images()["library/postgres:17.6"]
     major = debians.packages[0].removeprefix("postgresql-")
     changes = (*debians.changes, f"ENV PG_MAJOR={major}", "STOPSIGNAL SIGINT")
@@ -123,7 +123,7 @@ def works(house: House) -> bool:
 
 
 def asked(house: House, statements: str) -> str:
-    """What the server that systemd runs answers, once it does."""
+    """Wait for the server that systemd manages, run the statements, and return their output."""
     machine = house.lab[FIRST]
     ready = f"systemctl -q is-active {SERVER} && podman exec {SERVER} pg_isready -h 127.0.0.1"
     house.until("it answers", lambda: "accepting" in machine.shell(ready, check=False), within=60)

@@ -1,4 +1,4 @@
-"""Two machines that share nothing but the internet get a private network, and a database stays inside it."""
+"""WireGuard connects two machines over a public network without exposing the database."""
 
 from __future__ import annotations
 
@@ -56,10 +56,10 @@ def test_a_consumer_signs_in_through_the_tunnel_and_nobody_beside_it(tmp_path: P
         def signs_in() -> bool:
             inside = ("podman", "exec", "hellas.client.client", "busybox", "sh", "-c", SIGN_IN)
             said = delphi.run(*inside, check=False).said.strip()
-            print(said)  # shown where the test fails
+            print(said)  # shown if the test fails
             return said == "10.213.4.1"
 
-        delphi.shell("ip route add 10.213.1.0/24 dev world")  # so the first network is not free
+        delphi.shell("ip route add 10.213.1.0/24 dev world")  # occupy the default subnet
         house.prepare()
         image = Registry(booted).publish(POSTGRES, images()[POSTGRES])
         house.sh(INIT, folder="~")
@@ -67,7 +67,7 @@ def test_a_consumer_signs_in_through_the_tunnel_and_nobody_beside_it(tmp_path: P
         house.file("modules/client/module.yaml").write_text(CLIENT.replace("IMAGE", image))
         house.sh("gitmesh assign client delphi")
         house.sh("git add -A && git commit -qm Begin && git push -qu origin main && gitmesh deploy")
-        # delphi has no endpoint, as behind a NAT: sparta learns where it is from its call.
+        # delphi has no endpoint, as if behind NAT, so sparta learns it from the handshake.
         house.until("the client signs in", signs_in, within=150)
         for machine in (delphi, sparta):
             machine.shell("systemctl disable --now gitmesh.timer")
@@ -76,7 +76,7 @@ def test_a_consumer_signs_in_through_the_tunnel_and_nobody_beside_it(tmp_path: P
         assert address == "10.213.4.2" and delphi.reaches(address, int(port))
         assert not delphi.reaches(f"{WORLD}.12", int(port))
 
-        # Another peer comes and goes, and the interface stays the one that it was.
+        # An unknown peer is removed without recreating the interface.
         index = sparta.shell("ip -oneline link show gitmesh")
         sparta.shell("wg set gitmesh peer $(wg genkey | wg pubkey) allowed-ips 10.213.4.9/32")
         sparta.shell("systemctl start gitmesh.service; rm -f /run/gitmesh/glance.json", check=False)

@@ -1,7 +1,6 @@
-"""A stand-in for Gitea: it takes the same settings, and shows all visits, which it keeps in its database.
+"""A stand-in for Gitea that uses its settings, stores visits in its database and lists them.
 
-`/api/healthz` answers as Gitea's does, by whether the database lets it in. It is handed a password as a file,
-and reads that at its start, as Gitea does.
+Like Gitea, it reads the password file once at startup, and `/api/healthz` checks the database login.
 """
 
 from __future__ import annotations
@@ -32,7 +31,6 @@ select string_agg(path, ' ' order by number) from visit;
 
 
 def ask(statement: str, path: str = "") -> subprocess.CompletedProcess[str]:
-    """What psql says."""
     command = ["psql", "--no-psqlrc", "--quiet", "-At", "-v", "ON_ERROR_STOP=1", "-v", f"path={path}"]
     return subprocess.run(
         command, input=statement, env={**os.environ, **LOGIN}, capture_output=True, text=True, check=False
@@ -40,10 +38,10 @@ def ask(statement: str, path: str = "") -> subprocess.CompletedProcess[str]:
 
 
 class Page(BaseHTTPRequestHandler):
-    """Each path is a visit, but those under `/api/`."""
+    """A handler that records every path outside `/api/` as a visit."""
 
     def do_GET(self) -> None:
-        """Answer with all visits so far, or with why there are none."""
+        """Respond with all visits, or with the database error."""
         if self.path.startswith("/api/") and self.path != "/api/healthz":
             self.send_error(404)
             return
@@ -55,8 +53,8 @@ class Page(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) > 1:  # the module's job before the first start, which needs the database alone
+    if len(sys.argv) > 1:  # the module's setup job, which needs only the database
         sys.exit(ask("select 1").returncode)
-    # The first process of a container is deaf to it otherwise, and each stop would take ten seconds.
+    # PID 1 ignores SIGTERM without a handler, which would delay each stop by ten seconds.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     ThreadingHTTPServer(("", 3000), Page).serve_forever()

@@ -1,5 +1,8 @@
-"""Chromium signs in as `admin` at the Gitea in the argument, with the password on standard input, and prints
-the page of that account. It runs on Debian's Python, and trusts the authorities in ~/.pki/nssdb."""
+"""Sign in to Gitea as `admin` with Chromium, and print the account page.
+
+Takes the URL as an argument and the password on standard input. Runs on Debian's Python, and trusts the
+authorities in ~/.pki/nssdb.
+"""
 
 import sys
 
