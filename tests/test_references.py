@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parent.parent
+from tests.real import PROJECT
+
 _READ = (
     "*.md *.toml dev hooks/* docs/**/*.md schemas/**/*.json gitmesh/**/*.md tests/*.toml tests/repo/*.toml"
 )
@@ -17,7 +18,7 @@ _SOURCE = "gitmesh/**/*.py tests/**/*.py benchmarks/*.py"
 
 
 def _files(patterns):
-    return sorted(path for each in patterns.split() for path in ROOT.glob(each) if path != Path(__file__))
+    return sorted(path for each in patterns.split() for path in PROJECT.glob(each) if path != Path(__file__))
 
 
 @functools.cache
@@ -33,7 +34,7 @@ def _prose():
 @functools.cache
 def _tails():
     """Return every suffix of each file's path, such as `pull/glance.py` and `glance.py`."""
-    paths = [each.relative_to(ROOT).parts for each in _files(f"{_READ} {_SOURCE} benchmarks/*.md")]
+    paths = [each.relative_to(PROJECT).parts for each in _files(f"{_READ} {_SOURCE} benchmarks/*.md")]
     return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
 
 
@@ -54,7 +55,7 @@ def outside_documents(_path, text):
 
 @functools.cache
 def _rules():
-    return tomllib.loads((ROOT / "tests/rules.toml").read_text())["rules"]
+    return tomllib.loads((PROJECT / "tests/rules.toml").read_text())["rules"]
 
 
 def ids(_path, text):
@@ -65,7 +66,9 @@ def ids(_path, text):
 def files(_path, text):
     named = re.findall(r"(?<![\w/<>*.-])((?:\w+/)+[\w-]+\.py|\w+\.py(?=`)|docs/[\w/-]+\.md)\b", text)
     return [
-        each for each in named if each not in _tails() and not (ROOT / each).exists() and "NAME" not in each
+        each
+        for each in named
+        if each not in _tails() and not (PROJECT / each).exists() and "NAME" not in each
     ]
 
 
@@ -77,7 +80,7 @@ def dotted_names(_path, text):
             continue
         is_key = len(parts) == 2 and parts[0] in ("deploy", "vault")  # a mesh.yaml key
         is_key |= name == "core.fsync"  # a git setting
-        ours = not is_key and (ROOT / "gitmesh" / parts[0]).is_dir()
+        ours = not is_key and (PROJECT / "gitmesh" / parts[0]).is_dir()
         if (ours or re.fullmatch(r"(?:[A-Z][a-z]+)+", last)) and not _resolves(parts):
             yield name
 
@@ -88,7 +91,7 @@ def _resolves(parts):
     return parts[0] in {*sys.stdlib_module_names, "jsonschema"} or any(
         parts[cut] in _defined(path)
         for cut in range(1, len(parts))
-        for path in ROOT.glob(f"gitmesh/**/{'/'.join(parts[:cut])}.py")
+        for path in PROJECT.glob(f"gitmesh/**/{'/'.join(parts[:cut])}.py")
     )
 
 
@@ -99,13 +102,13 @@ def _words_of_code():
 
 
 def classes(path, text):
-    named = re.findall(r"`((?:[A-Z][a-z]+)+)`", text) if path.is_relative_to(ROOT / "gitmesh") else []
+    named = re.findall(r"`((?:[A-Z][a-z]+)+)`", text) if path.is_relative_to(PROJECT / "gitmesh") else []
     return [each for each in named if each not in _words_of_code()]
 
 
 def links(path, text):
     """Yield broken Markdown links, and broken page anchors mentioned in any file."""
-    found = [(ROOT, each) for each in re.findall(r"(?<![\w/])docs/[\w/-]+\.md#[\w-]+", text)]
+    found = [(PROJECT, each) for each in re.findall(r"(?<![\w/])docs/[\w/-]+\.md#[\w-]+", text)]
     if path.suffix == ".md":
         found += [
             (path.parent, each)
@@ -130,7 +133,7 @@ def _anchors(page):
 @pytest.mark.parametrize("dangling", [outside_documents, ids, files, dotted_names, classes, links])
 def test_no_reference_leads_nowhere(dangling):
     found = [
-        f"{path.relative_to(ROOT)}: {each}"
+        f"{path.relative_to(PROJECT)}: {each}"
         for path, text in _prose().items()
         for each in dangling(path, text)
     ]
@@ -138,8 +141,10 @@ def test_no_reference_leads_nowhere(dangling):
 
 
 def test_what_the_table_of_a_pull_says_to_search_for_is_in_its_file():
-    page = (ROOT / "docs/development/code-tour.md").read_text()
+    page = (PROJECT / "docs/development/code-tour.md").read_text()
     section = page.partition("## Follow a pull")[2].partition("\n## ")[0]
     rows = re.findall(r"(?m)\| `([^`]+)` \| `([\w/]+\.py)`[^|]*\|$", section)
     assert len(rows) > 10
-    assert [(words, file) for words, file in rows if words not in (ROOT / "gitmesh" / file).read_text()] == []
+    assert [
+        (words, file) for words, file in rows if words not in (PROJECT / "gitmesh" / file).read_text()
+    ] == []

@@ -71,7 +71,7 @@ def test_a_push_is_checked_and_a_mesh_deployed_and_pulled(world: World, newer: N
 
 def test_other_names_of_objects_are_refused_with_what_makes_it_anew(tmp_path: Path) -> None:
     clone, own = tmp_path / "a mesh", tmp_path / "own.git"
-    shutil.copytree(Path(__file__).parents[2] / "mesh-repo-template", clone)
+    shutil.copytree(PROJECT / "mesh-repo-template", clone)
     git(clone, "init", "-q", "-b", "main", "--object-format=sha256")
     git(clone, "add", "-A")
     git(clone, "commit", "-qm", "a mesh")
