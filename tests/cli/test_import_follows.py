@@ -8,7 +8,7 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from tests.cli.test_adopt_imported import mesh
 from tests.cli.test_import_keeps import LESS, again, anew, gitmesh, leaves, module, refusals, take_out
-from tests.composefile.corpus import written
+from tests.composefile.app_templates import written
 from tests.real import shared
 
 pytestmark = pytest.mark.integration

@@ -15,7 +15,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
-from tests.composefile.corpus import written
+from tests.composefile.app_templates import written
 from tests.real import shared
 
 mesh = test_adopt_imported.mesh

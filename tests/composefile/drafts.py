@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Iterable
 from functools import cache
@@ -89,3 +90,32 @@ def run_import(folder: Path, *options: str) -> Result:
         return gitmesh(
             "import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens", *options
         )
+
+
+def project(web, **others):
+    services = {"web": f"image: a/b:1, ports: ['80:80'], {web}", **others}
+    return "services:\n" + "".join(f"  {name}: {{{keys}}}\n" for name, keys in services.items())
+
+
+def filled(text):
+    return re.sub("[«»]", "", text)
+
+
+def is_hidden(text, written):
+    return re.sub(r"\$\{[\w-]+:value\}", "…", written) == re.sub("«.*?»", "…", text)
+
+
+def with_image(folder, text, config):
+    (folder / "compose.yaml").write_text(text)
+    images = {"docker.io/a/b:1": RemoteImage(DIGEST, "", config=config)} if config else {}
+    return draft(load([folder / "compose.yaml"]), "app", template().mesh, images)
+
+
+def routed(done: ModuleDraft) -> set[str]:
+    """The containers that a route leads to."""
+    ways = [each.get("upstream", "") for each in done.module["requires"].values()]
+    return {
+        name
+        for name, each in done.module["containers"].items()
+        if any(f"${{{port}:address}}" in ways for port in each.get("publish", ()))
+    }

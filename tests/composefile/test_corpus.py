@@ -27,9 +27,9 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from tests.composefile.corpus import written
-from tests.composefile.drafts import Everything, template
-from tests.composefile.official import PROGRAM, Refused, official, ours
+from tests.composefile.app_templates import written
+from tests.composefile.drafts import Everything, routed, template
+from tests.composefile.official_parser import PROGRAM, Refused, official, ours
 from tests.real import PROJECT, require, shared
 
 pytestmark = pytest.mark.system
@@ -235,16 +235,6 @@ def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
     else:
         said.setdefault("values", {})[key] = f"{key.replace('.', '-')}.{name}.example.net"
     return True
-
-
-def routed(done: ModuleDraft) -> set[str]:
-    """The containers that a route leads to."""
-    ways = [each.get("upstream", "") for each in done.module["requires"].values()]
-    return {
-        name
-        for name, each in done.module["containers"].items()
-        if any(f"${{{port}:address}}" in ways for port in each.get("publish", ()))
-    }
 
 
 def misled(done: ModuleDraft, ports: frozenset[tuple[str, str]]) -> list[str]:

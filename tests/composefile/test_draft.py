@@ -40,12 +40,6 @@ volumes: {data: , db: }
 """
 
 
-@pytest.fixture
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A project's folder, where secrets stand in the clear."""
-    return tmp_path_factory.mktemp("composefile")
-
-
 def test_a_database_is_required_and_wired(folder: Path) -> None:
     done = drafted(folder, FORGE, __env="PASSWORD=GMCANARYx1")
     assert done.module["requires"] == {

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.composefile.official import PROGRAM as COMPOSE
+from tests.composefile.official_parser import PROGRAM as COMPOSE
 from tests.lab.enclosure import Done
 from tests.lab.lab import lab
 from tests.lab.mesh import FIRST, House, start_lines

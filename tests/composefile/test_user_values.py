@@ -7,15 +7,9 @@ import pytest
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.common.value import ComposeSyntaxError
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, said
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import drafted, project, said
 
 SCRAMBLED = "GMCANARY!@4aQ7zP49xw4kTr656bn#tail"
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
 
 
 def written(done):

@@ -12,17 +12,7 @@ from gitmesh.composefile.draft import draft
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, drafted, refused, said, template
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
-def project(web, **others):
-    services = {"web": f"image: a/b:1, ports: ['80:80'], {web}", **others}
-    return "services:\n" + "".join(f"  {name}: {{{keys}}}\n" for name, keys in services.items())
+from tests.composefile.drafts import DIGEST, drafted, project, refused, said, template
 
 
 @pytest.mark.parametrize("server", ["postgres:16", "pgvector/pgvector:pg16"])

@@ -7,8 +7,7 @@ import json
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, refused, staying
-from tests.composefile.test_corpus import routed
+from tests.composefile.drafts import drafted, refused, routed, staying
 
 URL, NAME = "${web:url}", "https://money.meier.net"
 

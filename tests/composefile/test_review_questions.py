@@ -8,13 +8,7 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, refused, said, staying
-from tests.composefile.test_homelab import project
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
+from tests.composefile.drafts import drafted, project, refused, said, staying
 
 
 def mounting(folder, file, text):

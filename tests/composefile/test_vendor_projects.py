@@ -8,25 +8,10 @@ import subprocess
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
 from gitmesh.composefile.emit.module_yaml import format_document
-from gitmesh.composefile.read.load import load
-from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, drafted, refused, said, staying, template
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import drafted, project, refused, said, staying, with_image
 
 NAMED = {"web.name": "app.example.org"}
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
-def with_image(folder, text, config):
-    (folder / "compose.yaml").write_text(text)
-    images = {"docker.io/a/b:1": RemoteImage(DIGEST, "", config=config)} if config else {}
-    return draft(load([folder / "compose.yaml"]), "app", template().mesh, images)
 
 
 @pytest.mark.parametrize(

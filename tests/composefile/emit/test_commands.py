@@ -9,7 +9,7 @@ import pytest
 from gitmesh.composefile.common.ledger import Disposition, Topic
 from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import drafted, refused, said
-from tests.composefile.official import PROGRAM, official
+from tests.composefile.official_parser import PROGRAM, official
 from tests.real import require
 
 TEXTS = [

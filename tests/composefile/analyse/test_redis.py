@@ -12,11 +12,6 @@ WHOLE = "redis://${redis:user}:${redis:password}@${redis:host}:${redis:port}/${r
 SERVER = "command: 'redis-server --requirepass GMCANARY1 --appendonly yes', volumes: ['keys:/data']"
 
 
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
 def project(variables, image="a/web:1", server=SERVER, other=""):
     return f"""\
 services:

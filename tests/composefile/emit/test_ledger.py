@@ -9,13 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition, Ledger
 from gitmesh.composefile.reconcile.carry_over import note_edits
-from tests.composefile.drafts import drafted, said
-from tests.composefile.test_homelab import project
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
+from tests.composefile.drafts import drafted, project, said
 
 
 @pytest.mark.parametrize(

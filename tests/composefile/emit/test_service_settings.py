@@ -19,11 +19,6 @@ PEM = "-----BEGIN PRIVATE KEY-----\nGMCANARY1\n-----END PRIVATE KEY-----\n"
 
 
 @pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
-@pytest.fixture
 def app(folder):
     def of(web="", rest="", files=None, **others):
         parts = {"web": f"ports: ['80:80'], {web}", **others}

@@ -7,9 +7,7 @@ import json
 import pytest
 
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted
-from tests.composefile.test_embedded import filled, is_hidden
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import drafted, filled, is_hidden, project
 
 MOUNTED = project("volumes: ['./c:/c:ro']")
 

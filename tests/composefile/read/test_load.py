@@ -10,7 +10,7 @@ import pytest
 
 from gitmesh.composefile.common.value import ComposeSyntaxError
 from gitmesh.composefile.read.load import load, usual_files
-from tests.composefile.official import PROGRAM, official, ours
+from tests.composefile.official_parser import PROGRAM, official, ours
 
 CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if each.is_dir())
 

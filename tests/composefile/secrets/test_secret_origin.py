@@ -6,13 +6,7 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, said
-from tests.composefile.test_homelab import project
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
+from tests.composefile.drafts import drafted, project, said
 
 
 @pytest.mark.parametrize(

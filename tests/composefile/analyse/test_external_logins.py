@@ -6,11 +6,8 @@ import pytest
 
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import Everything, drafted, template
-from tests.composefile.test_draft import folder
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import Everything, drafted, project, template
 
-__all__ = ["folder"]
 MOUNTED = project("volumes: ['./c:/c:ro']")
 
 

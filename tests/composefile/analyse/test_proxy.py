@@ -10,11 +10,6 @@ RULE = f"{ROUTER}.rule=Host(`a.meier.net`)"
 PORT = "traefik.http.services.{}.loadbalancer.server.port={}"
 
 
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
 def web(folder, *told):
     labels = [each for each in told if not each[0].isupper()]
     variables = [each for each in told if each[0].isupper()]

@@ -12,11 +12,6 @@ from gitmesh.images.registry import RemoteImage, full_image_name
 from tests.composefile.drafts import DIGEST, drafted, refused, said, template
 
 
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
 @pytest.mark.parametrize(
     "keys",
     [

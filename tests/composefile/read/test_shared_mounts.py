@@ -8,11 +8,6 @@ from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import Everything, drafted, refused, said, template
 
 
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
 def two(folder, writer, reader, more=""):
     (folder / "up/sub").mkdir(parents=True)
     (folder / "up/sub/n.md").write_text("private note\n")

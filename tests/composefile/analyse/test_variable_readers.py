@@ -5,9 +5,7 @@ import subprocess
 import pytest
 
 from tests.composefile.drafts import drafted, refused
-from tests.composefile.test_draft import folder
 
-__all__ = ["folder"]
 NAME = {"web.name": "a.example.org"}
 
 DB = "services:\n  db:\n    image: mysql:8\n    environment: {MYSQL_ROOT_PASSWORD: %s}\n    %s\n"

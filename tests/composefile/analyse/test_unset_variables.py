@@ -7,9 +7,7 @@ from gitmesh.composefile.common.value import UNSET
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import Everything, drafted, refused, said, template
-from tests.composefile.test_draft import folder
 
-__all__ = ["folder"]
 NAME = {"web.name": "a.example.org"}
 
 APP = "services: {app: {image: 'a/b:1', %s}}\n"

@@ -11,15 +11,9 @@ from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from tests.composefile.drafts import drafted, refused, said
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import drafted, project, refused, said
 
 MOUNT = "volumes: ['./a.conf:/a.conf:ro']"
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,7 @@ import json
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted
-from tests.composefile.test_draft import folder
-
-__all__ = ["folder"]
-from tests.composefile.test_embedded import filled, is_hidden
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import drafted, filled, is_hidden, project
 
 
 def mounted(folder, name, text):

@@ -3,22 +3,12 @@
 from __future__ import annotations
 
 import json
-import re
 from subprocess import check_output
 
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, said
-from tests.composefile.test_homelab import project
-
-
-def filled(text):
-    return re.sub("[«»]", "", text)
-
-
-def is_hidden(text, written):
-    return re.sub(r"\$\{[\w-]+:value\}", "…", written) == re.sub("«.*?»", "…", text)
+from tests.composefile.drafts import drafted, filled, is_hidden, project, said
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,7 @@ from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.read.load import load
 from gitmesh.composefile.reconcile.merge_edits import kept, previous_draft
-from tests.composefile.drafts import Everything, drafted, said, template
-from tests.composefile.test_homelab import project
+from tests.composefile.drafts import Everything, drafted, project, said, template
 
 TWO_ACCOUNTS = "POSTGRES_PASSWORD: changePassword, APP_USER: shop, APP_PASSWORD: changePassword"
 

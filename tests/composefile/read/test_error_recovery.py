@@ -13,11 +13,6 @@ from tests.cli.begun import gitmesh
 from tests.composefile.drafts import drafted, run_import, said
 
 
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
 def test_a_file_of_the_first_version_is_taken(folder):
     text = "web:\n  extends: {file: base.yml, service: a}\n  net: host\n  log_driver: none\n"
     done = drafted(folder, f"{text}db:\n  image: c/d:1\n", base__yml="a: {image: a/b:1}\n")

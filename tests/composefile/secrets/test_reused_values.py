@@ -8,17 +8,10 @@ from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.read.load import load
 from gitmesh.composefile.reconcile.carry_over import carry_over
-from tests.composefile.drafts import Everything, drafted, said, template
-from tests.composefile.test_homelab import project
-from tests.composefile.test_makers import with_image
+from tests.composefile.drafts import Everything, drafted, project, said, template, with_image
 
 DB = "image: postgres:16, environment: {POSTGRES_USER: shop, POSTGRES_DB: shop, POSTGRES_PASSWORD: GMCANARY1}"
 LOGIN = "DB_HOST: db, DB_PORT: 5432, DB_USER: shop, DB_NAME: shop, DB_PASSWORD: GMCANARY1"
-
-
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
 
 
 @pytest.mark.parametrize("own", ["ADMIN_PASSWORD", "JWT_SECRET"])

@@ -19,11 +19,6 @@ configs: {c: {content: 'connect db'}}
 """
 
 
-@pytest.fixture
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("composefile")
-
-
 def project(other="", keys="", variables=""):
     return PROJECT.replace("OTHER", other).replace("KEYS", keys).replace("VARIABLES", variables)
 
