@@ -1,1 +1,5 @@
-"""Compose files, read as docker compose reads them, and the modules that are drafted of them."""
+"""Convert Docker Compose projects into modules.
+
+Each subpackage is one stage and imports only earlier ones: `common`, `read`, `secrets`, `analyse`, `emit`,
+`reconcile`. `draft.draft_module` runs the stages from `secrets` to `emit`.
+"""

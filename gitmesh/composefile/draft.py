@@ -1,4 +1,4 @@
-"""A module drafted of a compose project, with an account of everything in its files."""
+"""Run the importer's stages on a loaded project."""
 
 from __future__ import annotations
 
@@ -37,10 +37,11 @@ def draft(
     in_use: Collection[str] = (),
     handed: Collection[str] = (),
 ) -> ModuleDraft:
-    """The module `name` for what the project runs, in a mesh that has `mesh`'s contracts. `images` is what
-    registries said, and `unseen` why they said nothing of others. Requirements keep the names that they had
-    in the module as it was drafted `before`, and no other gets one of those that are still `in_use`. The
-    secrets that are `handed` over by now keep their values."""
+    """Draft the module `name` from `project`, using the contracts and providers of `mesh`.
+
+    `image_errors` explains the lookups missing from `images`. Requirements keep their names from the previous
+    draft `before`, and new ones avoid the names `in_use`. The secrets in `handed` keep their values.
+    """
     if before is not None:
         project = replace(project, parts={part: project.parts[part] for part in _as_before(project, before)})
 
@@ -62,8 +63,11 @@ def draft(
 
 
 def _as_before(project: Project, before: Json) -> list[str]:
-    """The services, with containers in the order that they had: the first that people reach has the route
-    `web`, and with it a public name. Jobs and servers keep their places, by which secrets are called."""
+    """Return the service names with containers in the order of the previous import.
+
+    The first public container gets the route `web` and its host name. Jobs and servers keep their positions,
+    which determine the names of secrets.
+    """
     places = {each: index for index, each in enumerate(section(before, "containers"))}
 
     def may_move(part: str) -> bool:

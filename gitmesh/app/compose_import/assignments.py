@@ -25,12 +25,12 @@ _CONFLICT_CODES = (Code.AMBIGUOUS_PROVIDER, Code.NO_PROVIDER, Code.NAME_HELD, Co
 def assign_to_node(
     checkout: Checkout, module: str, node: str, drafted: ModuleDraft, changes: dict[str, bytes | None]
 ) -> dict[str, bytes | None]:
-    """The assignment's file. What it says already stays. Raises UsageError."""
+    """Return the assignment file for `node`, keeping its existing settings. Raises UsageError."""
     draft = AssignmentDraft.of(checkout.with_files(_with_placeholder_digests(changes, module)), module, node)
     standing = checkout.mesh.assignments.get(f"{module}@{node}")
     others = [each.id for each in checkout.assignments_of(module)]
     if standing is None and others:
-        # Most often it was moved, and the command comes from the shell's history.
+        # Usually the module was moved, and the command comes from the shell history.
         message = (
             f"the module is already assigned as {others[0]}\n"
             "to update it, import without --node\n"
@@ -48,7 +48,7 @@ def assign_to_node(
     if standing is None:
         pin_all(draft, f"{module}@{node}")
     elif new := _new_requirements(checkout, draft.checkout, module):
-        # A pin that a person took out stays out.
+        # A pin that the user removed stays removed.
         pinned = AssignmentDraft(draft.checkout, draft.path, draft.blob)
         pin_all(pinned, standing.id)
         current = pinned.after().mesh.assignments.get(standing.id, standing)
@@ -58,7 +58,7 @@ def assign_to_node(
 
 
 def _with_placeholder_digests(changes: dict[str, bytes | None], module: str) -> dict[str, bytes | None]:
-    """A module without its digests is refused, and its assignment would get no name and no pin."""
+    """Add dummy digests to unpinned images, or the module would be refused and get no host name or pins."""
     path = f"modules/{module}/module.yaml"
     unpinned = re.compile(rb"(?m)^( +image: '?[\w./:-]+)('?)$")
     return changes | {path: unpinned.sub(rb"\1@sha256:" + b"0" * 64 + rb"\2", changes[path] or b"")}
@@ -67,8 +67,10 @@ def _with_placeholder_digests(changes: dict[str, bytes | None], module: str) -> 
 def update_assignments(
     checkout: Checkout, module: str, changes: dict[str, bytes | None]
 ) -> dict[str, bytes | None]:
-    """The files of the module's assignments, with headings for what it requires anew, and without the pins of
-    what turns optional: a pin counts as a use, and would keep a route on that is said to be off."""
+    """Return the assignment files with headings for new requirements and no pins for newly optional ones.
+
+    A pin counts as a use, so it would keep a disabled route enabled.
+    """
     after = checkout.with_files(changes)
     found: dict[str, bytes | None] = {}
     off = _optional_requirements(after, module) - _optional_requirements(checkout, module)
@@ -95,7 +97,7 @@ def _new_requirements(checkout: Checkout, after: Checkout, module: str) -> set[s
 
 
 def drop_answered_questions(checkout: Checkout, module: str, node: str | None, ledger: Ledger) -> None:
-    """What the module's assignments say already is asked no more."""
+    """Replace the questions in `ledger` that assignments or supplied secrets already answer."""
     standing = [each for each in checkout.assignments_of(module) if node in (None, each.node)]
     path = f"modules/{module}/module.yaml"
     handed = supplied_secrets(
@@ -131,7 +133,7 @@ def _has_answer(assignment: Assignment, answer: ImportAnswer) -> bool:
 
 
 def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -> None:
-    """Ask about each name and place of the files that an assignment won't have, or that none is there for."""
+    """Ask about each host name and path in the draft that the assignments lack or set differently."""
     standing = after.assignments_of(module)
     for each in standing[:1]:
         note_names(draft, each.values)
@@ -156,7 +158,7 @@ def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -
 
 
 def note_conflicts(after: Checkout, module: str, ledger: Ledger) -> None:
-    """What the rest of the mesh leaves open: which provider, and a name, port or place that another has."""
+    """Add a question for each missing or ambiguous provider and each conflicting name, port or path."""
     for refusal in with_history(after, after.resolve()[1]):
         if refusal.code in _CONFLICT_CODES and module_of(refusal.subject) == module:
             first = next((each for each in refusal.answers if each.command), None)

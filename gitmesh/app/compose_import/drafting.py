@@ -49,7 +49,7 @@ from gitmesh.repo.yaml.document import read
 
 
 def existing_module_files(checkout: Checkout, module: str, project: Project) -> dict[str, bytes]:
-    """By name in its folder, with the last import's services called as they are today."""
+    """Return the module's files by name, with service renames applied to its import record."""
     folder = f"modules/{module}/"
     existing = {
         path.removeprefix(folder): blob for path, blob in checkout.files.items() if path.startswith(folder)
@@ -63,8 +63,11 @@ def existing_module_files(checkout: Checkout, module: str, project: Project) -> 
 def draft_for_mesh(
     project: Project, module: str, node: str | None, checkout: Checkout, existing: Mapping[str, bytes]
 ) -> ModuleDraft:
-    """The module. Ends the command where a secret would be written. Raises CommandError where two services
-    would run on the data of one, or it would lose what a registry said."""
+    """Look up the images, draft the module and carry over the previous import.
+
+    Raises CommandError if a secret would be written, two services would share data, or registry data or a
+    route's port would be lost.
+    """
     names = [name for part in project.parts.values() if (name := image_of(part))]
     images, why = inspect_images(names, with_logins(checkout).registries)
     before = previous_draft(existing.get(KEPT, b""))
@@ -113,7 +116,7 @@ def draft_for_mesh(
 def _note_incompatible_images(
     project: Project, drafted: ModuleDraft, images: Images, nodes: Sequence[Node]
 ) -> None:
-    """A server that became a requirement runs in the mesh's image, and not in its own."""
+    """Record the images that cannot run on one of `nodes`, except those of servers that the mesh replaces."""
     runs = {
         str(each.get("image")).partition("@")[0]
         for key in ("containers", "jobs")
@@ -128,15 +131,14 @@ def _note_incompatible_images(
 
 
 def supplied_secrets(checkout: Checkout, module: str, current: Json) -> list[str]:
-    """The secrets that the `current` module takes from an operator. One that is begun anew goes on with
-    those that were handed over for it."""
+    """Return the operator-supplied secrets of `current` or, if it is None, those supplied earlier."""
     if current is None:
         return [each.rpartition(".")[2] for each in checkout.mesh.handed if each.startswith(f"{module}@")]
     return [name for name, each in section(current, "requires").items() if each.get("source") == "operator"]
 
 
 def _may_have_run(checkout: Checkout, module: str) -> bool:
-    """Whether it may have: a clone does not hear of the deploy that follows its push."""
+    """Return whether the module was pushed or deployed. A clone may not know of the deploy after a push."""
     with suppress(RepoError):
         if any(files_at(checkout.folder, [f"refs/remotes/origin/main:modules/{module}/{KEPT}"])):
             return True
@@ -147,7 +149,7 @@ def _may_have_run(checkout: Checkout, module: str) -> bool:
 
 
 def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, anew: ModuleDraft) -> None:
-    """What an import keeps for the sake of data may be no more than a slip in the first one's files."""
+    """Suggest starting over if a fresh draft differs, since the kept choices may come from a mistake."""
 
     def kinds(of: ModuleDraft) -> list[str]:
         return sorted(str(each.get("module", each.get("host"))) for each in of.module["requires"].values())
@@ -164,7 +166,7 @@ def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, anew: Module
 
 
 def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> None:
-    """A project is known by its name alone, which changes with its folder."""
+    """Warn if another module has the same services. A project's name changes with its directory."""
     for other in sorted(checkout.mesh.modules):
         blob = checkout.files.get(f"modules/{other}/{KEPT}")
         if blob and service_images(previous_draft(blob)) == service_images(drafted.module):
@@ -176,8 +178,7 @@ def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> No
 def module_changes(
     existing: Mapping[str, bytes], module: str, draft: ModuleDraft
 ) -> tuple[dict[str, bytes | None], list[ComposeChange], list[str]]:
-    """The module's files as they will be; of one that was imported before, what that changes, and where
-    else it differs from the compose files."""
+    """Return the new files, the changes since the previous import, and notes on other user edits."""
     folder = f"modules/{module}/"
     if not existing:
         return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, [], []

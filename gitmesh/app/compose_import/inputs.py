@@ -13,7 +13,8 @@ from gitmesh.composefile.read.load import USUAL, Project, lacking_variables, loa
 
 
 def load_project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
-    # compose would lay them over each other, too; but `*/compose.yaml` is meant as a list of projects.
+    """Load the project from Compose files or their directory. Raises CommandError."""
+    # Compose would merge these, but `*/compose.yaml` is meant as a list of projects.
     folders = {
         (each if each.is_dir() else each.parent).resolve()
         for each in files
@@ -69,14 +70,14 @@ def _unreadable_error(problems: Iterable[ComposeProblem]) -> NothingImportedErro
 
 
 def input_files(project: Project) -> list[Path]:
-    """The files in which a project's secrets are written."""
+    """Return the project's files that may contain secrets."""
     secrets = (each.get("file") for each in project.sections.get("secrets", {}).values())
     found = [Path(each.at.file) for part in project.parts.values() for each in scalars(part)]
     return found + [project.folder / each for each in (*project.env_files, *(e.text for e in secrets if e))]
 
 
 def note_unread_files(files: Sequence[Path], project: Project, ledger: Ledger) -> None:
-    """Where compose may have read other files than those that were read here."""
+    """Add a question wherever Compose may have read other files than the import did."""
     for each in _omitted_files(files):
         why = (
             "this file was not read, although a plain `docker compose up` reads it; to include it, import "
@@ -106,7 +107,7 @@ def note_unread_files(files: Sequence[Path], project: Project, ledger: Ledger) -
 
 
 def _omitted_files(files: Sequence[Path]) -> list[Path]:
-    """The files that compose would read with the first one, and that were not named."""
+    """Return the files that Compose reads by default along with the first one but that were not passed."""
     usual = [] if files[0].is_dir() else [each for each in usual_files(files[0].parent) if each.is_file()]
     named = {each.resolve() for each in files}
     rest = [each for each in usual if each.resolve() not in named]

@@ -1,4 +1,4 @@
-"""What `gitmesh import` tells a person or a program."""
+"""Render the result of `gitmesh import`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from gitmesh.report.safe import safe
 
 
 def print_text(result: ImportResult) -> None:
-    """The three lists, what differs, what was written, and what comes next."""
+    """Print the ledger, the differences, the written files and the next step."""
     checkout, changes = result.checkout, result.changes
     if result.dry_run:
         module = changes[f"modules/{result.module}/module.yaml"]
@@ -54,7 +54,7 @@ def print_text(result: ImportResult) -> None:
 
 
 def print_json(result: ImportResult) -> None:
-    """As every editing command, with the three lists."""
+    """Print the JSON result of an editing command, extended with the ledger and the differences."""
     checkout, changes = result.checkout, result.changes
     after = checkout.with_files(changes)
     id_ = f"{result.module}@{result.node}"
@@ -87,9 +87,9 @@ def print_failure(error: NothingImportedError, form: str) -> None:
 
 
 def _adopt_hint(result: ImportResult) -> str:
-    """The next step for a project that has data."""
+    """Return the instructions for keeping the data of a running project."""
     node = result.node or "NODE"
-    # A node waits for a running project only where it has the module's name.
+    # A node only waits for a running project that has the module's name.
     is_known = result.project.lower().replace("_", "-") == result.module
     unknown = (
         ""
@@ -105,7 +105,7 @@ def _adopt_hint(result: ImportResult) -> str:
 
 
 def _plaintext_warnings(result: ImportResult, actions: Iterable[tuple[str, str]]) -> list[str]:
-    """The warnings for those of the module's files that were written, if any were."""
+    """Return the warnings about plaintext secrets, or [] if no module file was written."""
     folder = f"modules/{result.module}/"
     written = (path for path, action in actions if action in ("added", "changed"))
     names = [path.removeprefix(folder) for path in written if path.startswith(folder)]

@@ -1,6 +1,6 @@
-"""Which service an address in a variable led to. Pure.
+"""Determine which service an address in an environment variable referred to. Pure.
 
-The port that a service publishes tells it; else the service that has the address as its own.
+A published port identifies the service. Otherwise it is the service that declares the address as its own.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ _URL = re.compile(rf"(?P<scheme>https?|wss?)://(?P<host>{_HOST}){_PORT}(?=$|[/\s
 _BARE = re.compile(_HOST)
 _IP = re.compile(r"[0-9.]+|\[?[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?")
 _OF_DOCKER = ("host.docker.internal", "gateway.docker.internal", "172.17.0.1")
-"""By these a container reaches its machine; people never came by one."""
+"""Names by which a container reaches its host. They are never a public address."""
 _PLACES = frozenset(("URL", "URI", "HOST"))
 _OF_OTHERS = frozenset(
     ("FRONTEND", "BACKEND", "DASHBOARD", "ORIGIN", "ORIGINS", "TRUSTED", "ALLOWED", "CORS")
 )
-"""With one of these a variable may as well have another service's address."""
+"""Words that suggest that a variable may hold another service's address."""
 _OF_SITES = LISTS["outside"] | _OF_OTHERS | {"DOMAINS"}
 
 
 class Address(Struct, frozen=True):
-    """A host, with its scheme and port where they are said."""
+    """A host with an optional scheme and port."""
 
     host: str
     scheme: str = ""
@@ -54,7 +54,7 @@ class Address(Struct, frozen=True):
 
     @property
     def number(self) -> str:
-        """The port that a client takes; empty of a bare host."""
+        """The explicit port or the scheme's default; empty for a bare host."""
         return self.port or {"http": "80", "ws": "80", "https": "443", "wss": "443"}.get(self.scheme, "")
 
 
@@ -63,8 +63,11 @@ def _address(found: re.Match[str]) -> Address:
 
 
 class Ingress:
-    """How people came to a project's `parts`. `doors` are those that publish a port for HTTP, `inside` the
-    names that services have for each other."""
+    """The ports and addresses through which users reached a project.
+
+    `entry_points` are the services that publish an HTTP port. `internal_hosts` are the names that services
+    use for each other.
+    """
 
     def __init__(
         self, parts: Mapping[str, ComposeValue], doors: Collection[str], inside: Collection[str]
@@ -86,16 +89,16 @@ class Ingress:
         self.own: Final = grouped((address, whose) for address, whose in self.spoken if whose in doors)
 
     def by_port(self) -> set[str]:
-        """The services whose published port an address of the application has."""
+        """Return the services whose published port appears in an address of the application."""
         numbers = (address.number for address, whose in self.spoken if whose)
         return {self.published[each][0] for each in numbers if each in self.published}
 
     def by_name(self) -> set[str]:
-        """The services that have an address as their own which no published port explains."""
+        """Return the services that declare an address that matches no published port."""
         return {each for at, whose in self.own.items() if at.number not in self.published for each in whose}
 
     def led_to(self, address: Address, part: str, port: int) -> bool:
-        """Whether an address led to this port of this service."""
+        """Return whether `address` was routed to this port of this service."""
         named = self.proxied.get(address.host)
         if named and address.port in ("", "80", "443"):
             return part in named
@@ -103,14 +106,14 @@ class Ingress:
             whose, target = self.published[address.number]
             return whose == part and (target == str(port) or address.number in ("80", "443"))
         if address.port.isdecimal() and address.port not in ("80", "443", str(port)):
-            # Only a proxy outside the project can have had that port.
+            # Only a proxy outside the project can have listened on that port.
             return (address, part) in self.plainly
         same = (each for at, each in self.own.items() if (at.host, at.port) == (address.host, address.port))
         owners = set().union(*same)
         return not owners or part in owners
 
     def name_of(self, part: str, port: int) -> str | None:
-        """The host under which variables say that people came to this port of this service; None of a tie."""
+        """Return the host name that variables most often give for this port, or None if there is a tie."""
         counted: Counter[str] = Counter()
         for address, _ in self.spoken:
             if not _IP.fullmatch(address.host) and self.led_to(address, part, port):
@@ -120,7 +123,7 @@ class Ingress:
 
 
 def own_words(part: str, value: ComposeValue) -> frozenset[str]:
-    """The words of a service's name and of its image's."""
+    """Return the words in a service's name and in its image's name."""
     return words(part) | words(value.text_at("image").rpartition("/")[2])
 
 
@@ -129,17 +132,17 @@ def _is_url(name: str) -> bool:
 
 
 def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iterator[tuple[Address, str]]:
-    """The addresses that variables give the application, each with its service where the variable tells it.
+    """Yield each application address in the variables, with its service or "" if that is unclear.
 
-    A variable speaks of the application where its name says so, or says nothing but the application's own:
-    `URL`, `PAPERLESS_URL`. Of others a whole address is taken where it was made with a variable.
-    `plainly`: only of variables that name nothing else, as `OLLAMA_BASE_URL` does.
+    A variable holds an application address if its name indicates one or only names the application (`URL`,
+    `PAPERLESS_URL`). URLs in other variables count if they were interpolated. `strict` skips variables that
+    also name something else, such as `OLLAMA_BASE_URL`.
     """
     ours = frozenset().union(*(own_words(*each) for each in parts.items()))
 
     @cache
     def service_in(named: frozenset[str]) -> str:
-        # `APP_URL` is anybody's own, also beside a service that is called `app`.
+        # `APP_URL` can belong to any service, even if another service is named `app`.
         return next((each for each in parts if words(each) <= named - {"APP", "SERVER", "WEB"}), "")
 
     for part, value in parts.items():
@@ -150,7 +153,7 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
             if is_secret(variable, setting.text) or not holds_public_name(variable):  # ROOT_PASSWORD
                 continue
             if variable == "VIRTUAL_HOST" and UNSET in setting.text and not setting.variables:
-                continue  # only passed on, in case there is a proxy
+                continue  # only passed through, in case there is a proxy
             sure = sure and not names_server(variable, own)  # EMAIL_SERVER_HOST
             rest = named - _PLACES - {"SERVER", "BASE"}
             sure = sure and (not rest or bool(rest & (ours | LISTS["outside"])))  # TILE_SERVER_URL
@@ -164,7 +167,7 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
 
 
 class RouteTarget(Struct, frozen=True):
-    """The `port` of the `part` that the route `web` leads to, and the `host` that it had."""
+    """The service and port behind the route `web`, and their previous host name."""
 
     ways: Ingress
     part: str
@@ -175,7 +178,7 @@ class RouteTarget(Struct, frozen=True):
         if address.host != "localhost":
             return address.host == self.host
         if self.host != "localhost":
-            # In a container that is the container itself, unless it is the application's published address.
+            # `localhost` is the container itself, unless this is the application's published address.
             is_own = any(address == each and whose for each, whose in self.ways.spoken)
             is_inner = words(variable) & {"INTERNAL", "LOCAL"}
             if is_inner or not is_own or address.number not in self.ways.published:
@@ -183,7 +186,7 @@ class RouteTarget(Struct, frozen=True):
         return holds_public_name(variable)
 
     def _takes_name(self, variable: str) -> bool:
-        """Whether a variable's own name says that a bare host in it is the application's."""
+        """Return whether the variable's name implies that a bare host in it is the application's."""
         own = frozenset().union(*(own_words(*each) for each in self.ways.parts.items()))
         named = words(variable)
         if self._is_others(variable):
@@ -195,7 +198,7 @@ class RouteTarget(Struct, frozen=True):
         return names_server(variable, own) or holds_user(variable)
 
     def renamed(self, variable: str, text: Text) -> Text:
-        """A variable's text with the route's answers for the addresses that led here."""
+        """Replace this target's old addresses in a variable's `text` with references to the route."""
 
         def address(found: re.Match[str]) -> Text | None:
             parsed = _address(found)
@@ -222,12 +225,12 @@ class RouteTarget(Struct, frozen=True):
         text = replace_matches(text, _URL, address)
         if self.host in ("localhost", ""):
             return text
-        # Its host, but not in a mailbox, a login, a longer name or an address of another protocol.
+        # Match the host, except in a mail address, a login, a longer name or another protocol's URL.
         before = r"(?:(?P<url>(?:https?|wss?)://)|(?<![\w.@-])(?<!://))"
         bare = re.compile(rf"{before}{re.escape(self.host)}(?![\w@-]|\.\w)(?P<rest>{_PORT})")
         return replace_matches(text, bare, name)
 
     def _is_unset_url(self, variable: str) -> bool:
-        """Whether its host is a variable without a value that stood for a whole address: `${APP_URL}`."""
+        """Return whether the host is an unset variable that represents a whole URL, such as `${APP_URL}`."""
         is_url = self.host.startswith(UNSET) and _is_url(self.host.removesuffix(END))
         return is_url and last_word(variable) not in ("HOST", "HOSTNAME", "DOMAIN", "FQDN")

@@ -22,11 +22,11 @@ from gitmesh.composefile.common.words import (
 from gitmesh.composefile.secrets.collect import Secrets
 
 _HOST = re.compile(r"(?i)(.+?)_*(?:HOST|HOSTNAME|SERVER|ADDR|ADDRESS|URL|URI|ENDPOINT)S?")
-"""A variable with a host, after what it is called."""
+"""The name of a host variable, capturing its prefix."""
 
 
 def keep_external_values(analysis: Analysis, secrets: Secrets) -> None:
-    """Let the vault replace no variable that a host outside asks for, or that may be a setting."""
+    """Mark secrets as operator-supplied if an external host expects them or they may be plain settings."""
     outside = _external_logins(analysis, secrets)
     for value, secret in secrets.by_value.items():
         is_sure = secret.is_unset or secret.content or len(secret.images) > 1 or looks_generated(value)
@@ -39,7 +39,7 @@ def keep_external_values(analysis: Analysis, secrets: Secrets) -> None:
 
 
 def _external_logins(analysis: Analysis, secrets: Secrets) -> dict[str, str]:
-    """The secrets that each service which has them says to somebody outside the project, and what tells."""
+    """Map each secret value that is only used for external servers to the evidence for that."""
     found: dict[str, list[str]] = {}
     own_names = analysis.project.own_names
     for service, part in analysis.project.parts.items():
@@ -51,7 +51,7 @@ def _external_logins(analysis: Analysis, secrets: Secrets) -> dict[str, str]:
 
 
 def _why_outside(analysis: Analysis, service: str, names: list[str], own_names: str) -> str:
-    """What tells that a service says the secret in these variables to somebody outside; else empty."""
+    """Return the evidence that the variables `names` are a login for an external server, or ""."""
     part = analysis.project.parts[service]
     variables = part.under("environment")
     if is_store(part) or any(is_first_users(each) and not names_server(each) for each in names):
@@ -68,8 +68,10 @@ def _why_outside(analysis: Analysis, service: str, names: list[str], own_names: 
 
 
 def _hosts_of(secret: str, variables: Mapping[str, ComposeValue], ours: str) -> list[str]:
-    """The variables with the host that a secret may be for: those that begin as it does, else, if it is a
-    password called after a kind of server, all that are too."""
+    """Return the host variables that the variable `secret` may belong to.
+
+    They share its prefix. Failing that, a password named after a kind of server matches all hosts named so.
+    """
     called = {
         name: found[1] for name, each in variables.items() if each.text and (found := _HOST.fullmatch(name))
     }
@@ -77,6 +79,6 @@ def _hosts_of(secret: str, variables: Mapping[str, ComposeValue], ours: str) -> 
     longest = max((len(called[each]) for each in alike), default=0)
     nearest = [each for each in alike if len(called[each]) == longest]
     if not is_password(secret):
-        # An application's own key stands beside its own address, as `APP_KEY` does beside `APP_URL`.
+        # An application's own key shares a prefix with its own address, as in `APP_KEY` and `APP_URL`.
         return [each for each in nearest if is_foreign(called[each], ours)]
     return nearest or [each for each in called if names_server(each) and names_server(secret)]

@@ -1,4 +1,4 @@
-"""Which services of a compose project end by themselves. A node starts a container again when it ends."""
+"""Find the services that exit by design. They must become jobs, because a node restarts containers."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _HOST = re.compile(r"(?m)(?://(?:[^\s/]*@)?|@|-h\s*|--host[=\s]|^(?=[\w.-]+:[0-9
 
 
 def find_once(analysis: Analysis, ledger: Ledger) -> tuple[str, ...]:
-    """The services that run once: others wait for their end, or they look so, which is asked."""
+    """Return the services that others wait to complete or that appear to run once, and record each guess."""
     once = {part for part in analysis.project.parts if is_awaited(analysis, part)}
     parts = {part: value for part, value in analysis.project.parts.items() if part not in analysis.servers}
     rest = {part: value for part, value in parts.items() if part not in once and image_of(value)}
     ending = [part for part, value in rest.items() if _may_end(part, value)]
     for part in ending:
         if beside := [each for each in named_by(analysis, part) if _waits_for(analysis, each, part)]:
-            # As a job it would run either before or after that one, and each would wait for the other.
+            # As a job, it would deadlock with the service that it connects to.
             why = (
                 f"this service connects to `{beside[0]}`, which waits for it, so it stays a container and "
                 "restarts whenever it exits; end its command with `sleep infinity`, set `restart: always`, "
@@ -53,7 +53,7 @@ def find_once(analysis: Analysis, ledger: Ledger) -> tuple[str, ...]:
 
 
 def stores_beside(analysis: Analysis, part: str) -> list[str]:
-    """The stores that a service in the application's image may use by names that the image has built in."""
+    """Return the data stores that a job in the application's image may reach by built-in host names."""
     parts = analysis.project.parts
     images = {image_of(each) for name, each in parts.items() if not (_may_end(name, each) or is_store(each))}
     if image_of(parts[part]) not in images:
@@ -62,6 +62,7 @@ def stores_beside(analysis: Analysis, part: str) -> list[str]:
 
 
 def _waits_for(analysis: Analysis, part: str, other: str) -> bool:
+    """Return whether `service` is `other` or depends on it, directly or indirectly."""
     parts, found = analysis.project.parts, [part]
     for each in found:
         found += [one for one in parts[each].under("depends_on") if one in parts and one not in found]
@@ -69,7 +70,7 @@ def _waits_for(analysis: Analysis, part: str, other: str) -> bool:
 
 
 def _is_idle(analysis: Analysis, part: str) -> bool:
-    """Whether nothing in the files says that it keeps running, as of one that only holds an anchor."""
+    """Return whether nothing suggests that a service keeps running, as when it only holds a YAML anchor."""
     parts = analysis.project.parts
     signs = parts[part].map.keys() & {"deploy", "ports", "expose", "healthcheck"}
     serves = _is_kept_running(parts[part]) or is_worker(part) or is_store(parts[part])
@@ -83,12 +84,13 @@ def _is_named(analysis: Analysis, part: str) -> bool:
 
 
 def is_awaited(analysis: Analysis, part: str) -> bool:
+    """Return whether another service waits for this one to complete successfully."""
     conditions = (each.text_at("condition") for each in analysis.dependents.get(part, ()))
     return "service_completed_successfully" in conditions
 
 
 def is_passing(analysis: Analysis, part: str) -> bool:
-    """Whether it is surely not what people reach, since it is there to end."""
+    """Return whether a service is clearly meant to exit, and so cannot be the public one."""
     value = analysis.project.parts[part]
     seems_so = _seems_to_end(part, value) and not any(proxy_settings(value))
     return is_awaited(analysis, part) or (seems_so and _is_errand(analysis, part))
@@ -107,14 +109,14 @@ def _is_kept_running(value: ComposeValue) -> bool:
 
 
 def _has_last_command(value: ComposeValue) -> bool:
-    """Whether its command ends with one that is known to end."""
+    """Return whether a service's script ends with a command that is known to exit."""
     script = command_line(value)
     last = re.split(r"&&|[;\n]", script.rstrip("; \n"))[-1]
     return _ENDS.search(last) is not None and _LOOPS.search(script) is None
 
 
 def _is_errand(analysis: Analysis, part: str) -> bool:
-    """Whether it is told one thing to do, and serves nobody. A job that never ends holds the others up."""
+    """Return whether a service runs one task and has no clients. A job that never exits blocks the others."""
     parts = analysis.project.parts
     value = parts[part]
     if analysis.project.runs or value.under("ports") or value.under("expose"):
@@ -126,7 +128,7 @@ def _is_errand(analysis: Analysis, part: str) -> bool:
 
 
 def named_by(analysis: Analysis, part: str) -> list[str]:
-    """The other services whose host stands in a variable or the command of this one."""
+    """Return the other services whose host name appears in this service's variables or command."""
     value = analysis.project.parts[part]
     texts = (each.text for each in (*value.under("environment").values(), *commands(value)))
     hosts = _HOST.findall("\n".join(texts))

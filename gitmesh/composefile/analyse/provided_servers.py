@@ -1,6 +1,8 @@
-"""Which servers of a project become requirements: those whose name, password and data stand nowhere but in
-what is rewritten. A word that is taken for the server by mistake costs a container; one that is missed, a
-service that can't work."""
+"""Decide which servers a provider of the mesh replaces.
+
+Every use of the server's name, password and data must be rewritable. A false match only keeps a container,
+whereas a missed one breaks a service.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +40,11 @@ _TOLD_VERSION = re.compile(r"(?i)(?:^|[_?&;])(?:server|db|database|mysql)_?versi
 _RUN = ("entrypoint", "command", "healthcheck", "post_start", "pre_stop")
 _JOINED = ("network_mode", "pid", "ipc", "volumes_from")
 _SUBCOMMAND = r":[A-Za-z]| (?:upgrade|migrate|push|seed|init)\b"
-"""What follows a word that is a program's: `rails db:migrate`, `flask db upgrade`, `postgres://`."""
+"""Text after a word that shows it is not a host: `rails db:migrate`, `flask db upgrade`, `postgres://`."""
 
 
 def find_servers(analysis: Analysis, mesh: Mesh, secrets: Secrets, ledger: Ledger) -> Analysis:
-    """Make requirements of the servers that the mesh provides and whose users can be told where theirs is.
-    One that the last import knew stays what it became then."""
+    """Return `analysis` with the replaced servers and their clients' variables. Earlier choices are kept."""
     parts, required = analysis.project.parts, _required_before(analysis)
     for part in sorted(parts, key=lambda each: each not in required):
         if OWN_KEY in parts[part].map:
@@ -60,7 +61,7 @@ def find_servers(analysis: Analysis, mesh: Mesh, secrets: Secrets, ledger: Ledge
 def _choose(
     analysis: Analysis, mesh: Mesh, part: str, secrets: Secrets, ledger: Ledger
 ) -> tuple[Analysis, str]:
-    """Let the mesh provide a server; returns why not, and nothing of a service that is none."""
+    """Replace a server if possible. Return the analysis and why it stays ("" if replaced or no server)."""
     value = analysis.project.parts[part]
     facts = analysis.facts(value)
     if facts is None:
@@ -107,7 +108,7 @@ def _server(
 
 
 def _keep(analysis: Analysis, part: str, ledger: Ledger, *, was_required: bool) -> None:
-    """A person says that it stays a container. A word that is misspelt means no other."""
+    """Record that `x-gitmesh` keeps a service as a container, even if its value is misspelt."""
     setting = analysis.project.parts[part].map[OWN_KEY]
     if setting.text == "container":
         ledger.take(setting.at, f"{part}.{OWN_KEY}", "the service stays a container")
@@ -126,7 +127,7 @@ def _keep(analysis: Analysis, part: str, ledger: Ledger, *, was_required: bool) 
 
 
 def _was_container(analysis: Analysis, part: str) -> bool:
-    """Also under another name: a container of its image is no service's any more."""
+    """Return whether the previous import kept this service as a container, possibly under another name."""
     image = repository(image_of(analysis.project.parts[part]))
     return any(
         name == analysis.names[part] or (name not in analysis.names.values() and repository_of(each) == image)
@@ -135,8 +136,10 @@ def _was_container(analysis: Analysis, part: str) -> bool:
 
 
 def _required_before(analysis: Analysis) -> dict[str, str]:
-    """The services that the last import made requirements, with their contracts. Each is known by the
-    variables that had its host; where those are gone, by its image."""
+    """Map the services that the previous import replaced to their contracts.
+
+    Each is recognised by the variables that held its host or, if those are gone, by its image.
+    """
     parts, found = analysis.project.parts, {}
     had = {*section(analysis.before, "containers"), *section(analysis.before, "jobs")}
     new = [part for part in parts if analysis.names[part] not in had]
@@ -161,7 +164,7 @@ def _required_before(analysis: Analysis) -> dict[str, str]:
 def _require_again(
     analysis: Analysis, part: str, contract: Contract, secrets: Secrets, ledger: Ledger
 ) -> Analysis:
-    """Its data is at the mesh's server, whatever the file says now."""
+    """Keep a previously replaced server replaced despite any obstacle, because the provider has its data."""
     value = analysis.project.parts[part]
     is_known = analysis.contract(value) == contract.name
     facts = (
@@ -192,7 +195,7 @@ def _require_again(
 def _require(
     analysis: Analysis, found: Server, wired: dict[str, dict[str, Text]], secrets: Secrets, ledger: Ledger
 ) -> Analysis:
-    """Let the mesh provide the server, and ask about what differs then."""
+    """Return `analysis` with the server replaced, and record the consequences."""
     part, value = found.part, analysis.project.parts[found.part]
     if isinstance(found, RedisServer):
         secrets.naming.new(CONTRACT)
@@ -212,14 +215,14 @@ def _require(
 
 
 def _official(part: ComposeValue) -> str:
-    """The server's image whose last name this service's has, as on a mirror; else empty."""
+    """Return the official server image that has the same base name, as on a mirror, or an empty string."""
     name = f"docker.io/library/{repository(image_of(part)).rpartition('/')[2]}"
     facts = facts_of(name)
     return name if facts is not None and facts.contract in _SCHEMES else ""
 
 
 def _wired(analysis: Analysis, found: Server, secrets: Secrets) -> tuple[dict[str, dict[str, Text]], str]:
-    """By service, the variables of all who use the server, rewritten; and why that is not enough."""
+    """Return each client's rewritten variables, and the reason why they are insufficient or ""."""
     wired, whys = {}, []
     numbers: set[str] = set()
     others = [part for part in analysis.project.parts if part != found.part]
@@ -244,8 +247,10 @@ def _wired(analysis: Analysis, found: Server, secrets: Secrets) -> tuple[dict[st
 
 
 def _installation(analysis: Analysis, part: str) -> str:
-    """The folder that keeps a service's own program or settings, or empty. An installer writes the login
-    there at the first start, and the variables count for nothing afterwards."""
+    """Return the persistent folder with a service's program or settings, or an empty string.
+
+    An installer stores the login there at the first start and ignores the variables afterwards.
+    """
     value = analysis.project.parts[part]
     facts = analysis.facts(value)
     if facts is not None and facts.rereads_login:
@@ -258,7 +263,7 @@ def _installation(analysis: Analysis, part: str) -> str:
 
 
 def _needs_mysql(found: Server, user: ComposeValue) -> Iterator[str]:
-    """Why MariaDB would not do: an application that is told its server's version speaks that dialect."""
+    """Yield a reason for each variable that sets a MySQL version, whose dialect MariaDB may not accept."""
     for name, setting in user.under("environment").items():
         if MYSQL in found.facts.images and _TOLD_VERSION.search(f"{name}={setting.text}"):
             yield f"`{name}` specifies a MySQL version, but the mesh's server is MariaDB"
@@ -267,7 +272,7 @@ def _needs_mysql(found: Server, user: ComposeValue) -> Iterator[str]:
 def _missing(
     analysis: Analysis, found: Server, part: str, wired: dict[str, Text], secrets: Secrets
 ) -> Iterator[str]:
-    """The places of a service that still have the server, once the variables are `wired`."""
+    """Yield the places in a service that still refer to the server after `wired` is applied."""
     value = analysis.project.parts[part]
     host, password, login = _as_host(found.names), _password(found), _login(found)
     port = rf"(?<![\w.]){found.facts.port}(?!\w)"
@@ -285,7 +290,7 @@ def _missing(
     for key in (*_RUN, *_JOINED):
         words = [each.text for each in scalars(value.map[key])] if key in value.map else []
         rest = " ".join(_literal(found.rewritten((each,)) if wired else (each,)) for each in words)
-        # `-h db` and `$DB_HOST 5432` get the host alone, and the mesh's server has another port.
+        # `-h db` and `$DB_HOST 5432` only get the new host, but the port changes too.
         is_partly = wired and (re.search(f"{login}|{port}", rest) or found.option.search(" ".join(words)))
         if is_partly or _has_other_login(found, words) or re.search(f"{host}|{password}", rest):
             yield f"`{key}`"
@@ -299,15 +304,14 @@ def _missing(
         if any(mount.same == each.same or mount.holds(each) or each.holds(mount) for each in own):
             yield f"the mount {mount.target}"
     for target, text in analysis.mounted_texts(part):
-        # In a file the name is as often a section's or a key's, or stands in a comment.
+        # In files, the name is often a section, a key or part of a comment.
         lines = re.sub(r"(?m)^\s*(?:#.*|\[.*\]\s*$|[\"']?[\w.-]+[\"']?\s*(?::(?![0-9])|=))", " ", text)
         if re.search(host, lines) or re.search(password, text) or (wired and re.search(port, lines)):
             yield target
 
 
 def _has_other_login(found: Server, words: Iterable[str]) -> bool:
-    """Whether a command would get the mesh's login or database in the place of another one. What a shell
-    reads from a variable is judged there."""
+    """Return whether rewriting a command would replace another login or database. Variables are skipped."""
     rewritten = (each for each in words if found.rewritten((each,)) != (each,))
     given = [name for name, values in found.logins.items() if values]
     return any(not value.startswith("$") for each in rewritten for value in found.others_in(each, given))
@@ -318,13 +322,13 @@ def _as_host(names: Iterable[str]) -> str:
 
 
 def _password(found: Server) -> str:
-    """One that is a user's or a host's name too is known by its variable alone."""
+    """Return a pattern for the server's passwords, except those equal to a user, database or host name."""
     words = found.logins["password"] - found.logins["user"] - found.logins["database"] - found.names
     return rf"(?:(?<!\w)|(?<=-p)){any_of(words)}(?!\w)"
 
 
 def _login(found: Server) -> str:
-    """An option with its user or database."""
+    """Return a pattern for a command option with the server's user or database."""
     words = any_of(found.logins["user"] | found.logins["database"])
     return rf"""(?<![\w-])(?:-[UudD]\s*|--(?:user|username|dbname|database)[=\s])["']?{words}(?![\w-])"""
 

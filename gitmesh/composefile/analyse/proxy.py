@@ -1,6 +1,6 @@
-"""What a service tells Traefik, nginx-proxy or caddy-docker-proxy. Pure.
+"""Read a service's settings for Traefik, nginx-proxy and caddy-docker-proxy. Pure.
 
-Only what is listed here counts as done by a route. Anything else may be what kept people out.
+Only the settings listed here are equivalent to a route. Any other may have restricted access.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from gitmesh.composefile.common.value import UNSET, ComposeValue, blank_unset
 from gitmesh.composefile.common.words import is_port
 
 NO_HTTP = ("traefik.tcp.", "traefik.udp.")
-"""How the labels begin that tell nothing of a route."""
+"""The prefixes of labels that are irrelevant to routes."""
 _LABEL = re.compile(r"traefik\.|caddy(?:$|[._])|com\.github\.(?:nginx-proxy|jrcs)\.")
 _VARIABLE = re.compile(
     r"VIRTUAL_(?!ENV)\w+|NETWORK_ACCESS|HTTPS_METHOD|HSTS|SSL_POLICY|CERT_NAME|EXTERNAL_HTTPS?_PORT"
@@ -33,17 +33,17 @@ _SAME = re.compile(
     rf"|caddy=.*|caddy\.encode=.*|caddy\.reverse_proxy={_UPSTREAMS}"
     r"|VIRTUAL_(?:HOST=.*|PORT=.*|PROTO=https?|PATH=/|DEST=/?)|NETWORK_ACCESS=external|HTTPS_METHOD=redirect"
 )
-"""`name=value` of what a route does too."""
+"""The `name=value` settings that a route reproduces."""
 _NO_GATE = re.compile(
     r"traefik\.(?:http\.(?:middlewares|services)|tcp|udp)\..*|HSTS|SSL_POLICY|CERT_NAME|HTTPS_METHOD"
 )
-"""What by itself keeps nobody out. A middleware does so where a router uses it."""
+"""Settings that do not restrict access by themselves. A middleware only does once a router uses it."""
 _HARMLESS = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.(?:redirectscheme|compress|headers|buffering)")
 _ROUTER = re.compile(r"traefik\.http\.routers\.[^.]+\.(rule|middlewares)")
 
 
 class UnsupportedProxySetting(Struct, frozen=True):
-    """Something below a service's `key` that a route does not do. `is_gate`: it may have kept people out."""
+    """A proxy setting under a service's `key` that routes do not reproduce."""
 
     key: str
     value: ComposeValue
@@ -52,13 +52,13 @@ class UnsupportedProxySetting(Struct, frozen=True):
 
 
 def proxy_settings(part: ComposeValue) -> Iterator[tuple[str, str, ComposeValue]]:
-    """All that a service tells a proxy: the key that it stands below, its name and its value."""
+    """Yield the section (`labels` or `environment`), name and value of each proxy setting."""
     for name, value in part.under("labels").items():
         if _LABEL.match(name.lower()):
             yield "labels", name.lower(), value
     variables = part.under("environment")
     hosts = (each for name, each in variables.items() if name.startswith("VIRTUAL_HOST"))
-    # One that is only passed on, and has no value, is not there under compose.
+    # Compose omits a pass-through variable that has no value.
     if any(each.variables or UNSET not in each.text for each in hosts):
         yield from (
             ("environment", name, each) for name, each in variables.items() if _VARIABLE.fullmatch(name)
@@ -66,7 +66,7 @@ def proxy_settings(part: ComposeValue) -> Iterator[tuple[str, str, ComposeValue]
 
 
 def unsupported_settings(part: ComposeValue) -> Iterator[UnsupportedProxySetting]:
-    """What of that a route does not do, but for further names."""
+    """Yield the proxy settings that routes do not reproduce, except additional host names."""
     settings = list(proxy_settings(part))
     harmless = {found[1] for _, name, _ in settings if (found := _HARMLESS.match(name))}
     for key, name, value in settings:
@@ -75,7 +75,7 @@ def unsupported_settings(part: ComposeValue) -> Iterator[UnsupportedProxySetting
             if blank_unset(value.text) and not _SAME.fullmatch(f"{name}={value.text}"):
                 yield UnsupportedProxySetting(key, value, f"`{quotable(name)}`", not _NO_GATE.fullmatch(name))
         elif of_router[1] == "middlewares":
-            # One that is defined elsewhere could be anything.
+            # A middleware that is defined elsewhere could do anything.
             for each in re.findall(r"[\w@-]+", value.text):
                 if each.lower().removesuffix("@docker") not in harmless:
                     yield UnsupportedProxySetting(
@@ -87,14 +87,14 @@ def unsupported_settings(part: ComposeValue) -> Iterator[UnsupportedProxySetting
             )
     ports = [value for _, name, value in settings if re.fullmatch(r"traefik\.http\..*\.server\.port", name)]
     if len({each.text for each in ports}) > 1:
-        # The name of one router must not lead to the port of another.
+        # One router's host name must not be routed to another router's port.
         yield UnsupportedProxySetting(
             "labels", ports[-1], "several ports, only one of which gets the route", is_gate=True
         )
 
 
 def names(part: ComposeValue) -> Iterator[tuple[str, str, ComposeValue]]:
-    """The names under which a proxy has it, each between the key and the value that say so."""
+    """Yield the section, host name and defining value for each host name that a proxy serves."""
     for key, name, value in proxy_settings(part):
         if name.startswith("traefik.http.routers."):
             lists = re.findall(_HOSTS, value.text)
@@ -105,7 +105,7 @@ def names(part: ComposeValue) -> Iterator[tuple[str, str, ComposeValue]]:
 
 
 def upstream(part: ComposeValue) -> tuple[str, str]:
-    """The scheme and the port at which a proxy reaches it; each is empty where nothing says it."""
+    """Return the scheme and port that the proxy connects to. Each is empty if unspecified."""
     scheme = port = ""
     for _, name, value in proxy_settings(part):
         if name.startswith(NO_HTTP):

@@ -1,4 +1,4 @@
-"""Which service people reach, at which port, and under which name."""
+"""Determine which services users reach, on which port and under which host name."""
 
 from __future__ import annotations
 
@@ -18,16 +18,18 @@ _USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])
 _AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
 _LAN = re.compile(r"(?<![\w.])192\.168\.[0-9]+\.[0-9]+(?![\w/.])|//192\.168\.")
 _FRONTS = frozenset(("FRONTEND", "UI", "NGINX", "PROXY", "GATEWAY", "CADDY", "TRAEFIK", "HAPROXY"))
-"""What stands before another service, whose address may then be its own."""
+"""Words for a front end, which may serve the address that another service declares."""
 _SURELY_WEB = (80, 3000, 8080, 8000)
-"""These come before the port that a health check fetches, which may be one for management."""
+"""The ports preferred over a health check's port, which may be for management."""
 _WEB = (*_SURELY_WEB, 5000, 8888, 9000, 3001, 4000, 5173, 8081, 8090, 1337, 9090, 443, 8443)
 _MOST_PORTS = 20
 
 
 class PublicService(Struct, frozen=True):
-    """A service that people reach, the port that it answers at, and the name; `sure` where the file says
-    the port, and `name` None where it says none. `private`: what tells that it is not for everybody."""
+    """A service that gets a route, with its port and its host name if the files specify one.
+
+    If `why_private` is not empty, the route starts disabled for that reason.
+    """
 
     part: str
     port: int
@@ -48,11 +50,12 @@ def public_parts(
     project: str,
     ways: Ingress,
 ) -> list[PublicService]:
-    """Those that a proxy's labels name, else the one that the application's address led to, else the one
-    that no other uses. `used` are those that another one
-    names, `stores` those that only others use, `known` the ports that images are known to answer at."""
+    """Choose the public services: by proxy labels, else by the application's address, else an unused one.
+
+    `stores` are never public, `used` are referred to by other services, and `known` has the images' ports.
+    """
     ranks = {name: _rank(name, part, known.get(name), project) for name, part in parts.items()}
-    # An anchor or an `env_file` tells the proxy the same of several services, and one of them is meant.
+    # An anchor or `env_file` can give several services the same proxy settings, meant for only one.
     labelled: dict[frozenset[tuple[str, str]], list[str]] = {}
     for name, part in parts.items():
         if name not in stores and _labelled(part):
@@ -64,7 +67,8 @@ def public_parts(
     free = [name for name in parts if name not in stores]
     alone = [name for name in free if name not in used] or free
     if not any(_targets(parts[name]) or name in known for name in alone):
-        # A sidecar waits for the application, and answers nobody. Many have its image, or Docker's socket.
+        # A sidecar depends on the application but serves nothing. Many share its image or use Docker's
+        # socket.
         images = {_image(parts[name]) for name in alone}
         are_agents = all(_has_socket(parts[name]) for name in alone)
         alone = (
@@ -74,7 +78,7 @@ def public_parts(
             or alone
         )
     if not any(port in _WEB for name in alone for port in _targets(parts[name])):
-        # So does one that answers something else, as a receiver of SNMP traps in the application's image.
+        # A sidecar may also serve another protocol, such as an SNMP trap receiver in the same image.
         images = {_image(parts[name]) for name in alone}
         kin = [name for name in http_entry_points(parts, stores) if _image(parts[name]) in images]
         alone = [name for name in kin if set(_targets(parts[name])) & set(_SURELY_WEB)] or alone
@@ -99,7 +103,7 @@ def _image(part: ComposeValue) -> str:
 
 
 def http_entry_points(parts: Mapping[str, ComposeValue], stores: Collection[str]) -> list[str]:
-    """The services that people may have come to: each publishes a port for HTTP at a number that stays."""
+    """Return the services that publish an HTTP port on a fixed host port."""
     return [
         name
         for name, part in parts.items()
@@ -121,17 +125,18 @@ def _labelled(part: ComposeValue) -> bool:
 
 
 def was_public(part: ComposeValue) -> bool:
-    """Whether a proxy had it under a name of the internet, and at no entrance of its own."""
+    """Return whether a proxy served the service under a public host name on a standard entry point."""
     names = (name for _, name, _ in proxy.names(part))
     return not _is_hidden(part) and any("." in each and not is_local_name(each) for each in names)
 
 
 def is_local_name(name: str) -> bool:
-    """Whether a host's name is none of the internet."""
+    """Return whether a host name belongs to a private network."""
     return _AT_HOME.search(name) is not None
 
 
 def _is_hidden(part: ComposeValue) -> bool:
+    """Return whether Traefik is disabled for the service or uses a non-standard entry point."""
     return any(
         (name.lower().endswith(".entrypoints") and not _USUAL_ENTRANCE.search(value.text))
         or (name == "traefik.enable" and value.text == "false")
@@ -141,7 +146,7 @@ def _is_hidden(part: ComposeValue) -> bool:
 
 
 def why_private(part: ComposeValue, port: int, name: str | None) -> str:
-    """What tells that a service, which answers at `port` under `name`, was not for everybody; else empty."""
+    """Return the evidence that access to a service was restricted, or an empty string."""
     if any(each.is_gate for each in proxy.unsupported_settings(part)) or (
         _labelled(part) and _is_hidden(part)
     ):
@@ -149,7 +154,7 @@ def why_private(part: ComposeValue, port: int, name: str | None) -> str:
     if name is not None and not was_public(part) and is_local_name(name):
         return "the host name belongs to a private network"
     if name not in (None, "localhost"):
-        return ""  # its variables need the route, or it had a name of the internet
+        return ""  # its variables need the route, or its host name was public
     bound = [bound_to(each) for each in part.under("ports").values() if each.map["target"].text == str(port)]
     if bound and all(bound):
         return "the port was bound to one address"
@@ -167,18 +172,18 @@ def _has_socket(part: ComposeValue) -> bool:
 
 
 def bound_to(port: ComposeValue) -> str:
-    """The one address at which a port is published; empty where it is at all of them."""
+    """Return the host address of a published port, or an empty string for all addresses."""
     address = port.text_at("host_ip")
     return "" if re.fullmatch("[0.:]*", address) else address
 
 
 def scheme_of(part: ComposeValue, port: int) -> str:
-    """What the proxy speaks to a service."""
+    """Return the scheme with which the proxy connects to `port`."""
     return proxy.upstream(part)[0] or ("https" if port in (443, 8443) else "http")
 
 
 def _rank(name: str, part: ComposeValue, known: int | None, project: str) -> tuple[int, ...]:
-    """The more a service looks like what people reach, the greater."""
+    """Return a sort key that is greater the more likely the service is to be public."""
     ports = _targets(part)
     env = part.under("environment")
     terms = words(name)
@@ -199,7 +204,7 @@ def _rank(name: str, part: ComposeValue, known: int | None, project: str) -> tup
 
 
 def _speaks_http(part: ComposeValue, known: int | None) -> bool:
-    """Whether it speaks HTTP: not where all of its ports are known for something else."""
+    """Return False if all of a service's ports are known to use other protocols."""
     if ports := _targets(part) or ([] if known is None else [known]):
         return any(map(is_web, ports))
     published = part.under("ports")
@@ -207,16 +212,16 @@ def _speaks_http(part: ComposeValue, known: int | None) -> bool:
 
 
 def is_web(port: int) -> bool:
-    """Whether a port is none that is known for something else than HTTP."""
+    """Return whether `port` is not a well-known port of another protocol."""
     return port not in PORTS
 
 
 def is_guess(part: ComposeValue, port: int) -> bool:
-    """Whether nothing tells that `port` is the one for HTTP: no label, health check or usual number."""
+    """Return whether no label, health check or convention identifies `port` as the HTTP port."""
     fetched = _fetched_port(part)
     if port == fetched or proxy.upstream(part)[1]:
         return False
-    # Neither a label without a port nor a usual number tells one of several alike, such as 8000 and 8080.
+    # Neither a label without a port nor convention decides between ports such as 8000 and 8080.
     ports = set(filter(is_web, _targets(part))) - {443, 8443}
     if len(ports.intersection(_SURELY_WEB) or ports) > 1:
         return True
@@ -224,14 +229,14 @@ def is_guess(part: ComposeValue, port: int) -> bool:
 
 
 def port_ranges(numbers: Collection[int]) -> list[range]:
-    """The runs of consecutive numbers, in their order."""
+    """Group `numbers` into sorted ranges of consecutive ports."""
     starts = sorted(each for each in numbers if each - 1 not in numbers)
     lasts = sorted(each for each in numbers if each + 1 not in numbers)
     return [range(first, last + 1) for first, last in zip(starts, lasts, strict=True)]
 
 
 def excess_ports(part: ComposeValue) -> set[int]:
-    """The ports that are too many for a module: the longest ranges, or all where that is not enough."""
+    """Return the ports to omit to stay within the limit: the longest ranges, or else all ports."""
     targets = (each.map["target"].text for each in part.under("ports").values())
     numbers = {int(each) for each in targets if each.isdecimal()}
     excess: set[int] = set()
@@ -242,7 +247,7 @@ def excess_ports(part: ComposeValue) -> set[int]:
 
 
 def _targets(part: ComposeValue) -> list[int]:
-    """The TCP ports that a service is reached at, those that are published first."""
+    """Return a service's published and then its exposed TCP container ports."""
     found = [
         int(port.map["target"].text)
         for port in part.under("ports").values()
@@ -257,6 +262,7 @@ def _public(name: str, part: ComposeValue, known: int | None) -> PublicService:
 
 
 def _port(part: ComposeValue, known: int | None) -> tuple[int, bool]:
+    """Return the service's HTTP port, and False if it is only the default. `known` is the image's port."""
     if upstream := proxy.upstream(part)[1]:
         return int(upstream), True
     ports = list(filter(is_web, _targets(part)))
@@ -273,7 +279,7 @@ def _port(part: ComposeValue, known: int | None) -> tuple[int, bool]:
 
 
 def _fetched_port(part: ComposeValue) -> int | None:
-    """The port at which a service's health check asks for a page."""
+    """Return the local port that a service's health check fetches, or None."""
     for each in part.items_at("healthcheck", "test"):
         if found := re.search(r"https?://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)", each.text):
             return int(found[1])
@@ -281,7 +287,7 @@ def _fetched_port(part: ComposeValue) -> int | None:
 
 
 def port_numbers(value: ComposeValue, only: Container[int] | None = None) -> str:
-    """The ports that a service listens at, or `only` these, for a list: `80/tcp, 5000-5010/udp`."""
+    """Format a service's container ports, or `only` some, as `80/tcp, 5000-5010/udp`."""
     found = {
         (quotable(each.text_at("protocol", default="tcp")), int(target))
         for each in value.under("ports").values()

@@ -1,5 +1,8 @@
-"""A Redis that may become a requirement. The mesh's gives an application one login and one database, and in
-that only the keys and channels with its prefix: who can't be told all of these needs its own."""
+"""Rewrite clients to use the mesh's Redis.
+
+It gives an application one login and one database, restricted to keys and channels with a prefix. An
+application that cannot be configured with all of these needs its own Redis.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,14 @@ _FIELDS = {
     **dict.fromkeys(("DB", "DATABASE", "DBINDEX"), "db"),
     **dict.fromkeys(("PREFIX", "KEYPREFIX", "NAMESPACE"), "prefix"),
 }
-"""By the last word of a variable that speaks of the server."""
+"""The contract field for each last word of a Redis variable."""
 _NEEDED = ("prefix", "host", "port", "user", "password", "db")
 _HARMLESS = re.compile(
     r"--(?:(?:requirepass|appendonly|appendfsync|loglevel|protected-mode|bind|dir) +\S+"
     r"""|save(?: +(?:[0-9]+|""|''))*|maxmemory-policy +noeviction|port +6379)(?!\S)"""
     r"|(?<!\S)(?:\S*/)?(?:sh|bash|-c|exec|redis-server|valkey-server)(?!\S)"
 )
-"""The parts of its command that make no difference to an application."""
+"""The parts of a Redis command that do not affect clients."""
 _PASSWORD = re.compile(r"""--requirepass +["']?([^\s"']+)""")
 _PINNED = re.compile(r"@|:v?[0-9]+\.[0-9][^/]*$")
 _CELERY = "Celery subscribes to channels by pattern, which the mesh's Redis does not allow"
@@ -39,15 +42,14 @@ _CELERY = "Celery subscribes to channels by pattern, which the mesh's Redis does
 
 @dataclass(frozen=True)
 class RedisServer(Server):
-    """`numbers` are the databases that its users have named so far."""
+    """A Redis service that the mesh's Redis may replace."""
 
     def rewritten(self, text: Text) -> Text:
-        """As `Server.rewritten`. An address gets the login and the number that it may not have had."""
+        """Replace the server's addresses in `text`, adding a login and a database number to URLs."""
         text = replace_matches(text, self.address, self._whole)
         return replace_matches(text, self.pair, self._host_and_port)
 
     def is_called(self, name: str) -> bool:
-        """As `Server.is_called`."""
         return bool(words(name) & _NAMED)
 
     def _whole(self, found: re.Match[str]) -> Text | None:
@@ -56,13 +58,13 @@ class RedisServer(Server):
         return self._wanted(found["scheme"] + "{user}:{password}@{host}:{port}/{db}")
 
     def _host_and_port(self, found: re.Match[str]) -> Text | None:
-        """Not in an address that was left as it is."""
+        """Return references for `host:port`, or None inside a URL that was left unchanged."""
         return None if found.string.endswith(("/", "@"), 0, found.start()) else self._wanted("{host}:{port}")
 
     def wired(
         self, part: ComposeValue, user: ImageFacts | None, numbers: set[str]
     ) -> tuple[dict[str, Text], str]:
-        """As `Server.wired`."""
+        """Rewrite a client's variables like `Server.rewrite_client`, also requiring a key prefix."""
         variables = part.under("environment")
         found: dict[str, Text] = {}
         for name, value in variables.items():
@@ -80,14 +82,14 @@ class RedisServer(Server):
         is_told_prefix = "prefix" not in self._unread(beside)
         wants = {} if user is None else user.wants.get(CONTRACT, {})
         free = [name for name in wants if name not in variables or not stems.is_others(name)]
-        # All is rewritten even where that is not enough: a Redis that is the mesh's already stays so.
+        # Rewrite even if that is insufficient, because a server that was already replaced stays replaced.
         found = {name: self._wanted(wants[name]) for name in free} | found | beside
         if user is not None and user.own_redis:
             return found, f"needs its own Redis: {user.own_redis}"
         if any("CELERY" in words(each) for each in variables):
             return found, f"needs its own Redis: {_CELERY}"
         prefixes = " and ".join(f"`{name}`" for name, form in wants.items() if "{prefix}" in form)
-        # What is known of an image is known of its latest version, and prefixes come late.
+        # Image facts describe the latest version, and prefix support tends to be recent.
         if prefixes and not is_told_prefix and _PINNED.search(part.map["image"].text):
             return (
                 found,
@@ -101,7 +103,7 @@ class RedisServer(Server):
         return found, self._lacking(found)
 
     def _shared(self, stems: Stems, fields: Mapping[str, Text]) -> str:
-        """Why a variable may be another Redis's too. No address has a prefix, so any may read that."""
+        """Return why a variable may also apply to another Redis, or "". A prefix can apply to any URL."""
         others = [
             name
             for name in stems.theirs
@@ -115,7 +117,7 @@ class RedisServer(Server):
         return next(filter(None, whys), "")
 
     def _beside(self, stems: Stems, numbers: set[str]) -> dict[str, Text]:
-        """The fields in variables that are called after Redis, or as one that has its host: `KV_PORT`."""
+        """Rewrite the variables named after Redis or after its host variable, such as `KV_PORT`."""
         ours = set(map(stem, stems.ours)) - {frozenset()}
         known = {"port": {str(self.facts.port)}, "user": {"default"}, "password": self.logins["password"]}
         beside = {}
@@ -126,7 +128,7 @@ class RedisServer(Server):
                 continue
             if _FIELDS[last] in known and value.text not in ("", "null", *known[_FIELDS[last]]):
                 continue  # another program's, such as `REDIS_UI_PORT`
-            # Its old prefix stays behind the mesh's, where it may keep two services apart.
+            # The old prefix follows the mesh's prefix, since it may separate two services.
             kept = blank_unset(value.text).strip("\"'") if _FIELDS[last] == "prefix" else ""
             beside[name] = join_literals([self.ref(_FIELDS[last]), kept])
             if _FIELDS[last] == "db" and value.text:
@@ -147,7 +149,6 @@ class RedisServer(Server):
         )
 
     def unfit(self, part: ComposeValue) -> str:
-        """As `Server.unfit`."""
         rest = _HARMLESS.sub("", command_line(part)).split()
         if rest and rest[0].startswith("--"):
             return f"the mesh's Redis runs without `{rest[0].partition('=')[0]}`"
@@ -156,7 +157,7 @@ class RedisServer(Server):
 
 
 def redis_logins(part: ComposeValue) -> dict[str, frozenset[str]]:
-    """The `logins` of a Redis, as its command and its variables tell."""
+    """Return `Server.logins` for a Redis, from its command and variables."""
     passwords = {each for each in _PASSWORD.findall(command_line(part)) if not is_reference(each)}
     variables = part.under("environment")
     passwords |= {each.text for key, each in variables.items() if _FIELDS.get(last_word(key)) == "password"}

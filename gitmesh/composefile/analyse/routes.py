@@ -31,14 +31,14 @@ _OFF = ("", "false", "no", "off", "0")
 
 
 def find_routes(analysis: Analysis, ledger: Ledger) -> Analysis:
-    """Return the services that get a route, and record the main route in `context`."""
+    """Return `analysis` with its ingress, public services and main route filled in."""
     parts = analysis.project.parts
     known = {
         name: port for name, value in parts.items() if (port := _known_port(analysis, value)) is not None
     }
     stores = {name for name, value in parts.items() if is_store(value) or name in analysis.servers}
     passing = {name for name in parts if is_passing(analysis, name)}
-    # Where nothing else runs on, a store is what the project is there for.
+    # If no other service keeps running, the data store is the purpose of the project.
     stores = passing | (set(analysis.servers) if stores | passing >= set(parts) else stores)
     working = stores | {name for name in parts if is_worker(name)}
     used = {
@@ -68,7 +68,7 @@ def find_routes(analysis: Analysis, ledger: Ledger) -> Analysis:
             why = "the first visitor becomes the administrator until you complete the application's setup"
             public[part] = replace(each, private=", and ".join(filter(None, (each.private, why))))
     main_route = None
-    # Nothing may read the name of a route that is off or left out, so variables keep the one that they have.
+    # A disabled or omitted route cannot be referenced, so variables keep their old addresses.
     if not public[first.part].private and IMAGE_NAME.fullmatch(image_of(parts[first.part])):
         main_route = RouteTarget(ways, first.part, first.port, name or "")
         if name and "." in name and not first.name and all(each.host != name for each, _ in ways.plainly):
@@ -129,7 +129,7 @@ def _may_be_guarded(project: Project, part: str) -> bool:
 
 
 def _known_port(analysis: Analysis, value: ComposeValue) -> int | None:
-    """The port that its image is known, or says, to answer at."""
+    """Return the port that a service's image is known to use or exposes, or None."""
     facts, seen = analysis.facts(value), analysis.seen(value)
     if facts is not None and facts.port is not None:
         return facts.port
@@ -138,7 +138,7 @@ def _known_port(analysis: Analysis, value: ComposeValue) -> int | None:
 
 
 def _used(analysis: Analysis, part: str, value: ComposeValue) -> Iterable[str]:
-    """The services that this one waits for or names."""
+    """Yield the services that a service depends on or names in a URL."""
     yield from value.under("depends_on")
     for setting in value.under("environment").values():
         for host in analysis.hosts_in(setting.text):

@@ -1,5 +1,8 @@
-"""Servers that the mesh provides. Who uses one is known by naming it, and its login becomes answers wherever
-it stands, inside addresses too. What can't be wired whole stays a container, and works as it did."""
+"""Rewrite a database's clients to use a provider of the mesh.
+
+Clients are recognised by the server's host name, and its login is replaced with references, including inside
+URLs. If a client cannot be rewritten completely, the server stays a container.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from gitmesh.core.model.reference import Ref, Text
 from gitmesh.images import ImageFacts
 
 MYSQL = "docker.io/library/mysql"
-"""The one server for which another product stands in."""
+"""The only server that is replaced by a different product."""
 _CALLED = re.compile(r"DB\w*|DATABASE\w*|SCHEMA|DATASOURCE|JDBC|POSTGRES\w*|PG(?!ID)\w*|\w*SQL|MARIA\w*")
 _KEYS = {
     "host": "host|server|data source|datasource|addr|address",
@@ -36,12 +39,12 @@ _KEYS = {
     "database": "dbname|database|initial catalog|db",
     "tls": "sslmode",
 }
-"""How the parts of an address are called where each has its own key: `host=db port=5432`."""
+"""The keys for each field in connection strings such as `host=db port=5432`."""
 _KEYED_DATABASE = re.compile(rf"(?i)(?<![\w-])(?:{_KEYS['database']})\s*=\s*(?P<database>[^;\s&\"']+)")
 _KEYED_USER = re.compile(rf"(?i)(?<![\w-])(?:{_KEYS['user']})\s*=\s*(?P<user>[^;\s&\"']+)")
 _KEYED_PASSWORD = re.compile(rf"(?i)(?<![\w-])(?:{_KEYS['password']})\s*=\s*(?P<password>[^;\s&\"']+)")
 _ENDS = {"login": ("USER", "USERNAME", "PASSWORD", "PASS", "PWD"), "database": ("NAME", "DATABASE")}
-"""How the variables end that hold these."""
+"""The suffixes of variables that hold a login or a database name."""
 _DEFAULT_USERS = frozenset(("postgres", "root"))
 _FIELD = re.compile(r"\{([a-z]+)\}")
 _OWN_DATA = "/docker-entrypoint-initdb.d"
@@ -49,9 +52,11 @@ _OWN_DATA = "/docker-entrypoint-initdb.d"
 
 @dataclass(frozen=True)
 class Server:
-    """A service that may become a requirement. `names` are those it answers to, `user`, `password` and
-    `database` what it was told, each in every form in which another one may have it; `users` are the services
-    that use it."""
+    """A service that a provider may replace.
+
+    `names` are its host names and `clients` the services that use it. `logins` has every value that a client
+    may use for `user`, `password` and `database`.
+    """
 
     part: str
     facts: ImageFacts
@@ -89,17 +94,17 @@ class Server:
         return re.compile(rf"(?<=-h ){self.host}(?![\w.-])|(?<=--host[= ]){self.host}(?![\w.-])")
 
     def ref(self, name: str) -> Ref:
-        """The answer's field."""
+        """Return a reference to the field `name` of the server's requirement."""
         return Ref(self.requirement, name)
 
     def is_called(self, name: str) -> bool:
-        """Whether a setting is called after such a server."""
+        """Return whether a setting's name refers to this kind of server."""
         return any(map(_CALLED.fullmatch, words(name)))
 
     # --- one text ----------------------------------------------------------------------------------------
 
     def rewritten(self, text: Text) -> Text:
-        """The text with answers for every address of the server in it."""
+        """Replace every address of the server in `text` with references."""
         text = replace_matches(text, self.address, self._address)
         text = replace_matches(text, self.dsn, self._dsn)
         text = self._keyed(text)
@@ -120,7 +125,7 @@ class Server:
         return self._wanted("{user}:{password}@" + where + "/{database}")
 
     def _keyed(self, text: Text) -> Text:
-        """`host=db;user=x;password=y`, and what follows an address: `?user=x&sslmode=disable`."""
+        """Rewrite `host=db;user=x;password=y` and query parameters such as `?user=x&sslmode=disable`."""
         plain = "".join(each for each in text if isinstance(each, str))
         is_ours = fields_read(text, self.requirement) or re.search(
             rf"(?i)(?<![^\s;?&\"'])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?{self.host}(?![\w.-])",
@@ -134,6 +139,7 @@ class Server:
         return text
 
     def _behind_key(self, text: Text, keys: str, name: str) -> Text:
+        """Replace the value after any of `keys` with a reference to the field `name`."""
         pattern = re.compile(rf"(?i)(?<![\w-])(?P<key>(?:{keys})\s*=\s*)(?P<value>[^;\s&\"']+)")
         return replace_matches(text, pattern, lambda found: (found["key"], self.ref(name)))
 
@@ -142,9 +148,9 @@ class Server:
     def wired(
         self, part: ComposeValue, user: ImageFacts | None, numbers: set[str]
     ) -> tuple[dict[str, Text], str]:
-        """The variables that speak of the server, rewritten, and why that is not enough; empty where it is.
+        """Return a client's rewritten variables, and the reason why they are insufficient or "".
 
-        `user` are the facts of the image of the service `part`.
+        `facts` describes the client's image. `numbers` collects the Redis database numbers of all clients.
         """
         variables = part.under("environment")
         found: dict[str, Text] = {}
@@ -157,7 +163,7 @@ class Server:
                 found[name] = new
         if not found:
             return {}, ""
-        # `SESSIONS: database` may as well be a kind of store, where another variable has the host.
+        # If another variable has the host, `SESSIONS: database` probably names a kind of store.
         unsure = [name for name in found if variables[name].text in self.names and not says_host(name)]
         if len(unsure) < len(found):
             found = {name: text for name, text in found.items() if name not in unsure}
@@ -171,7 +177,7 @@ class Server:
                 found[name] = (self.ref(known),)
                 shared = shared or stems.sharing(name)
         own = {each for names in self.facts.login.values() for each in names} - wants.keys()
-        # From an `env_file` that both have, `POSTGRES_DB` reaches one who reads `APP_DB_…` alone.
+        # A shared `env_file` also gives `POSTGRES_DB` to a client that only reads `APP_DB_…`.
         unread = {
             name
             for name in found.keys() & own
@@ -188,11 +194,12 @@ class Server:
         return found, why and f"cannot switch to the mesh's server: {why}"
 
     def _wanted(self, form: str) -> Text:
+        """Convert a template such as `{host}:{port}` into text with references."""
         pieces = _FIELD.split(form)
         return join_literals([self.ref(each) if index % 2 else each for index, each in enumerate(pieces)])
 
     def _field(self, name: str, text: str) -> str:
-        """The field that a variable of a service that uses the server holds; empty where it is none."""
+        """Return the contract field that a client's variable holds, or an empty string."""
         if holds_port(name) and text == str(self.facts.port):
             return "port"
         if text in self.logins["password"] and is_secret(name, text):
@@ -204,7 +211,8 @@ class Server:
         return ""
 
     def _second(self, variables: Mapping[str, ComposeValue], found: Mapping[str, Text], stems: Stems) -> str:
-        """Why one database with one login is not enough: a consumer can't make another of either."""
+        """Describe a variable that uses a second login or database, which consumers cannot create, or return
+        ""."""
         for name, value in variables.items():
             if name in found:
                 fields = list(self.others_in(value.text).values())
@@ -221,7 +229,7 @@ class Server:
         return ""
 
     def others_in(self, text: str, fields: Container[str] = ("user", "database")) -> dict[str, str]:
-        """Each value of these fields in an address that the server was not told, with its field."""
+        """Map each value of `fields` in a connection string that is not in `logins` to its field."""
         return {
             value: name
             for pattern in (self.address, self.dsn, _KEYED_DATABASE, _KEYED_USER, _KEYED_PASSWORD)
@@ -231,12 +239,13 @@ class Server:
         }
 
     def _lacking(self, found: Mapping[str, Text]) -> str:
+        """Describe a connection field that no rewritten variable carries, or return an empty string."""
         read = {each for text in found.values() for each in fields_read(text, self.requirement)}
         lacking = sorted({"host", "port", "user", "password", "database"} - read)
         return f"no environment variable is known for the {lacking[0]}" if lacking else ""
 
     def unfit(self, part: ComposeValue) -> str:
-        """Why a server is one that no provider stands in for; empty where one does."""
+        """Return why a provider cannot replace this server, or an empty string."""
         if any(target.startswith(_OWN_DATA) for target in (*part.under("volumes"), *part.under("configs"))):
             return "the server is initialised with custom data or scripts"
         for name in part.under("environment"):
@@ -248,7 +257,7 @@ class Server:
 
 
 def logins_of(variables: Mapping[str, ComposeValue], facts: ImageFacts) -> dict[str, frozenset[str]]:
-    """The `logins` of a server, as its own variables tell."""
+    """Return `Server.logins` from the server's own variables."""
     logins = {
         key: frozenset(variables[each].text for each in known if each in variables) - {""}
         for key, known in facts.login.items()

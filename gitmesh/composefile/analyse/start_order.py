@@ -15,7 +15,7 @@ from gitmesh.composefile.common.requirement_names import first_free_name
 
 
 def name_jobs(analysis: Analysis) -> Mapping[str, str]:
-    """Number the jobs that wait for each other, where their own names would put them in another order."""
+    """Return all container and job names, numbering dependent jobs if name order would run them wrongly."""
     names, before = dict(analysis.names), {part: jobs_before(analysis, part) for part in analysis.run_once}
     pairs = [(first, then) for then in analysis.run_once for first in before[then]]
     if any(names[first] > names[then] for first, then in pairs):
@@ -27,7 +27,7 @@ def name_jobs(analysis: Analysis) -> Mapping[str, str]:
 
 
 def dependencies_of(analysis: Analysis, part: str) -> list[str]:
-    """The services that it waits for. compose started an errand beside those that it speaks to."""
+    """Return a service's direct dependencies. An unawaited job also needs the services it contacts."""
     value = analysis.project.parts[part]
     linked = (each.partition(":")[0] for each in value.under("links"))
     needed = [each for each in (*value.under("depends_on"), *linked) if each in analysis.names]
@@ -38,7 +38,7 @@ def dependencies_of(analysis: Analysis, part: str) -> list[str]:
 
 
 def all_dependencies_of(analysis: Analysis, part: str) -> list[str]:
-    """The services that it waits for, and those that they do; itself too where that is a circle."""
+    """Return a service's transitive dependencies, including itself if they form a cycle."""
     found = list(dict.fromkeys(dependencies_of(analysis, part)))
     for each in found:
         found += [one for one in dict.fromkeys(dependencies_of(analysis, each)) if one not in found]

@@ -1,6 +1,6 @@
-"""Variables without a value where no answer can stand for them, as in a container's path. Pure.
+"""Drop settings with an unset variable where no reference is allowed, such as container paths. Pure.
 
-Compose puts nothing there, which nobody means; the shell that ran it had a value.
+Compose would substitute an empty string, but the user's shell presumably had a value.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from gitmesh.composefile.common.value import MARKED, ComposeValue
 from gitmesh.core.model.mesh import Json
 
 _BY_PATH = ("volumes", "devices", "tmpfs", "configs", "secrets")
-"""The keys of a service whose entries are known by their path in the container."""
+"""The service keys whose entries are keyed by container path."""
 
 
 def without_invalid_paths(part: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
@@ -42,7 +42,7 @@ def _path_problem(key: str, path: str) -> str:
 
 
 def drop_unset_settings(part: str, service: ComposeValue, container: dict[str, Json], ledger: Ledger) -> None:
-    """Take each key out of a drafted container that such a variable has got into all the same."""
+    """Remove and report each key of `container` that still contains an unset variable."""
     for key, setting in list(container.items()):
         if found := MARKED.search(json.dumps(setting, ensure_ascii=False)):
             del container[key]
@@ -50,7 +50,7 @@ def drop_unset_settings(part: str, service: ComposeValue, container: dict[str, J
 
 
 def as_written(text: str) -> str:
-    """A text for people, with such variables as the compose file has them."""
+    """Replace the unset-variable markers in `text` with `${NAME}`."""
     return MARKED.sub(r"${\1}", text)
 
 

@@ -1,5 +1,7 @@
-"""Who reads a service's variables besides its image's own start, which alone is known to take their files.
-A reader too many costs an `env-file`; one that is missed finds its variable unset."""
+"""Find readers of a variable other than the image's entrypoint, which alone supports `NAME_FILE`.
+
+A false match only costs an `env-file`, whereas a missed reader would find its variable unset.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +13,14 @@ from gitmesh.composefile.common.value import scalars
 
 
 def other_reader(analysis: Analysis, part: str, variable: str) -> str:
-    """What else of the service may read the variable; empty where nothing does."""
+    """Describe what else in the service may read `variable`, or return an empty string."""
     value = analysis.project.parts[part]
     config = analysis.config(value)
     if "entrypoint" in value.map and value.map["entrypoint"].content is not None:
         return "its own entrypoint"
     command = [each.text for each in value.items_at("command")]
     usual = (short_image(value), *(config.get("Cmd") or ())[:1])
-    # Entrypoints read the files for their own server, and start any other program as it is.
+    # Entrypoints read secret files only for their own server, and run other programs directly.
     if command and not command[0].startswith("-") and command[0] not in usual:
         return "its own command"
     named = re.compile(rf"(?<!\w){re.escape(variable)}(?!\w)")
@@ -32,7 +34,7 @@ def other_reader(analysis: Analysis, part: str, variable: str) -> str:
     for who, text in texts.items():
         if named.search(text):
             return who
-    # What is mounted may be on another machine, or too large to read.
+    # A mounted script may be on another machine or too large to read.
     if any(each.target in health for each in analysis.mounted(part)):
         return "its health check"
     return next(("a mounted file" for _, text in analysis.mounted_texts(part) if named.search(text)), "")

@@ -1,4 +1,4 @@
-"""What became of everything in a compose file: nothing of it is lost without a word."""
+"""The record of what happened to every Compose setting, so that none is dropped silently."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gitmesh.composefile.common.value import ComposeLine, ComposeProblem
 
 
 def plaintext_warning(module: str, files: Iterable[str]) -> str:
-    """The warning that goes with the written `files` of a module: no rule finds every secret."""
+    """Return the reminder to review the written `files`, since secret detection can miss values."""
     return (
         "values that were not recognised as secrets are written in plain text; before you commit, review "
         f"{', '.join(files)} in modules/{module}"
@@ -22,11 +22,11 @@ def plaintext_warning(module: str, files: Iterable[str]) -> str:
 
 
 class UnsupportedValueError(Exception):
-    """A value that a module can't say, and why."""
+    """A Compose value that a module cannot express."""
 
 
 class Disposition(StrEnum):
-    """The three lists."""
+    """The outcome of a setting. Each value is a heading in the command's output."""
 
     TAKEN = "imported"
     ASKS = "needs review"
@@ -98,7 +98,7 @@ class LedgerEntry(Struct, frozen=True):
 
 
 class Ledger(Struct):
-    """The entries, as they are found, each once."""
+    """An ordered set of ledger entries."""
 
     entries: dict[LedgerEntry, None] = field(default_factory=dict)
 
@@ -136,12 +136,12 @@ class Ledger(Struct):
         self.entries[LedgerEntry(Disposition.LEFT, at, about, message, topic=topic)] = None
 
     def leave_all(self, problems: Iterable[ComposeProblem]) -> None:
-        """What could not be read is left out."""
+        """Record each unreadable setting as left out."""
         for each in problems:
             self.leave(each.at, "", f"{each.message}; {each.answer}" if each.answer else each.message)
 
     def reworded(self, by: Callable[[str], str]) -> Ledger:
-        """The same entries, with each of their texts as `by` gives it."""
+        """Return a copy with `by` applied to all displayed text."""
         entries = (
             replace(e, about=by(e.about), message=by(e.message), command=e.command and by(e.command))
             for e in self.entries
@@ -149,6 +149,6 @@ class Ledger(Struct):
         return Ledger(dict.fromkeys(entries))
 
     def of(self, outcome: Disposition) -> list[LedgerEntry]:
-        """One of the lists, in the order of the files."""
+        """Return the entries with `outcome`, sorted by file and line."""
         found = [each for each in self.entries if each.outcome is outcome]
         return sorted(found, key=lambda each: (each.at.file, each.at.line))

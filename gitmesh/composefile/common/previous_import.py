@@ -1,5 +1,7 @@
-"""What the last import chose, read from the module that it drafted. Data depends on whether a server is the
-mesh's and on whether a folder is kept, so a later import does not choose anew. Pure."""
+"""Read the previous import's decisions from the module that it drafted. Pure.
+
+Data depends on who provides a server and on whether a folder persists, so later imports keep both choices.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +11,15 @@ from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
 
 OWN_KEY = "x-gitmesh"
-"""Of a service: with the value `container`, a person says that it stays one."""
+"""The service key whose value `container` prevents a provider from replacing the service."""
 EMPTY_PASSWORDS = "empty-passwords"
-"""Beside a remembered module: the variables whose empty password was replaced by a generated one."""
+"""The import record's key for the variables whose empty password was replaced by a generated one."""
 FOLDERS = "folders"
-"""Beside a remembered module: by directory, a digest of the volume or folder that it stands for."""
+"""The import record's key for the digest of each directory's original volume or folder."""
 
 
 def section(before: Json, key: str) -> dict[str, dict[str, Json]]:
-    """The maps under a key of a drafted module; none where there is no module."""
+    """Return the mappings under `key` in a module document, which may be None."""
     value = (before or {}).get(key)
     entries = value.items() if isinstance(value, dict) else ()
     return {name: each for name, each in entries if isinstance(each, dict)}
@@ -31,12 +33,12 @@ def entry_of(before: Json, key: str, name: str) -> dict[str, Json]:
 
 
 def repository_of(container: dict[str, Json]) -> str:
-    """A drafted container's image, without tag and digest."""
+    """Return a container's image without tag and digest."""
     return repository(str(container.get("image", "")))
 
 
 def host_variables(value: Json, requirement: str) -> Iterator[str]:
-    """The variables, anywhere in a module, that have the host of a requirement."""
+    """Yield the environment variables in a module that refer to the host of `requirement`."""
     for name, each in value.items() if isinstance(value, dict) else ():
         if name in ("env", "file") and f"${{{requirement}:host}}" in str(each):
             texts = each.items() if isinstance(each, dict) else ()
@@ -47,7 +49,7 @@ def host_variables(value: Json, requirement: str) -> Iterator[str]:
 
 
 def was_directory(before: Json, container: str, target: str) -> bool:
-    """Whether a container had a directory that is kept at `target`."""
+    """Return whether the previous import mounted a persistent directory at `target` in `container`."""
     name = entry_of(before, "containers", container).get("mounts", {}).get(target)
     name = name.get("from") if isinstance(name, dict) else name
     return entry_of(before, "requires", str(name)).get("host") == "directory"

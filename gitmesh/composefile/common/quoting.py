@@ -1,4 +1,4 @@
-"""What a message may repeat of a key. A `:` or a blank in place of `=` makes a value part of one. Pure."""
+"""Make keys safe to display. Typing `:` or a space instead of `=` puts a value into the key. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _NAME = re.compile(r"[\w./*\[\]-]*")
 
 
 def quotable(key: str) -> str:
-    """The key where it is a name; else the name before what may be a value, if it begins with one."""
+    """Return `key` with anything after its leading name replaced by an ellipsis."""
     if _NAME.fullmatch(key):
         return key
     head = re.split(r"[\s:=]", key, maxsplit=1)[0]

@@ -1,7 +1,7 @@
-"""What requirements are called. Pure.
+"""Choose requirement names that are stable across imports. Pure.
 
-Data and keys belong to a name, and which of two gets `data` depends on their order. So a later import
-must not choose anew: it knows each requirement by the places that use it.
+Data and keys belong to a name, and which requirement gets `data` depends on their order. A later import
+therefore recognises each requirement by the places that use it.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ _OWN_MEANING = ("consumer", "database", "mesh", "web")
 _READ = re.compile(r"\$\{([a-z0-9-]+):value\}")
 _NUMBER = re.compile(r"(?:-[0-9]+)+$")
 _AROUND = 40
-"""So many characters tell one place in a file from another."""
+"""The number of preceding characters that identify a place in a file."""
 Use = tuple[str, ...]
 
 
 class NameAllocator(Struct):
-    """Gives each name once. `instead` has another one for some of those that it would give."""
+    """An allocator of unique requirement names. `overrides` replaces names that it would otherwise return."""
 
     instead: Mapping[str, str] = field(default_factory=dict)
     given: set[str] = field(default_factory=lambda: set(_OWN_MEANING))
     fuller: dict[str, str] = field(default_factory=dict)
-    """By name, one that tells more, for where it is taken."""
+    """A more specific alternative for each name, used if the name is taken."""
     numbered: set[str] = field(default_factory=set)
-    """Those of them that got a number."""
+    """The names with a fallback that needed a numeric suffix."""
     last_number: dict[str, int] = field(default_factory=dict)
-    """Where the search for a free number resumes, by wished name."""
+    """The number at which the search resumes, by preferred name."""
 
     def _free(self, wish: str) -> str:
         name = stem = to_module_name(wish)
@@ -45,12 +45,12 @@ class NameAllocator(Struct):
         return name
 
     def next(self, wish: str) -> str:
-        """What `new` would answer now."""
+        """Return the name that `allocate` would return, without reserving it."""
         name = self._free(wish)
         return self.instead.get(name, name)
 
     def new(self, wish: str, fuller: str = "") -> str:
-        """`wish`, or a name near it. `choose_names` puts the `fuller` one in the place of a number."""
+        """Reserve `preferred`, numbered if taken. `choose_names` replaces the number with `fallback`."""
         name = self._free(wish)
         self.given.add(name)
         if fuller:
@@ -60,7 +60,7 @@ class NameAllocator(Struct):
 
 
 def first_free_name(wish: str, taken: Container[str]) -> str:
-    """`wish`, with the first number that makes it free."""
+    """Return `preferred`, with the lowest numeric suffix needed to avoid `taken`."""
     name, number = wish, 2
     while name in taken:
         name, number = f"{wish}-{number}", number + 1
@@ -70,16 +70,18 @@ def first_free_name(wish: str, taken: Container[str]) -> str:
 def choose_names(
     before: Json, current: Json, naming: NameAllocator, in_use: Container[str]
 ) -> dict[str, str]:
-    """For the names that `naming` gave for the `current` module, those that keep what it had `before`. What
-    is new gets no name that is still `in_use` for something else, and a fuller one rather than a number."""
+    """Return overrides that give the requirements of the draft `current` their names from `before`.
+
+    New requirements avoid the names `in_use`, and get their fallback name rather than a number.
+    """
     given, required, drafted = naming.given, section(before, "requires"), section(current, "requires")
     had: dict[Use, list[str]] = {}
     for use, name in requirement_uses(before):
         had.setdefault(use, []).append(name)
         if use[2:4] == ("env-file", "env"):
-            # A new value may need a file. There is no way back, since the vault may have such a value.
+            # A new value may need a file. The reverse is not allowed, since the vault may hold such a value.
             had.setdefault((*use[:2], "env", f"{use[4]}_FILE", "file", *use[5:]), []).append(name)
-    # A directory goes with its volume or folder, whatever the service is called by now.
+    # A directory follows its volume or folder, even if the service was renamed.
     folders = {folder: name for name, folder in (before.get(FOLDERS) or {}).items()}
     instead: dict[str, str] = {
         name: folders.pop(folder) for name, folder in current.get(FOLDERS, {}).items() if folder in folders
@@ -95,7 +97,7 @@ def choose_names(
         for old in had.get(use, ()):
             if _NUMBER.sub("", old) == _NUMBER.sub("", name):
                 reuse(name, old)
-    # A folder that was moved or is called anew has the data that it had, and a variable its secret.
+    # A moved or renamed folder keeps its data, and a variable keeps its secret.
     for use, name in requirement_uses(current):
         for old in had.get(use, ()):
             kinds = {
@@ -105,14 +107,14 @@ def choose_names(
             is_new_secret = kinds == {"secret"} and name not in required
             if (kinds == {"directory"} or is_new_secret) and old not in given:
                 reuse(name, old)
-    # A renamed service has the secrets that the old one left when it was taken out.
+    # A renamed service inherits the secrets of the removed service.
     services = {each for key in ("containers", "jobs") for each in section(before, key)}
     secrets = {name for name, each in section(before, "requires").items() if each.get("module") == "secret"}
     left = {use[2:]: old for use, old in requirement_uses(before) if old in secrets and old not in in_use}
     for use, name in requirement_uses(current):
         if use[1] not in services and use[2:] in left:
             reuse(name, left[use[2:]])
-    # A variable that is called otherwise has its key: a new one would not open the data.
+    # A renamed variable keeps its key, because a new key could not decrypt the data.
     held: dict[Use, set[str]] = {}
     for use, old in requirement_uses(before):
         held.setdefault(use[:2], set()).update({old} & secrets)
@@ -121,7 +123,7 @@ def choose_names(
             olds = held[use[:2]] - {instead.get(each, each) for each in given}
             if same := _renamed_secret(before, olds, name, drafted.get(name, {})):
                 reuse(name, same)
-    # A port is known by its service, wherever it stands in the list.
+    # A port is identified by its service, regardless of its position in the list.
     ports = {(use[:3], name) for use, name in requirement_uses(before) if use[2:3] == ("publish",)}
     for use, name in requirement_uses(current):
         if (use[:3], name) in ports:
@@ -136,8 +138,10 @@ def choose_names(
 
 
 def _renamed_secret(before: Json, olds: Collection[str], name: str, asked: Json) -> str | None:
-    """Which of the secrets that a service no longer has may be `name`. It is of the same form, and a password
-    has to be called much the same, since it may else be for somebody else."""
+    """Return the one unused secret in `olds` that `name` appears to replace, or None.
+
+    The requirements must be equal. Passwords also need similar names, since they may be for another login.
+    """
     alike = [old for old in olds if asked.get("takes") and section(before, "requires")[old] == asked]
     if len(alike) != 1 or asked["takes"] != "never":
         alike = [old for old in alike if old in name or name in old]
@@ -145,14 +149,14 @@ def _renamed_secret(before: Json, olds: Collection[str], name: str, asked: Json)
 
 
 def _operators(module: Json) -> set[str]:
-    """The requirements that are only a value of the assignment."""
+    """Return the requirements that are plain values set in the assignment."""
     return {
         name for name, each in section(module, "requires").items() if not each.keys() & {"module", "host"}
     }
 
 
 def requirement_uses(value: Json, keys: Use = ()) -> Iterator[tuple[Use, str]]:
-    """Each place of a module that mounts, publishes or reads a requirement, with its name."""
+    """Yield the location and name of each requirement that a module mounts, publishes or refers to."""
     if isinstance(value, dict | list):
         for key, each in value.items() if isinstance(value, dict) else enumerate(value):
             if keys[2:] == ("when",):

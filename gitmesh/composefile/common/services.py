@@ -15,23 +15,23 @@ IMAGE_NAME = re.compile(r"[][A-Za-z0-9_./:@-]+")
 
 
 def image_of(part: ComposeValue) -> str:
-    """The whole name of a service's image; empty where it has none. A tag that nobody gave is `latest`."""
+    """Return a service's full image name, or an empty string. An unset tag becomes `latest`."""
     name = blank_unset(part.text_at("image")).rstrip(":")
     return full_image_name(name) if name else ""
 
 
 def short_image(part: ComposeValue) -> str:
-    """The last part of that name, without its tag."""
+    """Return the last path component of a service's image, without its tag."""
     return image_of(part).partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
 def is_store(part: ComposeValue) -> bool:
-    """Whether a service's image is one that only other services use."""
+    """Return whether a service's image is a data store, which only other services use."""
     return short_image(part) in LISTS["stores"]
 
 
 def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> SubstringDict[str]:
-    """Every name by which one container reaches another, and what the other is called now."""
+    """Map every host name that services use for each other to the new container name."""
     found: SubstringDict[str] = SubstringDict()
     for part, value in parts.items():
         more = [value.text_at("container_name"), value.text_at("hostname")]
@@ -48,7 +48,7 @@ def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> S
 
 
 def container_names(parts: Iterable[str]) -> dict[str, str]:
-    """What the container of each service is called: as the service, where a module can say that."""
+    """Map each service to a unique container name that is valid in a module."""
     found: dict[str, str] = {}
     taken: set[str] = set()
     for part in parts:

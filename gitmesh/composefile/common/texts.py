@@ -1,4 +1,4 @@
-"""Texts in which parts become answers: `${requirement:field}`. Pure."""
+"""Helpers for text that contains `${requirement:field}` references. Pure."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from collections.abc import Callable
 from gitmesh.core.model.reference import Ref, Text, references
 
 Swap = Callable[[re.Match[str]], Text | None]
-"""What stands for a match; None leaves it."""
+"""Returns the replacement for a match, or None to keep it."""
 
 
 def replace_matches(text: Text, pattern: re.Pattern[str], by: Swap) -> Text:
-    """The text with each match in its literal pieces replaced."""
+    """Replace each match of `pattern` in the literal pieces of `text`."""
     pieces: list[str | Ref] = []
     for piece in text:
         if isinstance(piece, Ref):
@@ -29,7 +29,7 @@ def replace_matches(text: Text, pattern: re.Pattern[str], by: Swap) -> Text:
 
 
 def join_literals(pieces: list[str | Ref]) -> Text:
-    """The pieces with literal neighbours made one, and without empty ones."""
+    """Merge adjacent literal pieces and drop empty ones."""
     joined: list[str | Ref] = []
     for each in pieces:
         if isinstance(each, str) and joined and isinstance(joined[-1], str):
@@ -40,12 +40,12 @@ def join_literals(pieces: list[str | Ref]) -> Text:
 
 
 def format_text(text: Text) -> str:
-    """The text as a module's file has it."""
+    """Format `text` for module.yaml, escaping literal `${`."""
     return "".join(str(each) if isinstance(each, Ref) else each.replace("${", "$${") for each in text)
 
 
 def answers_in(written: str) -> str:
-    """For the end of a sentence, the answers in what a module says; empty where it has none."""
+    """Return a message suffix that lists the references in `written`, or an empty string."""
     found = dict.fromkeys(re.findall(r"(?<!\$)\$\{[a-z0-9-]+:[a-z0-9-]+\}", written))
     return f", with {', '.join(f'`{each}`' for each in found)}" if found else ""
 
@@ -56,5 +56,5 @@ def requirements_read(written: str) -> tuple[str, ...]:
 
 
 def fields_read(text: Text, requirement: str) -> set[str]:
-    """The fields of a requirement that the text reads."""
+    """Return the fields of `requirement` that `text` refers to."""
     return {each.field for each in references(text) if each.requirement == requirement}

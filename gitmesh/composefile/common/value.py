@@ -1,4 +1,4 @@
-"""What a compose file says, each value with the place that it came from."""
+"""Compose values with their source locations."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from gitmesh.core.model.mesh import Json
 
 Scalar = str | int | float | bool | None
 UNSET, END = "\ue000", "\ue001"
-"""Around the name of a variable that nobody set, in the text that it stood in; compose writes none."""
+"""The delimiters that mark an unset variable's name in a text. Compose never produces them."""
 MARKED = re.compile(f"{UNSET}([^{END}]*){END}")
 
 
 class ComposeLine(Struct, frozen=True):
-    """A line of a file, which is called as the user called it."""
+    """A line in a file, whose path is spelled as the user gave it."""
 
     file: str
     line: int
@@ -28,9 +28,11 @@ class ComposeLine(Struct, frozen=True):
 
 
 class ComposeProblem(Struct, frozen=True):
-    """Something that compose would not take either, and what would be right. `is_syntax`: it hides what the
-    lines around it say. `hides_settings`: labels or variables are unread, also those for a proxy.
-    `hides_value`: a file of variables lacks one, so that a default would count in its place."""
+    """An entry that Compose would also reject, and its fix.
+
+    `is_syntax`: the surrounding lines are unreadable too. `hides_settings`: labels or variables were not
+    read, possibly including proxy settings. `hides_value`: a variable was lost, so its default would apply.
+    """
 
     at: ComposeLine
     message: str
@@ -41,7 +43,7 @@ class ComposeProblem(Struct, frozen=True):
 
 
 class ComposeSyntaxError(Exception):
-    """A file or a line that can't be read at all; nothing of it is taken."""
+    """A file or line that cannot be read at all."""
 
     def __init__(self, at: ComposeLine, message: str, answer: str = "") -> None:
         super().__init__(f"{at}: {message}" + (f"; {answer}" if answer else ""))
@@ -49,10 +51,10 @@ class ComposeSyntaxError(Exception):
 
 
 class ComposeValue(Struct, frozen=True):
-    """A scalar, map or list. `tag` is `reset` or `override`, where the file says so of another one's.
+    """A scalar, mapping or list, with its `!reset` or `!override` tag if any.
 
-    `variables` are those that its text was made with; `apart` has the name and the value of each
-    that a file of variables gave. `insists`: compose does not start while one of them has none, `${X:?}`.
+    `variables` names the interpolated variables, and `from_env_files` has the name and value of those that an
+    environment file set. `required` marks `${X:?}`, without which Compose does not start.
     """
 
     content: Scalar | dict[str, ComposeValue] | list[ComposeValue]
@@ -64,52 +66,52 @@ class ComposeValue(Struct, frozen=True):
 
     @property
     def map(self) -> Mapping[str, ComposeValue]:
-        """Its entries; none where it is no map."""
+        """The entries; empty unless this is a mapping."""
         return self.content if isinstance(self.content, dict) else {}
 
     @property
     def items(self) -> Sequence[ComposeValue]:
-        """Its items; none where it is no list."""
+        """The items; empty unless this is a list."""
         return self.content if isinstance(self.content, list) else []
 
     @property
     def text(self) -> str:
-        """A scalar as compose writes it; empty for anything else."""
+        """The scalar as Compose formats it; empty for other values."""
         return scalar_text(self.content)
 
     def under(self, key: str) -> Mapping[str, ComposeValue]:
-        """The entries of the map at `key`; none where there is none."""
+        """Return the entries of the mapping at `key`, or an empty mapping."""
         return self.map[key].map if key in self.map else {}
 
     def get(self, *keys: str) -> ComposeValue | None:
-        """What stands below these keys."""
+        """Return the value at the key path, or None."""
         found: ComposeValue | None = self
         for key in keys:
             found = None if found is None else found.map.get(key)
         return found
 
     def text_at(self, *keys: str, default: str = "") -> str:
-        """The text of what stands below these keys; `default` where nothing does."""
+        """Return the text at the key path, or `default` if the path is missing."""
         found = self.get(*keys)
         return default if found is None else found.text
 
     def items_at(self, *keys: str) -> Sequence[ComposeValue]:
-        """The items of the list below these keys; none where there is none."""
+        """Return the items of the list at the key path, or an empty list."""
         found = self.get(*keys)
         return [] if found is None else found.items
 
     def of(self, content: Scalar | dict[str, ComposeValue] | list[ComposeValue]) -> ComposeValue:
-        """Another value at the same place."""
+        """Return a copy with other content and the same location."""
         return replace(self, content=content)
 
 
 def as_env_file_value(name: str, value: ComposeValue) -> ComposeValue:
-    """The value as one that a file of variables has under `name`."""
+    """Mark `value` as coming from the variable `name` in an environment file."""
     return replace(value, apart=((name, value.text),))
 
 
 def scalar_text(value: object) -> str:
-    """A scalar as compose writes it into a variable or a label."""
+    """Format a scalar as Compose does in a variable or label."""
     match value:
         case None | dict() | list():
             return ""
@@ -122,14 +124,14 @@ def scalar_text(value: object) -> str:
 
 
 def _float(number: float) -> str:
-    """As Go prints it: `1.10` is 1.1, and from a million on there is an exponent."""
+    """Format a float as Go does: `1.10` becomes 1.1, and a million or more gets an exponent."""
     if abs(number) >= 1e6:
         return re.sub(r"e\+(\d)$", r"e+0\1", f"{Decimal(repr(number)).normalize():e}")
     return repr(number).removesuffix(".0")
 
 
 def plain(value: ComposeValue) -> Json:
-    """The value alone, where a variable that nobody set is empty as for compose."""
+    """Convert `value` to plain data, with unset variables empty as in Compose."""
     match value.content:
         case dict():
             return {key: plain(each) for key, each in value.content.items()}
@@ -142,17 +144,17 @@ def plain(value: ComposeValue) -> Json:
 
 
 def unset_mark(name: str) -> str:
-    """What stands in a text for a variable that nobody set."""
+    """Return the marker for the unset variable `name`."""
     return f"{UNSET}{name}{END}"
 
 
 def blank_unset(text: str) -> str:
-    """The text with nothing where a variable is that nobody set."""
+    """Remove the unset-variable markers from `text`."""
     return "".join(each for each, name in pieces(text) if name is None)
 
 
 def pieces(text: str) -> Iterator[tuple[str, str | None]]:
-    """The text in pieces: what stands there, or empty with the name of a variable that nobody set."""
+    """Yield (literal, None) for plain parts of `text` and ("", name) for unset variables."""
     first, *rest = text.split(UNSET)
     if first:
         yield first, None
@@ -164,12 +166,12 @@ def pieces(text: str) -> Iterator[tuple[str, str | None]]:
 
 
 def unset_variables(value: ComposeValue) -> Iterator[tuple[str, ComposeValue]]:
-    """Every variable in it that nobody set, with the scalar that it stands in."""
+    """Yield each unset variable in `value` with the scalar that contains it."""
     return ((name, each) for each in scalars(value) for _, name in pieces(each.text) if name is not None)
 
 
 def scalars(value: ComposeValue) -> Iterator[ComposeValue]:
-    """The texts in a value, however deep."""
+    """Yield all non-empty scalars in `value`, recursively."""
     if value.text:
         yield value
     for each in (*value.map.values(), *value.items):
@@ -177,18 +179,18 @@ def scalars(value: ComposeValue) -> Iterator[ComposeValue]:
 
 
 def commands(part: ComposeValue, *more: str) -> list[ComposeValue]:
-    """The words of a service's entrypoint and command, and the texts of `more` of its keys."""
+    """Return the words of a service's entrypoint and command, and the scalars under `more` keys."""
     keys = (key for key in ("entrypoint", "command", *more) if key in part.map)
     return [each for key in keys for each in scalars(part.map[key])]
 
 
 def command_line(part: ComposeValue) -> str:
-    """A service's entrypoint and command as one text."""
+    """Return a service's entrypoint and command as one string."""
     return " ".join(each.text for each in commands(part))
 
 
 def at_keys(value: ComposeValue, keys: tuple[str | int, ...]) -> ComposeValue:
-    """What stands at `keys`, or the last thing on the way there."""
+    """Return the value at `keys`, or its deepest existing ancestor."""
     for key in keys:
         if isinstance(key, int) and key < len(value.items):
             value = value.items[key]

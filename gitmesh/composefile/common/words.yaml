@@ -1,16 +1,16 @@
-# Words that people use in compose files, and what they tell.
+# Word lists for the heuristics in words.py.
 
-# A variable with one of these in its name holds a secret,
+# Words in a variable's name that indicate a secret.
 secret:
   [PASSWORD, PASSWD, PASS, PWD, PASSPHRASE, SECRET, SECRETS, TOKEN, KEY, KEYS, APIKEY, SALT, PEPPER,
    CREDENTIAL, CREDENTIALS, CREDS, PASSKEY, AUTHKEY, DSN, MNEMONIC, PASSWORDS, APIKEYS]
 
-# as does one with a word that ends so,
+# Word endings that indicate a secret.
 secret-ends:
   [PASSWORD, PASSWD, PASSWORT, SECRET, TOKEN, APIKEY, SECRETKEY, MASTERKEY, PASS, PSK, PASSWORDSALT, MASTERAUTH, PW,
    PWD, PASSPHRASE, PASSCODE]
 
-# unless one of these says what else it holds.
+# Words that indicate that the variable holds something other than a secret.
 plain:
   [PUBLIC, PUB, FILE, FILENAME, FILEPATH, PATH, DIR,
    LENGTH, LEN, SIZE, EXPIRY, EXPIRATION, EXPIRES, EXPIRE, TTL, LIFETIME,
@@ -20,7 +20,7 @@ plain:
    FORMAT, VERSION, SHOW, HIDE, LOGIN, DAYS, HOURS, MINUTES, SECONDS,
    SCHEME, MODULE, METHOD, BYPASS, STRATEGY, REGEX]
 
-# A variable whose name ends in one of those, or of these, holds a setting,
+# Last words that indicate a plain setting, in addition to `plain`.
 settings:
   [LEVEL, LOGLEVEL, ENV, ENVIRONMENT, LANG, LANGUAGE, LANGUAGES, LOCALE, ALL, TZ, TIMEZONE, ZONE, COUNTRY,
    CURRENCY, TITLE, DESCRIPTION, THEME, COLOR, DRIVER, ADAPTER, ENGINE, PROVIDER, BACKEND, PROTOCOL, TRANSPORT,
@@ -29,10 +29,10 @@ settings:
    DIRECTORY, LOCATION, CRON, SCHEDULE, TIME, RETENTION, SCOPE, SCOPES, PLUGINS, CHARSET, ENCODING,
    CLASS, HANDLER, ORDER, PERIOD, RUNTIME, RUNTIMES, SSLMODE, ATTRS, CHANNEL]
 
-# Wherever one stands in a name, a number is an amount.
+# Words that mark a numeric value as an amount, anywhere in the name.
 amounts: [RETENTION, TIMEOUT, TTL, INTERVAL, DURATION, LIFETIME, SIZE, LIMIT, MAX, BYTES, SECONDS, MS]
 
-# as does one with such a value.
+# Values that indicate a plain setting.
 choices:
   ['TRUE', 'FALSE', 'YES', 'NO', 'ON', 'OFF', NONE, 'NULL', ENABLE, DISABLE, ENABLED, DISABLED, AUTO, ALWAYS,
    NEVER, DEFAULT, LOCAL, LOCALHOST, PUBLIC, PRIVATE, PRODUCTION, DEVELOPMENT, DEBUG, INFO, WARN, ERROR, JSON,
@@ -40,23 +40,23 @@ choices:
    PROD, STAGING, SYNC, DAILY, STACK, STDERR, STDOUT, SYSLOG, COOKIE, ARRAY, MEMCACHED, LOOPBACK, LINKLOCAL,
    UNIQUELOCAL]
 
-# Before `ROOT` one of these tells a folder, and no superuser.
+# Words before `ROOT` that indicate a folder rather than a superuser.
 folders: [STATIC, MEDIA, DOCUMENT, DOC, UPLOAD, UPLOADS, DATA, STORAGE]
 
-# A number under a name that ends in one of these may open something.
+# Last words under which a number may be an access code.
 codes: [PIN, CODE, PASSCODE]
 
-# A file that is called so holds nothing but logins and keys.
+# Names of files that contain only logins and keys.
 logins: [userlist, credentials, creds, secrets, passwords, htpasswd, netrc, pgpass, auth, login]
 
-# Each letter, and behind it those that often follow it in the words of programmers.
+# Each letter, followed by the letters that often come next in identifiers.
 followers:
   [abcdgiklmnprstuvwxy, baeijlorsuy, cacehiklmorstu, dabdeilorsu, eabcdefglmnopqrstvwxy, faefilorstu,
    gaehilnorsu, haeiopt, iabcdefglmnoprstvxz, josw, keis, ladeilopstuy, mabdeilmopsuy, nacdefgiklnopstuv,
    oabcdfgiklmnoprstuvw, paehiloprstuy, qlu, racdefgiklmnoprstuvy, sacehiklopqstuwy, tacdefhilmoprstuy,
    uabcefilmnprst, vaei, waehinorst, xept, ynpst, zeo]
 
-# Who issues keys besides the vault: with one of these a secret is handed over.
+# External issuers. An operator supplies secrets that are named after one.
 others:
   [SMTP, MAIL, MAILER, MAILGUN, SENDGRID, POSTMARK, RESEND, S3, AWS, AZURE, GCS, GCP, GOOGLE, GITHUB,
    GITLAB, BITBUCKET, FACEBOOK, TWITTER, DISCORD, SLACK, TELEGRAM, WHATSAPP, OIDC, OAUTH, OAUTH2, SSO,
@@ -68,65 +68,65 @@ others:
    VOYAGE, TAVILY, SERPER, SERPAPI, EXA, FIRECRAWL, LANGFUSE, LANGSMITH, ELEVENLABS, DEEPSEEK, XAI,
    PERPLEXITY, BOT, IMAP, POP3, OPENVPN, WIREGUARD]
 
-# A secret with one of these is the application's own: nobody else has issued it.
+# Words that mark a secret as the application's own.
 own: [SESSION, COOKIE, CSRF, JWT, JWTSECRET, NEXTAUTH]
 
-# Beside these the name of an API's key tells whose API it is.
+# Generic words in an API key's name. The remaining words identify the API.
 api: [API, APIKEY, KEY, TOKEN, SECRET, ACCESS, AUTH, AUTHENTICATION, INTERNAL, REST, SERVICE, CLIENT, GLOBAL, BEARER]
 
-# Any secret with one of these has encrypted data.
+# Words that mark any secret as an encryption key.
 encrypts: [ENCRYPTION, PASSPHRASE, MASTERKEY, RESTIC, BORG]
 
-# A password with one of these is read at the first start alone.
+# Words for initial accounts, whose passwords are read only at the first start.
 first:
   [ADMIN, ROOT, INITIAL, DEFAULT, FIRST, SUPERUSER, BOOTSTRAP, SETUP, INIT, OWNER]
 
-# A key with one of these has encrypted data, and never changes.
+# Words that mark a key as encrypting data, so that it is never rotated.
 keeps:
   [ENCRYPTION, ENCRYPT, CRYPT, CRYPTO, CIPHER, SALT, PEPPER, MASTER, BASE, APP, VAULT, OTP]
 
-# Any other may have too, unless one of these says that it only signs or lets somebody in.
+# Words that mark a key as only signing or authenticating. Any other key may encrypt data.
 admits:
   [API, ACCESS, AUTH, JWT, TOKEN, SIGN, SIGNING, SESSION, COOKIE, CSRF, WEBHOOK, CLIENT, SHARED, CRON, TURN]
 
-# A service with one of these in its name is reached by nobody.
+# Words in the names of services that accept no connections.
 workers:
   [WORKER, WORKERS, CRON, SCHEDULER, MIGRATE, MIGRATION, MIGRATIONS, INIT, SETUP, BACKUP, QUEUE, JOBS,
    AGENT, CELERY, BEAT, CLI, EXPORTER, SIDEKIQ, PROCESSOR, CONSUMER, RUNNER, UPDATER, SEED, SEEDER]
 
-# A service with one of these in its name may do one thing and end.
+# Words in the names of services that may run one task and exit.
 once:
   [MIGRATE, MIGRATION, MIGRATIONS, INIT, SETUP, SEED, SEEDER, PROVISION, BOOTSTRAP, CREATEBUCKETS,
    MIGRATOR, CHOWN, PERMS, ONCE, ONESHOT]
 
-# With one of these a variable tells under which name people come.
+# Words that indicate the application's public host name.
 outside:
   [DOMAIN, FQDN, BASE, PUBLIC, SITE, APP, ROOT, EXTERNAL, FRONTEND, SERVER, WEB, CANONICAL, NEXTAUTH,
    INSTANCE, VIRTUAL, MAIN, HOSTNAME, ORIGIN, TRUSTED, ALLOWED, WEBSITE, HOMEPAGE, PORTAL, BETTER, AUTH,
    BACKEND, DASHBOARD]
 
-# A variable with one of these holds an address.
+# Words that indicate an address.
 addresses: [URL, URI, DOMAIN, DOMAINS, HOST, HOSTNAME, HOSTS, FQDN, ORIGIN, ORIGINS, ADDRESS, ROOT]
 
-# A setting with one of these may depend on the way by which people come.
+# Words in settings that may depend on the proxy or scheme in front of the application.
 way:
   [SSL, TLS, HTTPS, HSTS, SECURE, INSECURE, COOKIE, COOKIES, PROXY, PROXIES, PROXIED, FORWARDED, FORWARDING,
    CORS, CSRF, ORIGIN, ORIGINS, DOMAINS, FQDN, HOSTS, HOSTNAMES, SCHEME, PROTOCOL, PROTO, ADDPORT, REDIRECT,
    ACME, LETSENCRYPT, CERT, CERTIFICATE, REAL]
 
-# A setting that ends in one of these tells the kind of a server, which stays the same.
+# Last words of settings that name a server's type, which the import does not change.
 kinds: [TYPE, DRIVER, CLIENT, ADAPTER, DIALECT, ENGINE, DBENGINE, CONNECTION, BACKEND, PROVIDER, VENDOR, CLASS]
 
-# A folder with one of these in its path is a person's own, and several applications read it.
+# Words in the paths of personal folders that several applications read.
 shared:
   [MEDIA, MOVIES, MOVIE, FILMS, TV, SHOWS, SERIES, MUSIC, PHOTOS, PICTURES, BOOKS, AUDIOBOOKS, PODCASTS,
    COMICS, MANGA, DOWNLOADS, DOWNLOAD, TORRENTS, LIBRARY, VIDEOS, VIDEO, DOCUMENTS, SHARE, SHARED, NAS]
 
-# What a volume with one of these in its name holds may be lost.
+# Words in the names of volumes with disposable data.
 cache:
   [CACHE, CACHES, TMP, TEMP, RUN, SOCKET, SOCKETS, SOCK]
 
-# Images, by the last part of their names, that only other services use.
+# Base names of images that only other services use.
 stores:
   [postgres, mariadb, mysql, redis, valkey, mongo, memcached, rabbitmq, elasticsearch, opensearch,
    clickhouse-server, minio, meilisearch, typesense, keydb, dragonfly, couchdb, influxdb, etcd, nats,
@@ -134,7 +134,7 @@ stores:
    mssql, server-mssql, clickhouse, percona, mongodb, postgresql, timescaledb, redis-stack,
    redis-stack-server, pgvecto-rs, vectorchord]
 
-# What speaks no HTTP, by its usual port.
+# Well-known ports of protocols other than HTTP.
 ports:
   '21': ftp
   '22': ssh
@@ -182,13 +182,13 @@ ports:
   '34197': game
   '51820': vpn
 
-# Folders of the machine itself.
+# System folders of the host.
 system: [/dev, /proc, /sys, /run, /var/run, /etc, /boot, /lib, /usr, /tmp, /home, /root]
 
-# These are the machine's too, though a folder inside one may be an application's.
+# System folders whose subfolders may belong to an application.
 trees: [/mnt, /opt, /srv, /var, /var/lib, /var/lib/docker, /var/lib/docker/volumes, /var/log]
 
-# A variable with one of these is no host, though its value is a service's name: `DB_TYPE: postgres`.
+# Words that rule out a host even if the value is a service's name: `DB_TYPE: postgres`.
 no-host:
   [TYPE, DRIVER, CLIENT, ADAPTER, DIALECT, ENGINE, CONNECTION, KIND, BACKEND, PROVIDER, USER, USERNAME,
    NAME, DATABASE, SCHEMA, PASSWORD, PASS, STORE, MODE, VENDOR, DBMS, TITLE, ENV, ROLE, DRIVERNAME,

@@ -37,17 +37,17 @@ class ModuleBuilder:
     """The contents of files that are not rewritten. Secrets in them must keep their values."""
 
     def container_of(self, part: str) -> dict[str, Json]:
-        """The container or job of a service; empty where it has none."""
+        """Return the container or job emitted for a service, or {} if there is none."""
         return (
             self.containers.get(self.analysis.names[part]) or self.jobs.get(self.analysis.names[part]) or {}
         )
 
     def is_mounted(self, part: str, path: str) -> bool:
-        """Whether a service has the file at `path` where it lies, and no copy of it."""
+        """Return whether the container's `path` is mounted from the host rather than copied."""
         return any(is_at_or_below(path, each) for each in self.container_of(part).get("mounts", ()))
 
     def require(self, wish: str, requirement: dict[str, Json], fuller: str = "") -> str:
-        """The name of a new requirement: `wish`, else the `fuller` one, or near it."""
+        """Add a requirement and return its name: `preferred`, or else `fallback` or a variant."""
         name = self.secrets.naming.new(wish, fuller)
         self.requires[name] = requirement
         return name

@@ -31,12 +31,12 @@ _OF_JOBS = (
     "image", "user", "reads-as", "entrypoint", "command", "env", "env-file", "image-paths", "when", "files",
     "mounts",
 )  # fmt: skip
-"""The keys that a job has as a container does."""
+"""The container keys that jobs also support."""
 _ORDER = (
     *_OF_JOBS, "hostname", "tmpfs", "publish", "health", "limits", "tty", "shm", "stop", "network", "pid",
     "capabilities", "privileged",
 )  # fmt: skip
-"""How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
+"""The order of a container's keys in module.yaml."""
 ALREADY_DEFAULT = "already the default in a mesh"
 _NO_JOBS = "a job can only inherit this setting from a container, using `like`"
 
@@ -44,6 +44,7 @@ _NO_JOBS = "a job can only inherit this setting from a container, using `like`"
 def put_container(
     builder: ModuleBuilder, part: str, value: ComposeValue, public: PublicService | None, *, once: bool
 ) -> None:
+    """Add a service's container to the module. `is_job` omits the settings that jobs do not support."""
     analysis = builder.analysis
     if not image_of(value):
         why = (
@@ -83,7 +84,7 @@ def put_container(
 def _ask_of_unmounted_data(
     builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]
 ) -> None:
-    """compose keeps a container's own layer when it restarts; a node makes the container anew."""
+    """Warn about unmounted data paths. Unlike Compose, a node recreates containers on restart."""
     for name, setting in value.under("environment").items():
         if name in into.get("env", ()) and names_data_outside(name, setting.text, own_paths(into)):
             how = "to keep the data, mount its directory in the Compose file and import again with --yes"
@@ -92,6 +93,7 @@ def _ask_of_unmounted_data(
 
 
 def _take(builder: ModuleBuilder, part: str, key: str, value: ComposeValue, into: dict[str, Json]) -> None:
+    """Write `entrypoint` or `command` to the container, and record the outcome."""
     try:
         how = TAKES[key](builder, part, value, into)
         builder.ledger.take(value.at, f"{part}.{key}", how + command_becomes(value, into.get(key)))
@@ -102,7 +104,7 @@ def _take(builder: ModuleBuilder, part: str, key: str, value: ComposeValue, into
 def _take_setting(
     builder: ModuleBuilder, part: str, key: str, value: ComposeValue, into: dict[str, Json], *, once: bool
 ) -> None:
-    """A key counts as taken over by what it wrote, or where a mesh does the same without it."""
+    """Apply the handler for `key`. Record it as imported if it wrote something or matches the default."""
     about = f"{part}.{key}"
     written: dict[str, Json] = {}
     try:
@@ -136,6 +138,7 @@ def _key_paths(settings: dict[str, Json]) -> Iterable[tuple[str, ...]]:
 
 
 def _image(builder: ModuleBuilder, part: str, value: ComposeValue) -> str:
+    """Return the service's image with its digest if that is known, and record the outcome."""
     image, name = value.map["image"], image_of(value)
     for variable, _ in unset_variables(image):
         question = f"`{variable}` is not set, so the image is {name}"
@@ -159,6 +162,7 @@ def _image(builder: ModuleBuilder, part: str, value: ComposeValue) -> str:
 
 
 def _put_user(builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]) -> None:
+    """Default the container's `user` to that of its image."""
     facts, seen = builder.analysis.facts(value), builder.analysis.seen(value)
     if "user" in into:
         return
@@ -170,12 +174,12 @@ def _put_user(builder: ModuleBuilder, part: str, value: ComposeValue, into: dict
 
 
 def _put_reader(builder: ModuleBuilder, part: str, into: dict[str, Json]) -> None:
-    """Let a user who has a name read the files with secrets, which belong to a number."""
+    """Set `reads-as` if a named user must read secret files, which are owned by a numeric ID."""
     sections = (into, *into.get("when", {}).values())
     secret = any(isinstance(each, dict) for settings in sections for each in settings.get("env", {}).values())
     in_file = any(isinstance(each, str) or "text" in each for each in into.get("files", {}).values())
     name = str(into.get("user", "root")).partition(":")[0]
-    # A server's entrypoint reads its variables' files as root; WordPress does as whom it has become.
+    # A database's entrypoint reads its secret files as root; WordPress reads them after switching user.
     is_server = builder.analysis.contract(builder.analysis.project.parts[part]) is not None
     is_needed = in_file or (secret and (name != "root" or not is_server))
     if is_needed and not name.isdecimal() and (owner := reader_of(builder, part)) is not None:
@@ -189,6 +193,7 @@ def _put_health(
     into: dict[str, Json],
     public: PublicService | None,
 ) -> None:
+    """Import the Compose health check, or else give a public service a check on its routed port."""
     check = value.get("healthcheck")
     if check is not None and check.map:
         try:
@@ -204,7 +209,7 @@ def _put_health(
 
 
 def convert_to_job(builder: ModuleBuilder, part: str) -> None:
-    """Let the container of a service that runs once be a job before the others begin."""
+    """Turn a service's container into a job that runs before the containers start."""
     analysis = builder.analysis
     value, container = analysis.project.parts[part], builder.containers.pop(analysis.names[part], None)
     if container is None:

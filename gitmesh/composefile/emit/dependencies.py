@@ -1,5 +1,4 @@
-"""What starts after what. A job can only say which containers come before it. Among jobs, a node runs those
-first that need no container, and each kind in the order of their names."""
+"""Emit `after` for containers and jobs, and report dependencies that a node cannot honour."""
 
 from __future__ import annotations
 
@@ -12,11 +11,11 @@ from gitmesh.composefile.emit.builder import ModuleBuilder
 
 
 def put_order(builder: ModuleBuilder) -> None:
-    """Let services start after those that they wait for. For a provider a node waits anyway."""
+    """Set each service's `after`. Providers are omitted, because a node always waits for them."""
     analysis = builder.analysis
     parts = analysis.project.parts
     for part in filter(builder.container_of, parts):
-        # With the containers of the jobs before it, it is never of the kind that runs earlier.
+        # Inherit the containers of earlier jobs, so that this job is never in the group that runs first.
         chain = (part, *jobs_before(analysis, part)) if part in analysis.run_once else (part,)
         names = (analysis.names[each] for one in chain for each in dependencies_of(analysis, one))
         if after := [each for each in dict.fromkeys(names) if each in builder.containers]:
@@ -73,11 +72,11 @@ def _break_cycles(builder: ModuleBuilder) -> None:
 
 
 def _comes_later(builder: ModuleBuilder, job: str, part: str) -> bool:
-    """Whether a node would not run `job` before the service `part`, which waits for it."""
+    """Return whether a node would fail to run `job` before the service that depends on it."""
     analysis = builder.analysis
     if part in analysis.run_once:
         return part in jobs_before(analysis, job)
-    # A container that a job needs waits only for the jobs that need none.
+    # A container that a job needs only waits for the jobs that need no container.
     return "after" in builder.container_of(job) and any(
         part in all_dependencies_of(analysis, each) for each in analysis.run_once
     )

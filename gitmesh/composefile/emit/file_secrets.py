@@ -1,7 +1,7 @@
-"""The text of a mounted file with answers for its secrets.
+"""Replace the secrets in a mounted file with references.
 
-The patterns that find secrets only propose. A find is rewritten where it is a whole literal, or a value
-that is secret whatever stands around it; any other stays, and its line is asked about.
+Patterns only propose candidates. A candidate is replaced if it is a whole literal or is secret in any
+context. Otherwise it stays, and the user is asked to review its line.
 """
 
 from __future__ import annotations
@@ -35,17 +35,17 @@ _KEY = re.compile(
 )
 """`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
 _ASSIGNED = re.compile(r"(?m)^[ \t]*\$+\w+(?= += )")
-"""The name of a variable as PHP sets it: no value, however odd it reads."""
+"""The variable name in a PHP assignment, which is never a secret even if it looks random."""
 _INSERT = re.compile(r"(?i)\bINSERT\s+INTO\s+\S+\s*\((?P<columns>[^()]*)\)\s*VALUES\s*\([^;]*")
 _FILLED_IN = re.compile(r"""[\\"']*(?:\$(?!\w*\$)|[:%?@`{<]|$)""")
-"""What begins a variable of a shell, of psql or of a template; or is an empty text."""
+"""The start of a shell, psql or template variable, or an empty string."""
 _EARLIER = re.compile(r"""["']?[,;]?[ \t]+(?:#|;|//).*?(?<!\w)(?=\w*[0-9])(?=\w*[A-Za-z])\w{6,}""")
-"""Behind a password, a comment with what may be the one before."""
+"""A comment after a password that may contain the previous password."""
 _MOST_LINES = 12
 
 
 class _SearchCopy(Secrets):
-    """A copy to search with: a find that is turned down must not become a secret of the project."""
+    """A scratch copy for searching, so that rejected candidates do not become secrets of the project."""
 
     def read(self, secret: ComposeSecret) -> Text:
         return (Ref(secret.name, "value"),)
@@ -54,7 +54,7 @@ class _SearchCopy(Secrets):
 def without_secrets(
     builder: ModuleBuilder, whole: ComposeValue, about: str, target: str, source: str = ""
 ) -> Text:
-    """The text of the file at `target`, which was called `source`, with an answer for each secret."""
+    """Return a file's text with references for its secrets. `target` and `source` determine its syntax."""
     text, secrets = whole.text, builder.secrets
     syntax = syntax_of(text, target, source)
     pieces: list[str | Ref] = []
@@ -63,7 +63,7 @@ def without_secrets(
     for start, found, secret, view in _finds_in_views(builder, whole, syntax):
         if start < position:
             continue
-        if is_comment(text, start, syntax):  # it goes on in no other line
+        if is_comment(text, start, syntax):  # a literal in a comment ends with the line
             view = view[:found] + view[found:].partition("\n")[0]
         end = found if secrets.is_sure(text[start:found]) else literal_end(view, start, found, syntax)
         if end is None:
@@ -89,8 +89,7 @@ def without_secrets(
 
 
 def _passwords_of_sql(text: str, hidden: Text, syntax: Syntax) -> set[int]:
-    """The lines at which SQL sets a password, however that is quoted, or gives rows for a column that is
-    called as a secret is, and nothing of it has become an answer."""
+    """Return the lines where SQL sets a password or fills a secret column and nothing was replaced."""
     clear = "".join(each for each in hidden if isinstance(each, str))
     logins = (
         each
@@ -108,14 +107,15 @@ def _passwords_of_sql(text: str, hidden: Text, syntax: Syntax) -> set[int]:
 def _answer(
     builder: ModuleBuilder, whole: ComposeValue, start: int, end: int, found: ComposeSecret, syntax: Syntax
 ) -> Text:
+    """Register the secret between `start` and `end`, and return the text that replaces it."""
     value, secrets = whole.text[start:end], builder.secrets
     if value not in secrets.by_value and is_comment(whole.text, start, syntax):
-        # Nothing reads it, so nobody should have to make or hand it over.
+        # Nothing reads a comment, so its secret needs no requirement.
         return ("...",)
     secret = secrets.by_value.get(value)
     if secret is None:
         secret = secrets.add(found.variable, value, whole.at, found.kind)
-        # A bare `password` does not tell whose it is, and no other service is given this one.
+        # A bare `password` does not identify its owner, and no other service receives this value.
         secret.is_own = False
         secrets.hand_over(
             secret, "this secret only appears in a mounted file, and other systems may expect the old value"
@@ -128,7 +128,7 @@ def _answer(
 def _finds_in_views(
     builder: ModuleBuilder, whole: ComposeValue, syntax: Syntax
 ) -> list[tuple[int, int, ComposeSecret, str]]:
-    """The finds in the text, and those on one line that only its plain view shows, each with its view."""
+    """Return (start, end, secret, searched text) for candidates in the file and in its `plain_view`."""
     view = plain_view(whole.text, syntax)
     finds = {start: (start, end, secret, whole.text) for start, end, secret in _finds(builder, whole)}
     for start, end, secret in _finds(builder, whole.of(view)) if view != whole.text else ():
@@ -138,7 +138,7 @@ def _finds_in_views(
 
 
 def _finds(builder: ModuleBuilder, whole: ComposeValue) -> Iterator[tuple[int, int, ComposeSecret]]:
-    """From where to where the patterns see a secret, in the order of the text."""
+    """Yield the start, end and secret of each pattern match, in text order."""
     copy = _SearchCopy(
         **deepcopy({each.name: getattr(builder.secrets, each.name) for each in fields(Secrets)})
     )

@@ -1,4 +1,4 @@
-"""How a compose file knows that a service works, as a module says it."""
+"""Convert a Compose health check into a module's `health`."""
 
 from __future__ import annotations
 
@@ -19,12 +19,11 @@ _PLAIN = re.compile(
     r"(?:.*/)?(?:curl(?=.* (?:-[a-zA-Z]*f|--fail))|wget)\b"
     r"(?i:(?!.*(?:-H |--header|-d |--data|--post|-X |grep|jq|-u |--user|&& (?!exit|echo))))"
 )
-"""A check that fails just where a page does not come. Without `-f`, curl takes an error page too."""
+"""A check that fails exactly when a page is unavailable. Without `-f`, curl accepts error pages."""
 
 
 def put_health(builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]) -> str:
-    """The check of a service; one that asks for a page over HTTP is asked by the node. Raises
-    UnsupportedValueError."""
+    """Write a container's `health`, and return the ledger message. Raises UnsupportedValueError."""
     test = value.get("test")
     if value.text_at("disable") == "true" or [each.text for each in value.items_at("test")] == ["NONE"]:
         return "the health check is disabled"
@@ -58,8 +57,10 @@ def put_health(builder: ModuleBuilder, part: str, value: ComposeValue, into: dic
 
 
 def known_page(analysis: Analysis, part: ComposeValue, port: int) -> str | None:
-    """The page at `port` that its image is known to answer once it works. An option or an entrypoint may
-    move that, or put it behind a login, and a check that fails takes a deploy back."""
+    """Return the image's known health check path on `port`, or None.
+
+    Options or an entrypoint may move or protect that page, and a failing check rolls a deployment back.
+    """
     facts = analysis.facts(part)
     if facts is None or facts.port != port or "entrypoint" in part.map:
         return None
@@ -68,13 +69,14 @@ def known_page(analysis: Analysis, part: ComposeValue, port: int) -> str | None:
 
 
 def _asked(builder: ModuleBuilder, into: dict[str, Json], test: ComposeValue) -> dict[str, Json] | None:
+    """Return an HTTP check if `test` only fetches a page from a published port, otherwise None."""
     command = " ".join(each.text for each in test.items[1:])
     found = _URL.search(command)
     if found is None or not _PLAIN.match(command):
         return None
     number = int(found["port"] or (443 if found["scheme"] == "https" else 80))
     listens = {builder.requires[name].get("listens"): name for name in into.get("publish", ())}
-    if number not in listens:  # the node asks from outside
+    if number not in listens:  # the node connects from outside the container
         return None
     asked: dict[str, Json] = {"port": listens[number], "path": found["path"] or "/"}
     if found["scheme"] == "https":
@@ -83,7 +85,7 @@ def _asked(builder: ModuleBuilder, into: dict[str, Json], test: ComposeValue) ->
 
 
 def _command(test: ComposeValue) -> ComposeValue:
-    """The words that a check runs. Raises UnsupportedValueError."""
+    """Return the arguments that a `test` runs. Raises UnsupportedValueError."""
     how, *words = test.items
     if how.text == "CMD-SHELL":
         return test.of([how.of("sh"), how.of("-c"), *words])

@@ -25,9 +25,10 @@ from gitmesh.core.model.mesh import Json
 
 
 class ModuleDraft(Struct, frozen=True):
-    """The module's document, the `files` beside it, and what its assignment to a node would say.
+    """A module document, the files in its directory, its suggested assignment and the ledger.
 
-    `tells_secret`: the line of one whose value stands in it, so that only `account` may be shown.
+    If `leaked_secret_at` names a line, that secret's value appears in the draft and only `ledger` may be
+    shown.
     """
 
     module: dict[str, Json]
@@ -39,11 +40,11 @@ class ModuleDraft(Struct, frozen=True):
     env_files: tuple[str, ...] = ()
     empty_passwords: tuple[str, ...] = ()
     project: str = ""
-    """as compose writes it into the labels of containers"""
+    """The project name that Compose uses in container labels."""
 
     @property
     def remembered(self) -> dict[str, Json]:
-        """What a later import is given as `before`."""
+        """The document that a later import receives as `before`."""
         return {**self.module, FOLDERS: dict(self.folders), EMPTY_PASSWORDS: list(self.empty_passwords)}
 
 
@@ -68,12 +69,14 @@ def emit_module(name: str, analysis: Analysis, secrets: Secrets, ledger: Ledger)
 
 
 def _extensions(analysis: Analysis, found: Server) -> dict[str, Json]:
+    """Return the `extensions` parameter that the server's known clients need, or {}."""
     known = [analysis.facts(analysis.project.parts[each]) for each in found.users]
     wanted = sorted({name for each in known if each is not None for name in each.extensions})
     return {"extensions": list(wanted)} if wanted else {}
 
 
 def _drafted(builder: ModuleBuilder, name: str) -> ModuleDraft:
+    """Assemble the draft from `builder`, and check that it contains no secret value."""
     analysis = builder.analysis
     how = "running containers" if analysis.project.runs else "a Compose file"
     module: dict[str, Json] = {

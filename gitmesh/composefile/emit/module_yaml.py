@@ -1,4 +1,4 @@
-"""A module's document as people write one: what is required on a line each, containers over several."""
+"""Format a module as hand-written YAML: one line per requirement, and a block per container."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gitmesh.repo.yaml.edit import put, render
 
 _WIDTH = 100
 BLOCKS = frozenset(("requires", "containers", "jobs", "env", "files", "mounts", "when"))
-"""Maps of entries by name. They stand on lines of their own even where one line would hold them."""
+"""The mappings that always use block style, even if they would fit on one line."""
 
 
 class UnwritableModuleError(ValueError):
@@ -19,7 +19,7 @@ class UnwritableModuleError(ValueError):
 
 
 def format_document(document: dict[str, Json]) -> bytes:
-    """The document as a file. Raises UnwritableModuleError where it would not be read as it is."""
+    """Serialise `document`. Raises UnwritableModuleError if it would not parse back unchanged."""
     blob = ("\n".join(_map(document, 0)) + "\n").encode()
     parsed, refusals = read("module.yaml", blob)
     if refusals or parsed != document:
@@ -31,8 +31,7 @@ def format_document(document: dict[str, Json]) -> bytes:
 
 
 def put_laid_out(blob: bytes, keys: tuple[str, ...], value: Json) -> bytes:
-    """As `put`, but a map is written as in a new module where the file's own layout allows that. Raises
-    UneditableError."""
+    """Set `keys` to `value` in a file, formatted as in a new module if possible. Raises UneditableError."""
     if len(keys) == 2 and not read("module.yaml", blob)[0].get(keys[0]):
         return put_laid_out(blob, keys[:1], {keys[1]: value})  # an empty section has no layout
     plain = put(blob, keys, value)
@@ -70,7 +69,6 @@ def _map(value: dict[str, Json], depth: int) -> Iterator[str]:
 
 
 def _is_deep(value: dict[str, Json]) -> bool:
-    """Whether it is a container or a job."""
     return "image" in value or "like" in value
 
 
@@ -83,7 +81,7 @@ def _list(value: list[Json], depth: int) -> Iterator[str]:
 
 
 def _text(text: str, depth: int) -> list[str]:
-    """A text of several lines as a block, its head first; none where only quotes can say it."""
+    """Return multi-line `text` as the lines of a YAML block scalar, or [] if it needs quotes."""
     lines = text.split("\n")
     if len(lines) < 2 or text[:1].isspace() or not re.sub("[\n\t]", "", text).isprintable():
         return []

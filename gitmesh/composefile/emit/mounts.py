@@ -1,4 +1,4 @@
-"""The volumes, folders, files, configs and secrets that a service has mounted."""
+"""Emit a service's volumes, bind mounts, configs and secret files."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _OF_SETTINGS = ("", ".txt", ".yaml", ".yml", ".json", ".toml", ".ini", ".env")
 def put_mounts(
     builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json], *, of_image: bool
 ) -> None:
-    """Everything that a service has mounted; with `of_image` also its image's folders with data."""
+    """Add a service's mounts to its container, and its image's data paths if `with_image_paths`."""
     for mount in builder.analysis.mounted(part):
         _put(builder, part, mount, into)
         _ask_of_nested(builder, mount)
@@ -69,7 +69,7 @@ def put_mounts(
 
 
 def _ask_of_nested(builder: ModuleBuilder, mount: ServiceMount) -> None:
-    """Two requirements share no files, as a folder and one inside it did."""
+    """Warn that nested host folders stop sharing files once they are separate requirements."""
     analysis = builder.analysis
     if analysis.project.runs or mount.source.kind not in ("directory", "access"):
         return
@@ -86,14 +86,16 @@ def _ask_of_nested(builder: ModuleBuilder, mount: ServiceMount) -> None:
 def _of_image(
     builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]
 ) -> Iterator[ServiceMount]:
-    """The folders with content that the file does not name. compose keeps those in the container or in
-    anonymous volumes; a node makes a container anew at each start."""
+    """Yield mounts for the image's data paths that the Compose file does not mount.
+
+    Compose keeps that data in the container or in anonymous volumes, but a node recreates containers.
+    """
     content = () if "entrypoint" in value.map and not is_store(value) else _content(builder.analysis, value)
     volumes = _image_volumes(builder.analysis, value)
     for target in dict.fromkeys((*content, *volumes)):
         mounted = own_paths(into)
         if target in volumes:
-            # An engine puts an anonymous volume there also inside another mount.
+            # An engine creates the anonymous volume even inside another mount.
             mounted = [path for path in mounted if is_at_or_below(path, target)]
         if target.startswith("/") and unmounted_paths([target], mounted):
             source = MountSource("directory" if target in content else "volume")
@@ -107,14 +109,15 @@ def _of_image(
                 same=f"{part}:{target}",
             )
         elif target in volumes and target not in mounted and not is_cache(*target.split("/")):
-            # Whoever mounts a part may have chosen what to keep, or may not know that compose kept the rest.
+            # Mounting only a subfolder may be deliberate, or the user may not know that Compose kept the
+            # rest.
             kept = f"Compose kept all of {target}, but a node keeps only {', '.join(sorted(mounted))}"
             how = f"if the rest has data that you need, mount a named volume at {target} and import again"
             builder.ledger.ask(value.map["image"].at, f"{part}.image", f"{kept}: {how}")
 
 
 def _image_volumes(analysis: Analysis, value: ComposeValue) -> list[str]:
-    """The folders that a service's image declares as volumes. A database's are known without its registry."""
+    """Return the volume paths that a service's image declares. For databases, no registry is needed."""
     facts, image = analysis.facts(value), image_of(value)
     known = facts.content_of(image) if facts is not None and server_in(image) else ()
     declared = analysis.config(value).get("Volumes") or ()
@@ -122,7 +125,7 @@ def _image_volumes(analysis: Analysis, value: ComposeValue) -> list[str]:
 
 
 def _content(analysis: Analysis, value: ComposeValue) -> tuple[str, ...]:
-    """The folders with what a service must not lose. PostgreSQL's is where `PGDATA` says, in any image."""
+    """Return the paths whose data a service must not lose. `PGDATA` overrides them in any image."""
     facts, brought = analysis.facts(value), analysis.image_env(value)
     known = () if facts is None else facts.content_of(image_of(value))
     pgdata = value.get("environment", "PGDATA") if "PGDATA" in brought or is_store(value) else None
@@ -133,13 +136,14 @@ def _content(analysis: Analysis, value: ComposeValue) -> tuple[str, ...]:
 
 
 def _put(builder: ModuleBuilder, part: str, mount: ServiceMount, into: dict[str, Json]) -> None:
+    """Add one mount to the container as a requirement, copied files or a tmpfs."""
     analysis = builder.analysis
     content = _content(analysis, analysis.project.parts[part]) if mount.key != "image" else ()
     is_written = mount.source.kind == "volume" or (mount.source.kind == "folder" and not mount.read_only)
     is_content = is_written and mount.target in content
     was_kept = was_directory(analysis.before, analysis.names[part], mount.target)
     if is_content or (was_kept and mount.source.kind in ("folder", "volume", "access")):
-        # It looks like settings, a cache or a person's folder, and has what the application wrote.
+        # It looks like configuration, a cache or a personal folder, but holds application data.
         mount = replace(mount, source=MountSource("directory", mount.source.path))
     account, at, path = builder.ledger, mount.value.at, Path(mount.source.path)
     if mount.source.kind in ("file", "folder") and _is_inside_mount(analysis, part, mount.target):
@@ -192,7 +196,7 @@ def _put(builder: ModuleBuilder, part: str, mount: ServiceMount, into: dict[str,
 
 
 def _is_inside_mount(analysis: Analysis, part: str, target: str) -> bool:
-    """Whether the service has a mount around `target`, where a module can put no file of its own."""
+    """Return whether `target` is inside another mount, where a module cannot place a file."""
     mounts = (each for each in analysis.mounted(part) if each.source.kind in _KINDS)
     return any(each.target != target and is_at_or_below(target, each.target) for each in mounts)
 
@@ -208,7 +212,7 @@ def _put_tmpfs(builder: ModuleBuilder, mount: ServiceMount, into: dict[str, Json
 
 
 _NUMBERS = {"node": "1000", "nobody": "65534", "nonroot": "65532"}
-"""Users that have one number in all images."""
+"""Users that have the same ID in all images."""
 _KINDS = {
     "directory": "a persistent directory",
     "volume": "a disposable volume",
@@ -218,7 +222,7 @@ _KINDS = {
 
 
 def _requirement(builder: ModuleBuilder, part: str, mount: ServiceMount) -> str:
-    """The name of what is mounted; two services that mount the same have one requirement."""
+    """Return the requirement name for a mount's source, creating the requirement on first use."""
     analysis = builder.analysis
     key = mount.same
     if key in builder.sources:
@@ -232,12 +236,12 @@ def _requirement(builder: ModuleBuilder, part: str, mount: ServiceMount) -> str:
         asks |= _ownership(builder, next(writers, part))
     elif source.kind == "access":
         asks["allow"] = "read" if mount.read_only else "write"
-    # The folder of every volume that an engine has made is called `_data`.
+    # Every engine-created volume is in a folder named `_data`.
     outside = "" if analysis.project.runs else PurePosixPath(blank_unset(mount.spelling)).name
     fuller = f"{part}-{'data' if inside in ('', part) else inside}" if source.kind == "directory" else ""
     name = builder.sources[key] = builder.require(outside or inside, asks, fuller)
     if source.kind == "directory" and mount.spelling:
-        # The project's folder may lie elsewhere at the next import.
+        # The project's folder may have moved by the next import.
         beside = analysis.project.folder.resolve()
         text = os.path.relpath(key, beside) if key.startswith("/") else f"volume {key}"
         builder.folders[name] = sha256(text.encode(errors="replace")).hexdigest()[:16]
@@ -264,7 +268,7 @@ def _requirement(builder: ModuleBuilder, part: str, mount: ServiceMount) -> str:
             text += f", or place `{name}` at the old path{becomes}"
             builder.ledger.ask_for(at, mount.about, text, ImportAnswer("place", name, str(where)))
     elif source.kind == "directory" and (mount.spelling.startswith("~") or UNSET in mount.spelling):
-        # Only the shell that ran compose knew where that is.
+        # Only the shell that ran Compose knew this path.
         text = (
             "the data in this directory is not moved automatically; copy it to the new directory, or place "
             f"`{name}` at the old path{becomes}"
@@ -282,8 +286,7 @@ def _requirement(builder: ModuleBuilder, part: str, mount: ServiceMount) -> str:
 
 
 def _is_outside(analysis: Analysis, mount: ServiceMount) -> bool:
-    """Whether other projects can name what is mounted: a volume with a name of its own, a folder beside the
-    project's."""
+    """Return whether other projects can mount the source: an explicitly named volume or a sibling folder."""
     if analysis.project.runs:
         return False
     if volume := analysis.project.sections.get("volumes", {}).get(mount.spelling):
@@ -297,8 +300,10 @@ def _is_outside(analysis: Analysis, mount: ServiceMount) -> bool:
 
 
 def _overlapping(analysis: Analysis, mount: ServiceMount) -> str:
-    """The folder of another directory that stays in place rather than this one, or empty. Of two nested ones
-    that is the outer, which has the other's files too, unless it is the project's own."""
+    """Return the path of an overlapping directory that has priority to stay in place, or "".
+
+    The outer directory has priority because it contains the inner one, unless it is the project's folder.
+    """
     others = [each for each in analysis.mounts.around(mount) if not is_project_folder(analysis.project, each)]
     if is_project_folder(analysis.project, mount):
         others += analysis.mounts.inside(mount)
@@ -306,12 +311,13 @@ def _overlapping(analysis: Analysis, mount: ServiceMount) -> str:
 
 
 def _reaches_beyond(path: str) -> bool:
+    """Return whether mounting the host `path` exposes a socket or the whole filesystem."""
     path = path.rstrip("/")
     return path in ("", "/run", "/var/run") or path.endswith((".sock", ".socket"))
 
 
 def _ownership(builder: ModuleBuilder, part: str) -> dict[str, Json]:
-    """What a directory says of its owner: nothing where the image tells, or where it is there already."""
+    """Return a directory's `owner` and `mode`, or {} if the image or existing data determines them."""
     analysis = builder.analysis
     if analysis.project.runs or not (
         analysis.needs_owners or _owner_in_env(analysis, analysis.project.parts[part])
@@ -325,7 +331,7 @@ def _ownership(builder: ModuleBuilder, part: str) -> dict[str, Json]:
 
 
 def _owner_in_env(analysis: Analysis, value: ComposeValue) -> str | None:
-    """Whom a service's variables tell it to become, as `uid:gid`."""
+    """Return the `uid:gid` set by variables such as PUID and PGID, or None."""
     variables = {name: user_id(analysis, name, each) for name, each in value.under("environment").items()}
     for uid, gid in USER_IDS:
         if variables.get(uid, "").isdecimal():
@@ -335,7 +341,7 @@ def _owner_in_env(analysis: Analysis, value: ComposeValue) -> str | None:
 
 
 def _user_of(analysis: Analysis, part: str) -> str:
-    """Who writes a service's data: a name or a number, perhaps with a group."""
+    """Return the user that writes a service's data, as a name or ID with an optional group."""
     value = analysis.project.parts[part]
     facts, seen = analysis.facts(value), analysis.seen(value)
     known = [
@@ -349,13 +355,13 @@ def _user_of(analysis: Analysis, part: str) -> str:
 
 
 def _owner_of(analysis: Analysis, part: str) -> str | None:
-    """The same as `uid:gid`; None where it begins as root and sees to that itself."""
+    """Return the `uid:gid` that owns a service's data, or None if it starts as root and sets that itself."""
     uid, _, gid = _user_of(analysis, part).partition(":")
     return None if uid in ("root", "0") else f"{uid}:{gid if gid.isdecimal() else uid}"
 
 
 def _is_unnumbered(analysis: Analysis, part: str) -> bool:
-    """Whether only its image has the number of a service's user."""
+    """Return whether the service's user is a name that only its image can resolve."""
     uid = _user_of(analysis, part).partition(":")[0]
     return uid != "root" and not uid.isdecimal()
 
@@ -369,14 +375,14 @@ def _ask_for_release(builder: ModuleBuilder, part: str) -> None:
 
 
 def reader_of(builder: ModuleBuilder, part: str) -> str | None:
-    """What `reads-as` says of a service; None where root reads its secret files, or its `user` does."""
+    """Return a service's `reads-as` value, or None if root or its `user` reads the secret files."""
     analysis = builder.analysis
     value = analysis.project.parts[part]
     if not _is_unnumbered(analysis, part) and (
         analysis.needs_owners or not _is_of_other_build(analysis, part)
     ):
         owner = _owner_of(analysis, part)
-        # An image of which nothing is known may begin as root, and become another before it reads them.
+        # An unknown image may start as root and switch user before it reads the files.
         was_open = bool(value.under("secrets")) and not _had_closed(analysis, part)
         if owner or not was_open or analysis.facts(value) is not None or analysis.needs_owners:
             return owner
@@ -387,7 +393,7 @@ def reader_of(builder: ModuleBuilder, part: str) -> str | None:
 
 
 def _is_of_other_build(analysis: Analysis, part: str) -> bool:
-    """Whether its user's number is known of another build of its image: Alpine's `www-data` is not 33."""
+    """Return whether the known user ID may not apply to this tag: Alpine's `www-data` is not 33."""
     value = analysis.project.parts[part]
     facts = analysis.facts(value)
     if _owner_in_env(analysis, value) or value.get("user") or facts is None or facts.owner is None:
@@ -396,7 +402,7 @@ def _is_of_other_build(analysis: Analysis, part: str) -> bool:
 
 
 def _had_closed(analysis: Analysis, part: str) -> bool:
-    """Whether one of its files was not for everybody: ssh and others refuse a key that is."""
+    """Return whether a mounted file is not world-readable. SSH and others reject keys that are."""
     secrets = analysis.project.sections.get("secrets", {})
     granted = (each.map["source"].text for each in analysis.project.parts[part].under("secrets").values())
     paths = [file.text for each in granted if each in secrets and (file := secrets[each].get("file"))]
@@ -410,8 +416,7 @@ def _had_closed(analysis: Analysis, part: str) -> bool:
 def put_file(
     builder: ModuleBuilder, part: str, target: str, path: Path, at: ComposeLine, into: dict[str, Json]
 ) -> None:
-    """A file that lies beside the module from now on. One with secrets in it is written by the node, and one
-    that is a private key is handed over."""
+    """Add the file at `path` to the container as a copy, a template with secrets, or a supplied secret."""
     about, text, files = f"{part}.volumes", text_of(path), into.setdefault("files", {})
     if text is None:
         why = (
@@ -468,7 +473,7 @@ def put_file(
 
 
 def _ask_of_certificate(builder: ModuleBuilder, at: ComposeLine, about: str, target: str, text: str) -> None:
-    """certbot goes on renewing the old file, and the service fails on the day that the copy ends."""
+    """Warn if `text` is a server certificate, because renewals will not update the copy."""
     try:
         first = x509.load_pem_x509_certificate(text.encode())
         is_authority = any(
@@ -476,7 +481,7 @@ def _ask_of_certificate(builder: ModuleBuilder, at: ComposeLine, about: str, tar
         )
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return
-    # `openssl req -x509` calls a server's own an authority too; no other's key is mounted.
+    # `openssl req -x509` marks a server certificate as a CA too; a mounted key shows that it is not one.
     keys = (each for each in builder.analysis.mounts if re.search(r"(?:\.key|key\.pem)$", each.target))
     if not is_authority or any(keys):
         why = f"{target} is a certificate copy that is never renewed and expires on"
@@ -487,14 +492,13 @@ def _ask_of_certificate(builder: ModuleBuilder, at: ComposeLine, about: str, tar
 
 
 def _as_readable(text: str, path: Path) -> Json:
-    """A file with a secret, for those in the container who could read and run the one at `path`."""
+    """Return a `files` entry for `text` with the read and execute permissions of `path`."""
     mode = path.stat().st_mode & 0o555
     return text if mode == 0o400 else {"text": text, "mode": f"{mode:04o}"}
 
 
 def _is_secret_file(part: ComposeValue, target: str, text: str) -> bool:
-    """Whether all of a file is secret: by its place, its name or its lines, or one word that a variable
-    calls so."""
+    """Return whether a whole file is secret, judging by its path, its lines or the variable that names it."""
     file = PurePosixPath(target)
     text = text.removeprefix("\ufeff")
     lines = [each.strip() for each in text.splitlines() if each.strip() and not each.startswith("#")]
@@ -508,7 +512,7 @@ def _is_secret_file(part: ComposeValue, target: str, text: str) -> bool:
 
 
 def _file_name(builder: ModuleBuilder, path: Path, blob: bytes) -> str:
-    """Where the file lies beside the module; one that is there already is not written twice."""
+    """Add a file to the module's directory and return its unique name. Identical copies are shared."""
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", path.name).lstrip(".") or "file"
     name, number = stem, 2
     while builder.files.get(name, blob) != blob or name == "module.yaml":
@@ -520,7 +524,7 @@ def _file_name(builder: ModuleBuilder, path: Path, blob: bytes) -> str:
 def _put_granted(
     builder: ModuleBuilder, part: str, section: str, target: str, grant: ComposeValue, into: dict[str, Json]
 ) -> None:
-    """A config or a secret of the file's own sections."""
+    """Add one entry of a service's `configs` or `secrets` to its container."""
     analysis = builder.analysis
     source = grant.text_at("source", default=target)
     entry = analysis.project.sections.get(section, {}).get(source)

@@ -1,4 +1,4 @@
-"""At which ports a service is reached, and by whom."""
+"""Emit a service's ports and its route."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def put_ports(
     into: dict[str, Json],
     public: PublicService | None,
 ) -> None:
-    """Require the ports of a service, and publish them. The public one is reached by its route."""
+    """Require and publish a service's ports, with a route for the `public` one."""
     ports: list[str] = into.setdefault("publish", [])
     if public is not None:
         ports.append(_put_route(builder, part, public, into))
@@ -90,7 +90,7 @@ def put_ports(
 
 
 def note_dropped_names(builder: ModuleBuilder, part: str, public: PublicService | None) -> None:
-    """Leave out the names that a proxy had for a service and its route has not; without one, all of it."""
+    """Record the proxy host names that the route lacks, or the proxy settings if there is no route."""
     value = builder.analysis.project.parts[part]
     if public is None:
         settings = (each for each in proxy.proxy_settings(value) if not each[1].startswith(_NO_ROUTE))
@@ -100,7 +100,7 @@ def note_dropped_names(builder: ModuleBuilder, part: str, public: PublicService 
             )
         return
     for key, name, setting in proxy.names(value):
-        # Of a first name that is nobody's, or one at home, the route's own entry speaks.
+        # The route's own entry covers a first name that is unset or local.
         if name != public.name or not (_is_name(name) or UNSET in name or name.isalnum()):
             shown = name if UNSET not in name else "an additional host name"
             why = "a route has exactly one full host name; require another route for this name"
@@ -108,7 +108,7 @@ def note_dropped_names(builder: ModuleBuilder, part: str, public: PublicService 
 
 
 def _put_route(builder: ModuleBuilder, part: str, public: PublicService, into: dict[str, Json]) -> str:
-    """Require the port and the way to it; returns the port's name."""
+    """Require the public port and its route, and return the port requirement's name."""
     analysis = builder.analysis
     port = builder.require("http", {"host": "port", "listens": public.port})
     asks: dict[str, Json] = {"module": "route", "upstream": f"${{{port}:address}}"}
@@ -201,6 +201,7 @@ def _is_name(text: str) -> bool:
 def _put_port(
     builder: ModuleBuilder, part: str, port: ComposeValue, target: int, number: str, protocols: set[str]
 ) -> str:
+    """Require the container port `target`, published as `number`, and return the requirement's name."""
     analysis = builder.analysis
     entry: dict[str, Json] = {"host": "port", "listens": target}
     if protocols != {"tcp"}:
@@ -235,7 +236,7 @@ def _put_port(
     if number.isdecimal() and entry.get("reach") == "public":
         entry["number"] = int(number)
     name = builder.require(PORTS.get(target, f"port-{target}"), entry)
-    # The machine that the file ran on may have stood behind a router, and the node may not.
+    # The original machine may have been behind a router, unlike the node.
     is_as_before = entry.get("reach") == "local" or (analysis.project.runs and "reach" in entry)
     if is_as_before:
         builder.ledger.take(port.at, f"{part}.ports", f"`{name}`: {message}", DraftedAs(reads=(name,)))

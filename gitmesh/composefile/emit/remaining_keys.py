@@ -20,16 +20,16 @@ from gitmesh.composefile.emit.unknown_options import (
 from gitmesh.composefile.secrets.file_variables import FILED
 
 _USUAL_RESTART = ("always", "unless-stopped", "no", "")
-"""`find_once` asks about services with `no`."""
+"""`find_jobs` asks about services with `no`."""
 
 
 def record_remaining_keys(builder: ModuleBuilder) -> None:
-    """Say of every key that nothing else spoke of what became of it."""
+    """Add a ledger entry for every key that has none yet."""
     analysis = builder.analysis
     left = {each.about for each in builder.ledger.of(Disposition.LEFT)}
     for part, value in analysis.project.parts.items():
         if not builder.container_of(part):
-            continue  # it was told as a whole
+            continue  # one entry covers the whole service
         for key, setting in value.map.items():
             if key == "working_dir" and analysis.config(value).get("WorkingDir") == setting.text:
                 builder.ledger.take(setting.at, f"{part}.{key}", "already the image's working directory")
@@ -64,7 +64,7 @@ def record_remaining_keys(builder: ModuleBuilder) -> None:
 def _tell_key(
     builder: ModuleBuilder, about: str, key: str, value: ComposeValue, left: Collection[str]
 ) -> None:
-    """What became of a key of a service, and of its options, unless drafting it has said so."""
+    """Record the outcome of a service key and its options, unless another step already did."""
     if _tell_options(builder, about, OF_PARTS, key, value) or key in TAKES or key in DRAFTED or key == FILED:
         return
     if key == OWN_KEY or (key in NEEDLESS and about in left):
@@ -82,8 +82,8 @@ def _tell_key(
 def _tell_options(
     builder: ModuleBuilder, about: str, known: KnownOptions, key: str, value: ComposeValue
 ) -> bool:
-    """Tell the options that nothing reads; returns whether there are any."""
-    # Most networks only join a project to its proxy, which only a person knows.
+    """Record the unsupported options under `key`, and return whether there are any."""
+    # Most networks only connect a project to its proxy, but only the user can confirm that.
     tell = builder.ledger.ask if key == "networks" else builder.ledger.leave
     found = list(unknown_options(known, key, value))
     for option, why in found:

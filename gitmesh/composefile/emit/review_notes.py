@@ -1,8 +1,7 @@
-"""What stays as it was, though the import has changed something around it.
+"""Ask the user to review unchanged settings that the import's other changes may affect.
 
-Each change has one question, which names every setting that may concern it. The tests are generous on
-purpose: a name too many costs a glance, and one too few a service that does not work. No question repeats a
-value, since that may be a secret.
+Each change has one question that lists the settings. Matching is deliberately broad, because an extra name
+costs a glance and a missing one can break the service. Questions never quote values, which may be secret.
 """
 
 from __future__ import annotations
@@ -35,20 +34,20 @@ from gitmesh.composefile.emit.variables import image_variables
 from gitmesh.core.model.paths import is_at_or_below
 
 _MOST = 6
-"""So many files are named, and so many lines of each: a mounted folder may hold a whole program."""
+"""The limit on listed files and on lines per file. A mounted folder may hold a whole program."""
 _PAIR = re.compile(
     r"""(?:^[\s$<-]*+|(?<![\w.-])(?=--|[\w.-]++["']?\s*(?:=|:(?![\w:]{0,20}//))))"""
     r"""([\w.-]++)[\s"':=>]++(?=(\S{1,200}))"""
 )
-"""A key and the word behind it, in whatever syntax."""
+"""A key and the following word, in any syntax."""
 _COMMENT = re.compile(r"\s*(?:#|;|//)")
 _HOST = re.compile(
     r"(?<![\w.@/-])(?:\w+://[\w-]+\.|(?:\w+://)?localhost\b|(?!0\.)[0-9]+(?:\.[0-9]+){3}"
     r"|(?P<bare>[\w.-]+\.[a-z]{2,}(?![\w@.-])))"
 )
-"""One that is no container's. A `bare` name may as well be a file's."""
+"""A host that is not a container. A `bare` name could also be a file name."""
 _USUAL = ("PASSWORD", "TZ", "PGDATA", "UID", "GID", "HOST", "URL")
-"""How the variables of a server end that make no difference to its users."""
+"""The endings of server variables that do not affect clients."""
 _PINGS = re.compile(r"\b(?:ping[', ]+-\w*c|fping|arping|traceroute|nmap|tcpdump)")
 _INSTEAD = "add a requirement for the service on the host, or use the host's address"
 _OF_DOCKER = {
@@ -69,7 +68,7 @@ _OF_DOCKER = {
 
 
 class _Setting(Struct, frozen=True):
-    """A variable or a command of the service `part` as the module has it, or a line of a mounted file."""
+    """An emitted variable or command of a service, or one line of a mounted file."""
 
     part: str
     place: str
@@ -79,14 +78,14 @@ class _Setting(Struct, frozen=True):
 
     @property
     def pairs(self) -> list[tuple[str, str]]:
-        """The names in it, each with its value."""
+        """The names and values in the setting's text."""
         lines = re.sub(r"\$\{[^}]*\}", "${}", self.text).split("\n")
         inner = [each for line in lines if not _COMMENT.match(line) for each in _PAIR.findall(line)]
         return [(self.variable, self.text), *inner] if self.variable else inner
 
 
 def ask_of_leftovers(builder: ModuleBuilder) -> None:
-    """Ask about each change, with what stays and may concern it."""
+    """Add a question for each change in the services' surroundings, listing the affected settings."""
     analysis = builder.analysis
     parts = analysis.project.parts
     settings = [each for part in filter(builder.container_of, parts) for each in _settings(builder, part)]
@@ -125,7 +124,7 @@ def ask_of_leftovers(builder: ModuleBuilder) -> None:
 
 
 def _ask_of_raw_sockets(builder: ModuleBuilder) -> None:
-    """Docker gives NET_RAW to every container. It lets one forge packets, so here it takes a grant."""
+    """Warn if a service may need NET_RAW. Docker adds it by default, but it allows forging packets."""
     analysis = builder.analysis
     for part, value in analysis.project.parts.items():
         service, facts = builder.containers.get(analysis.names[part], {}), analysis.facts(value)
@@ -142,10 +141,12 @@ def _ask_of_raw_sockets(builder: ModuleBuilder) -> None:
 
 
 def _is_set_at_start(builder: ModuleBuilder, setting: _Setting) -> bool:
+    """Return whether the entrypoint's shell wrapper overrides the setting's variable."""
     return f"export {setting.variable};" in str(builder.container_of(setting.part).get("entrypoint"))
 
 
 def _ask_of_lost_names(builder: ModuleBuilder, settings: Sequence[_Setting]) -> None:
+    """Warn about container aliases that no longer resolve, listing the settings that use them."""
     analysis = builder.analysis
     mentions: dict[str, list[_Setting]] = {}
     for setting in settings:
@@ -175,12 +176,13 @@ def _ask_of_lost_names(builder: ModuleBuilder, settings: Sequence[_Setting]) -> 
 
 
 def _settings(builder: ModuleBuilder, part: str) -> Iterator[_Setting]:
+    """Yield a service's variables, health check, command and lines of mounted files."""
     analysis = builder.analysis
     service = builder.container_of(part)
     for name, text in {**service.get("env", {}), **service.get("env-file", {}).get("env", {})}.items():
         yield _Setting(part, f"`{name}`", text["file"] if isinstance(text, dict) else text, name)
     check = service["health"].get("command", ()) if isinstance(service.get("health"), dict) else ()
-    # A check asks its own container, at the port that it has there.
+    # A health check connects to its own container, where the port is unchanged.
     check = re.sub(r"localhost|127\.0\.0\.1\b", "", " ".join(check))
     yield _Setting(part, f"the health check of `{part}`", check)
     command = (*service.get("entrypoint", ()), *service.get("command", ()))
@@ -189,7 +191,7 @@ def _settings(builder: ModuleBuilder, part: str) -> Iterator[_Setting]:
     data = facts.content if facts is not None and facts.contract else ()
     for path, text in analysis.mounted_texts(part):
         if any(is_at_or_below(path, each) for each in data):
-            continue  # a database's own files are no settings
+            continue  # a database's data files are not settings
         written = (
             text if builder.is_mounted(part, path) else "".join(map(str, rename_hosts(analysis, (text,))))
         )
@@ -198,7 +200,7 @@ def _settings(builder: ModuleBuilder, part: str) -> Iterator[_Setting]:
 
 
 def _staying(settings: Iterable[_Setting]) -> str:
-    """For the end of a question, "`A`, `B`, /app.ini:3,7"; empty where there are none."""
+    """Return a message suffix that lists settings as "`A`, /app.ini:3,7", or "" if there are none."""
     lines: dict[str, dict[str, None]] = {}
     for each in sorted(settings, key=lambda each: each.line > 0):
         lines.setdefault(each.place, {}).update({str(each.line): None} if each.line else {})
@@ -212,7 +214,7 @@ def _few(items: list[str], between: str) -> str:
 
 
 def _of_address(analysis: Analysis) -> Callable[[_Setting], bool]:
-    """Whether a setting has an old address, any that is no container's, or a name that speaks of the way."""
+    """Return a predicate for settings that hold an old or external address or configure proxying or TLS."""
     ports = any_of(analysis.ingress.published)
     hosts = {each.host for each, _ in analysis.ingress.spoken} | analysis.ingress.proxied.keys()
     names = any_of(hosts - {"localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104 - nothing is bound
@@ -239,7 +241,7 @@ def _of_address(analysis: Analysis) -> Callable[[_Setting], bool]:
 
 
 def _of_server(server: Server) -> Callable[[_Setting], bool]:
-    """Whether a setting is called after the server, has its old login, or gives options to its address."""
+    """Return a predicate for settings that name `server`, hold its old login or add options to its URL."""
     values = (server.logins["user"] | server.logins["database"] | server.names) - LISTS["stores"]
     options = re.compile(rf"\$\{{{server.requirement}:\S*[?&](?!schema=public)\w+=(?!\$)")
 
@@ -254,7 +256,7 @@ def _of_server(server: Server) -> Callable[[_Setting], bool]:
 
 
 def _ask_of_server(builder: ModuleBuilder, server: Server, staying: str) -> None:
-    """The mesh's server has its own version and settings; `staying` is what its users still say of it."""
+    """Explain how the mesh's server differs from `server`. `suffix` lists the client settings to review."""
     analysis = builder.analysis
     value = analysis.project.parts[server.part]
     login = {name for names in server.facts.login.values() for name in names}
@@ -286,7 +288,7 @@ def _ask_of_server(builder: ModuleBuilder, server: Server, staying: str) -> None
 
 
 def _lost_rights(analysis: Analysis, server: Server) -> str:
-    """A clause where its users were administrators, as the one user of PostgreSQL's image is."""
+    """Return a message clause if clients were superusers (as in PostgreSQL's image), otherwise ""."""
     if server.facts.contract == "postgres-database":
         return (
             ", which is not a superuser (list the extensions that the application creates under "
@@ -300,7 +302,7 @@ def _lost_rights(analysis: Analysis, server: Server) -> str:
 
 
 def _ask_of_open_stores(builder: ModuleBuilder) -> None:
-    """Docker kept other projects from a store that asks for no login."""
+    """Warn about data stores without a password, which Docker isolated from other projects."""
     analysis = builder.analysis
     for part, value in analysis.project.parts.items():
         service = builder.containers.get(analysis.names[part])

@@ -23,7 +23,7 @@ from gitmesh.core.model.reference import Ref, Text
 
 
 def rewrite_value(builder: ModuleBuilder, value: ComposeValue, variable: str = "") -> Text:
-    """A text of the file as a module's: what is secret, public, elsewhere or nobody's is an answer."""
+    """Return a value's text with references for secrets, public addresses and unset variables."""
     text = rewrite_text(
         builder, builder.secrets.hidden(value, builder.analysis.project.variables, variable), value, variable
     )
@@ -31,7 +31,7 @@ def rewrite_value(builder: ModuleBuilder, value: ComposeValue, variable: str = "
 
 
 def rewrite_text(builder: ModuleBuilder, text: Text, value: ComposeValue, variable: str = "") -> Text:
-    """The same for the `text` of a value, whose secrets are answers already."""
+    """Rewrite addresses, unset variables and suspected secrets in `text`, the partly rewritten `value`."""
     analysis = builder.analysis
     if analysis.main_route is not None:
         text = analysis.main_route.renamed(variable, text)
@@ -40,27 +40,27 @@ def rewrite_text(builder: ModuleBuilder, text: Text, value: ComposeValue, variab
 
 
 def rename_hosts(analysis: Analysis, text: Text, variable: str = "") -> Text:
-    """The text with the containers' names for every other that they had."""
+    """Replace service aliases in `text` with container names."""
     hosts = analysis.hosts_in("\0".join(each for each in text if isinstance(each, str)))
     renamed = [each for each in hosts if analysis.hosts[each] != each]
     if not renamed:
         return text
     if variable and len(text) == 1 and text[0] in analysis.hosts:
-        # A container is often called as its user, its database or its kind is.
+        # A container often has the same name as its user, its database or its kind.
         is_host = says_host(variable) and holds_host(variable)
         return (analysis.hosts[str(text[0])],) if is_host else text
     return replace_matches(text, as_host(renamed), partial(_host, analysis))
 
 
 def _host(analysis: Analysis, found: re.Match[str]) -> Text | None:
-    """A name with dots is a public one too, which is what a setting or a mail address means."""
+    """Replace a matched alias. Return None for a dotted name without a port, which means the public host."""
     if "." in found["host"] and not found.string.startswith(":", found.end()):
         return None
     return found["head"], analysis.hosts[found["host"]]
 
 
 def _unset(builder: ModuleBuilder, variable: str, at: ComposeLine) -> Text:
-    """The answer for a variable that nobody set."""
+    """Return a reference for an unset variable, requiring a secret or an operator value for it."""
     mark = unset_mark(variable)
     if mark in builder.secrets.by_value:
         return builder.secrets.read(builder.secrets.by_value[mark])
@@ -76,7 +76,7 @@ def _unset(builder: ModuleBuilder, variable: str, at: ComposeLine) -> Text:
 
 
 def as_host(names: Iterable[str]) -> re.Pattern[str]:
-    """Finds one of the names where it is a `host`: in an address, before a port, or under such a key."""
+    """Return a pattern for `names` used as a host: in a URL, before a port or after a key such as `host`."""
     choices = "|".join(map(re.escape, names))
     key = r"""(?i:host(?:name)?|server|addr(?:ess)?|reverse_proxy)["']?[ \t:=>,]+["']?"""
     return re.compile(

@@ -1,4 +1,4 @@
-"""The requirement for each secret that a drafted module reads, and what a person is asked about it."""
+"""Emit the requirement and the ledger entry for each secret that the module uses."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ _UNTOLD = "`{}` does not receive this secret and may expect the old value"
 
 
 def put_secrets(builder: ModuleBuilder) -> None:
-    """Require the secrets that are used. It comes last: any text may show that one has to keep its value."""
+    """Require all used secrets. This runs last, since any text may show that a value must be kept."""
     analysis = builder.analysis
     for part, value in analysis.project.parts.items():
         files = list(analysis.mounted_texts(part))
         texts = (" ".join(each.text for each in scalars(value)), *(text for _, text in files))
         builder.secrets.keep(mail_settings("\n".join(texts)))
-        # Nothing rewrites a file that is not copied, so its passwords have to stay.
+        # Files that are not copied are not rewritten, so their passwords must not change.
         builder.verbatim_texts += [text for path, text in files if builder.is_mounted(part, path)]
     builder.secrets.keep("\n".join(builder.verbatim_texts))
     untold = untold_logins(builder)
@@ -37,7 +37,7 @@ def put_secrets(builder: ModuleBuilder) -> None:
             continue
         was = entry_of(analysis.before, "requires", secret.name)
         if secret.kind is secret_origin(secret.variable) is SecretOrigin.HANDED:
-            untold.pop(secret.name, None)  # its name says better whose it is
+            untold.pop(secret.name, None)  # its name is better evidence of its issuer
         if secret.name in untold:
             builder.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
         builder.requires[secret.name] = secret.requirement
@@ -69,6 +69,7 @@ def put_secrets(builder: ModuleBuilder) -> None:
 
 
 def _why_handed(secret: ComposeSecret, server: str | None) -> str:
+    """Explain why the user must supply `secret`. `server` is a service that may expect its old value."""
     if secret.optional:
         return "this optional secret has no value; enable it once you have one"
     if secret.in_doubt:
@@ -85,6 +86,7 @@ def _why_handed(secret: ComposeSecret, server: str | None) -> str:
 
 
 def _why_made(secret: ComposeSecret, server: str | None) -> str:
+    """Explain that the vault generates `secret`. `server` is a service that may expect its old value."""
     usual = (
         "if you keep existing data, another system uses the old value, or only the application can "
         "generate a valid one"

@@ -1,4 +1,4 @@
-"""Every key of a service, and what becomes of it. A test holds this against the official schema."""
+"""How each Compose service key is imported. A test compares these tables with the official schema."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from gitmesh.core.model.mesh import Json
 
 Container = dict[str, Json]
 KeyHandler = Callable[[ModuleBuilder, str, ComposeValue, Container], str]
-"""Puts a value into the container, and says what became of it. Raises UnsupportedValueError."""
+"""Writes a value to the container and returns the ledger message. Raises UnsupportedValueError."""
 
 
 _HOSTNAME = re.compile(r"(?!.*(?:\.[._-]|[_-]\.))[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?")
@@ -36,8 +36,7 @@ _SMALLER = {"t": "g", "g": "m", "m": "k", "k": "b"}
 
 
 def seconds(text: str) -> int:
-    """A length of time as compose writes it, `1m30s`, in whole seconds from 1 on. Raises
-    UnsupportedValueError."""
+    """Convert a duration such as `1m30s` to whole seconds, at least 1. Raises UnsupportedValueError."""
     found = _DURATION.fullmatch(text)
     if found is None or not text:
         raise UnsupportedValueError("invalid duration")
@@ -46,7 +45,7 @@ def seconds(text: str) -> int:
 
 
 def size(text: str) -> Json:
-    """Bytes as a module says them. Raises UnsupportedValueError."""
+    """Convert a Compose byte size to the module format. Raises UnsupportedValueError."""
     found = _SIZE.fullmatch(text.lower())
     if found is None or float(found[1]) == 0:
         raise UnsupportedValueError("invalid size")
@@ -67,7 +66,7 @@ def _command(builder: ModuleBuilder, part: str, value: ComposeValue, into: Conta
     if not needs_shell(builder, part, value) or "-c" in entrypoint:
         into["command"] = command_without_secrets(builder, part, value, into)
         return "`command`"
-    # The shell has to come first: an entrypoint would take `sh -c …` for its own arguments.
+    # The shell must come first, or the entrypoint would receive `sh -c …` as arguments.
     whole = value.of([*map(value.of, entrypoint), *value.items])
     into["command"] = command_without_secrets(builder, part, whole, into)
     if entrypoint:
@@ -88,7 +87,7 @@ def _entrypoint(builder: ModuleBuilder, part: str, value: ComposeValue, into: Co
 
 
 def user_in(text: str) -> str:
-    """Whom `user` names. Where only the shell knew, any but root does: directories are made for it."""
+    """Replace unset variables in `user` with 1000. Any non-root ID works, as directories follow it."""
     return "1000:1000" if MARKED.fullmatch(text) else MARKED.sub("1000", text)
 
 
@@ -101,14 +100,16 @@ def _user(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Contai
 
 
 def put_known_name(analysis: Analysis, part: str, into: Container) -> None:
-    """Let a container answer to the name that others knew it by, since they may have stored it. One that an
-    earlier import made keeps its host name: some software finds its data by that."""
+    """Set `hostname` to the name that other services used, since they may have stored it.
+
+    A previously imported container keeps its host name, because some software locates its data by it.
+    """
     if "hostname" in into or "network" in into:
         return
     parts = analysis.project.parts
     others = [parts[each] for each in analysis.possible_clients[part]]
     told = " ".join(each.text for value in others for each in value.under("environment").values())
-    # A name with dots is a public one too, and would lead past the route.
+    # A dotted name is also public, and would bypass the route.
     names = [each for each in analysis.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
     known = [each for each in names if each in re.findall(r"[\w.-]+", told)]
     known += names if len(parts) > 1 and is_store(parts[part]) else ()
@@ -161,7 +162,7 @@ def _stop_signal(_builder: ModuleBuilder, _part: str, value: ComposeValue, into:
 
 
 def _deploy(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
-    """Of what is for a swarm the limits count on one machine too."""
+    """Import the resource limits under `deploy`, which apply outside a swarm too."""
     for key in ("memory", "cpus"):
         limit = value.get("resources", "limits", key)
         if limit is not None:
@@ -187,6 +188,7 @@ def _ulimits(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Con
 
 
 def _grant(builder: ModuleBuilder, part: str, value: ComposeValue, what: str, *grants: str) -> str:
+    """Ask the user for the `grants` that a key needs, and return the ledger message."""
     builder.ledger.ask_for(
         value.at,
         f"{part}.{what}",
@@ -261,7 +263,7 @@ def _tty(_builder: ModuleBuilder, _part: str, _value: ComposeValue, into: Contai
 
 
 def is_usual(key: str, value: ComposeValue) -> bool:
-    """Whether a key says what holds without it."""
+    """Return whether setting `key` to `value` has no effect."""
     return is_off(value) or (key, value.text) in _USUAL
 
 
@@ -287,12 +289,12 @@ TAKES: Mapping[str, KeyHandler] = {
     "tty": _tty,
     "stdin_open": _tty,
 }
-"""What a container says in its own words."""
+"""The keys that map directly to container settings."""
 
 DRAFTED = frozenset(
     ("image", "environment", "volumes", "ports", "configs", "secrets", "healthcheck", "depends_on", "devices")
 )
-"""What `draft` makes more of than a key."""
+"""The keys that have their own emit step."""
 
 NEEDLESS: Mapping[str, str] = {
     "expose": "not needed: a module's containers can reach each other",
@@ -312,7 +314,7 @@ NEEDLESS: Mapping[str, str] = {
     "develop": "only used during development",
     "attach": "only affects Compose's terminal output",
 }
-"""What makes no difference to what runs."""
+"""The keys that do not affect the running service, with the reason."""
 
 REFUSED: Mapping[str, str] = {
     **dict.fromkeys(("dns", "dns_opt", "dns_search"), "containers use the node's DNS settings"),
@@ -362,4 +364,4 @@ REFUSED: Mapping[str, str] = {
         "grant it"
     ),
 }
-"""What would be another thing without it, and what does the same in a mesh."""
+"""The keys whose omission changes behaviour, with the alternative in a mesh."""

@@ -1,6 +1,6 @@
-"""The options below a key of a compose file that a draft reads, or that make no difference in a mesh.
+"""Find the nested Compose options that the importer does not handle. Pure.
 
-Whatever is not listed here is told, so an option that nobody thought of can't pass as taken over. Pure.
+Every option that is not listed here is reported, so that an unforeseen one never counts as imported.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.read.long_forms import NEAR
 
 KnownOptions = Mapping[str, str]
-"""By key, the paths below it, with blanks between them: `a/b` with all below it, `a=x` with that value."""
+"""Space-separated option paths by key. `a/b` includes everything below it; `a=x` only that value."""
 
 OF_PARTS: KnownOptions = {
     # With one replica, batches and load balancing have no effect.
@@ -24,7 +24,7 @@ OF_PARTS: KnownOptions = {
     "devices": "*/source */target */permissions=rwm",
     "env_file": "*/path */required */format=raw",
     "healthcheck": "test disable interval timeout retries start_period",
-    # `proxy` answers for each label of a proxy.
+    # `proxy` reports on each proxy label.
     "labels": "traefik.* caddy caddy[._]* com.github.nginx-proxy.* com.github.jrcs.* org.opencontainers.*",
     "logging": "driver=json-file driver=local driver=journald options/max-* options/compress",
     "networks": "*/aliases */priority",
@@ -66,7 +66,7 @@ _INSTEAD = {
 
 
 def unknown_options(known: KnownOptions, key: str, value: ComposeValue) -> Iterator[tuple[ComposeValue, str]]:
-    """The options in the `value` of `key` that are not `known`, each with what to say of it."""
+    """Yield each option under `key` that is not `known`, with its ledger message."""
     if key not in known:
         return
     for path, option in _unknown([each.split("/") for each in known[key].split()], value, ()):
@@ -78,13 +78,14 @@ def unknown_options(known: KnownOptions, key: str, value: ComposeValue) -> Itera
 def _unknown(
     paths: Sequence[Sequence[str]], value: ComposeValue, way: tuple[str, ...]
 ) -> Iterator[tuple[tuple[str, ...], ComposeValue]]:
+    """Yield the key path and value of each enabled option that matches none of `paths`."""
     for name, option in value.map.items():
         fitting = [path for path in paths if _fits(path[0], name, option)]
         if (is_off(option) and name not in _ON_BY_DEFAULT) or any(len(path) == 1 for path in fitting):
             continue
         if not fitting:
             yield (*way, name), option
-        # The name of a mount or a port is left out of the way: its line tells which it is.
+        # Omit the name of a mount or port from the path, since the line number identifies it.
         further = way if any(path[0] == "*" for path in fitting) else (*way, name)
         yield from _unknown([path[1:] for path in fitting], option, further) if fitting else ()
 
@@ -94,5 +95,5 @@ def _fits(step: str, name: str, option: ComposeValue) -> bool:
 
 
 def is_off(value: ComposeValue) -> bool:
-    """Whether it asks for nothing: it is empty or false."""
+    """Return whether `value` is empty or false."""
     return value.text in ("", "false") and not value.map and not value.items

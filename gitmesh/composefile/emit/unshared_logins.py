@@ -1,5 +1,7 @@
-"""Logins that the module does not give to their server. That is outside the project, or has them built in, as
-RabbitMQ has `guest`, or in its data, so it would not know one that the vault makes."""
+"""Find passwords that the module gives to a client but not to its server.
+
+The server has them built in (like RabbitMQ's `guest`) or in its data, so it would reject a generated value.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,10 @@ from gitmesh.composefile.emit.builder import ModuleBuilder
 
 
 def untold_logins(builder: ModuleBuilder) -> dict[str, str]:
-    """By secret, the service that may ask for it. A job that can sign in there may make the login."""
+    """Map each secret to a server that may expect it but does not receive it.
+
+    Secrets of a job that can log in to the server are exempt, since the job may create the login.
+    """
     analysis = builder.analysis
     parts = {name: each for name, each in analysis.project.parts.items() if builder.container_of(name)}
     found: dict[str, str] = {}
@@ -45,7 +50,7 @@ def untold_logins(builder: ModuleBuilder) -> dict[str, str]:
                     continue
                 if is_sure:
                     found[secret.name] = server
-                # One that another program has too is more likely for that one.
+                # A secret that another image also receives is more likely meant for that image.
                 elif images.get(secret.name, set()) <= {image_of(client)}:
                     guessed[secret.name] = server
     return guessed | found
@@ -69,8 +74,10 @@ def _possible_logins(analysis: Analysis, parts: Mapping[str, ComposeValue]) -> d
 
 
 def _passwords(builder: ModuleBuilder, client: ComposeValue, server: str) -> Iterator[tuple[str, bool]]:
-    """Those that a client may say to a server, each with whether an address or a name tells that it does.
-    To a store that it uses it may say any but that of its own first user."""
+    """Yield the passwords that `client` may send to `server`, with True if a URL or name confirms it.
+
+    For a data store that the client uses, any password except the client's own administrator's may apply.
+    """
     service, variables = builder.analysis.project.parts[server], client.under("environment")
     hosts = any_of(builder.analysis.hosts_of(server))
     for each in (each for each in scalars(client) if "@" in each.text):

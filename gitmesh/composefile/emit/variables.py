@@ -1,4 +1,4 @@
-"""A service's variables, and the commands that have secrets in them."""
+"""Emit a service's environment variables, and keep secrets out of its commands."""
 
 from __future__ import annotations
 
@@ -42,21 +42,21 @@ from gitmesh.core.model.reference import Ref, Text, references, with_placeholder
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _SHELL_QUESTION = "does the image include `sh`?"
-"""Asked wherever a module starts a shell that the service did without."""
+"""The question for every shell wrapper that the import adds."""
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
 _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*)'[^']*""")
-"""A script up to a place at which a shell reads no variable."""
+"""A script prefix that ends inside single quotes, where variables are not expanded."""
 COPIED = "copied from the image; `gitmesh image update` reports if a newer image differs"
 _LONGEST = 200
 _DOCKERS_DNS = "127.0.0.11"
 _NAME_SERVER = 'sed -n "/^nameserver/{s/.* //p;q;}" /etc/resolv.conf'
 USER_IDS = (("PUID", "PGID"), ("USER_UID", "USER_GID"), ("USERMAP_UID", "USERMAP_GID"), ("UID", "GID"))
-"""The variables by which images are told whom to become."""
+"""The variables that select an image's user and group IDs."""
 _THERE = ("/run/secrets", "/dev")
 
 
 def holds_secret(builder: ModuleBuilder, text: Text) -> bool:
-    """Whether the text reads a secret answer."""
+    """Return whether `text` refers to a secret."""
     return any(_is_secret(builder, each) for each in references(text))
 
 
@@ -65,8 +65,7 @@ def _is_secret(builder: ModuleBuilder, ref: Ref) -> bool:
 
 
 def put_variables(builder: ModuleBuilder, part: str, into: dict[str, Json]) -> None:
-    """The variables of a service: plain ones as they are, secret ones as a file where the image is known to
-    take one, else by its environment with the reason."""
+    """Add a service's variables. Secrets use a file if the image supports that, otherwise `env-file`."""
     analysis = builder.analysis
     value = analysis.project.parts[part]
     environment = value.under("environment")
@@ -105,14 +104,16 @@ def put_variables(builder: ModuleBuilder, part: str, into: dict[str, Json]) -> N
                 "is the intended address"
             )
             builder.ledger.ask(setting.at, about, why)
-        # Of `TZ` the module has the mesh's, and nothing of what went on behind it.
+        # The module replaces all of `TZ`, so check the original value for text that ran on.
         if not analysis.project.runs and (doubt := _doubt(name, (zone,) if zone else text)):
             builder.ledger.ask(setting.at, about, doubt)
 
 
 def _stays_unset(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> bool:
-    """Whether it is a plain setting that is only passed on, for which compose sets none. An empty one
-    would override the image's default. What the last import asked an assignment for stays."""
+    """Return whether a variable is a plain pass-through setting without a value, which Compose omits.
+
+    An empty value would override the image's default. Values required by the previous import are kept.
+    """
     analysis = builder.analysis
     mark = unset_mark(name)
     if value.text != mark or value.variables or name in ("TZ", *analysis.wired.get(part, ())):
@@ -124,21 +125,21 @@ def _stays_unset(builder: ModuleBuilder, part: str, name: str, value: ComposeVal
 
 
 def _abridged(written: str) -> str:
-    """What a module says, for a list: of a long text the answers alone."""
+    """Quote a value for the ledger, or list only its references if it is long."""
     if len(written) > _LONGEST or "\n" in written:
         return f"a rewritten value{answers_in(written)}"
     return f"`{written}`"
 
 
 def command_becomes(value: ComposeValue, written: Json) -> str:
-    """For the end of a command's entry, what it is in the module; empty where that is the same."""
+    """Return a message suffix that shows the `written` command, or "" if it is unchanged."""
     if not written or written == [format_text((each.text,)) for each in value.items]:
         return ""
     return f"; it becomes {_abridged(shlex.join(written))}"
 
 
 def _doubt(name: str, value: Text) -> str:
-    """Why a value that is taken as it is may not do; empty where nothing tells."""
+    """Return a warning if a variable's value looks mistaken or unsafe, otherwise an empty string."""
     text = with_placeholders(value)
     if not text and needs_value(name):
         return "the value is empty; if one is needed, set it in the Compose files and import again"
@@ -156,6 +157,7 @@ def _doubt(name: str, value: Text) -> str:
 
 
 def _text(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> Text:
+    """Return a variable's value for the module, with references in place of secrets and addresses."""
     wired = builder.analysis.wired.get(part, {}).get(name)
     if wired is not None:
         return wired
@@ -171,8 +173,7 @@ def _text(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> 
 
 
 def user_id(analysis: Analysis, name: str, value: ComposeValue) -> str:
-    """A variable's text; 1000 for a user's or group's number that only the shell knew, as for `user`. What
-    the last import asked an assignment for stays."""
+    """Return a variable's text, or 1000 for an unset user or group ID that no earlier import required."""
     if not any(name in pair for pair in USER_IDS) or not value.variables or not MARKED.fullmatch(value.text):
         return value.text
     was_asked = to_module_name(value.variables[-1]) in section(analysis.before, "requires")
@@ -180,7 +181,7 @@ def user_id(analysis: Analysis, name: str, value: ComposeValue) -> str:
 
 
 def _put(builder: ModuleBuilder, part: str, name: str, text: Text, into: dict[str, Json]) -> str:
-    """Write the variable, and say how."""
+    """Add one variable to the container, and return the ledger message. Raises UnwritableError."""
     analysis = builder.analysis
     if not holds_secret(builder, text):
         write_environment({name: with_placeholders(text)})
@@ -218,7 +219,7 @@ def _put(builder: ModuleBuilder, part: str, name: str, text: Text, into: dict[st
 
 
 def _put_in_environment(into: dict[str, Json], name: str, text: str, reason: str) -> None:
-    """A secret variable. A `reason` that names it tells the lint that no file would do."""
+    """Add a secret variable to `env-file`. A `reason` that names it silences the advice to use a file."""
     env_file = into.setdefault("env-file", {"reason": reason, "env": {}})
     env_file["env"][name] = text
     if reason not in env_file["reason"]:
@@ -226,7 +227,7 @@ def _put_in_environment(into: dict[str, Json], name: str, text: str, reason: str
 
 
 def _fits_env_file(builder: ModuleBuilder, name: str, text: Text) -> bool:
-    """Whether a node can write the text there, with the values that will be handed over."""
+    """Return whether an `env-file` can hold `text` once the operator's values are filled in."""
     secrets = filter(None, (builder.secrets.by_name.get(each.requirement) for each in references(text)))
     handed = {
         each.name: each.value
@@ -243,7 +244,7 @@ def _fits_env_file(builder: ModuleBuilder, name: str, text: Text) -> bool:
 
 
 def _started_by(builder: ModuleBuilder, part: str) -> tuple[list[str], list[str]] | None:
-    """The entrypoint and the command of a drafted container, be they its image's; None where not known."""
+    """Return a container's entrypoint and command, defaulting to its image's, or None if unknown."""
     analysis = builder.analysis
     container, config = (
         builder.containers[analysis.names[part]],
@@ -260,15 +261,17 @@ def _started_by(builder: ModuleBuilder, part: str) -> tuple[list[str], list[str]
 
 
 def image_variables(analysis: Analysis, part: str) -> dict[str, str]:
-    """Those that a service has from its image alone."""
+    """Return the image's environment variables that the service does not override."""
     value = analysis.project.parts[part]
     own = value.under("environment")
     return {name: text for name, text in analysis.image_env(value).items() if name not in own}
 
 
 def put_exports(builder: ModuleBuilder, part: str) -> None:
-    """Let a shell set variables before the entrypoint: those that no `env-file` can hold, and those with
-    Docker's name server, since podman's has another address in each network."""
+    """Wrap the entrypoint in a shell that exports the variables that cannot be set directly.
+
+    These are values that an `env-file` cannot hold, and Docker's DNS address, as Podman's differs by network.
+    """
     analysis = builder.analysis
     names, start = builder.exported.get(part, {}), _started_by(builder, part)
     into, line = builder.containers[analysis.names[part]], analysis.project.parts[part].at
@@ -304,14 +307,14 @@ def put_exports(builder: ModuleBuilder, part: str) -> None:
         into["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
         if start[1]:
             into["command"] = start[1]
-        # A health check starts beside the entrypoint, and has nothing of what that exports.
+        # A health check does not inherit the entrypoint's exports.
         health = into.get("health")
         if isinstance(health, dict) and "command" in health:
             health["command"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *health["command"]]
 
 
 def _optional(builder: ModuleBuilder, text: Text) -> str | None:
-    """The requirement that the text reads alone, where it is optional."""
+    """Return the secret's name if `text` is exactly one optional secret, otherwise None."""
     if len(text) != 1 or not isinstance(text[0], Ref):
         return None
     secret = builder.secrets.by_name.get(text[0].requirement)
@@ -319,12 +322,12 @@ def _optional(builder: ModuleBuilder, text: Text) -> str | None:
 
 
 def own_paths(container: dict[str, Json]) -> list[str]:
-    """The paths of a drafted container at which the module puts something."""
+    """Return the container paths of all mounts, files and tmpfs entries."""
     return [path for key in ("mounts", "files", "tmpfs") for path in container.get(key, ())]
 
 
 def put_image_paths(into: dict[str, Json]) -> None:
-    """List the paths that variables name and nothing of the module's lies at: the image has them."""
+    """Set `image-paths` to the paths in variables that the module does not mount."""
     own = [*own_paths(into), *_THERE]
     texts = [each for each in into.get("env", {}).values() if isinstance(each, str)]
     texts += into.get("env-file", {}).get("env", {}).values()
@@ -341,9 +344,11 @@ def put_image_paths(into: dict[str, Json]) -> None:
 def command_without_secrets(
     builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json], *, literal: bool = False
 ) -> list[str]:
-    """The words of a command, as a module's file has them. A secret among them is read from the environment
-    by a shell, since whoever looks at a container sees its command. Where only a `literal` command may stand,
-    every answer is read so. Raises UnsupportedValueError."""
+    """Return a command's arguments, with secrets read from the environment by a shell.
+
+    Anyone who inspects a container sees its command. With `literal`, all references are moved to the
+    environment. Raises UnsupportedValueError.
+    """
     texts = _words(builder, part, value)
     read = {each for text in texts for each in references(text) if literal or _is_secret(builder, each)}
     if not read:
@@ -373,7 +378,7 @@ def command_without_secrets(
 
 
 def needs_shell(builder: ModuleBuilder, part: str, value: ComposeValue) -> bool:
-    """Whether a command has a secret in it, and no shell of its own that could read that."""
+    """Return whether a command contains a secret and is not already a shell script."""
     return not _is_script(value) and any(holds_secret(builder, each) for each in _words(builder, part, value))
 
 
@@ -397,7 +402,7 @@ def _words(builder: ModuleBuilder, part: str, command: ComposeValue) -> list[Tex
 
 
 def _of_place(builder: ModuleBuilder, words: Sequence[ComposeValue]) -> Text | None:
-    """The last of a command's first `words` where the program takes a password at that place."""
+    """Return a reference if the last of `words` is a positional password argument, otherwise None."""
     line, last = " ".join(each.text for each in words), words[-1]
     for found in (found for pattern in ARGUMENTS for found in pattern.finditer(line)):
         if line[found.start("value") :] == last.text and not is_reference(last.text):
@@ -406,7 +411,7 @@ def _of_place(builder: ModuleBuilder, words: Sequence[ComposeValue]) -> Text | N
 
 
 def _of_option(builder: ModuleBuilder, before: ComposeValue, value: ComposeValue) -> Text | None:
-    """The word where it is the secret of the option before it: `--requirepass x`, `-a x`."""
+    """Return a reference if `value` is the secret for the option `before` (`--requirepass x`), else None."""
     option, text = before.text, value.text
     is_value = not text.startswith("-") and not is_reference(text)
     named = option.startswith("--") and "=" not in option and is_secret(option, text) and is_value
@@ -420,7 +425,7 @@ def _of_option(builder: ModuleBuilder, before: ComposeValue, value: ComposeValue
 
 
 def _reached(builder: ModuleBuilder, part: str, value: ComposeValue) -> Text:
-    """Servers come first: once its password is an answer, a login is no longer known as theirs."""
+    """Rewrite one argument. Servers go first, since their logins are recognised by the password."""
     text: Text = (value.text,)
     for server in builder.analysis.servers.values():
         if part in server.users:
@@ -430,7 +435,7 @@ def _reached(builder: ModuleBuilder, part: str, value: ComposeValue) -> Text:
 
 
 def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text:
-    """The text with a shell's variable for each answer of `known`; `quoted`: all of it is one word."""
+    """Replace the `known` references with shell variables. `quoted` makes the result one shell word."""
     pieces: list[str | Ref] = []
     for each in text:
         before = "".join(piece for piece in pieces if isinstance(piece, str))
@@ -444,25 +449,25 @@ def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text
 
 
 def _variable(builder: ModuleBuilder, part: str, ref: Ref, into: dict[str, Json]) -> str:
-    """The variable that has the answer in this container; a new one where none has."""
+    """Return the container's variable that holds `ref`, adding one if needed."""
     analysis = builder.analysis
     secret, plain = into.get("env-file", {}).get("env", {}), into.get("env", {})
     exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in builder.exported.get(part, ())}
     value = analysis.project.parts[part]
-    # Without a known entrypoint no shell can come before it, and the command would read an empty password.
+    # An unknown entrypoint cannot be wrapped, so the command would read an empty password.
     can_export = "entrypoint" in value.map or bool(analysis.config(value))
     for name, text in {**secret, **plain, **(exported if can_export else {})}.items():
         if text == str(ref):
             return str(name)
     name = re.sub(r"[^A-Z0-9]+", "_", f"{ref.requirement}_{ref.field}".upper()).removesuffix("_VALUE")
-    # An entrypoint ends where it finds both a variable and the one that names its file.
+    # Entrypoints exit if both a variable and its `_FILE` form are set.
     filed = {FILE_AFFIX.sub("", each) for each in (*plain, *secret)}
     while name in {*plain, *secret, *filed}:
         name += "_"
     if not _is_secret(builder, ref):
         into.setdefault("env", {})[name] = str(ref)
         return name
-    # The vault may have such a value from the last import, whatever the files say now.
+    # The vault may hold such a value from the previous import, regardless of the current files.
     was_exported = f"export {name};" in str(section(analysis.before, "containers").get(analysis.names[part]))
     if can_export and (was_exported or not _fits_env_file(builder, name, (ref,))):
         into.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}

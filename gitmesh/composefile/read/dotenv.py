@@ -1,4 +1,4 @@
-"""Files of variables, `.env` and those of `env_file`, as compose reads them."""
+"""Parse `.env` and `env_file` files as Compose does."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v
 def read_variables(
     text: str, file: str, known: Variables, problems: list[ComposeProblem], *, raw: bool = False
 ) -> dict[str, ComposeValue]:
-    """The variables of a file; those in `known` come before its own where its values name others.
+    """Parse a file's variables. During interpolation, `known` variables take precedence over the file's.
 
-    `raw` takes each value as it stands. A line that can't be read goes to `problems`, unquoted.
+    `raw` disables quoting and interpolation. Invalid lines are added to `problems` without their text.
     """
     text = text.removeprefix("\ufeff")
     if raw:
@@ -82,7 +82,7 @@ def _no_variable(at: ComposeLine) -> ComposeProblem:
 
 
 def _key_ends(found: Mapping[str, ComposeValue]) -> list[str]:
-    """The names that may be the last line of a pasted key: the padding of base64 reads as `NAME=`."""
+    """Return the names that may be the last line of a pasted key, whose padding parses as `NAME=`."""
     return [
         name
         for name, each in found.items()
@@ -91,7 +91,7 @@ def _key_ends(found: Mapping[str, ComposeValue]) -> list[str]:
 
 
 def _value(text: str, start: int, end: int) -> tuple[str | None, int]:
-    """The value that begins at `start`, None if its quote stays open, and where the next line does."""
+    """Return the value at `start` (None if its quote is unclosed) and the offset of the next line."""
     quote = text[start : start + 1]
     if quote not in ("'", '"') or start >= end:
         bare = text[min(start, end) : end].split(" #", 1)[0].rstrip()
@@ -126,6 +126,7 @@ def _expanded(
     before: Mapping[str, ComposeValue],
     problems: list[ComposeProblem],
 ) -> str:
+    """Substitute `known` variables and those defined `before` this line. Raises ComposeSyntaxError."""
     if "$" not in text:
         return text
     variables = {**{name: each.text for name, each in before.items()}, **known}

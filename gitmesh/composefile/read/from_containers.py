@@ -1,7 +1,7 @@
-"""Containers that run, as the compose project that would start them: one way leads from both to a module.
+"""Convert running containers into a Compose project, so that adoption can reuse the importer.
 
-`inspect` prints what a container was given and what its image brought as one. The image's part is taken out
-again, or the module would hold each later image to this one's variables.
+`inspect` merges a container's settings with its image's defaults. The defaults are removed here, or the
+module would impose them on later versions of the image.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ _HOST = {
     "SecurityOpt": "security_opt",
     "Sysctls": "sysctls",
 }
-"""The keys of docker's HostConfig that say the same as one of compose."""
+"""Docker's HostConfig keys and their Compose equivalents."""
 _USUAL_SHM = 64 << 20
 """Bytes of /dev/shm that docker gives a container by default."""
 _TIMES = {"Interval": "interval", "Timeout": "timeout", "StartPeriod": "start_period"}
 
 
 def project_of(name: str, running: Sequence[tuple[RunningContainer, Mapping[str, Json]]]) -> Project:
-    """The project of containers, each beside the configuration of its image."""
+    """Build a project from pairs of a container and its image's configuration."""
     parts = {}
     problems: list[ComposeProblem] = []
     for container, image in running:
         settings = {key: each for key, each in _keys(container, image).items() if each}
-        # Of replicas the first by name is the service, as it is when they are held against the module.
+        # The first replica by name represents the service, as it does in the comparison with the module.
         first = min(each.name for each, _ in running if each.part == container.part)
         part = container.part if container.name == first else container.name
         parts[part] = long_form(_value(settings, ComposeLine(container.name, 1)), Path(), problems)
@@ -52,6 +52,7 @@ def project_of(name: str, running: Sequence[tuple[RunningContainer, Mapping[str,
 
 
 def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, Json]:
+    """Return the Compose settings that reproduce `container`, without its image's defaults."""
     config, brought = container.config, {*(image.get("Env") or ()), f"PATH={_USUAL_PATH}"}
     folder = config.get("WorkingDir") or "/"
     own = (container.name, container.part, config.get("Hostname"))
@@ -89,7 +90,7 @@ def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, J
 
 
 def _hostname(container: RunningContainer) -> str:
-    """The one that it was given. An engine's own, the container's id, is kept where data is found by it."""
+    """Return the explicit host name, or "". The default (the container ID) is kept if data depends on it."""
     name = str(container.config.get("Hostname") or "")
     is_shared = str(container.host_config.get("NetworkMode")).partition(":")[0] in ("host", "container")
     is_needless = _ID.fullmatch(name) and not finds_data_by_hostname(container.image, container.env)
@@ -97,10 +98,11 @@ def _hostname(container: RunningContainer) -> str:
 
 
 def _program(config: Mapping[str, Json], image: Mapping[str, Json]) -> dict[str, Json]:
+    """Return `entrypoint` and `command` if they differ from the image's."""
     entrypoint, command = config.get("Entrypoint") or [], config.get("Cmd") or []
     brought = image.get("Entrypoint") or []
     if isinstance(entrypoint, str):
-        # podman 4 prints its words as one text.
+        # Podman 4 prints the entrypoint as one string.
         entrypoint = brought if entrypoint == " ".join(brought) else entrypoint.split()
     if entrypoint != brought:
         return {"entrypoint": entrypoint, "command": command} if entrypoint else {"entrypoint": command}

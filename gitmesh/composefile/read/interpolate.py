@@ -1,5 +1,5 @@
-"""Variables in a compose file, in the forms that compose knows: `$X`, `${X}`, `${X:-y}`, `${X-y}`, `${X:?y}`,
-`${X?y}`, `${X:+y}`, `${X+y}`, and `$$` for a dollar."""
+"""Compose interpolation: `$X`, `${X}`, `${X:-y}`, `${X-y}`, `${X:?y}`, `${X?y}`, `${X:+y}`, `${X+y}` and
+`$$`."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ _OPERATOR = re.compile(r":?[-?+]")
 _BEFORE_DOLLAR = re.compile(
     r"://[^:/@\s]*:(?=[^\s/@]*\$\S*@)|(?<![\w.-])(?=[\w.-]+=|--)([\w.-]+)[= ](?=\S*\$)"
 )
-"""What stands before a word with a `$`: the user of an address, or the name of a setting or an option."""
+"""The URL user, setting name or option that precedes a word containing `$`."""
 
 
 class InterpolationError(Exception):
-    """A `${` that is none of the forms."""
+    """A malformed `${` expression."""
 
 
 def interpolate(value: ComposeValue, variables: Variables, problems: list[ComposeProblem]) -> ComposeValue:
-    """The value with its variables' values; a text that can't be read so is a problem, and left away."""
+    """Substitute variables throughout `value`. Invalid strings are dropped and added to `problems`."""
     match value.content:
         case dict():
             entries = {
@@ -49,13 +49,14 @@ def interpolate(value: ComposeValue, variables: Variables, problems: list[Compos
 
 
 def _option(word: ComposeValue) -> str:
+    """Return `word` and a space if it is a long option, otherwise an empty string."""
     return f"{word.text} " if re.fullmatch(r"--[\w-]+", word.text) else ""
 
 
 def _read(
     said: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
 ) -> ComposeValue | None:
-    """`said` is its text behind its key, or behind the option before it."""
+    """Interpolate one entry, or return None if invalid. `labelled` is its text after its key or option."""
     if not isinstance(value.content, str) or "$" not in value.content:
         return interpolate(value, variables, problems)
     used: list[str] = []
@@ -76,8 +77,10 @@ def _read(
 def without_stray_dollars(
     text: str, variables: Variables, at: ComposeLine, answer: str, problems: list[ComposeProblem]
 ) -> str:
-    """A value that may be secret, without what compose drops of `pa$word1`. Kept as a variable that nobody
-    set, that part of the secret would be shown and written as a name."""
+    """Drop and report the `$word1` of `pa$word1`, as Compose drops it.
+
+    If it were kept as an unset variable, that part of a secret would be displayed and written as a name.
+    """
 
     def kept(found: re.Match[str]) -> str:
         name = found[2]
@@ -91,8 +94,10 @@ def without_stray_dollars(
 
 
 def substitute(text: str, variables: Variables, used: list[str]) -> str:
-    """The text with the variables' values, whose names `used` gains; one without stays marked
-    (`value.UNSET`). Raises InterpolationError."""
+    """Substitute variables in `text`, and append their names to `used`.
+
+    Unset variables are marked with `unset_mark`. Raises InterpolationError.
+    """
     out, position = [], 0
     while found := _START.search(text, position):
         out.append(text[position : found.start()])
@@ -114,7 +119,7 @@ def _value(name: str, variables: Variables, used: list[str]) -> str:
 
 
 def _end(text: str, position: int) -> int:
-    """Where the brace that was opened before `position` is closed."""
+    """Return the index of the brace that closes the one opened before `position`."""
     depth = 1
     for index in range(position, len(text)):
         if text[index] == "{":
@@ -127,6 +132,7 @@ def _end(text: str, position: int) -> int:
 
 
 def _braced(inside: str, variables: Variables, used: list[str]) -> str:
+    """Evaluate the expression inside `${...}`."""
     name = _NAME.match(inside)
     if name is None:
         raise InterpolationError

@@ -1,5 +1,7 @@
-"""Compose files as docker compose reads them: variables, includes, what a service extends, several over each
-other. Only files are read: neither the shell's variables nor anything from a network."""
+"""Load Compose files with interpolation, `include`, `extends` and overrides, as Compose does.
+
+Only local files are read, never the shell's environment or the network.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ from gitmesh.composefile.read.schema import validate_document
 from gitmesh.composefile.read.yaml import documents
 
 USUAL = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
-"""What compose looks for in a folder, in this order."""
+"""The file names that Compose looks for, in order of preference."""
 _OVER = tuple(f"{name}.override.{ending}" for name, _, ending in (each.partition(".") for each in USUAL))
 _LARGEST = 4 << 20
 _SECTIONS = ("services", "volumes", "networks", "configs", "secrets")
@@ -42,10 +44,11 @@ _REMOTE = re.compile(r"(?:[a-z][a-z0-9+.-]*://|git@|oci:)")
 
 
 class Project(Struct, frozen=True):
-    """What the files say together, each service in its long form.
+    """The merged Compose files, with each service in its long form.
 
-    `asleep` are the services that wait for a profile which is not on, `variables` what `.env` says, and
-    `problems` what compose would not take either. `runs`: it was read off containers, which have data.
+    `inactive` has the services of disabled profiles, `variables` the contents of `.env`, and `problems` the
+    entries that Compose would also reject. `is_running` marks a project read from containers, which have
+    data.
     """
 
     name: str
@@ -58,25 +61,24 @@ class Project(Struct, frozen=True):
     problems: tuple[ComposeProblem, ...] = ()
     runs: bool = False
     env_files: Mapping[str, bool] = MappingProxyType({})
-    """Whether each file of variables that was looked for is there, by its path from `folder`."""
+    """Whether each environment file exists, by its path relative to `folder`."""
     stand_in: Path | None = None
-    """The `env_file` that was read as `--env-file` would have it read."""
+    """The `env_file` that was also read as if passed with `--env-file`."""
 
     @property
     def settings(self) -> list[tuple[str, ComposeValue]]:
-        """The variables of all services, each with its value."""
+        """The name and value of every service's environment variables."""
         return [each for part in self.parts.values() for each in part.under("environment").items()]
 
     @property
     def own_names(self) -> str:
-        """What it, its services and their images are called, in lower case."""
+        """The names of the project, its services and their images, as one lower-case string."""
         images = (part.map["image"].text for part in self.parts.values() if "image" in part.map)
         return " ".join((self.name, *self.parts, *images)).lower()
 
 
 def usual_files(folder: Path) -> tuple[Path, ...]:
-    """The files that compose takes in `folder` where it is told none. Those that its `.env` names need not be
-    there."""
+    """Return the files that Compose reads in `folder` by default. Those in COMPOSE_FILE may not exist."""
     variables = _variables(folder / ".env", {"PWD": str(folder.resolve())}, [])
     if named := blank_unset(variables.get("COMPOSE_FILE", "")):
         return tuple(folder / each for each in named.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":"))
@@ -87,7 +89,7 @@ def usual_files(folder: Path) -> tuple[Path, ...]:
 
 
 def passed_over(folder: Path) -> list[Path]:
-    """The files of a usual name in `folder` in whose place compose takes one of another."""
+    """Return the files with a default name that Compose ignores in favour of another default name."""
     taken = {each.resolve() for each in usual_files(folder)}
     there = ([folder / name for name in names if (folder / name).is_file()] for names in (USUAL, _OVER))
     return [
@@ -100,8 +102,11 @@ def passed_over(folder: Path) -> list[Path]:
 
 
 def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | None = None) -> Project:
-    """The project of `files`, later ones over earlier ones. The `.env` of the folder `within` which compose
-    was run comes before the one beside them. Raises ComposeSyntaxError, OSError."""
+    """Load and merge `files`, with later files overriding earlier ones.
+
+    The `.env` in the working directory `within` overrides the one next to the files. Raises
+    ComposeSyntaxError or OSError.
+    """
     profiles = tuple(profiles)
     project = _load(files, profiles, within, None)
     stand_in = _stand_in(project)
@@ -109,20 +114,23 @@ def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | Non
 
 
 def given_value(project: Project, secret: ComposeValue) -> str:
-    """What `.env` gives one of `secrets` that names a variable under `environment`; else empty."""
+    """Return the `.env` value of a Compose secret defined by `environment`, or an empty string."""
     variable = secret.get("environment")
     return "" if variable is None else blank_unset(project.variables.get(variable.text, ""))
 
 
 def lacking_variables(project: Project) -> set[str]:
-    """Those that the compose files read as `${NAME}`, and that have no value."""
+    """Return the interpolated variables that have no value."""
     found = (each for part in project.parts.values() for each in unset_variables(part))
     return {name for name, value in found if name in value.variables}
 
 
 def _stand_in(project: Project) -> Path | None:
-    """The `env_file` that has most of the variables which the compose files lack. Such a project is run with
-    `--env-file`; read without, its services would get different secrets for one password."""
+    """Return the `env_file` that defines the most missing variables, or None.
+
+    Such a project is run with `--env-file`. Without it, services would get different secrets for one
+    password.
+    """
     paths, lacking = _env_files(project.parts), lacking_variables(project)
     has = {path: len(lacking & _variables(path, {}, []).keys()) for path in paths} if lacking else {}
     return max(has, key=has.__getitem__) if any(has.values()) else None
@@ -134,13 +142,14 @@ def _env_files(parts: Mapping[str, ComposeValue]) -> list[Path]:
 
 
 def _load(files: Sequence[Path], profiles: Iterable[str], within: Path | None, more: Path | None) -> Project:
+    """Load the project, also taking interpolation variables from the optional `env_file`."""
     folder = files[0].parent
     problems: list[ComposeProblem] = []
     variables = {"PWD": str((within or folder).resolve())}
     for each in dict.fromkeys((within or folder, folder)):
         variables = _variables(each / ".env", variables, problems)
     if more is not None:
-        variables = _variables(more, variables, [])  # its bad lines are told where a service reads it
+        variables = _variables(more, variables, [])  # Its invalid lines are reported when a service reads it.
     variables.setdefault("COMPOSE_PROJECT_NAME", _name(folder.resolve().name))
     layers = (_file(path, folder, variables, problems, (path.resolve(),)) for path in files)
     document = without_resets(reduce(merge_values, layers))
@@ -179,7 +188,7 @@ def _name(text: str) -> str:
 
 
 def _variables(path: Path, known: Variables, problems: list[ComposeProblem]) -> dict[str, str]:
-    """The variables of a `.env` over none of those that are `known`."""
+    """Return the variables in `path` merged with `known`, which take precedence."""
     if not path.is_file():
         return dict(known)
     try:
@@ -211,8 +220,10 @@ def _text(path: Path) -> str:
 def _file(
     path: Path, base: Path, variables: Variables, problems: list[ComposeProblem], opened: tuple[Path, ...]
 ) -> ComposeValue:
-    """What a file says, with what it includes, and each service with what it extends; `base` is the folder
-    that its paths are below, and `opened` the files that led to it."""
+    """Load one file and resolve `include` and `extends`.
+
+    Relative paths start at `base`. `opened` is the chain of including files, for detecting cycles.
+    """
     layers = []
     for raw in documents(_text(path), str(path), problems):
         document = validate_document(interpolate(raw, variables, problems), problems)
@@ -235,6 +246,7 @@ def _file(
 
 
 def _long(document: ComposeValue, base: Path, problems: list[ComposeProblem]) -> ComposeValue:
+    """Convert a document's services to long form, and resolve its config and secret paths."""
     entries = dict(document.map)
     if "services" in entries:
         parts = entries["services"]
@@ -289,7 +301,7 @@ def _included(
 
 
 def _unopened(source: str, path: Path, opened: tuple[Path, ...]) -> str:
-    """Why a file that another one names is not read; empty where it is."""
+    """Return why an included or extended file cannot be read, or an empty string."""
     if _REMOTE.match(source):
         return (
             f"{source.partition('://')[0]} sources are not fetched; download the file and use its local path"
@@ -312,7 +324,7 @@ def _extended(
     problems: list[ComposeProblem],
     way: tuple[Path, ...],
 ) -> ComposeValue:
-    """The service `name` over the one that it extends, in this file or another."""
+    """Return the service `name` merged over the service that it extends. `chain` detects cycles."""
     part = parts[name]
     extends = part.get("extends")
     if extends is None or not extends.map:
@@ -345,7 +357,7 @@ def _extended(
 def _with_environment(
     part: ComposeValue, variables: Variables, problems: list[ComposeProblem]
 ) -> ComposeValue:
-    """The service with the variables of its `env_file` under its own, and a value for each."""
+    """Merge a service's `env_file` variables into `environment`, and resolve names without a value."""
     found: dict[str, ComposeValue] = {}
     for each in part.under("env_file").values():
         path, required = Path(each.map["path"].text), each.get("required")

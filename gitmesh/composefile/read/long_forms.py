@@ -1,6 +1,6 @@
-"""The short forms of a service's keys made long, and its lists made maps by what must be unique in them.
+"""Expand a service's short syntax, and convert its lists to mappings keyed by their unique part.
 
-After that two files, or a service and the one that it extends, are laid over each other by keys alone.
+Override files and `extends` can then be merged by key alone.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _MODE = re.compile(r"(?:ro|rw|nocopy|z|Z|r?private|r?shared|r?slave|cached|deleg
 _VARIABLE = re.compile(r"[A-Za-z_][\w.-]*=")
 _TYPESET = re.compile("^[\u2018-\u201f]|[\u2018-\u201f]$|^[\u2013\u2014]\\w")
 _RUN_ON = re.compile(r"[,;#]|\s(?:[.~]?/|r[ow]$)|\s$")
-"""In the path of a mount, what was meant to end it. A blank alone is none: `/media/TV Shows`."""
+"""A separator that was meant to end a mount path. A space alone is valid: `/media/TV Shows`."""
 _COMMANDS = frozenset(("command", "entrypoint", "healthcheck"))
 _NO_PAIRS = frozenset((
     "volumes", "env_file", "cap_add", "cap_drop", "ports", "expose", "tmpfs", "devices", "dns", "dns_search",
@@ -43,11 +43,11 @@ _ESCAPED = {"n": "\n", "t": "\t"}
 _MOST_PORTS = 1000
 _AS_VOLUME = "write `name:/path` or `./folder:/path`"
 NEAR = "x-near"
-"""Of a mounted folder: whether its path was relative to the files."""
+"""The key that records whether a bind mount's path was relative."""
 
 
 def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
-    """A service with every key in its long form; `base` is the folder that its relative paths are below."""
+    """Return a service with every key in its long form and relative paths resolved against `base`."""
     entries = {}
     for key, value in part.map.items():
         form = _FORMS.get(key)
@@ -62,8 +62,7 @@ def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValu
 
 
 def _without_slips(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
-    """A list without the `NAME=value` items that slipped into it, whose values may be secret, and without
-    those in curly quotes."""
+    """Drop and report misplaced `NAME=value` items, which may be secret, and items in curly quotes."""
     rest = []
     for each in value.items:
         if found := _VARIABLE.match(each.text):
@@ -75,7 +74,7 @@ def _without_slips(key: str, value: ComposeValue, problems: Problems) -> Compose
 
 
 def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
-    """Whether a text in it has curly quotes or a long dash, which would be a part of a path or a word."""
+    """Report curly quotes or long dashes in `value`, and return whether there are any."""
     found = next((each for each in scalars(value) if _TYPESET.search(each.text)), None)
     if found is not None:
         why = f"{what} contains curly quotes or a long dash"
@@ -87,7 +86,7 @@ def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
 
 
 def _pairs(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
-    """`NAME=value` items as a map; a name alone has no value."""
+    """Convert `NAME=value` items to a mapping. A bare name maps to None."""
     if isinstance(value.content, dict):
         return value
     found: dict[str, ComposeValue] = {}
@@ -98,7 +97,7 @@ def _pairs(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValu
 
 
 def _environment(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
-    """Without the items whose `=` was mistyped, since their values would pass for a part of their names."""
+    """Convert variables to a mapping. Items with a mistyped `=` are dropped, as their value would leak."""
     rest = []
     for each in value.items:
         if "=" not in each.text and (each.variables or "-" in each.text):
@@ -109,7 +108,7 @@ def _environment(value: ComposeValue, base: Path, problems: Problems) -> Compose
 
 
 def _hosts(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
-    """`NAME=address` or `NAME:address`."""
+    """Convert `NAME=address` and `NAME:address` items to a mapping."""
     if isinstance(value.content, dict):
         return value
     items = [each.of(re.sub(r"^([^=:]+):", r"\1=", each.text)) for each in value.items]
@@ -117,7 +116,7 @@ def _hosts(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
 
 
 def _names(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
-    """A list, or one text, as a map without values."""
+    """Convert a list or a single string to a mapping without values."""
     if isinstance(value.content, dict):
         return value
     items = value.items if isinstance(value.content, list) else [value]
@@ -125,7 +124,7 @@ def _names(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValu
 
 
 def _words(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
-    """A command in one text as its words. compose runs no shell, and stops reading at a shell's operator."""
+    """Split a command string into words. Like Compose, stop at the first shell operator."""
     if not isinstance(value.content, str):
         return value
     found, end = [], 0
@@ -145,7 +144,7 @@ def _words(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue
 
 
 def _unquoted(found: re.Match[str]) -> str:
-    """Unlike in a shell, a backslash escapes any character between double quotes too."""
+    """Remove quotes and escapes. Unlike in a shell, a backslash in double quotes escapes any character."""
     text = found[0]
     if text[0] == "'":
         return text[1:-1]
@@ -185,7 +184,7 @@ def _ports(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue
 
 
 def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
-    """`[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`; a range is a port each."""
+    """Parse `[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`, and yield one entry per port of a range."""
     text = value.text
     found = _PORT.fullmatch(text)
     if found is None:
@@ -220,7 +219,7 @@ def _numbers(text: str) -> list[str]:
 
 
 def is_near(volume: ComposeValue) -> bool:
-    """Whether the path of a mounted folder was relative to the files."""
+    """Return whether a bind mount's path was relative in the Compose file."""
     return NEAR in volume.map and volume.map[NEAR].content is True
 
 
@@ -246,7 +245,7 @@ def _volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValu
 
 
 def _volume(value: ComposeValue) -> ComposeValue:
-    """`[SOURCE:]TARGET[:MODE]`. Raises ComposeSyntaxError."""
+    """Parse `[SOURCE:]TARGET[:MODE]`. Raises ComposeSyntaxError."""
     if re.match(r"[A-Za-z]:(?:\\|/[^:]*:/)", value.text):
         raise ComposeSyntaxError(value.at, "Windows paths are not supported", _AS_VOLUME)
     parts = value.text.split(":")
@@ -265,7 +264,7 @@ def _volume(value: ComposeValue) -> ComposeValue:
         raise ComposeSyntaxError(
             value.at, why, "write one `- ./folder:/path` per line, optionally with `:ro`"
         )
-    # No volume has a `/` in its name, so `data/files` lacks only its `./`.
+    # Volume names cannot contain `/`, so `data/files` is a path without its `./`.
     is_path = source.startswith((UNSET, ".", "~")) or "/" in source
     entry = {
         "type": value.of("bind" if is_path else "volume"),
@@ -283,14 +282,14 @@ def _volume(value: ComposeValue) -> ComposeValue:
 
 
 def _below(base: Path, path: str) -> str:
-    """An absolute path. One of a home, or with a variable that nobody set, stays as it is."""
+    """Join `path` to `base`, unless it starts with `/`, `~` or an unset variable."""
     if path.startswith(("/", "~", UNSET)):
         return path
     return str(base / path)
 
 
 def _granted(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
-    """The configs or secrets that a service has, by where they are in it."""
+    """Convert a service's `configs` or `secrets` to a mapping by container path."""
     found = {}
     for each in value.items:
         grant = each if each.map else each.of({"source": each})

@@ -1,15 +1,15 @@
-"""Compose files over each other, once every key is in its long form. Pure."""
+"""Merge Compose documents whose keys are in long form. Pure."""
 
 from __future__ import annotations
 
 from gitmesh.composefile.common.value import ComposeValue
 
 _WHOLE = frozenset(("command", "entrypoint", "test"))
-"""Lists that the later file says whole; it adds to all others."""
+"""The lists that an override replaces. All other lists are appended to."""
 
 
 def merge_values(below: ComposeValue, above: ComposeValue, key: str = "") -> ComposeValue:
-    """`below` with what `above` says of it. Where `above` is tagged, it is alone, or both are gone."""
+    """Merge `above` over `below`, honouring the `!override` and `!reset` tags."""
     if above.tag == "override":
         return above
     if isinstance(below.content, dict) and isinstance(above.content, dict):
@@ -28,7 +28,7 @@ def merge_values(below: ComposeValue, above: ComposeValue, key: str = "") -> Com
 
 
 def without_resets(value: ComposeValue) -> ComposeValue:
-    """The value without what was only said to take something away."""
+    """Return `value` without the entries tagged `!reset`."""
     if isinstance(value.content, dict):
         return value.of(
             {key: without_resets(each) for key, each in value.content.items() if each.tag != "reset"}

@@ -1,5 +1,7 @@
-"""What stands behind the mounts of a project. It is decided once for each source, by all who mount it: a
-folder that one service writes is no configuration for another."""
+"""Index a project's mounts, and classify each source once for all services that mount it.
+
+For example, a folder that one service writes is not copied as configuration for another.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,10 @@ _KEPT = ("directory", "access")
 
 
 class ServiceMount(Struct, frozen=True):
-    """Something that the service `part` has mounted at `target`: the compose file's `value` below `key`, what
-    it calls the source, and what stands behind that. `same` is equal for all mounts of one source."""
+    """A mount at `target` in a service, defined by `value` under the Compose `key`.
+
+    `spelling` is the source as written. `source_id` is equal for all mounts of the same source.
+    """
 
     part: str
     key: str
@@ -36,20 +40,20 @@ class ServiceMount(Struct, frozen=True):
 
     @property
     def about(self) -> str:
-        """What the lists call it."""
+        """The mount's key path in the ledger."""
         return f"{self.part}.{self.key}"
 
     @property
     def is_written(self) -> bool:
-        """Whether it is kept, and the service may write there."""
+        """Whether the mount is persistent and writable."""
         return self.source.kind in _KEPT and not self.read_only
 
     def holds(self, other: ServiceMount) -> bool:
-        """Whether the source of the other lies inside this one's."""
+        """Return whether the source of `other` is inside this mount's source."""
         return self.same != other.same and PurePosixPath(self.same) in PurePosixPath(other.same).parents[:-1]
 
     def shows(self, other: ServiceMount) -> bool:
-        """Whether the container would have the other's source at its target by this mount alone."""
+        """Return whether this mount alone already exposes the source of `other` at its target."""
         inside = other.same.removeprefix(self.same)
         return (
             self.part == other.part and self.holds(other) and other.target == self.target.rstrip("/") + inside
@@ -84,7 +88,7 @@ class MountIndex:
 
 
 def mounts_of(project: Project) -> MountIndex:
-    """The volumes and devices of all services."""
+    """Classify and index the volumes and devices of all services."""
     own = MountIndex(
         each for part, value in project.parts.items() for each in _own(part, value, runs=project.runs)
     )
@@ -98,11 +102,12 @@ def mounts_of(project: Project) -> MountIndex:
 
 
 def is_project_folder(project: Project, mount: ServiceMount) -> bool:
-    """Whether it is the project's own folder or one above, in which all of its configuration lies."""
+    """Return whether the source is the project's folder or an ancestor, which holds all its configuration."""
     return mount.same.startswith("/") and project.folder.resolve().is_relative_to(mount.same)
 
 
 def _own(part: str, value: ComposeValue, *, runs: bool) -> Iterator[ServiceMount]:
+    """Yield a service's volumes and devices, classified without regard to other services."""
     for target, volume in value.under("volumes").items():
         kind, spelling = volume.text_at("type", default="volume"), volume.text_at("source")
         ro = volume.text_at("read_only") == "true"
@@ -137,7 +142,7 @@ def _own(part: str, value: ComposeValue, *, runs: bool) -> Iterator[ServiceMount
 
 
 def _shared(mount: ServiceMount, same: Sequence[ServiceMount]) -> MountSource:
-    """What is kept for one is kept for all."""
+    """Return the mount's source, made persistent if any mount of the `same` source is."""
     if mount.source.kind not in ("folder", "missing", "volume", *_KEPT):
         return mount.source
     kept = (
@@ -145,7 +150,7 @@ def _shared(mount: ServiceMount, same: Sequence[ServiceMount]) -> MountSource:
     )
     if first := next(kept, None):
         return first.source
-    # Who says `ro` for one service and not for another means that one to write.
+    # If only some services mount it `ro`, the others are meant to write.
     writers, readers = ({each.part for each in same if each.read_only is ro} for ro in (False, True))
     if mount.source.kind == "folder" and readers and writers - readers:
         return MountSource("directory", mount.source.path)
@@ -153,8 +158,10 @@ def _shared(mount: ServiceMount, same: Sequence[ServiceMount]) -> MountSource:
 
 
 def _around(project: Project, mount: ServiceMount, mounts: MountIndex) -> MountSource | None:
-    """A folder around a person's own is that person's too: a node sets a directory's owner, and a purge
-    removes all that is in it."""
+    """Return an `access` source if the mount contains a personal folder, otherwise None.
+
+    As a managed directory, its owner would be changed and a purge would delete its contents.
+    """
     is_outside = not Path(mount.same).is_relative_to(project.folder.resolve())
     inner = (each.same.removeprefix(mount.same) for each in mounts.inside(mount))
     is_around = any(words(each) & LISTS["shared"] for each in inner)
@@ -165,14 +172,14 @@ def _around(project: Project, mount: ServiceMount, mounts: MountIndex) -> MountS
 
 
 def _is_known(path: str) -> bool:
-    """Whether a path says where it is without the shell that ran compose."""
+    """Return whether `path` is independent of the shell that ran Compose."""
     return UNSET not in path and not path.startswith("~")
 
 
 def _beside(mount: ServiceMount, written: MountIndex) -> MountSource:
-    """No copy is made of what lies inside or around a folder that is written."""
+    """Return the mount's source, changed from a copy to a mount if it overlaps a `written` folder."""
     source = mount.source
-    # Where the folder's own mount has it at the same place, it comes along with that.
+    # An outer mount that exposes the source at the same path already includes it.
     outer = (each for each in written.around(mount) if not each.shows(mount))
     if source.kind not in ("folder", "file") or not (written.inside(mount) or any(outer)):
         return source

@@ -1,5 +1,4 @@
-"""Where a service's data lies: volumes and folders become directories, a configuration file stands beside the
-module, and what is somebody else's is reached as that."""
+"""Classify a mount's source as managed data, configuration to copy, or an unmanaged host path."""
 
 from __future__ import annotations
 
@@ -15,27 +14,30 @@ from gitmesh.core.model.paths import is_at_or_below
 CLOCK = ("/etc/localtime", "/etc/timezone")
 _SYSTEM = LISTS["system"]
 _SHARED = LISTS["shared"]
-"""Folders that people have for themselves, and several applications read."""
+"""Names of personal folders that several applications read."""
 _WRITTEN = frozenset(("DATA", "DB", "DATABASE", "STATE", "STORAGE", "UPLOADS"))
-"""Folders that software writes to, though they may hold just a few texts so far."""
+"""Names of folders that software writes to, even if they only hold a few text files so far."""
 _READ = ("/etc/", "/usr/local/etc/", "/usr/share/", "/docker-entrypoint")
-"""Where software mostly just reads. Elsewhere, as in `/config`, it saves its settings and keys."""
+"""Paths that software usually only reads. Elsewhere, as in `/config`, it saves settings and keys."""
 _IS_FILE = re.compile(r".*\.[A-Za-z0-9]{1,10}|.*(?:Caddyfile|Dockerfile|Corefile|passwd|htpasswd|hosts)")
 _IS_DOTFILE = re.compile(r"\.(?:env|\w+rc|gitconfig|htaccess)")
-"""Other names that only begin with a dot are mostly folders, as `.ssh` is."""
+"""Known dotfiles. Other names that start with a dot are usually folders, such as `.ssh`."""
 LARGEST = 256 << 10
 
 
 class MountSource(Struct, frozen=True):
-    """What a service has mounted: `kind` is `directory`, `volume`, `access`, `device`, `file`, `folder` of
-    files, `log`, `clock` or `missing`; `path` is where it is on this machine."""
+    """The classification of a mount's source, and its path on this machine.
+
+    `kind` is `directory`, `volume`, `access`, `device`, `file`, `folder` (of files to copy), `log`, `clock`
+    or `missing`.
+    """
 
     kind: str
     path: str = ""
 
 
 def source_of(kind: str, source: str, target: str, *, near: bool, read_only: bool) -> MountSource:
-    """What stands behind a mount of the compose file; `near` is a path that was relative to it."""
+    """Classify a Compose mount by inspecting its source. `relative` is whether its path was relative."""
     if kind in ("tmpfs", "npipe", "cluster", "image"):
         return MountSource(kind)
     if kind == "volume":
@@ -44,7 +46,7 @@ def source_of(kind: str, source: str, target: str, *, near: bool, read_only: boo
     if source.rstrip("/") in CLOCK or target in CLOCK:
         return MountSource("clock")
     if UNSET in source or source.startswith("~"):
-        # It can't be looked at. An access may be a file or a socket too, and a node never changes one.
+        # The path cannot be inspected. An `access` also covers files and sockets, and nodes never alter it.
         name = PurePosixPath(target).name
         is_file = _IS_FILE.fullmatch(name.lstrip(".")) or _IS_DOTFILE.fullmatch(name)
         return MountSource("access" if read_only or is_file else _somebodys(f"{source} {target}"))
@@ -64,14 +66,16 @@ def source_of(kind: str, source: str, target: str, *, near: bool, read_only: boo
     if not path.exists() and _IS_FILE.fullmatch(PurePosixPath(target).name) and _IS_FILE.fullmatch(path.name):
         return MountSource("missing", source)
     if not near:
-        # What a service only reads is filled by somebody else; another that writes it has the last word.
+        # Something else fills a read-only folder. If another service writes it, that mount decides.
         return MountSource("access" if read_only else _somebodys(source), source)
     return MountSource("directory", source if path.is_dir() and any(path.iterdir()) else "")
 
 
 def source_in_use(kind: str, source: str, target: str, *, read_only: bool) -> MountSource:
-    """The same of a container that runs, perhaps on another machine: nothing is read, and all stays where it
-    is. A volume may have data whatever it is called."""
+    """Classify a running container's mount without reading it, since it may be on another machine.
+
+    Everything stays in place, and any volume may hold data regardless of its name.
+    """
     if kind == "volume":
         return MountSource("directory")
     if target in CLOCK:
@@ -82,6 +86,7 @@ def source_in_use(kind: str, source: str, target: str, *, read_only: bool) -> Mo
 
 
 def _somebodys(path: str) -> str:
+    """Return `access` if `path` looks like a personal folder, otherwise `directory`."""
     return "access" if words(blank_unset(path)) & _SHARED or words(path) & _SHARED else "directory"
 
 
@@ -91,7 +96,7 @@ def _is_system(path: str) -> bool:
 
 
 def _is_configuration(folder: Path, *, read_only: bool) -> bool:
-    """Whether a folder holds a few small texts, as one with configuration does."""
+    """Return whether `folder` holds only a few small text files."""
     files = [each for each in folder.rglob("*") if not each.is_dir()][:31]
     if (
         not files
@@ -103,7 +108,7 @@ def _is_configuration(folder: Path, *, read_only: bool) -> bool:
 
 
 def text_of(path: Path) -> str | None:
-    """A small file's text; None for any other."""
+    """Return a file's text, or None if it is large, binary or unreadable."""
     if path.stat().st_size > LARGEST:
         return None
     try:

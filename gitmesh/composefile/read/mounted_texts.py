@@ -12,7 +12,7 @@ from gitmesh.composefile.read.mount_index import ServiceMount
 from gitmesh.composefile.read.mount_kinds import text_of
 
 _MOST_FILES = 300
-"""So many are read of a mounted folder, the uppermost first: it may hold a million pictures."""
+"""The number of files read from a mounted folder, top down. It may hold a million pictures."""
 
 
 def mounted_texts(project: Project, part: str, mounts: Iterable[ServiceMount]) -> Iterator[tuple[str, str]]:

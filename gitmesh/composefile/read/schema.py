@@ -1,4 +1,4 @@
-"""A file held against the official schema, so that one bad key costs that key and not the whole file.
+"""Validate a Compose file against the official schema, dropping only the invalid keys.
 
 `compose-spec.json` is schema/compose-spec.json of compose-spec/compose-spec at 170098b (Apache-2.0).
 """
@@ -27,20 +27,22 @@ Keys = tuple[str | int, ...]
 
 @cache
 def schema() -> dict[str, Any]:
-    """The official schema of a compose file."""
+    """Return the official Compose JSON schema."""
     loaded: dict[str, Any] = json.loads((Path(__file__).parent / "compose-spec.json").read_bytes())
     return loaded
 
 
 @cache
 def part_keys() -> frozenset[str]:
-    """Every key that a service may have."""
+    """Return every key that the schema allows in a service."""
     return frozenset(schema()["definitions"]["service"]["properties"])
 
 
 def validate_document(document: ComposeValue, problems: list[ComposeProblem]) -> ComposeValue:
-    """The document without what the schema does not allow, which is a problem each. Raises ComposeSyntaxError
-    where it is no compose file at all."""
+    """Return `document` without its invalid entries, and add a problem for each.
+
+    Raises ComposeSyntaxError if the document is not a mapping.
+    """
     if not isinstance(document.content, dict):
         raise ComposeSyntaxError(
             document.at,
@@ -72,6 +74,7 @@ def _with_booleans(value: ComposeValue, rules: Iterable[dict[str, Any]]) -> Comp
 
 
 def _alternatives(rule: dict[str, Any]) -> list[dict[str, Any]]:
+    """Expand `$ref` and `oneOf` in a schema rule into a flat list of rules."""
     if "$ref" in rule:
         return _alternatives(schema()["definitions"][rule["$ref"].rpartition("/")[2]])
     return [form for each in rule["oneOf"] for form in _alternatives(each)] if "oneOf" in rule else [rule]
@@ -86,8 +89,7 @@ def _rules_of(key: str, forms: Iterable[dict[str, Any]]) -> Iterator[dict[str, A
 
 
 def _with_services_key(document: ComposeValue) -> ComposeValue:
-    """The document with its services under `services`. Compose's first version has them at the top, and so
-    has what people copy out of a larger file."""
+    """Move top-level services under `services`. Compose version 1 files and pasted excerpts omit that key."""
     own = {key for key in document.map if key in schema()["properties"] or key.startswith("x-")}
     parts = {key: each for key, each in document.map.items() if key not in own}
     if own & {"services", "include"} or not any(each.map.keys() & _OF_PARTS for each in parts.values()):
@@ -106,8 +108,8 @@ def _renamed(part: ComposeValue) -> ComposeValue:
 def _validator() -> Any:
     from jsonschema_rs import Draft7Validator
 
-    # Compose takes the later of two equal entries. The rule has to go from the schema: among alternatives,
-    # as for `labels`, an error does not tell that it was this one.
+    # Compose accepts duplicate entries and uses the last. `uniqueItems` must be removed from the schema,
+    # because an error inside `oneOf` (as for `labels`) does not identify the failed rule.
     def lenient(rule: dict[str, Any]) -> dict[str, Any]:
         return {key: each for key, each in rule.items() if key != "uniqueItems"}
 
@@ -115,8 +117,10 @@ def _validator() -> Any:
 
 
 def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
-    """What does not fit: its keys, what is wrong with it, and what would be right. The last of a list comes
-    first, so that taking one away leaves the others where they are."""
+    """Yield the key path, message and fix for each schema violation.
+
+    List items come last first, so that removing one does not shift the others.
+    """
     found: dict[Keys, tuple[str, str]] = {}
     for error in _validator().iter_errors(plain(document)):
         path = tuple(error.instance_path)
@@ -140,7 +144,7 @@ def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
 
 
 def _nearer(value: ComposeValue, path: Keys) -> list[Keys]:
-    """The entries that a map or list of texts is wrong for, where it is one; else the whole."""
+    """Narrow an error at `path` to the non-string entries of a collection of strings, if possible."""
     entries: Iterable[tuple[str | int, ComposeValue]] = (*value.map.items(), *enumerate(value.items))
     wrong = [key for key, each in entries if isinstance(each.content, dict | list)]
     return [(*path, key) for key in wrong] if wrong and path[-1] in _TEXTS else [path]

@@ -1,4 +1,4 @@
-"""A compose file's YAML with its lines; unlike a mesh's own it may have anchors, aliases and merge keys."""
+"""Parse Compose YAML with line numbers. Unlike mesh files, it may use anchors, aliases and merge keys."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from gitmesh.composefile.common.value import (
 from gitmesh.repo.yaml.strict import PASTED
 
 _MOST = 100_000
-"""Values that aliases may multiply a file to, as compose has it."""
+"""The limit on values after alias expansion, as in Compose."""
 _DEPTH = 100
 _TAG = "tag:yaml.org,2002:"
 _OCTAL = re.compile(r"[-+]?0[0-7]+")
@@ -49,7 +49,7 @@ OPEN_MERGE = "unresolved git merge conflict; finish the merge"
 
 
 def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[ComposeValue]:
-    """Each document of the file. Raises ComposeSyntaxError."""
+    """Yield each YAML document in `text`. Raises ComposeSyntaxError."""
     try:
         for node in _nodes(text, file, problems):
             if node is not None:
@@ -78,17 +78,17 @@ def false_space_problem(line: str) -> str:
 
 
 class _WithTabs(Scanner):
-    """YAML and compose take a tab wherever it indents nothing, as before a comment; ruamel takes none."""
+    """A scanner that accepts tabs outside indentation, as YAML and Compose do but ruamel does not."""
 
     def scan_to_next_token(self) -> None:
-        """Go on to the next token, over tabs too."""
+        """Skip to the next token, including over tabs."""
         super().scan_to_next_token()
         while self.reader.peek() == "\t" and not self.allow_simple_key:
             self.reader.forward()
             super().scan_to_next_token()
 
     def scan_plain_spaces(self, indent: Any, start_mark: Any) -> Any:
-        """The blanks between two words of a text without quotes."""
+        """Scan the spaces and tabs between two words of a plain scalar."""
         length = 0
         while self.reader.peek(length) in " \t":
             length += 1
@@ -108,17 +108,20 @@ def _parser() -> YAML:
 
 def _composed(text: str) -> list[Any]:
     with catch_warnings():
-        simplefilter("ignore")  # an anchor may be used anew; the warning would quote the file
+        simplefilter("ignore")  # anchors may be redefined, and the warning would quote the file
         return list(_parser().compose_all(text))
 
 
 def _nodes(text: str, file: str, problems: list[ComposeProblem]) -> list[Any]:
-    """The documents, without each key of a service, or section, that is no YAML. A whole one goes, since
-    nobody knows what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
+    """Parse the documents, dropping and reporting each service key or section with invalid YAML.
+
+    The whole key is dropped because the lines around an error are ambiguous. Raises MarkedYAMLError if no
+    service remains.
+    """
     try:
         return _composed(text)
     except MarkedYAMLError:
-        # The fence of a block of Markdown is often copied with it.
+        # Markdown code fences are often pasted along with the file.
         lines = ["" if each.startswith("```") else each for each in text.removeprefix("\ufeff").split("\n")]
         anchors: set[str] = set()
         has_part = False
@@ -149,8 +152,10 @@ def _nodes(text: str, file: str, problems: list[ComposeProblem]) -> list[Any]:
 def _by_keys(
     lines: list[str], name: str, anchors: set[str]
 ) -> tuple[list[str], dict[str, MarkedYAMLError]] | None:
-    """A service's lines without its broken keys, and the fault of each; `anchors` gains those that stay.
-    None where nothing can be told of it: its image is among them, or git left two versions of it."""
+    """Return a service's lines without its invalid keys, and their errors. Valid anchors join `anchors`.
+
+    Return None if the service is unrecoverable, because its image is affected or it has a merge conflict.
+    """
     keys = [(index, found) for index, line in enumerate(lines) if index and (found := _KEY.match(line))]
     if not keys or any(map(CONFLICT.match, lines)):
         return None
@@ -164,7 +169,7 @@ def _by_keys(
             known = _anchors("\n".join((*kept, *lines[start:end])).rstrip(), anchors)
             kept += lines[start:end]
         except MarkedYAMLError as error:
-            # An image is one word: what stands below it is the next key, indented too far.
+            # An image is one word, so the text below it is the next key, indented too far.
             stays = [lines[start]] if _IMAGE.fullmatch(lines[start]) else []
             if key in ("", "image", "extends", "<<") and not stays:
                 return None
@@ -179,7 +184,7 @@ def _by_keys(
 
 
 def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:
-    """The index and the name of each line that begins a section or a service."""
+    """Yield the index and name of each line that starts a section or a service."""
     section = indent = ""
     for index, line in enumerate(lines):
         if found := _SECTION.match(line):
@@ -192,7 +197,7 @@ def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:
 
 
 def _anchors(text: str, known: set[str]) -> set[str]:
-    """The anchors of a text that is YAML, given the `known` ones. Raises MarkedYAMLError."""
+    """Parse `text`, and return its anchors together with the `known` ones. Raises MarkedYAMLError."""
     found = set(known)
     for event in _parser().parse(text):
         if isinstance(event, AliasEvent) and event.anchor not in found:
@@ -203,7 +208,7 @@ def _anchors(text: str, known: set[str]) -> set[str]:
 
 
 def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0) -> tuple[ComposeLine, str]:
-    """Where `lines`, which follow `before` others, are broken, and how."""
+    """Return the location and cause of an error in `lines`, which start after line `before`."""
     for number, line in enumerate(lines, before + 1):
         if CONFLICT.match(line):
             return ComposeLine(file, number), OPEN_MERGE
@@ -220,7 +225,7 @@ def _line_of(error: MarkedYAMLError) -> int:
 
 
 def _error_message(error: MarkedYAMLError) -> str:
-    """In words of our own: the parser's may quote the file, and there are passwords in it."""
+    """Describe `error` without the parser's message, which may quote a password."""
     problem = str(error.problem or error.context or "")
     for part, message in (
         ("mapping values are not allowed", "unexpected `: `; quote the text that contains it"),
@@ -237,14 +242,14 @@ def _error_message(error: MarkedYAMLError) -> str:
 
 
 class _Reader(Struct):
-    """Makes values of nodes. An alias is the node that it names, so a few lines can stand for millions."""
+    """A converter from YAML nodes to values. It counts them, since aliases can expand to millions."""
 
     file: str
     problems: list[ComposeProblem]
     count: int = 0
 
     def value(self, node: Any, line: int, depth: int) -> ComposeValue:
-        """The value of `node`, which was written, or named by an alias, on `line`."""
+        """Convert `node`, which is defined or referenced by an alias on `line`."""
         self.count += 1
         at = ComposeLine(self.file, line)
         if depth > _DEPTH:
@@ -263,7 +268,7 @@ class _Reader(Struct):
         return ComposeValue(self._map(node, depth), at, tag)
 
     def _swallows_the_next(self, item: Any) -> bool:
-        """Whether an item goes on with a line that was meant as the next one. YAML makes one text of both."""
+        """Report an item that absorbed the next, over-indented item, and return whether it did."""
         if not isinstance(item, ScalarNode) or item.style:
             return False
         written = item.start_mark.buffer[item.start_mark.pointer : item.end_mark.pointer]
@@ -325,7 +330,7 @@ def _scalar(node: Any) -> Scalar:
 
 
 def _number(text: str) -> Scalar:
-    """As compose reads it: `010` is octal, `08` is 8.0, and what is no number stays text."""
+    """Parse a number as Compose does: `010` is octal, `08` is 8.0, and anything invalid stays a string."""
     plain = text.replace("_", "")
     with suppress(ValueError):
         return int(plain, 8 if _OCTAL.fullmatch(plain) else 0)

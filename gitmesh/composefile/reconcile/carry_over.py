@@ -1,6 +1,9 @@
-"""Importing again takes nothing away and binds nothing anew: files may say less for many reasons, and data
-depends on what they said. Only a person takes something out of a module. Routes and ports hold no data, and
-follow the files. Pure."""
+"""Preserve the previous import's settings and bindings in a new draft. Pure.
+
+Compose files can lose a setting for many reasons while data still depends on it, so only the user removes
+things from a module. Routes and ports hold no data and follow the files. Throughout, `before` is the previous
+draft and `current` is the module with the user's edits.
+"""
 
 from __future__ import annotations
 
@@ -22,44 +25,48 @@ from gitmesh.images import facts_of
 
 Keys = tuple[str, ...]
 Slots = dict[tuple[str, str], dict[Keys, Json]]
-"""By its kind and name, what a service says of a variable or a path: each value under its keys."""
+"""A service's variables and paths. Each (kind, name) maps to the values that define it, by key path."""
 _READ = re.compile(r"(?<!\$)\$\{([a-z0-9-]+):[a-z]")
 _FILE = re.compile(r"(?i)_+(?:FILE)?$|^FILE_+")
-"""What sets the forms of one variable apart. `NAME_` is the one that a command reads beside `NAME_FILE`."""
+"""The affixes that distinguish forms of one variable. A command reads `NAME_` alongside `NAME_FILE`."""
 _PLACES = ("env", "env-file", "when", "mounts", "files", "publish")
 _PROGRAM = ("entrypoint", "command", "health")
 _TRUST = ". Then replace `trust` with `scram-sha-256` in pg_hba.conf and restart the server"
 
 
 class RenamedServiceError(Exception):
-    """A new service has the directory, or would lack a secret, of one that the files no longer have; or they
-    have nothing of the old ones."""
+    """A new service would share a removed service's directory or lose its secret, or the project is unrelated
+    to the previous import."""
 
 
 def requirements_in_use(module: Json) -> set[str]:
-    """The requirements that a module's services, or its other requirements, read."""
+    """Return the requirements that a module's services or other requirements refer to."""
     return {*_READ.findall(str(section(module, "requires"))), *_used_by_services(module)}
 
 
 def unpublished_ports(module: Json) -> set[str]:
-    """The ports of services that were taken out. Whoever takes their place gets them, with their routes."""
+    """Return the routed ports of removed services. A replacement service inherits them and their routes."""
     published = {port for _, service in _services(module).values() for port in _published(service)}
     return _routed_ports(module) - published
 
 
 def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: bool = True) -> ModuleDraft:
-    """The draft with all that the import `before` had and the `current` module still has, bound as it was;
-    its account lists that. Unless all of the files could be read (`is_whole`), a setting that seems gone
-    stays too. Raises RenamedServiceError."""
+    """Return `draft` with every binding restored that both `before` and `current` have.
+
+    Each restoration is added to the ledger. Unless the files were `fully_read`, missing settings are restored
+    too. Raises RenamedServiceError.
+    """
     module, ledger = deepcopy(draft.module), Ledger(dict(draft.account.entries))
     at = ComposeLine(f"modules/{module['module']}/module.yaml", 1)
     new, old, standing = _services(module), _services(before), _services(current)
 
     def tell(about: str, *, is_lost: bool, values: Collection[Json] = ()) -> None:
+        """Record that the module keeps a definition that the files removed or changed."""
         now = "".join(f", as `{each}`" for each in values)
         how = "no longer contain this setting" if is_lost else f"now define this setting differently{now}"
         do = "remove it from" if is_lost else "update it in"
-        again = ", and import again" if _READ.search(str(values)) else ""  # which requires what it reads
+        # The next import adds the requirements that the new value refers to.
+        again = ", and import again" if _READ.search(str(values)) else ""
         ledger.ask(
             at,
             about,
@@ -118,7 +125,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
                 f"requires.{name}",
                 "the route was disabled and is now enabled; check that the service should be public",
             )
-    # What was drafted only for a place that keeps its old binding has no reader.
+    # Drop new requirements whose only user kept its old binding.
     unread = requirements_in_use(draft.module) - requirements_in_use(module) - {*section(before, "requires")}
     for name in unread & module["requires"].keys():
         del module["requires"][name]
@@ -157,12 +164,12 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
 
 
 def _asked_for(entry: LedgerEntry) -> set[str]:
-    """The requirements that its command answers."""
+    """Return the requirements that the entry's suggested command configures."""
     return {each.requirement for each in entry.answers}
 
 
 def _late_passwords(module: Json, before: Json) -> list[str]:
-    """The new secrets with which a database that was there `before` would make its first login."""
+    """Return the new secrets that set the initial password of a database that already exists."""
     found = set()
     for name in section(module, "containers").keys() & section(before, "containers").keys():
         service = module["containers"][name]
@@ -173,13 +180,15 @@ def _late_passwords(module: Json, before: Json) -> list[str]:
 
 
 def why_unseen(module: Json, before: Json, unseen: Mapping[str, str]) -> str:
-    """Why the drafted `module` lacks what the import `before` had from a registry; else empty. `unseen` says
-    of each image that could not be looked up why."""
+    """Describe the registry data from `before` that `module` lacks, or return an empty string.
+
+    `image_errors` has the reason for each image that could not be looked up.
+    """
     old = _services(before)
     for name, (_, service) in _services(module).items():
         image, had = str(service.get("image")), old.get(name, ("", {}))[1]
         if image in unseen and "@" in str(had.get("image")):
-            # Where the file has the digest, only what else was copied tells that the registry had answered.
+            # If the Compose file pins the digest, only copied keys show that the registry responded.
             lost = {"user", "entrypoint"} & (had.keys() - service.keys())
             if lost or "@" not in image:
                 return (
@@ -190,7 +199,7 @@ def why_unseen(module: Json, before: Json, unseen: Mapping[str, str]) -> str:
 
 
 def lost_route_port(module: Json, before: Json) -> int | None:
-    """A port that a route led to at the import `before`, and whose requirement now listens at another."""
+    """Return a previously routed port number that `module` changes, or None."""
     for port in sorted(_routed_ports(before)):
         old, new = (_map(each, ("requires", port)).get("listens") for each in (before, module))
         if old and new and old != new:
@@ -199,13 +208,15 @@ def lost_route_port(module: Json, before: Json) -> int | None:
 
 
 def service_images(module: Json) -> dict[str, str]:
-    """By container and job, its image without tag and digest."""
+    """Map each container and job to its image without tag and digest."""
     return {name: repository_of(each) for name, (_, each) in _services(module).items()}
 
 
 def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collection[str]) -> None:
-    """Correct the draft's account where a person's edit stands in the `written` module instead, which was
-    `current` so far, or in one of the `edited` files beside it."""
+    """Correct the ledger entries that the user's edits override.
+
+    `current` and `written` are the module before and after this import. `edited` includes the edited files.
+    """
     drafted, used = _used_by_services(draft.module), _used_by_services(written)
     for name in sorted(
         (drafted - used) & (section(written, "requires").keys() - section(current, "requires"))
@@ -225,7 +236,7 @@ def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collect
 
 
 def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
-    """Let the draft's account have the names that routes have by an assignment's `values`."""
+    """Update the ledger with the host names that an assignment's `values` give to routes."""
     routes = (each for each in _ways(draft.module) if f"{each}.name" in values)
     targets = _route_targets(draft.module)
     names = {targets[each]: values[f"{each}.name"] for each in routes}
@@ -236,23 +247,23 @@ def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
 
 
 def mounts_file(module: Json, name: str) -> bool:
-    """Whether a service of the module has the file `name` that lies beside it."""
+    """Return whether any service mounts the file `name` from the module's directory."""
     return any(repr(name) in str(service.get("files")) for _, service in _services(module).values())
 
 
 def _carry_requirements(requires: dict[str, Json], before: Json, current: Json) -> dict[str, bool]:
-    """Put the old requirements back. Returns those to be listed, each with whether the files lost it."""
+    """Restore old requirements in `requires`. Map each to True if it was missing, False if changed."""
     listed, present = {}, section(current, "requires")
     for name, old in section(before, "requires").items():
         new = requires.get(name)
         if name not in present or _is_way(old):
             continue
         if new is not None and _identity(current["requires"][name]) != _identity(old):
-            continue  # a person has written it anew
+            continue  # the user redefined it
         if new is None or _identity(new) != _identity(old):
             requires[name], listed[name] = deepcopy(old), new is None
         elif old.get("module") == "secret":
-            # Its value is the vault's by now, so the one in the files tells nothing of its form or maker.
+            # The vault holds the value now, so the files no longer determine its format or source.
             requires[name] = {key: each for key, each in old.items() if key != "optional" or key in new}
             requires[name] |= (
                 {"takes": new["takes"]} if "takes" in new and not {"takes", "source"} & {*old} else {}
@@ -265,7 +276,6 @@ def _is_way(requirement: dict[str, Json]) -> bool:
 
 
 def _ways(module: Json) -> set[str]:
-    """The routes and ports of a module."""
     return {name for name, each in section(module, "requires").items() if _is_way(each)}
 
 
@@ -289,19 +299,18 @@ def _route_targets(module: Json) -> dict[str, str]:
 
 
 def _edited(current: Json, before: Json) -> Json:
-    """What a person has written into the module."""
+    """Return the parts of `current` that differ from `before`."""
     if not isinstance(current, dict) or not isinstance(before, dict):
         return current
     return {key: _edited(each, before.get(key)) for key, each in current.items() if each != before.get(key)}
 
 
 def _carry_ways(module: dict[str, Json], before: Json, current: Json, *, is_whole: bool) -> list[str]:
-    """Put back, and return, the routes and ports that the files have lost and that something which stays
-    needs; all of them unless the files were read whole."""
+    """Restore and return the removed routes and ports that are still used (all, unless `fully_read`)."""
     gone = (_ways(before) & _ways(current)) - module["requires"].keys()
     edits, used = _edited(current, before), requirements_in_use(module)
     kept = gone & (used | requirements_in_use(edits)) if is_whole else set(gone)
-    # A route stays with a port that stays, and a port with its route.
+    # A route and its port are kept together.
     kept |= {
         each
         for each in gone
@@ -318,6 +327,7 @@ def _carry_ways(module: dict[str, Json], before: Json, current: Json, *, is_whol
 
 
 def _identity(requirement: dict[str, Json]) -> Json:
+    """Return the fields that decide whether two requirements provide the same thing."""
     return [*map(requirement.get, ("module", "host", "listens")), *_READ.findall(str(requirement))]
 
 
@@ -328,7 +338,7 @@ def _carry_service(
     requires: Json,
     ways: set[str],
 ) -> Iterator[tuple[str, bool]]:
-    """Put back what a service had. Yields each such place, and whether the files lost it."""
+    """Restore a service's old bindings. Yield each setting and whether it was missing rather than changed."""
     heading, new = drafted
     slots, standing, variables = _slots(new), _slots(current), []
     for slot, had in _slots(old).items():
@@ -345,7 +355,7 @@ def _carry_service(
         variables += [slot[1]] if slot[0] == "variable" and bound else []
         new |= {key: old[key] for key in ("reads-as", "image-paths") if key in old and key not in new}
         yield slot[1], not has
-    # A command reads a secret from a variable, which a shell before the entrypoint may have to set.
+    # A command reads a secret from a variable, which a shell wrapper may have to set first.
     if any(_names(old, each) != _names(new, each) for each in variables):
         for key in _PROGRAM if heading == "containers" else _PROGRAM[:2]:
             if old.get(key) != new.get(key):
@@ -355,34 +365,36 @@ def _carry_service(
 
 
 def _is_file(entries: dict[Keys, Json]) -> bool:
-    """Whether the module itself has the content of a path."""
+    """Return whether a slot is defined under `files` rather than `mounts`."""
     return any(keys[-2:-1] == ("files",) for keys in entries)
 
 
 def _keeps(old: list[str], new: list[str]) -> bool:
-    """Whether a place reads all that it read, in that order; it may read more."""
+    """Return whether `new` contains all of `old` in the same order."""
     rest = iter(new)
     return all(each in rest for each in old)
 
 
 def _names(service: dict[str, Json], variable: str) -> list[bool]:
+    """Return whether the entrypoint, the command and the health check each mention `variable`."""
     return [bool(re.search(rf"\b{re.escape(variable)}_*\b", str(service.get(key)))) for key in _PROGRAM]
 
 
 def _services(module: Json) -> dict[str, tuple[str, dict[str, Json]]]:
-    """Containers and jobs, each with its heading: one that turns into the other is the same service."""
+    """Map each container and job to its section and definition. A service may move between sections."""
     headings = ("containers", "jobs")
     return {name: (key, each) for key in headings for name, each in section(module, key).items()}
 
 
 def _slots(service: dict[str, Json]) -> Slots:
+    """Group a service's settings by the variable, path or command that they define."""
     found: Slots = {}
     for head in ((), *(("when", each) for each in section(service, "when"))):
         for keys in (("env",), ("env-file", "env"), ("mounts",), ("files",)):
             for name, value in _map(service, (*head, *keys)).items():
                 slot = ("variable", _FILE.sub("", name)) if "env" in keys else ("path", name)
                 found.setdefault(slot, {})[*head, *keys, name] = value
-    # These are settings like any other, but for the requirements that they read.
+    # Commands only need a slot if they refer to requirements.
     for key in _PROGRAM:
         if _READ.search(str(service.get(key))):
             found["key", key] = {(key,): service[key]}
@@ -390,7 +402,7 @@ def _slots(service: dict[str, Json]) -> Slots:
 
 
 def _bindings(entries: dict[Keys, Json]) -> list[str]:
-    """The requirements that a variable or a path reads, in their order."""
+    """Return the requirements that a slot refers to, in order."""
     found = []
     for keys, value in entries.items():
         if keys[-2:-1] == ("mounts",):
@@ -401,7 +413,7 @@ def _bindings(entries: dict[Keys, Json]) -> list[str]:
 
 
 def _published(service: dict[str, Json]) -> list[str]:
-    """A person may have written anything there."""
+    """Return the entries of `publish`, tolerating invalid user edits."""
     ports = service.get("publish")
     return [str(each) for each in ports] if isinstance(ports, list) else []
 
@@ -417,7 +429,7 @@ def _map(value: Json, keys: Keys) -> dict[str, Json]:
 
 
 def _drop(tree: dict[str, Json], keys: Keys) -> None:
-    """Take out what is at `keys`, and the maps that are left with nothing to say."""
+    """Delete the value at `keys` and any mappings that become empty."""
     if len(keys) > 1:
         _drop(tree[keys[0]], keys[1:])
     if len(keys) == 1 or not tree[keys[0]].keys() - {"reason"}:
@@ -425,6 +437,7 @@ def _drop(tree: dict[str, Json], keys: Keys) -> None:
 
 
 def _restore(new: dict[str, Json], old: dict[str, Json], keys: Keys, value: Json, requires: Json) -> None:
+    """Copy `value` to `keys` in `new`, outside `when` if its requirement is no longer optional."""
     is_required = keys[0] == "when" and not requires.get(keys[1], {}).get("optional")
     for key in keys[2 if is_required else 0 : -1]:
         new = new.setdefault(key, {})
@@ -436,6 +449,7 @@ def _restore(new: dict[str, Json], old: dict[str, Json], keys: Keys, value: Json
 def _refuse_twin(
     name: str, service: dict[str, Json], added: dict[str, dict[str, Json]], requires: Json
 ) -> None:
+    """Raise if an `added` service shares a mount with the removed service or would lose its secret."""
     how = f"if the new service replaces it, remove `{name}` from module.yaml and import again"
     kinds = {each: entry.get("module") for each, entry in requires.items()}
     data = {each for each in _READ.findall(str(service)) if kinds.get(each) not in (None, "route")}
@@ -448,7 +462,7 @@ def _refuse_twin(
             )
         images = {repository(str(one.get("image"))) for one in (service, each)}
         if (len(images) > 1 or has_directory) and data.isdisjoint(_READ.findall(str(each))):
-            continue  # another program, or one with other data, that only calls a variable the same
+            continue  # a different program or dataset that only uses the same variable name
         slots = _slots(each)
         for slot, had in _slots(service).items():
             has = _bindings(slots.get(slot, {}))
@@ -464,7 +478,7 @@ def _refuse_twin(
 def _follow_renamed_variables(
     new: dict[str, Json], old: dict[str, Json], standing: dict[str, Json], requires: Json
 ) -> None:
-    """A variable that is new in the files and in the module reads what a person gave it there."""
+    """Keep the user's binding for a variable that was renamed in both the files and the module."""
     drafted, had = _slots(new), _slots(old)
     for slot, entries in _slots(standing).items():
         if slot in drafted.keys() - had.keys() and {*_bindings(entries)} & _used_by(old):
@@ -475,9 +489,10 @@ def _follow_renamed_variables(
 def _refuse_other_key(
     name: str, new: dict[str, Json], standing: dict[str, Json], drafted: Json, before: Json
 ) -> None:
-    """A key that the files no longer have, beside a new one, may be that one under another variable."""
+    """Raise if one encryption key disappears and another appears, since it may only be renamed."""
 
     def keys(service: dict[str, Json], module: Json) -> dict[str, str]:
+        """Map variables to the non-rotatable secrets that they hold."""
         return {
             slot[1]: each
             for slot, entries in _slots(service).items()
@@ -509,8 +524,10 @@ def _keep_descriptions(module: Json, before: Json) -> None:
 
 
 def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
-    """A service that a person has renamed in the module, and not alike in the files, would be added a second
-    time, or miss what the files say anew."""
+    """Raise if a service was renamed in the module but not identically in the Compose files.
+
+    The service would otherwise be duplicated or miss the changes in the files.
+    """
     new, old, standing = _services(drafted), _services(before), _services(current)
     added = sorted(new.keys() - {*old, *standing})
     for own, gone in product(sorted(standing.keys() - {*old, *new}), sorted(old.keys() - standing.keys())):
@@ -525,7 +542,7 @@ def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
 
 
 def likeness(one: dict[str, Json], other: dict[str, Json]) -> int:
-    """How much two services say alike; 0 where they share no image, command or requirement."""
+    """Score how similar two services are; 0 if they share no image, command or requirement."""
     shared = len(_used_by(one) & _used_by(other) - {"mesh"}) + (repository_of(one) == repository_of(other))
     shared += "command" in one and one["command"] == other.get("command")
     return shared and shared + sum(other.get(key) == each for key, each in one.items())
@@ -540,7 +557,10 @@ def _used_by_services(module: Json) -> set[str]:
 
 
 def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[str, str]) -> None:
-    """Many projects lie in a folder called `docker` or `app`; merged, they would share a database."""
+    """Raise if the draft shares no service or image with the previous import.
+
+    Many projects are in a directory named `docker` or `app`. If merged, they would share a database.
+    """
     staying = sorted(before.keys() & current.keys())
     if new and staying and new.keys().isdisjoint(before) and {*new.values()}.isdisjoint(before.values()):
         raise RenamedServiceError(
@@ -550,7 +570,7 @@ def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[
 
 
 def _untrue(ledger: Ledger, drafted: Json, module: Json) -> list[LedgerEntry]:
-    """The entries that say of the `drafted` module what `module` does not have."""
+    """Return the ledger entries that describe parts of `drafted` that `module` lacks."""
     services, has = _services(drafted), _services(module)
     missing = section(drafted, "requires").keys() - section(module, "requires").keys()
     was_reached, is_reached = _reached(drafted), _reached(module)

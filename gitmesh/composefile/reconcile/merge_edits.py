@@ -1,7 +1,6 @@
-"""A module that was imported before: what its compose file says anew is put into it, and what a person edited
-stays.
+"""Apply changes in the Compose files to an imported module while keeping the user's edits.
 
-What the last import wrote is kept beside the module, so that the two can be told apart.
+The import record next to the module stores the previous draft, which is the base of this three-way merge.
 """
 
 from __future__ import annotations
@@ -32,8 +31,11 @@ _ENV_FILES = "env-files"
 
 
 class ComposeChange(Struct, frozen=True):
-    """What the compose file says otherwise than at the last import. `by_hand`: a person did too, whose word
-    stays. `old` and `new` are a key's values as drafted, so without secrets; empty where it has none."""
+    """A change in the Compose files since the previous import.
+
+    `by_hand` means that the user edited the same place, and that edit is kept. `old` and `new` are the
+    drafted values, which contain no secrets; each is empty if the key is absent.
+    """
 
     where: str
     by_hand: bool = False
@@ -43,7 +45,7 @@ class ComposeChange(Struct, frozen=True):
 
     @property
     def outcome(self) -> str:
-        """What becomes of it in the module, in words."""
+        """A description of the effect on the module."""
         if self.by_hand and self.removed and not self.old:
             return "is no longer mounted, so your edits have no effect; reapply them if you still need them"
         if self.by_hand:
@@ -58,8 +60,7 @@ class ComposeChange(Struct, frozen=True):
 
 
 def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
-    """What is remembered of an import: the module as drafted, and the digests of the files beside it,
-    with those that are `staying` from an earlier one."""
+    """Serialise the import record: the draft and its files' digests, plus `retained` earlier digests."""
     files = {name: sha256(blob).hexdigest() for name, blob in draft.files.items()}
     files = dict(sorted({**(staying or {}), **files}.items()))
     folders = {FOLDERS: dict(draft.folders)} if draft.folders else {}
@@ -71,7 +72,7 @@ def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
 
 
 def previous_draft(blob: bytes) -> Json:
-    """The module that `kept` remembers; None where it can't be read."""
+    """Return the draft stored in an import record, or None if the record is unreadable."""
     whole = read(KEPT, blob)[0]
     drafted, folders = _at(whole, ("drafted",)), _at(whole, (FOLDERS,))
     if not isinstance(drafted, dict) or not isinstance(drafted.get("containers"), dict):
@@ -86,8 +87,10 @@ def previous_draft(blob: bytes) -> Json:
 
 
 def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes:
-    """What `kept` remembers, with the names that a person has given services both in the `current` module and
-    in the files, which have these `services`. Under a new name one would get new ports and secrets."""
+    """Apply to an import record the service renames made in both `current` and the Compose `services`.
+
+    A renamed service would otherwise get new ports and secrets.
+    """
     if previous_draft(blob) is None:
         return blob
     whole = read(KEPT, blob)[0]
@@ -109,14 +112,16 @@ def _remembered(blob: bytes, key: str) -> object:
 
 
 def previous_project(blob: bytes) -> str:
-    """The name of the project that `kept` remembers; empty where there is none."""
+    """Return the project name stored in an import record, or an empty string."""
     name = _remembered(blob, "project")
     return name if isinstance(name, str) else ""
 
 
 def why_unread(project: Project, blob: bytes) -> str:
-    """Which file of variables is missing, so that plain settings would fall back to their defaults; else
-    empty. `blob` is what `kept` remembers."""
+    """Describe an environment file in the import record `blob` that no longer exists, or return "".
+
+    Without that file, settings would silently revert to their defaults.
+    """
     had = _remembered(blob, _ENV_FILES)
     for name in had if isinstance(had, list) else ():
         if project.env_files.get(str(name)) is False:
@@ -129,7 +134,7 @@ def why_unread(project: Project, blob: bytes) -> str:
 
 
 def why_damaged(there: Mapping[str, bytes]) -> str:
-    """Which of an imported module's own files is gone, empty or no such file any more; else empty."""
+    """Describe a missing or damaged module.yaml or import record, or return an empty string."""
     if KEPT not in there:
         return ""
     back = (
@@ -144,19 +149,21 @@ def why_damaged(there: Mapping[str, bytes]) -> str:
 
 
 def initial_files(draft: ModuleDraft) -> dict[str, bytes]:
-    """The files of a module that was not there."""
+    """Return the files of a newly imported module, by name."""
     return {"module.yaml": format_document(draft.module), **draft.files, KEPT: kept(draft)}
 
 
 def reimport_files(
     draft: ModuleDraft, there: Mapping[str, bytes]
 ) -> tuple[dict[str, bytes | None], list[ComposeChange]]:
-    """The files that change, and what changes in them, `there` being the module's now. Raises
-    UneditableError."""
+    """Merge `draft` into the `existing` files, and return the new contents and the list of changes.
+
+    None as content deletes a file. Raises UneditableError.
+    """
     before, _ = read(KEPT, there[KEPT])
     blob = there["module.yaml"]
     current, refusals = read("module.yaml", blob)
-    if refusals:  # else all of it would count as edited, and the news as told
+    if refusals:  # Otherwise everything would count as edited, and the changes would be recorded as reported.
         raise UneditableError(f"the file is invalid: {refusals[0].message}", refusals)
     changes: list[ComposeChange] = []
     for keys, old, new in _differences(before["drafted"], draft.module):
@@ -189,12 +196,14 @@ def reimport_files(
 
 
 def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> dict[str, str]:
-    """By key or file, where the `written` files of a module have something else than the `draft`, and what
-    that has. A revert or a merge of only some of them leaves such a place too, so each import names it."""
+    """Describe each key or file in which the `written` module differs from `draft`.
+
+    A partial revert or merge also causes such differences, so every import lists them.
+    """
     module = read("module.yaml", written["module.yaml"] or b"")[0]
     found = {}
     for keys, drafted, has in _differences(draft.module, module):
-        # What a person has put an answer in the place of may be a secret that was not recognised.
+        # A value that the user replaced with a reference may be an unrecognised secret.
         shown = "plain text" if "${" in str(has) and "${" not in str(drafted) else _shown(drafted)
         if drafted is not _ABSENT:
             how = "stays removed" if has is _ABSENT else f"keeps your edit; the imported value is {shown}"
@@ -204,8 +213,10 @@ def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> d
 
 
 def _is_taken_out(current: Json, keys: Keys) -> bool:
-    """Whether a person took out the container, requirement or setting that `keys` is a part of. A block such
-    as `env` is none: it goes with its last entry, and comes back with the next."""
+    """Return whether the user removed the container, requirement or setting that contains `keys`.
+
+    Blocks such as `env` do not count, because they disappear with their last entry.
+    """
     return any(
         keys[end - 1] not in BLOCKS and _at(current, keys[:end]) is _ABSENT for end in range(1, len(keys))
     )
@@ -216,7 +227,7 @@ def _shown(value: object) -> str:
 
 
 def _differences(old: Json, new: Json, keys: Keys = ()) -> Iterator[tuple[Keys, object, object]]:
-    """Where two documents differ, as far down as both have maps."""
+    """Yield the key path, old value and new value of each difference between nested mappings."""
     for key in dict.fromkeys((*old, *new)):
         one, other = old.get(key, _ABSENT), new.get(key, _ABSENT)
         if isinstance(one, dict) and isinstance(other, dict):

@@ -1,5 +1,8 @@
-"""An import cuts a value into what is written out and a secret: `base64:${key:value}=`. A person has the
-old one whole, and what the module adds must not reach the container twice. Pure."""
+"""Strip the text that a module adds around a secret from a supplied value. Pure.
+
+An import can write `base64:${key:value}=`. The user has the whole old value, and the prefix and padding must
+not reach the container twice.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,15 @@ _PREFIX = "base64:"
 _PADDING = re.compile(r"={1,2}(?![\w=\0])")
 _ANSWER = "\0"
 _TELLING = 4
-"""Fewer characters, as of `${user}:${password}`, are in passwords by chance."""
+"""Shorter affixes, as in `${user}:${password}`, occur in passwords by chance."""
 
 
 class AmbiguousAffixError(Exception):
-    """A value has what its module adds, and cutting that off would be a guess. It quotes no value."""
+    """A value repeats the module's affixes but cannot be stripped safely. The message omits the value."""
 
 
 class SecretAffixes(Struct, frozen=True):
-    """What a line of `file` has before and after the secret `read`; other answers are `_ANSWER` there."""
+    """The text around the reference `read` on a line of `file`, with `_PLACEHOLDER` for other references."""
 
     file: str
     read: Ref
@@ -34,7 +37,7 @@ class SecretAffixes(Struct, frozen=True):
     after: str
 
     def cut(self, value: str) -> str:
-        """The value without a key's prefix and padding, where they stand here. Raises AmbiguousAffixError."""
+        """Remove the prefix and padding that the module adds from `value`. Raises AmbiguousAffixError."""
         if self.before.endswith(_PREFIX):
             value = value.removeprefix(_PREFIX)
         padding = _PADDING.match(self.after)
@@ -49,7 +52,7 @@ class SecretAffixes(Struct, frozen=True):
         return value
 
     def twice(self) -> AmbiguousAffixError:
-        """The refusal of a value that repeats this."""
+        """Return the error for a value that repeats these affixes."""
         return AmbiguousAffixError(
             f"the value includes the text that {self.file} puts around `{self.read}`, so that text would "
             "appear twice; supply only the secret part, or remove the surrounding text from the module"
@@ -57,7 +60,7 @@ class SecretAffixes(Struct, frozen=True):
 
 
 def texts_of(mesh: Mesh, secret: str) -> Iterator[SecretAffixes]:
-    """Each place of the secret `module@node.requirement` in its module, be that assigned yet or not."""
+    """Yield the affixes at each use of `module@node.requirement`, even if the module is not assigned yet."""
     module, read = mesh.modules.get(module_of(secret)), Ref(secret.rpartition(".")[2], "value")
     for spot in module.texts if module is not None else ():
         pieces = [each if isinstance(each, str) else _ANSWER for each in spot.text]
@@ -67,7 +70,7 @@ def texts_of(mesh: Mesh, secret: str) -> Iterator[SecretAffixes]:
 
 
 def strip_affixes(value: bytes, places: Sequence[SecretAffixes]) -> bytes:
-    """What of the value is the secret itself at all of its `places`. Raises AmbiguousAffixError."""
+    """Return `value` without the affixes. Raises AmbiguousAffixError if the `places` disagree."""
     text = value.decode("utf-8", "surrogateescape")
     left = {each.cut(text): each for each in places}
     if len(left) > 1:

@@ -39,7 +39,7 @@ def classify_secrets(
     plain = {*hosts, *names.values(), *_plain(project)}
     secrets = collect_secrets(project, plain, naming, superusers)
     for secret in secrets.by_value.values():
-        # What runs with a key must not lose it because its value has left the files.
+        # A secret that is in use must not become optional because the files no longer set it.
         was = ((before or {}).get("requires") or {}).get(secret.name) or {}
         secret.optional &= was.get("module") != "secret" or bool(was.get("optional"))
     secrets.made_before = {
@@ -54,7 +54,7 @@ def classify_secrets(
 
 
 def _plain(project: Project) -> Iterable[str]:
-    """Words that stand where no secret does: what is told to be a user's or a database's name."""
+    """Yield user, database and host names, which also occur in places that are not secret."""
     for variable, setting in project.settings:
         if variable.upper().endswith(("USER", "USERNAME", "DB", "DATABASE", "_NAME", "TYPE", "HOST")):
             yield from () if looks_generated(setting.text) else (setting.text,)

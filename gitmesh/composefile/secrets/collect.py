@@ -1,4 +1,4 @@
-"""The secrets of a project: each value once, by whoever says it. None of them is written anywhere."""
+"""Collect a project's secrets and replace them with references. Their values are never written."""
 
 from __future__ import annotations
 
@@ -51,57 +51,60 @@ from gitmesh.core.model.reference import Text, references
 _ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
 _FIELD = re.compile(r"(?<=[=:|,;])[^\s\"'=:|,;&@]{4,}")
-"""A part of a connection string, in whatever syntax."""
+"""A field of a connection string, in any syntax."""
 _STARTS_SERVER = re.compile(
     r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB|MONGO_INITDB|MSSQL)_(?:ROOT_|SA_)?PASSWORD"
 )
-"""Without these no database server starts, so that nothing ran without a value."""
+"""Passwords that a database needs to start, so they cannot have been unset."""
 _LOGINS = frozenset(
     ("AUTH", "USER", "USERS", "LOGIN", "CREDENTIALS", "ACCOUNT", "ACCOUNTS", "SUPERUSER", "BASICAUTH")
 )
 _LOGIN = re.compile(
     r"(?P<head>(?:^|,)[\w.@+-]+:|^neo4j/)(?P<value>(?![0-9]+(?:,|$))[^\s:/]{3,})(?=$|,[\w.@+-]+:)"
 )
-"""A user's name and password in one."""
+"""A combined user name and password."""
 _ACCOUNT = re.compile(
     r"(?P<head>(?:^| )[a-z_][\w.-]*(?P<between>[:;]))"
     r"(?P<value>(?![0-9]+\b)[^\s:;/]{3,})(?=(?P=between)(?:[0-9]+|e|)(?:(?P=between)| |$)|(?<=[^:])$)"
 )
-"""The same as servers for SFTP and Samba take it: `ann:x:1001`, `ann;x`."""
+"""A login in the format of SFTP and Samba servers: `ann:x:1001`, `ann;x`."""
 _WITH_UID = re.compile(
     r"[a-z_][\w.-]*:[^\s:/]{3,}:(?:e:)?(?:[0-9]{4}|:)(?::\S*)?|[a-z_][\w.-]*;[^\s;/]{3,}(?:;\w*)*"
 )
-"""A word that is such an account, whatever holds it."""
+"""An account of that format that is recognisable regardless of its variable."""
 _OUTSIDE = re.compile(r"@(?!127\.)(?P<host>[\w-]+(?:\.[\w-]+)+)")
 _CALLED = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
 _OPTION = re.compile(
     rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_CALLED})[= ])[\"']?)"
     r"(?P<value>(?!-|:'|=>?\s)[^\s\"'|;&)]+)"
 )
-"""What follows an option, or a variable before a command, that is called as a secret is."""
+"""The value of a command option or inline variable that is named like a secret."""
 _MEMBER = re.compile(
     r"""(?P<head>["'](?P<name>[\w.-]+)["']\s*(?::|=>|\]\s*=)\s*(?P<quote>["']))"""
     r"(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"
 )
-"""A text under its key, as JSON, Python, PHP and Ruby write it."""
+"""A quoted key and string value in JSON, Python, PHP or Ruby."""
 _TOKEN = re.compile(
     r"(?<![A-Za-z0-9:/.-])[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])|(?<=[a-z]:)[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])"
 )
-"""A word in a text that could be a drawn value; no part of a path, a digest or a name."""
+"""A word that could be random and is not part of a path, digest or name."""
 _SCRAMBLED = re.compile(
     r"""(?<![^\s"'=:])(?!\$)(?:(?=[\w+-]*+[!@#$%^&*?~])[\w!@#$%^&*?~+-]{17,}+|[\w+/]{16,}+==?"""
     r"""|[\w+]*+[.-][\w+.-]*+={0,2})(?![^\s"',;])"""
     r"""|(?<=\w/)[\w+/]{16,}+==?(?![^\s"',;?])"""
 )
-"""A word as password managers draw them, base64, also as the end of a path, or a signed token. Only a stretch
-of it may look drawn, and all of it is secret."""
+"""A password-manager password, base64 (also at the end of a path) or a signed token. The whole word is secret
+even if only part of it looks random."""
 _NONE: Variables = {}
 
 
 @dataclass(slots=True)
 class Secrets:
-    """All of a project's, by value. `used` are the requirements that something reads. `plain` are words, such
-    as services' names, that also stand where no secret does: a password that is one is known by its place."""
+    """A project's secrets, indexed by value and by requirement name.
+
+    `used` has the requirements that are referenced. `plain` has public words such as service names; a
+    password equal to one is recognised only by its position.
+    """
 
     plain: Collection[str] = ()
     naming: NameAllocator = field(default_factory=NameAllocator)
@@ -110,31 +113,36 @@ class Secrets:
     names: set[str] = field(default_factory=set)
     used: set[str] = field(default_factory=set)
     in_use: bool = False
-    """Whether data may depend on any of them, so that all are handed over as they are."""
+    """Whether existing data may depend on the secrets, so that all must keep their values."""
     doubts: SubstringDict[tuple[str, ComposeLine]] = field(default_factory=SubstringDict)
-    """The values that may be secret, each with its variable and place."""
+    """The values that may be secret, each with its variable and location."""
     called: str = ""
     """The names of the project, its images and its variables, in lower case."""
     variables: Collection[str] = ()
-    """Those that its containers have."""
+    """The names of all services' environment variables."""
     made_before: Collection[str] = ()
-    """The requirements that the last import left to the vault."""
+    """The requirements that the previous import let the vault generate."""
     handed_since: Collection[str] = ()
-    """Those of which the module says by now that they are handed over, as after adopting."""
+    """The requirements that the module now takes from an operator, for example after adoption."""
     empty_passwords: tuple[str, ...] = ()
     """The variables whose empty password is replaced by a generated one."""
 
     def hand_over(self, secret: ComposeSecret, why: str, *, in_doubt: bool = False) -> None:
-        """Let a secret keep its value, since a new one may not do. What the vault has made since the last
-        import stays: a server may have learnt it by now."""
+        """Make a secret operator-supplied so that it keeps its value.
+
+        Secrets generated since the previous import are exempt, because a server may have stored them.
+        """
         if secret.kind is SecretOrigin.MADE and secret.name not in self.made_before:
             secret.kind, secret.why_handed, secret.in_doubt = SecretOrigin.HANDED, why, in_doubt
 
     def add(
         self, variable: str, value: str, at: ComposeLine, who: SecretOrigin | None = None
     ) -> ComposeSecret:
-        """The secret with this value. Of two variables that share one, the vault's wins: a key that the
-        project has on both sides is nobody else's."""
+        """Register `value` under `variable` and return its secret.
+
+        If variables with the same value disagree on its origin, it is generated: a key that the project holds
+        on both sides is not external.
+        """
         is_given = self.in_use or patterns.cannot_be_drawn(value)
         maker = who or secret_origin(variable)
         who = SecretOrigin.HANDED if is_given else maker
@@ -152,7 +160,7 @@ class Secrets:
     def known_or_added(
         self, variable: str, value: str, at: ComposeLine, who: SecretOrigin | None = None
     ) -> ComposeSecret:
-        """As `add`, but a secret that is known already stays as it is."""
+        """Return the existing secret for `value` unchanged, or add one."""
         return self.by_value.get(value) or self.add(variable, value, at, who)
 
     def apart(self, variable: str, value: str) -> ComposeSecret | None:
@@ -160,7 +168,7 @@ class Secrets:
         return self.by_value.get(f"{END}{variable}{END}{value}")
 
     def add_apart(self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin) -> None:
-        """Let it be one that no text is searched for: it is known by its variable alone."""
+        """Register a secret that belongs only to `variable`. Other texts are not searched for it."""
         if self.apart(variable, value) is None:
             name = self.naming.new(variable)
             self.names.add(name)
@@ -169,28 +177,30 @@ class Secrets:
             self.by_value[f"{END}{variable}{END}{value}"] = self.by_name[name] = secret
 
     def read(self, secret: ComposeSecret) -> Text:
-        """What stands for the secret, which is a requirement from now on."""
+        """Mark `secret` as used, and return the text that replaces its value."""
         self.used.add(secret.name)
         return secret.text
 
     def refers(self, value: str, text: str) -> bool:
-        """Whether a variable stands in a password's place of `text`."""
+        """Return whether `value`, found in a password position of `text`, is a variable reference."""
         return is_reference(value, text, self.variables)
 
     def maker(self, login: re.Match[str]) -> SecretOrigin | None:
-        """Nothing tells a new password to a host outside the project."""
+        """Return HANDED if a login is for an external host, which cannot learn a new password, else None."""
         outside = _OUTSIDE.match(login.string, login.end())
         return SecretOrigin.HANDED if outside and outside["host"] not in self.plain else None
 
     def keep(self, text: str) -> None:
-        """Let the secrets keep their values that stand in `text`, which is handed over as it is."""
+        """Make the secrets that occur in `text` operator-supplied, because `text` is not rewritten."""
         for value in self.by_value.keys_in(text):
             if re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
                 self.by_value[value].kind = SecretOrigin.HANDED
 
     def without_words(self, text: Text, shortest: int) -> Text:
-        """The text without the passwords that are plain words, of `shortest` letters or more, where one
-        stands alone. One that means something else in the project stays: it is known by its place."""
+        """Replace standalone alphabetic passwords of at least `shortest` letters.
+
+        Words with another meaning in the project are kept; they are only recognised by position.
+        """
         for known in self._known_in(text):
             if known.isalpha() and len(known) >= shortest and self._means_nothing_else(known):
                 text = self._without(text, known, r"[^\s\"';]")
@@ -200,6 +210,7 @@ class Secrets:
         return self.by_value.keys_in("\0".join(each for each in text if isinstance(each, str)))
 
     def _means_nothing_else(self, known: str) -> bool:
+        """Return whether a secret value is neither a common word nor a name in the project."""
         return known not in self.plain and not is_usual(known) and known.lower() not in self.called
 
     def _in_login(self, found: re.Match[str]) -> Text | None:
@@ -207,13 +218,12 @@ class Secrets:
         return self.read(secret) if secret and self._means_nothing_else(found[0]) else None
 
     def hidden(self, value: ComposeValue, variables: Variables = _NONE, variable: str = "") -> Text:
-        """The text of `value` without any secret: neither in an address or behind an option, nor from a
-        variable that is one, nor a known one anywhere in it."""
+        """Return the text of `value` with references for all known secrets and all that patterns find."""
         at = value.at
         own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
         text: Text = (value.text,)
         for known in sorted(self._known_in(text), key=len, reverse=True):
-            # The patterns below would cut it in two, and leave the rest standing.
+            # The patterns below would split this value and leave part of it in plain text.
             if _DELIMITER.search(known) and (known in own or self._is_distinctive(known)):
                 text = self._without(text, known)
         for name, pattern in patterns.ISSUED:
@@ -235,19 +245,19 @@ class Secrets:
             if known in own or self._is_distinctive(known):
                 text = self._without(text, known)
         if variable and any(each in self.plain for each in re.findall(r"[\w.-]+", value.text)):
-            # Beside a host or a user, even a short one is the password, whatever its field is called.
+            # Next to a host or user, even a short match is the password, whatever its field's name.
             text = replace_matches(text, _FIELD, self._in_login)
         for pattern in patterns.WORDS:
             text = replace_matches(text, pattern, partial(self._setting, variable, at))
         for doubted in sorted(self.doubts.keys_in(value.text), key=len, reverse=True):
-            # Before its drawn stretch is cut out, which would leave the rest standing.
+            # Replace the whole value first, or only its random-looking part would be removed.
             if _has_drawn_stretch(doubted):
                 text = replace_matches(text, re.compile(re.escape(doubted)), self._in_doubt)
         text = self._without_drawn(text, _SCRAMBLED, variable, at)
         return self.without_sure(text, at)
 
     def is_sure(self, value: str) -> bool:
-        """Whether a text is secret whatever stands around it: it is known from elsewhere, or by its form."""
+        """Return whether `value` is secret in any context, because it is known or has a secret's format."""
         if value in self.by_value and self._is_distinctive(value):
             return True
         forms = (
@@ -258,14 +268,16 @@ class Secrets:
         return bool(is_drawn) or looks_generated(value) or any(each.fullmatch(value) for each in forms)
 
     def without_sure(self, text: Text, at: ComposeLine) -> Text:
-        """The text without the values that are known, or look drawn."""
+        """Replace the known and the clearly random values in `text`."""
         for known in sorted(filter(self._is_distinctive, self._known_in(text)), key=len, reverse=True):
             text = self._without(text, known)
         return self._without_drawn(self.without_words(text, 8), _TOKEN, "", at)
 
     def without_doubts(self, text: Text, of: ComposeValue) -> Text:
-        """What is left `of` a value, without what may be secret. It comes last: a text in which something
-        else became an answer can't be handed over as it was."""
+        """Replace suspected secrets in `text`, which is the partly rewritten `original`.
+
+        This runs late, because a value in which something else was replaced cannot be supplied unchanged.
+        """
         for value in sorted(self.doubts.keys_in(of.text), key=len, reverse=True):
             is_own = value == of.text or any(value in each for _, each in of.apart)
             if is_own or self._is_distinctive(value):
@@ -273,7 +285,7 @@ class Secrets:
         return text
 
     def without_drawn(self, text: Text, variable: str, at: ComposeLine) -> Text:
-        """The last net: a word that may be drawn is in doubt, whatever it is called."""
+        """Replace every remaining word that may be random with a suspected secret, as a last resort."""
         for word in drawn_words(" ".join(each for each in text if isinstance(each, str))):
             self.doubts.setdefault(word, (variable or "token", at))
             text = replace_matches(text, re.compile(re.escape(word)), self._in_doubt)
@@ -286,11 +298,12 @@ class Secrets:
         return self.read(self.by_value[value])
 
     def _without(self, text: Text, known: str, joins: str = "[A-Za-z0-9]") -> Text:
-        """`joins`: what makes it part of another word."""
+        """Replace the secret `known`, except next to a character that matches `joins`."""
         pattern = re.compile(rf"(?<!{joins}){re.escape(known)}(?!{joins})")
         return replace_matches(text, pattern, lambda _: self.read(self.by_value[known]))
 
     def _behind(self, found: re.Match[str], name: str, at: ComposeLine) -> Text | None:
+        """Return the match with its value replaced by a secret called `name`, or None for a variable."""
         if self.refers(found["value"], found.string):
             return None
         secret = self.known_or_added(name, found["value"], at, self.maker(found))
@@ -298,7 +311,7 @@ class Secrets:
         return (found["head"], *self.read(secret))
 
     def _member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:
-        """Such settings mostly hold logins elsewhere, so a value that no variable has is handed over."""
+        """Replace a secret in a key-value match. New ones are operator-supplied, as most are external logins."""
         name, value = found["name"], found["value"]
         if name == "key" or not is_secret(name, value):
             return None
@@ -306,13 +319,14 @@ class Secrets:
         return (found["head"], *self.read(secret))
 
     def _issued(self, name: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
+        """Return the match with an operator-supplied secret as its value, or None for a variable."""
         refers = any(self.refers(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
         if UNSET in found["value"] or (found["head"] and refers):
             return None
         return (found["head"], *self.read(self.add(name, found["value"], at, SecretOrigin.HANDED)))
 
     def _is_written_out(self, name: str, value: str, text: str) -> bool:
-        """Whether the `value` of a setting in `text` is a secret itself, and nothing that stands for one."""
+        """Return whether a setting's `value` in `text` is a secret rather than a placeholder."""
         is_variable = UNSET in value or self.refers(value, text)
         return not is_variable and patterns.is_setting_secret(name, value)
 
@@ -325,7 +339,7 @@ class Secrets:
         return self._behind(found, name, at)
 
     def _several(self, at: ComposeLine, found: re.Match[str]) -> Text | None:
-        """Each item of a list is a secret; a block of text, or a key as a list of its bytes, is one."""
+        """Replace each item of a matched list, or a whole text block or byte array, with a secret."""
         name, value = found["name"], found["value"]
 
         def handed(text: str) -> Text | None:
@@ -333,7 +347,7 @@ class Secrets:
             if not self._is_written_out(single, text, found.string):
                 return None
             if text not in self.by_value:
-                # A list may as well hold the names of secrets.
+                # A list could also hold the names of secrets.
                 self.add(name, text, at, SecretOrigin.HANDED).in_doubt = True
             return self.read(self.by_value[text])
 
@@ -343,13 +357,14 @@ class Secrets:
         return found["head"], *(handed(value) or (value,))
 
     def _option(self, found: re.Match[str], at: ComposeLine) -> Text | None:
-        """What follows `-p` may be a port: it is a secret where it is known as one."""
+        """Replace an option's secret value. After `-p`, which may take a port, only known secrets count."""
         known = found["value"] in self.by_value
         is_named = found["name"] and not patterns.SQL_WORD.fullmatch(found["value"])
         return self._behind(found, found["name"] or "password", at) if known or is_named else None
 
     def _without_drawn(self, text: Text, word: re.Pattern[str], variable: str, at: ComposeLine) -> Text:
-        """What looks drawn is a secret whose maker nobody knows, so that it is handed over as it is."""
+        """Replace random-looking matches of `word` with supplied secrets, as their origin is
+        unknown."""
 
         def handed(found: re.Match[str]) -> Text | None:
             if found["public"] or not _has_drawn_stretch(found[0]):
@@ -359,12 +374,12 @@ class Secrets:
         return replace_matches(text, re.compile(f"(?P<public>{PUBLIC_KEY})|{word.pattern}"), handed)
 
     def _is_distinctive(self, value: str) -> bool:
-        """Whether a value, wherever it stands, is the secret, and no word that happens to be the same."""
+        """Return whether `value` is unusual enough that every occurrence must be the secret."""
         distinct = len(value) >= 12 or (len(value) >= 6 and not value.isalpha() and not value.isdigit())
         return distinct and value not in self.plain
 
     def written_in(self, blob: bytes) -> str:
-        """The line of a secret whose value stands in what is to be written; empty where none does."""
+        """Return the source location of a secret whose value occurs in `blob`, or an empty string."""
         secrets = self.by_value.values()
         present = set(
             SubstringDict((each.value, None) for each in secrets).keys_in(blob.decode(errors="replace"))
@@ -377,7 +392,7 @@ class Secrets:
         return ""
 
     def masked(self, text: str) -> str:
-        """The text with `…` for each secret, also where a name was made of one."""
+        """Replace each secret in `text`, and each name derived from one, with an ellipsis."""
         for value in sorted(filter(self._is_distinctive, self.by_value), key=len, reverse=True):
             as_name = "-?".join(re.findall("[A-Za-z0-9]", value)) or "(?!)"
             text = text if UNSET in value else re.sub(f"(?i){re.escape(value)}|{as_name}", "…", text)
@@ -389,13 +404,13 @@ def _has_drawn_stretch(text: str) -> bool:
 
 
 def _is_unset_address(variable: str, value: str) -> bool:
-    """Whether a value that is still to come may have a login in it, as its form would tell of a given one."""
+    """Return whether `value` is an unset variable for an address that may include a login."""
     own = unset_variable(value)
     return bool(own) and (may_hold_login(variable) or may_hold_login(own))
 
 
 def holds_password(text: str) -> bool:
-    """Whether an import would take a part of this text for a secret, by its form."""
+    """Return whether an import would recognise part of `text` as a secret by its format."""
     return any(references(Secrets().hidden(ComposeValue(text, ComposeLine("", 1)), variable="value")))
 
 
@@ -405,8 +420,10 @@ def collect_secrets(
     naming: NameAllocator,
     separate: Collection[tuple[str, str]] = (),
 ) -> Secrets:
-    """The secrets that variables are named for, or that look drawn. Each variable and value in `separate`
-    gets its own generated secret."""
+    """Collect the values that are named like secrets or look random.
+
+    Each (variable, value) in `separate` gets its own generated secret.
+    """
     parts, variables = project.parts, project.variables
     found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
     found.variables = {name for name, _ in project.settings}
@@ -439,7 +456,7 @@ def collect_secrets(
     receivers, embedded = _receivers(found, project), _embedded_values(found, project)
     ours = project.own_names
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
-    # No module can encode a secret for an address, so both forms keep their values.
+    # A module cannot percent-encode a secret, so both forms keep their values.
     encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
     for secret in found.by_value.values():
         secret.has_two_forms = secret.value in (*encoded, *map(unquote, encoded))
@@ -489,8 +506,10 @@ def _names(project: Project) -> Iterator[str]:
 
 
 def _join_files(found: Secrets, project: Project) -> None:
-    """Let what one of `secrets` holds be the same secret wherever else it stands. One that is read as
-    a user's name or another setting is handed over: the vault would draw one that nothing else knows."""
+    """Link each Compose secret to the other occurrences of its content.
+
+    A secret used as a user name or other setting is operator-supplied, since nothing would know a new value.
+    """
     read = {each.text for _, each in project.settings}
     for name, entry in project.sections.get("secrets", {}).items():
         file, mark = Path(entry.text_at("file")), unset_mark(name)
@@ -508,7 +527,7 @@ def _join_files(found: Secrets, project: Project) -> None:
 def find_suspected_secrets(
     project: Project, plain: Collection[str]
 ) -> SubstringDict[tuple[str, ComposeLine]]:
-    """What may be secret besides, as `Secrets.doubts` has it."""
+    """Return the values that may be secret, each with its variable and location."""
     parts = project.parts.values()
     images = (part.map["image"] for part in parts if "image" in part.map)
     plain = {*plain, project.name, *(text for image in images for _, text in image.apart)}

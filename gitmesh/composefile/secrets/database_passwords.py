@@ -72,6 +72,7 @@ def _was_erased(before: Json, server: str, variable: str) -> bool:
 
 
 def _empty_passwords(service: ComposeValue) -> list[str]:
+    """Return the empty password variables with which a database server cannot initialise."""
     variables = {name: each.text for name, each in service.under("environment").items()}
     if not is_store(service) or any(_PASSWORDLESS.fullmatch("=".join(each)) for each in variables.items()):
         return []
@@ -96,6 +97,7 @@ def _user_of(server: ComposeValue, password: str) -> str:
 
 
 def _hosts_pattern(project: Project, server: str) -> str:
+    """Return a regular expression for any host name of `server`."""
     names = container_names(project.parts)
     hosts = (host for host, name in host_names(project.parts, names).items() if name == names[server])
     return rf"(?<![\w.-]){any_of(hosts)}(?![\w.-]|://)"

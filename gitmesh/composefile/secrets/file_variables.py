@@ -9,12 +9,11 @@ from gitmesh.composefile.common.value import ComposeValue, unset_mark
 FILE_AFFIX = re.compile(r"(?i)_+FILE$|^FILE_+")
 _SECRETS = "/run/secrets/"
 FILED = "x-filed"
-"""Of a service: the variables that name a file, by those that would hold its content."""
+"""The service key that maps each normalised variable `X` to its original name, such as `X_FILE`."""
 
 
 def with_secrets_named(part: ComposeValue) -> ComposeValue:
-    """The service with `X` where it says `X_FILE: /run/secrets/y`, so that who shares `y` is seen. In the
-    end it is a file again."""
+    """Turn `X_FILE: /run/secrets/y` into `X`, to reveal which services share `y`. Emitting reverses this."""
     granted = {
         f"{_SECRETS}{target.removeprefix(_SECRETS)}": each for target, each in part.under("secrets").items()
     }

@@ -1,6 +1,6 @@
-"""Whether a stretch of a file is a whole literal in that file's syntax. Pure.
+"""Decide whether a span of a file is a complete literal in that file's syntax. Pure.
 
-A secret's name stands before code as often as before a value. What is not known to be a literal is none.
+A secret's name precedes code as often as a value, so uncertain spans do not count as literals.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from gitmesh.composefile.secrets.patterns import BYTES
 
 
 class Syntax(Enum):
-    """How a file writes a text. In `CODE` and `SQL` one stands in quotes, and a bare word is a name."""
+    """A file's string syntax. In `CODE` and `SQL`, strings are quoted and bare words are identifiers."""
 
     CODE = auto()
     SQL = auto()
@@ -34,7 +34,7 @@ _SUFFIXES = {
 _FILLED = re.compile(
     r"\$[{(]|\{[{%]|#\{|<%|%\(\w+\)|^%\w+%?$|^\{[\w.$]*\}$|`.*`|^(?:env|file|vault):|^os\.environ"
 )
-"""What a template or the program fills in, whatever the syntax."""
+"""A placeholder that a template or program expands, in any syntax."""
 _REFERS = re.compile(
     r"(?:!(?:secret|env_var|ENV|include) +[\w./-]+|os\.environ/\w+|process\.env\.\w+"
     r"""|(?:os\.(?:environ(?:\.get)?|getenv)|ENV(?:\.fetch)?|env|getenv)"""
@@ -51,7 +51,7 @@ _MEMBER = re.compile(r"[A-Za-z_]\w*(?:(?:\.|::|->)[A-Za-z_]\w*)+")
 
 
 def syntax_of(text: str, *paths: str) -> Syntax:
-    """A file's syntax, by its first line or by one of its names: `a.yml.template` is YAML."""
+    """Detect a file's syntax from its first line or any of its suffixes: `a.yml.template` is YAML."""
     if text.startswith("#!"):
         return Syntax.SHELL if re.match(r"#!.*sh\b", text) else Syntax.CODE
     endings = (each for path in paths for each in reversed(PurePosixPath(path).name.lower().split(".")[1:]))
@@ -60,27 +60,26 @@ def syntax_of(text: str, *paths: str) -> Syntax:
 
 
 def _around(text: str, start: int, end: int) -> tuple[str, str]:
-    """What stands before and behind a stretch, on its lines."""
+    """Return the text before and after a span on its first and last line."""
     return text[text.rfind("\n", 0, start) + 1 : start], text[end:].partition("\n")[0].rstrip("\r")
 
 
 def is_comment(text: str, start: int, syntax: Syntax) -> bool:
-    """Whether the whole line is one."""
+    """Return whether the line that contains offset `start` is a comment."""
     before = _around(text, start, start)[0].removeprefix("\ufeff").lstrip()
     own = {Syntax.INI: ";", Syntax.SQL: "--"}.get(syntax)
     return bool(re.match(r"#(?!!|define)", before)) or (own is not None and before.startswith(own))
 
 
 def plain_view(text: str, syntax: Syntax) -> str:
-    """The text without what hides a setting from a pattern: the signs that begin comments, a byte-order mark,
-    and the quotes and spaces of a web page. Everything else keeps its place."""
+    """Blank comment markers and byte-order marks, and normalise pasted quotes and spaces, keeping offsets."""
     signs = "#;" if syntax is Syntax.INI else "#"
     text = text.translate(_PLAIN)
     return re.sub(rf"(?m)^[ \t]*[{signs}]+(?!!|define)", lambda found: " " * len(found[0]), text)
 
 
 def only_refers(text: str, start: int, syntax: Syntax) -> bool:
-    """Whether what begins there says where a secret is, and has no room for one."""
+    """Return whether the expression at `start` only looks up a secret and cannot contain one."""
     before, rest = _around(text, start, start)
     if syntax is Syntax.SQL and not _is_open(before, "'") and not _is_open(before, '"'):
         return True
@@ -90,7 +89,7 @@ def only_refers(text: str, start: int, syntax: Syntax) -> bool:
 
 
 def literal_end(text: str, start: int, end: int, syntax: Syntax) -> int | None:
-    """Where the literal ends that was found from `start` to `end`; None where that is no whole one."""
+    """Return the end of the literal matched from `start` to `end`, or None if it is not a whole literal."""
     before, after = _around(text, start, end)
     if syntax is Syntax.INI and _SETTING.fullmatch(before) and re.fullmatch(r"(?: +[^\s#;]+)+ *", after):
         end, after = end + len(after.rstrip()), ""
@@ -110,7 +109,7 @@ def literal_end(text: str, start: int, end: int, syntax: Syntax) -> int | None:
     else:
         is_whole = _is_bare(before, value, after, syntax)
         if syntax is Syntax.YAML and _SETTING.fullmatch(before) and not after:
-            # A plain scalar goes on where the next line is indented further.
+            # A plain scalar continues if the next line is indented further.
             indent = len(before) - len(before.lstrip(" -"))
             is_whole = is_whole and not re.match(rf"\r?\n {{{indent + 1},}}[^\s#]", text[end:])
     return end if is_whole else None
@@ -121,7 +120,7 @@ def _is_open(before: str, quote: str) -> bool:
 
 
 def _is_expanded(before: str, value: str, syntax: Syntax) -> bool:
-    """Whether the language puts something into the text."""
+    """Return whether the language substitutes variables or commands in `value`."""
     if syntax is Syntax.CODE and "{" in value and re.search(r"""\b[fF]r?["']""", before):
         return True
     in_single = _is_open(before, "'") and not _is_open(before, '"')
@@ -133,7 +132,7 @@ def _is_quoted(before: str, value: str, after: str, syntax: Syntax) -> bool:
     is_closed = _is_open(before, quote) and after.startswith(quote)
     rest = after[1:]
     if _is_open(before, other := "'" if quote == '"' else '"'):
-        rest = rest.partition(other)[0]  # it stands in a longer text, which may end behind it
+        rest = rest.partition(other)[0]  # nested in a longer string, which may end here
     return is_closed and not _GOES_ON.match(rest) and not _is_expanded(before, value, syntax)
 
 

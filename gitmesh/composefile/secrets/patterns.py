@@ -1,6 +1,6 @@
-"""Where a secret stands inside a longer text: a connection string, a command, a file of settings. Pure.
+"""Patterns that find secrets inside connection strings, commands and configuration files. Pure.
 
-Each pattern matches a `head`, which stays, and the `value` behind it.
+Each pattern matches a `head`, which is kept, followed by the secret `value`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ _QUOTED = r"""(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"""
 _QUOTE = r"""(?P<quote>["'])"""
 _BARE = r"""(?P<value>[^\s"'<>=|&;,{\[(\\][^\s"'&;,}\\]*)"""
 _HINT = r"(?=[\w.-]*(?i:pass|pw|secret|token|key|salt|pepper|psk|credential))"
-"""Without it a harmless setting would match, and cover a secret one within its value."""
+"""A lookahead that prevents a harmless setting from matching and hiding a secret inside its value."""
 _REST = r"""(?P<value>[^\s"']*[^\s"',;])"""
 
 WHOLE = tuple(
@@ -32,7 +32,7 @@ WHOLE = tuple(
         rf"""(?P<head>^[ \t]*{_NAME} *= *)(?!.*[;&][\w ]+=)(?P<value>[^\s"'>]\S*)(?<![,;])(?=[ \r]*$)""",
     )
 )
-"""Settings whose format tells where the value ends: in quotes, in XML, on a line of YAML or INI."""
+"""Settings whose syntax delimits the value: quotes, XML, or a line of YAML or INI."""
 _KEY = rf"^(?P<indent> *)(?P<dash>- )?{_HINT}{_NAME}:"
 _BELOW = r"\r?\n(?P=indent)(?(dash)  )"
 _NO_MAP = r"(?!#|(?:- )?\S+:(?:\s|$))\S[^\r\n]*"
@@ -44,7 +44,7 @@ SEVERAL = tuple(
         rf"""(?P<head>\b{_HINT}{_NAME}["']?[ \t]*(?:=>|[:=])[ \t]*\[)(?P<value>[^\[\]{{}}()>]+)(?=\])""",
     )
 )
-"""Settings whose value is a block of text, stands on the lines below, or is a list."""
+"""Settings whose value is a text block, a list, or on the following lines."""
 ITEM = re.compile(r"""[^\s"',]{2,}""")
 BYTES = re.compile(r"[\s,0-9x-]+")
 PASSWORD_OPTIONS = {
@@ -54,7 +54,7 @@ PASSWORD_OPTIONS = {
     "redis-cli": "-a",
     "mongosh": "-p",
 }
-"""By program, the short option that a password follows."""
+"""Each program's short option for a password."""
 _WORD = r"""(?:\\?["'])?)(?P<value>(?![-<>])[^\s"'`;|&)\\]+)"""
 WORDS = (
     re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
@@ -88,7 +88,7 @@ ISSUED = tuple(
             "token",
             r"(?P<head>)(?P<value>(?<![\w-])(?:gh[pousr]_|github_pat_|glpat-|xox[abp]-|tskey-)[\w-]{16,})",
         ),
-        # NocoDB and InfluxDB call a login's parts so.
+        # NocoDB and InfluxDB name their login parameters `u` and `p`.
         ("password", r"(?P<head>[?&;]u=[^\s&;]+(?:[&;][^\s&;]+)*?[&;]p=)(?P<value>[^\s&;\"']+)"),
         ("password", r"(?P<head>[?&;]p=)(?P<value>[^\s&;\"']+)(?=\S*[&;]u=)"),
         ("token", r"(?P<head>[?&]auth=)(?P<value>(?=[^\s&\"']*[0-9])[^\s&\"']{8,})"),
@@ -97,13 +97,13 @@ ISSUED = tuple(
         ("token", r"(?P<head>Authorization[\"':= ]+(?:Bearer|Basic|Token) )(?P<value>[\w.+/=~-]+)"),
     )
 )
-"""What is secret by its form, with a name for it. No vault can make one."""
+"""Named patterns for secrets with a recognisable format, which the vault cannot generate."""
 STRUCTURED = re.compile(
     r"def00000[0-9a-f]{128}|eyJ[\w-]+\.[\w-]+\.[\w-]+|AGE-SECRET-KEY-1\w+"
     r"|-----BEGIN .*|\{\s*\".*|.*\S\s*\n\s*\S.*",
     re.DOTALL,
 )
-"""Keys with a checksum, a signature or a syntax: of PHP's Defuse, a JWT, of age, PEM, JSON, several lines."""
+"""Keys with a checksum, signature or syntax: PHP Defuse, JWT, age, PEM, JSON and multi-line values."""
 ARGUMENTS = tuple(
     re.compile(rf"(?P<head>\b{each} +{_WORD}")
     for each in (
@@ -112,7 +112,7 @@ ARGUMENTS = tuple(
         r"rabbitmqctl +(?:add_user|change_password) +[^\s;&|]+",
     )
 )
-"""A password that a program takes by its place among the arguments."""
+"""Passwords passed as positional arguments."""
 _OF_ROLE = r"\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{0,200}?\sPASSWORD"
 _OF_USER = r"\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*"
 _PSQL_VARIABLE = r"\\set[ \t]+\w*(?:pass|pw|secret)\w*[ \t]+"
@@ -120,7 +120,7 @@ SQL_LOGIN = re.compile(
     rf"(?i)(?:\bIDENTIFIED\s+(?:(?:WITH|VIA)\s+\w+\s+)?(?:BY|AS|USING)\s+|{_OF_ROLE}\s+|{_PSQL_VARIABLE}"
     rf"|{_OF_USER})(?:PASSWORD\s*\(?\s*)?(?P<value>[^\s;]+)"
 )
-"""Where SQL takes a password, with whatever stands there."""
+"""Any expression in the position of a password in SQL."""
 LOGINS = ARGUMENTS + tuple(
     re.compile(each)
     for each in (
@@ -147,22 +147,22 @@ LOGINS = ARGUMENTS + tuple(
         ),
     )
 )
-"""A password behind its user where that is no proper address: Go's DSN, an `@` in the user, a `/` in the
-password, a program's option, a server's own list of users."""
+"""Passwords outside well-formed URLs: Go DSNs, users with `@`, passwords with `/`, command options and
+servers' user lists."""
 
 
 SQL_WORD = re.compile(
     r"(?i)(?:for|null|expire|history|reuse|text|bytea|blob|(?:n?var)?char(?:\([0-9]+\)?)?|password\(.*)[,;]?"
 )
-"""What follows `PASSWORD` in SQL and is none, also where that stands in a script or a command."""
+"""Words that follow `PASSWORD` in SQL but are not passwords, including in scripts and commands."""
 
 
 def cannot_be_drawn(value: str) -> bool:
-    """Whether a secret has a form that its reader checks, and that no draw of the vault has."""
+    """Return whether a secret has a validated format that the vault cannot produce."""
     return any(each.fullmatch(value) for each in (STRUCTURED, *(pattern for _, pattern in ISSUED)))
 
 
 def is_setting_secret(name: str, value: str) -> bool:
-    """Whether a setting has a secret itself, and no placeholder or address in its stead."""
+    """Return whether a setting holds a literal secret rather than a placeholder or URL."""
     is_elsewhere = value.startswith(("<", "{", "%", "`")) or "://" in value or SQL_WORD.fullmatch(value)
     return name.lower() not in ("key", "keys") and not is_elsewhere and is_secret(name, value)

@@ -1,4 +1,4 @@
-"""People reuse passwords and names, so equal values are one thing only where their variables agree. Pure."""
+"""Distinguish unrelated secrets that have the same value because a password was reused. Pure."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ _MAIL_LOGIN = re.compile(r"""(?i)(?:mail|smtp|imap)[\w.-]{0,30}pass\w{0,4}["']?[
 
 
 def mail_settings(text: str) -> str:
-    """What a file or command gives to the settings that are called as a password for mail is."""
+    """Return the values of the mail password settings in `text`, one per line."""
     return "\n".join(_MAIL_LOGIN.findall(text))
 
 
 def admin_and_server(variables: Collection[str]) -> tuple[str, ...]:
-    """Of variables with one value, that of a person's login and that of a server's; none without both."""
+    """Return an administrator's and a server's password variable, or () unless both are present."""
     passwords = sorted(filter(is_password, variables))
     servers = [each for each in passwords if OF_SERVER.search(each)]
     people = [each for each in passwords if each not in servers and is_first_users(each)]
@@ -37,9 +37,11 @@ def admin_and_server(variables: Collection[str]) -> tuple[str, ...]:
 
 
 def reused_by_others(project: Project) -> set[tuple[str, str]]:
-    """The variables, with their values, whose secret somebody outside issued and the project uses for another
-    too: one of its own, or another issuer's with the same placeholder, such as `changeme`. Where another
-    service may be who asks for it, as MinIO does for S3, both are the same."""
+    """Return the name and value of each externally issued secret whose value another secret shares.
+
+    The other may be the project's own, or another issuer's with a placeholder such as `changeme`. If a
+    service in the project may be the issuer, as MinIO is for S3, the two count as one secret.
+    """
     images = {part: each.map["image"].text for part, each in project.parts.items() if "image" in each.map}
     ours = project.own_names
     holders: dict[str, list[tuple[str, str]]] = {}
@@ -53,6 +55,7 @@ def reused_by_others(project: Project) -> set[tuple[str, str]]:
         return is_others and not OF_SERVER.search(name)
 
     def may_issue(part: str, own: str, name: str) -> bool:
+        """Return whether the service with the variable `own` may be the issuer of the secret `name`."""
         called = f"{part} {images.get(part, '')}".lower()
         if OF_SERVER.search(own) or (_OF_MAIL.search(name) and not _OF_MAIL.search(called)):
             return False
@@ -60,9 +63,9 @@ def reused_by_others(project: Project) -> set[tuple[str, str]]:
         return not is_user or any(len(each) > 3 and each.lower() in called for each in words(own))
 
     def is_same(one: tuple[str, str], other: tuple[str, str]) -> bool:
-        """Of two issued ones: whether more than their equal values says so."""
+        """Return whether anything besides their equal values links two issued secrets."""
         first, second = (project.parts[part].under("environment")[name] for part, name in (one, other))
-        # Two services may be both ends of a key that only seems to be somebody else's.
+        # Two services may share a key that only appears to be external.
         is_between = one[0] != other[0] and secret_origin(other[1]) is not SecretOrigin.HANDED
         is_mail = all(_OF_MAIL.search(name) for _, name in (one, other))
         return one[1] == other[1] or is_between or is_mail or bool({*first.variables} & {*second.variables})
@@ -74,6 +77,6 @@ def reused_by_others(project: Project) -> set[tuple[str, str]]:
             if not any(may_issue(*each, name) for each in own):
                 found.add((name, text))
         if not own and UNSET not in text and not looks_generated(text):
-            # The first stays one that texts are searched for.
+            # The first remains an ordinary secret, so texts are still searched for the value.
             found |= {(each[1], text) for each in places if not is_same(places[0], each)}
     return found

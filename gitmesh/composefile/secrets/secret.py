@@ -1,4 +1,4 @@
-"""One secret of a project, and the requirement that stands for it in the module."""
+"""One secret of a project and its requirement in the module."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ _BASE64 = re.compile(
     r"(?=.*[0-9])(?=.*[A-Z])(?=.*[a-z])([A-Za-z0-9+/]{16,512}|[A-Za-z0-9_-]{16,512})(={1,2})"
 )
 _LENGTHS = (16, 24, 32)
-"""Lengths that a key has because its cipher wants them."""
+"""Key lengths that ciphers require."""
 _LONGEST = 4096
-"""The vault makes no longer value."""
+"""The maximum length that the vault generates."""
 
 
 @dataclass(slots=True)
 class ComposeSecret:
-    """One value. `name` is its requirement's, `at` where it is said first; `optional` where nobody gave one
-    and nothing but single variables would hold it."""
+    """A secret value, with its requirement's `name` and its first location `at`.
+
+    It is `optional` if it is unset and only used as the whole value of environment variables.
+    """
 
     name: str
     variable: str
@@ -33,29 +35,29 @@ class ComposeSecret:
     at: ComposeLine
     optional: bool = False
     aliases: set[str] = field(default_factory=set)
-    """All variables that hold it."""
+    """All variables that hold the secret."""
     images: set[str] = field(default_factory=set)
-    """Those of the services that are each told it."""
+    """The images of the services that each receive the secret separately."""
     in_file: bool = False
-    """Whether a file of the project has the value, for which `value` is only a mark."""
+    """Whether the value is in a secret file, in which case `value` is only a marker."""
     content: str = ""
-    """What such a file holds."""
+    """The contents of that secret file."""
     in_doubt: bool = False
-    """Whether it may as well be a setting."""
+    """Whether the value could also be a plain setting."""
     has_two_forms: bool = False
-    """Whether the project has its value both as it is and percent-encoded."""
+    """Whether the value occurs both plain and percent-encoded."""
     is_login: bool = False
-    """Whether it stands where a password does, as in an address, whatever its variable is called."""
+    """Whether the value is in a password position, such as in a URL, regardless of its variable's name."""
     why_handed: str = ""
-    """Why the vault does not make it, where its name does not tell."""
+    """The reason why the vault does not generate the secret, unless its name explains that."""
     is_own: bool = False
-    """Whether the project itself goes by it, so that its data may need this very value, also where a person
-    hands it over. One that others issued is replaced whenever they say so."""
+    """Whether the project's data may depend on this exact value, even if an operator supplies it. An external
+    issuer's secret can be replaced at any time."""
 
     @property
     def takes(self) -> str | None:
-        """How a new value would be taken: the strictest that any of its names tells. One that is known by
-        its form alone may be anything, so also a key."""
+        """The strictest rotation mode that the secret's names imply. A secret recognised only by its format
+        could be an encryption key, so it is never rotated."""
         names = {self.variable, unset_variable(self.value), *self.aliases}
         if not self.is_login and not any(is_secret(each, "x") for each in names):
             return "never"
@@ -64,12 +66,12 @@ class ComposeSecret:
 
     @property
     def is_unset(self) -> bool:
-        """Whether no file of the project gives it a value."""
+        """Whether no project file sets the value."""
         return bool(unset_variable(self.value)) and not self.in_file
 
     @property
     def requirement(self) -> dict[str, Json]:
-        """What the module says of it. Of its value only the form is told: a cipher may want that."""
+        """The entry under `requires`. It reveals only the value's format, which a cipher may depend on."""
         more: dict[str, Json] = {"optional": True} if self.optional else {}
         takes: dict[str, Json] = {"takes": self.takes} if self.takes else {}
         if self.kind is SecretOrigin.HANDED:
@@ -86,7 +88,7 @@ class ComposeSecret:
                 "length": len(padded[1]),
             }
         elif UNSET not in old and (
-            # An application may refuse a shorter one than it had, and use any but a password as a key.
+            # An application may reject a shorter value, and may use anything but a password as a key.
             len(old) > MADE_LENGTH or (len(old) in _LENGTHS and self.takes != "first-start")
         ):
             entry["length"] = min(len(old), _LONGEST)
@@ -98,7 +100,7 @@ class ComposeSecret:
 
     @property
     def text(self) -> Text:
-        """What stands where the value stood."""
+        """The text that replaces the value: a reference, with any base64 prefix and padding."""
         if self.kind is SecretOrigin.MADE and (padded := _BASE64.fullmatch(self._bare)):
             head = ("base64:",) if self._bare != (self.content or self.value) else ()
             return (*head, Ref(self.name, "value"), padded[2])
@@ -106,6 +108,6 @@ class ComposeSecret:
 
 
 def unset_variable(value: str) -> str:
-    """The variable that nobody set, where that is the whole value."""
+    """Return the variable's name if `value` is exactly one unset variable, otherwise an empty string."""
     found = MARKED.fullmatch(value)
     return found[1] if found else ""

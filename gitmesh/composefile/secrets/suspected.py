@@ -1,8 +1,7 @@
-"""Values that may be secret, though neither their name nor their form says so. Pure.
+"""Find values that may be secret although neither their name nor their format proves it. Pure.
 
-What a person kept out of the compose file is in doubt unless it is plainly a setting; what stands in that
-file, only where it is written or called as passwords are.
-A false alarm costs a command; git forgets no secret.
+A value from an environment file is suspected unless it is clearly a setting. A value in the Compose file is
+suspected only if it resembles a password. A false alarm costs one command, but git never forgets a secret.
 """
 
 from __future__ import annotations
@@ -28,18 +27,18 @@ _BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
 _PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
 _PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w[\w!#&%@$*+?^~-]{7,}")
 _SAYS_SO = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
-"""As in an example that nobody has changed: `my-password123`."""
+"""An unchanged example password, such as `my-password123`."""
 _OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
 _NUMBERED = re.compile(r"[^\W\d_]{6,}[0-9]+!?")
-"""A long word and a number, as people make passwords up."""
+"""A long word followed by a number, a common form of password."""
 
 
 def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart: bool) -> Iterator[str]:
-    """What of a variable's value may be secret. `plain` are the words that the project says openly."""
+    """Yield the parts of a variable's value that may be secret. `plain` lists known public words."""
     if len(value) < _SHORTEST or UNSET in value or value in plain:
         return
     if "://" in value:
-        # The rest of an address has to stay, since its host may be another one in the mesh.
+        # The rest of a URL must stay, because its host may change in the mesh.
         steps = (step for path in _PATH.findall(value) for step in re.findall(r"[\w-]+", path))
         yield from filter(_OPAQUE.fullmatch, steps if is_apart else ())
         return
@@ -50,8 +49,10 @@ def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart
 
 
 def _ends_as_secret(name: str, value: str) -> bool:
-    """The last word says what a variable holds, whatever stands before it. A `KEY` is as often a field's
-    name and an `AUTH` a method's, so they take one more sign."""
+    """Return whether the last word of `name` suggests a secret that `is_secret` rejects.
+
+    `KEY` often names a field and `AUTH` a method, so these need further evidence.
+    """
     last, terms = last_word(name), words(name)
     if terms & {"PUBLIC", "PUB"} or is_secret(name, value):
         return False
@@ -62,7 +63,7 @@ def _ends_as_secret(name: str, value: str) -> bool:
 
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
-    """By its form, or by the last word of its name: `USER_CODE` is no user."""
+    """Return whether the format or the name's last word shows a setting. `USER_CODE` is not a user."""
     if (value.isdecimal() and words(name) & LISTS["amounts"]) or _SENDER.fullmatch(value):
         return True
     if last_word(name) == "ROOT" and words(name) & LISTS["folders"]:
