@@ -1,5 +1,4 @@
-"""Public application templates as people have them: a compose file, its `.env` and its mounted files. What is
-right their catalogue says: which service is public, and which values are secret."""
+"""Instantiate public application templates, whose catalogue specifies the public services and secrets."""
 
 from __future__ import annotations
 
@@ -17,8 +16,7 @@ _MADE = ("password", "base64", "hash", "jwt", "uuid")
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A template written to `folder`. `secrets` are the values that its catalogue generates, `public` the
-    services that it gives a domain, and `ports` those with each port that a domain leads to."""
+    """A template written to `folder`, with its generated secrets and the services and ports with a domain."""
 
     name: str
     folder: Path
@@ -28,7 +26,7 @@ class Template:
 
 
 def written(source: Path, folder: Path) -> Template:
-    """The template in `source`, written to `folder`."""
+    """Write the template in `source` to `folder`, with its `.env` and mounted files."""
     told = _toml((source / "template.toml").read_text("utf-8"))
     values = _Values(source.name)
     for name, text in told.get("variables", {}).items():
@@ -51,7 +49,7 @@ def written(source: Path, folder: Path) -> Template:
 
 
 def _toml(text: str) -> dict[str, Any]:
-    """Two templates mount scripts whose backslashes are not doubled, as TOML wants them."""
+    """Parse TOML, tolerating the unescaped backslashes in two templates."""
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError:
@@ -64,7 +62,7 @@ def _domains(config: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 class _Values:
-    """What the catalogue's placeholders stand for, the same each time."""
+    """Deterministic values for the catalogue's placeholders."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -73,7 +71,7 @@ class _Values:
         self.count = 0
 
     def filled(self, text: str, variable: str = "") -> str:
-        """The text with a value for each placeholder."""
+        """Replace each placeholder in `text`."""
         return _VARIABLE.sub(lambda found: self._value(found[1], variable), text)
 
     def _value(self, what: str, variable: str) -> str:

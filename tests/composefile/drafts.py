@@ -1,4 +1,4 @@
-"""Modules drafted of compose files, in the template's mesh, whose registries know every image."""
+"""Helpers that draft modules in the template mesh with a fake registry."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DIGEST = f"sha256:{'0' * 64}"
 
 
 class Everything(dict[str, RemoteImage]):
-    """A registry that has every image; one called `as-NAME` is started as that user."""
+    """A registry that has every image. An image named `as-NAME` runs as that user."""
 
     def get(self, key: str, _default: object = None) -> Any:
         return RemoteImage(DIGEST, key.partition("/as-")[2].partition(":")[0])
@@ -33,12 +33,12 @@ class Everything(dict[str, RemoteImage]):
 
 @cache
 def template() -> Checkout:
-    """The mesh that ships."""
+    """Return the bundled template mesh."""
     return open_mesh(asset("mesh-repo-template"))
 
 
 def drafted(folder: Path, text: str, **files: str) -> ModuleDraft:
-    """The module `app` of a compose file in `folder`; `files` lie beside it, `env` being `.env`."""
+    """Draft the module `app` from Compose `text`. `files` are written next to it, with `__` for a dot."""
     (folder / "compose.yaml").write_text(text)
     for name, content in files.items():
         (folder / name.replace("__", ".")).write_text(content)
@@ -46,18 +46,18 @@ def drafted(folder: Path, text: str, **files: str) -> ModuleDraft:
 
 
 def said(of: ModuleDraft, outcome: Disposition) -> dict[str, str]:
-    """One of the lists: what became of each key."""
+    """Map each key with this outcome to its ledger message."""
     return {each.about: each.message for each in of.account.of(outcome)}
 
 
 def staying(of: ModuleDraft) -> str:
-    """What the question about the new address names."""
+    """Return the settings listed in the question about the new address."""
     asked = (text for about, text in said(of, Disposition.ASKS).items() if about.endswith("'s address"))
     return next(asked, "").partition("unchanged settings: ")[2]
 
 
 def refused(of: ModuleDraft, **assignment: Any) -> list[str]:
-    """What the mesh is refused for with the module on athens."""
+    """Return the mesh's refusals after assigning the draft to athens."""
     from gitmesh.composefile.emit.module_yaml import format_document
     from gitmesh.repo.yaml.edit import put
 
@@ -112,7 +112,7 @@ def with_image(folder, text, config):
 
 
 def routed(done: ModuleDraft) -> set[str]:
-    """The containers that a route leads to."""
+    """Return the containers that have a route."""
     ways = [each.get("upstream", "") for each in done.module["requires"].values()]
     return {
         name

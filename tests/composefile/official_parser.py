@@ -1,4 +1,4 @@
-"""What the official parser says of a project, and the same of ours, in a form in which the two compare."""
+"""Normalise the output of the official Compose parser and of ours for comparison."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from gitmesh.composefile.read.load import Project
 from tests.real import PROJECT
 
 PROGRAM = shutil.which("docker-compose", path=PROJECT / ".venv/forge/bin")
-"""conda-forge's, which `./dev test` installs: Debian 12 has the first version, which prints no JSON."""
+"""The conda-forge build that `./dev test` installs. Debian 12 has version 1, which cannot print JSON."""
 
 
 class Refused(Exception):
-    """The official parser does not take the files."""
+    """The official parser rejected the files."""
 
 
 def official(folder: Path, files: Iterable[str]) -> Any:
-    """The services as `docker-compose config` prints them, paths relative to `folder`. Raises Refused."""
+    """Return the services from `docker-compose config`, with relative paths. Raises OfficialParserError."""
     named = [word for each in files for word in ("-f", each)]
     done = subprocess.run(
         [str(PROGRAM), *named, "--profile", "*", "config", "--no-normalize", "--format", "json"],
@@ -50,7 +50,7 @@ def _official(part: dict[str, Any], folder: Path) -> dict[str, Any]:
 
 
 def ours(project: Project) -> Any:
-    """The same of a project as gitmesh reads it."""
+    """Return a project's services in the format of `official_services`."""
     return {name: _ours(each, project.folder) for name, each in {**project.parts, **project.asleep}.items()}
 
 

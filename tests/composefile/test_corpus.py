@@ -1,5 +1,4 @@
-"""Public compose files by the hundred: how many become modules, and how many of those resolve once a person
-has answered what only a person can know. The figures are in docs/development/import-corpus.md."""
+"""Measure how many public Compose files import and resolve (docs/development/import-corpus.md)."""
 
 from __future__ import annotations
 
@@ -53,11 +52,11 @@ MISSED = ["ac-wasmedge-kafka-mysql", "hx-crowdsec", "komodo-periphery"]
 """The files whose routes are not as labelled."""
 SECRET_NAME = re.compile(r"(PASS(WORD|WD)?|PWD|SECRET|TOKEN|KEY|SALT)$", re.IGNORECASE)
 NO_SECRET = re.compile(r"|true|false|yes|no|0|1|/.*")
-"""Nothing, a switch as in `ALLOW_EMPTY_PASSWORD`, or a path."""
+"""An empty value, a switch as in `ALLOW_EMPTY_PASSWORD`, or a path."""
 
 
 def stands_in_the_docs(sentence: str, counted: Counter[str]) -> None:
-    """The paragraph has these figures; with GITMESH_BLESS=1 it gets them."""
+    """Assert that the documentation has these figures. GITMESH_BLESS=1 updates them."""
     paragraph = re.sub(r"\\{[a-z_]+\\}", "[0-9]+", re.escape(sentence))
     text = DOC.read_text()
     made, times = re.subn(paragraph, lambda _: sentence.format_map(counted), text)
@@ -67,21 +66,20 @@ def stands_in_the_docs(sentence: str, counted: Counter[str]) -> None:
 
 
 def mesh() -> Checkout:
-    """Of the template's mesh what answers others, and a MariaDB server; applications would only cost time."""
+    """Return the template mesh with only its providers and a MariaDB server, to save time."""
     rest = ("gitea", "miniflux", "umami", "vaultwarden", "redis")
     gone = {path: None for path in template().files if any(f"/{each}" in path for each in rest)}
     return template().with_files({**gone, "assignments/sparta/mariadb.yaml": b""})
 
 
 def is_whole(project: Project, done: ModuleDraft) -> bool:
-    """Whether every service of the project is in the module."""
+    """Return whether every service of the project is in the module."""
     left = {each.about for each in done.account.of(Disposition.LEFT)}
     return bool(done.module["containers"]) and not left & set(project.parts)
 
 
 def untold(project: Project, done: ModuleDraft) -> list[str]:
-    """The services and keys of which nothing is said: of one that is in the module each key is told, of one
-    that is not the whole."""
+    """Return the omitted services, and the keys of imported services, that have no ledger entry."""
     about = {each.about for each in done.account.entries}
     names = container_names(project.parts)
     there = {*done.module["containers"], *done.module.get("jobs", ())}
@@ -95,7 +93,7 @@ def untold(project: Project, done: ModuleDraft) -> list[str]:
 
 
 def untrue(done: ModuleDraft) -> list[str]:
-    """The entries that name an answer, a setting or a state of the route that the module does not have."""
+    """Return the ledger entries that claim a reference, setting or route state that the module lacks."""
     written, requires = str(done.module), done.module["requires"]
     services = {**done.module["containers"], **done.module.get("jobs", {})}
     found = ["it has the mark of an unset variable"] * (ascii(UNSET)[1:-1] in ascii(done))
@@ -117,8 +115,7 @@ def untrue(done: ModuleDraft) -> list[str]:
 
 
 def lost_ports(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
-    """The ports of the official parser's `parts` that are not published, nor named in a list, nor of a
-    service that is off or left out whole."""
+    """Return the official parser's ports of imported services that are neither published nor reported."""
     names, lost = container_names(project.parts), []
     for part in project.parts.keys() - {each.about for each in done.account.of(Disposition.LEFT)}:
         published = done.module["containers"].get(names[part], {}).get("publish", ())
@@ -136,8 +133,7 @@ def lost_ports(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
 
 
 def lost_mounts(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
-    """The mounts of the official parser's `parts` that the module does not have at their path, or lets be
-    written where they were only read, and that are not left out at their own line."""
+    """Return the official parser's mounts that are missing or became writable without a report."""
     names, lost, left = container_names(project.parts), [], done.account.of(Disposition.LEFT)
     services = {**done.module["containers"], **done.module.get("jobs", {})}
     for part in (each for each in project.parts if names[each] in services):
@@ -157,8 +153,8 @@ def lost_mounts(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
 
 
 def lost_words(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
-    """The images, variables' names and commands of the official parser's `parts` that the written module does
-    not have, and that are neither asked about nor left out. A database may have become a requirement."""
+    """Return the official parser's images, variables and commands that are missing without a report. A
+    database may have become a requirement."""
     module = read("module.yaml", format_document(done.module))[0]
     jobs = {re.sub(r"^step-[0-9]+-", "", name): each for name, each in module.get("jobs", {}).items()}
     services, names = {**module["containers"], **jobs}, container_names(project.parts)
@@ -187,7 +183,7 @@ def lost_words(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
 
 
 def variables(service: Json) -> set[str]:
-    """The names that a container is given, also as a file, and also where an optional secret is used."""
+    """Return a container's variable names, including file variables and optional secrets."""
     blocks = [service, *service.get("when", {}).values()]
     blocks += [each["env-file"] for each in blocks if "env-file" in each]
     names = {name for each in blocks for name in each.get("env", ())}
@@ -195,14 +191,14 @@ def variables(service: Json) -> set[str]:
 
 
 def are_alike(words: list[str], said: list[str]) -> bool:
-    """Whether a module's command is the one that was `said`; a field or a variable stands for any text."""
+    """Return whether a module's command matches the original. References and variables match any text."""
     pieces = (re.split(r"""["']?\$\{[^}]*\}["']?""", each.replace("$$", "$")) for each in words)
     patterns = [".*".join(map(re.escape, each)) for each in pieces]
     return len(words) == len(said) and all(map(partial(re.fullmatch, flags=re.DOTALL), patterns, said))
 
 
 def open_refusals(there: Checkout, name: str, done: ModuleDraft) -> list[Refusal]:
-    """What is still refused once a person gave values, places and grants, and handed over others' secrets."""
+    """Return the refusals that remain after supplying values, paths, grants and external secrets."""
     files = {f"modules/{name}/module.yaml": format_document(done.module)}
     files |= {f"modules/{name}/{path}": blob for path, blob in done.files.items()}
     said: dict[str, Json] = {key: dict(values) for key, values in done.assignment.items()}
@@ -217,7 +213,7 @@ def open_refusals(there: Checkout, name: str, done: ModuleDraft) -> list[Refusal
 
 
 def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
-    """Answer as a person would; whether there was something to answer."""
+    """Apply the answer that a user would give to `refusal`, and return whether there is one."""
     key = refusal.subject.rpartition(f"{name}@athens.")[2]
     if refusal.code is Code.GRANT_MISSING:
         grants = said.setdefault("grants", [])
@@ -238,7 +234,7 @@ def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
 
 
 def misled(done: ModuleDraft, ports: frozenset[tuple[str, str]]) -> list[str]:
-    """The routes that lead to none of their service's `ports`, while no question names the port."""
+    """Return the routes that target none of their service's `ports` and have no question about the port."""
     requires, found = done.module["requires"], []
     ways = [each.get("upstream") for each in requires.values()]
     asked = " ".join(
@@ -277,7 +273,7 @@ def told_secrets(project: Project, done: ModuleDraft, known: frozenset[str] = fr
 
 
 def labelled() -> dict[str, set[str]]:
-    """By file, the containers of which people reach any."""
+    """Map each file to the containers labelled as possibly public."""
     rows = (line.split() for line in LABELS.read_text().splitlines() if not line.startswith("#"))
     return {name: set(map(to_module_name, parts)) for name, *parts in rows}
 
@@ -317,7 +313,7 @@ def test_application_templates_become_modules_that_resolve(
 def test_compose_files_of_projects_become_modules_that_resolve(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Figures are of those that the official parser takes: many want files from their repository."""
+    """Only files that the official parser accepts count, since many need files from their repository."""
     require(PROGRAM, "no docker-compose (conda-forge has it)")
     folder, there = tmp_path_factory.mktemp("composefile"), mesh()
     counted: Counter[str] = Counter()
@@ -341,7 +337,7 @@ def test_compose_files_of_projects_become_modules_that_resolve(
         counted["taken"] += 1
         if built := {part: {"image": "a/pushed:1"} for part, each in parts.items() if not each["image"]}:
             counted["built"] += 1
-            # Only a person knows where such an image is pushed, and the list says to name it.
+            # Only the user knows where a built image is pushed, and the ledger asks for its name.
             Path("pushed.yaml").write_bytes(put(b"", ["services"], built))
             project = load([Path("compose.yaml"), Path("pushed.yaml")])
             done = draft(project, name, there.mesh, Everything())
@@ -350,7 +346,7 @@ def test_compose_files_of_projects_become_modules_that_resolve(
         counted["whole"] += is_whole(project, done)
         counted["resolve"] += is_whole(project, done) and not rest
         partly += [] if is_whole(project, done) else [source.name]
-        # A route that is off counts too.
+        # A disabled route counts too.
         right, ways = labels.pop(source.stem), routed(done)
         is_found, kind = ways <= right and bool(ways) == bool(right), "one" if right else "none"
         counted.update({kind: 1, "found": is_found, f"found_{kind}": is_found})
@@ -364,7 +360,7 @@ def test_compose_files_of_projects_become_modules_that_resolve(
 
 @pytest.mark.real
 def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
-    """Images, variables, mounts, ports and commands; and each is in the module or in a list."""
+    """Compare images, variables, mounts, ports and commands; each must be imported or reported."""
     require(PROGRAM, "no docker-compose (conda-forge has it)")
     folder = tmp_path_factory.mktemp("composefile")
     projects = []

@@ -1,4 +1,4 @@
-"""What a compose file runs becomes a module that requires what the mesh provides."""
+"""A Compose project becomes a module that uses the mesh's providers."""
 
 from __future__ import annotations
 
@@ -347,7 +347,7 @@ def test_a_directory_belongs_to_who_writes_it(folder: Path, part: str, owner: st
     done = drafted(folder, f"services: {{web: {{{part}, volumes: ['data:/data']}}}}\n")
     assert done.module["requires"]["data"].get("owner") == (owner if "PUID" in part else None)
     assert "web.user" not in said(done, Disposition.ASKS)
-    # Nodes of the first release don't look into images.
+    # Nodes of the first release do not inspect images.
     done = draft(load([folder / "compose.yaml"]), "app", replace(template().mesh, gitmesh=None), Everything())
     assert done.module["requires"]["data"].get("owner") == owner
     assert ("mesh.yaml" in said(done, Disposition.ASKS).get("web.user", "")) is (owner is None)

@@ -1,4 +1,4 @@
-"""What people's own compose files have, and makers' templates don't."""
+"""Patterns found in self-hosters' Compose files but not in vendors' templates."""
 
 from __future__ import annotations
 

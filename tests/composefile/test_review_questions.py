@@ -1,4 +1,4 @@
-"""What is in doubt is asked: whether a value is secret, who may come in, whether a service ends."""
+"""Uncertain secrets, access restrictions and one-off services produce questions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compose files as people fill them in: keys of all sorts, one file of variables for all, tabs, `~`."""
+"""Values that users fill in: assorted keys, shared environment files, tabs and `~`."""
 
 from __future__ import annotations
 

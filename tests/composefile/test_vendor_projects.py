@@ -1,4 +1,4 @@
-"""What makers' own compose files have, and the slips that people make in filling them in."""
+"""Patterns in vendors' Compose files, and common mistakes in filling them in."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_a_service_that_nothing_keeps_running_and_nobody_uses_may_end(folder, ba
 
 @pytest.mark.parametrize("files", [{"u": "shop"}, {"u": "other"}, {"u": ""}, {}], ids=str)
 def test_a_users_name_in_a_file_of_secrets_is_one_that_is_handed_over_to_all(folder, files):
-    """As Zabbix has it. It may be the database's name too, or not be at hand."""
+    """Zabbix does this. The value may also be the database's name, or be unavailable."""
     both = "environment: {POSTGRES_USER_FILE: /run/secrets/u, POSTGRES_DB: shop}, secrets: [u]"
     services = f"{{app: {{image: a, {both}}}, db: {{image: 'postgres:16', {both}}}}}"
     module = drafted(folder, f"services: {services}\nsecrets: {{u: {{file: ./u}}}}\n", **files).module

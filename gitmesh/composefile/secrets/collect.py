@@ -311,7 +311,7 @@ class Secrets:
         return (found["head"], *self.read(secret))
 
     def _member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:
-        """Replace a secret in a key-value match. New ones are operator-supplied, as most are external logins."""
+        """Replace a secret in a key-value match. An operator supplies new ones, as most are external."""
         name, value = found["name"], found["value"]
         if name == "key" or not is_secret(name, value):
             return None

@@ -1,4 +1,4 @@
-"""An address becomes the route's only if it led to the routed service."""
+"""An address refers to the route only if it pointed to the routed service."""
 
 from __future__ import annotations
 

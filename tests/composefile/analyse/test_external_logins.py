@@ -1,4 +1,4 @@
-"""The vault makes no value that somebody outside the project asks for, and none that may be a setting."""
+"""The vault does not generate values that an external server expects or that may be settings."""
 
 from __future__ import annotations
 

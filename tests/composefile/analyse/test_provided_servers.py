@@ -1,4 +1,4 @@
-"""A server becomes a requirement only where all that speaks of it is rewritten."""
+"""A server becomes a requirement only if every reference to it can be rewritten."""
 
 import pytest
 

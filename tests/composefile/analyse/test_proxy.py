@@ -1,4 +1,4 @@
-"""What a proxy was told is understood whole, or it is left out."""
+"""Proxy settings are either reproduced by the route or reported as left out."""
 
 import pytest
 

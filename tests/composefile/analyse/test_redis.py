@@ -1,4 +1,4 @@
-"""A Redis becomes a requirement where all who use it take a login, a database number and a key prefix."""
+"""Redis becomes a requirement if all clients accept a login, a database number and a key prefix."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What is stored beyond the compose file: a login or a host in an application's data, a certificate."""
+"""Logins, host names and certificates that are stored outside the Compose file."""
 
 from __future__ import annotations
 

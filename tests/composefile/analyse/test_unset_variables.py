@@ -1,4 +1,4 @@
-"""A variable without a value gets none unasked, and what may hold a login is never a plain value."""
+"""Unset variables never get a value silently, and possible logins never become plain values."""
 
 import pytest
 
@@ -112,7 +112,7 @@ def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line,
     assert "nflower" not in repr(done)
     (left,) = done.account.of(Disposition.LEFT)
     assert str(left.at).endswith(line) and "for a literal dollar sign" in left.message
-    # As under compose, what stands around the dollar is the password.
+    # As in Compose, the text around the variable is the password.
     required = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
     assert required == ([] if password.startswith("$") else [{"module": "secret", "source": "operator"}])
 

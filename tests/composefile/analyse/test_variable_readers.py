@@ -1,4 +1,4 @@
-"""A secret variable becomes a file only where the image's own start is all that reads it."""
+"""A secret variable becomes a file only if the image's entrypoint is its sole reader."""
 
 import subprocess
 
@@ -62,7 +62,7 @@ services:
     ],
 )
 def test_a_command_gets_no_variable_whose_file_the_image_is_given(folder, image, name, test):
-    """Entrypoints end where both are set."""
+    """Entrypoints exit if both are set."""
     keys = f"image: {image}, environment: {{{name}: GMCANARY1}}, healthcheck: {{test: {test}}}"
     done = drafted(folder, f"services: {{db: {{{keys}}}}}", __env="GIVEN=GMCANARY1")
     db = done.module["containers"]["db"]

@@ -1,4 +1,4 @@
-"""A service is started with the words, by the programs and in the order that compose had for it."""
+"""Services keep their arguments, entrypoints and start order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only Docker has is asked about, with its line."""
+"""Uses of Docker-only features are reported with their line."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""What is known of an image is used where it holds, and the lint agrees with what the import made of it."""
+"""Built-in image facts are applied only if valid, and the lint accepts the result."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What the three lists say is true: nothing counts as taken over that the module lacks."""
+"""The ledger lists a setting as imported only if the module has it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mounted files go on working, and tell no secret."""
+"""Mounted files keep working and leak no secrets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every port, by number and protocol, is in the module or in a list."""
+"""Every port and protocol appears in the module or in the ledger."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What the import guesses is said with its line; where the evidence is split, the text stays."""
+"""Guessed rewrites are reported with their line, and ambiguous text is unchanged."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A server that stays a container keeps its data, and lets in who came in before."""
+"""A server that stays a container keeps its data and its logins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a file says is in the module as it is meant, or a list says how it differs."""
+"""Service settings keep their meaning, or the ledger explains the difference."""
 
 import random
 import string
@@ -41,7 +41,7 @@ def test_jobs_that_wait_for_each_other_are_in_the_order_in_which_a_node_runs_the
         db="restart: always",
     )
     jobs = done.module["jobs"]
-    # A node takes those without `after` first, and each kind by name.
+    # A node runs jobs without `after` first, and each group in name order.
     order = sorted(jobs, key=lambda name: ("after" in jobs[name], name))
     assert [jobs[name]["command"] for name in order] == [["make"], ["alter"], ["fill"]]
     assert not said(done, Disposition.LEFT) and not refused(done, values=NAMED)

@@ -1,4 +1,4 @@
-"""An import has a result whatever the file is like."""
+"""Legacy and partly broken files still produce a result."""
 
 from __future__ import annotations
 

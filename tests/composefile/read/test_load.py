@@ -18,7 +18,7 @@ CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if e
 @pytest.mark.real
 @pytest.mark.parametrize("folder", CASES, ids=lambda each: each.name)
 def test_a_project_is_what_the_official_parser_makes_of_it(folder: Path) -> None:
-    """`official.json` is what docker-compose said; where it is installed it is asked again."""
+    """`official.json` records docker-compose's output, which is checked again if it is installed."""
     files = usual_files(folder)
     kept = folder / "official.json"
     if PROGRAM is not None:
@@ -41,7 +41,7 @@ MANY = "a: &a [x, x]\n" + "".join(
     f"{name}: &{name} [{', '.join([f'*{before}'] * 9)}]\n"
     for before, name in zip("abcdefg", "bcdefgh", strict=True)
 )
-"""A few lines that stand for millions."""
+"""A few lines whose aliases expand to millions of values."""
 
 BROKEN = [
     ("", "compose.yaml:1: this file is empty"),

@@ -1,4 +1,4 @@
-"""Whichever key a compose file lacks or has in another form, the import says so or drafts without it."""
+"""Missing or malformed keys are reported or skipped, and never crash the import."""
 
 import json
 from contextlib import suppress
@@ -33,7 +33,7 @@ INCLUDING = {"include": [{"path": ["base.yaml"], "project_directory": ".", "env_
 
 
 def spoilt(value):
-    """`value` once for each entry at any depth: without it, and with another form in its place."""
+    """Yield copies of `value` with each nested entry removed or given another type."""
     for key in value if isinstance(value, dict) else range(len(value)) if isinstance(value, list) else ():
         without = value.copy()
         del without[key]

@@ -1,4 +1,4 @@
-"""What a mounted source becomes is decided once, for all who mount it."""
+"""A mount's source is classified once for all services that use it."""
 
 import pytest
 

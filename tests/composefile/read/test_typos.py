@@ -1,4 +1,4 @@
-"""Slips in a compose file are called what they are."""
+"""Typos in a Compose file get a specific message."""
 
 from __future__ import annotations
 

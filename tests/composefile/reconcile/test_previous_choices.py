@@ -1,4 +1,4 @@
-"""A choice on which data depends is made once, by the first import or by a person."""
+"""Choices that data depends on are made once, by the first import or by the user."""
 
 import pytest
 
@@ -16,7 +16,7 @@ OWN = DB.replace("{image", "{x-gitmesh: container, image")
 
 @pytest.fixture
 def imports(tmp_path_factory):
-    """The last draft of several versions of a file, each given as its services."""
+    """Return a function that imports successive versions of `services` and returns the last draft."""
     file = tmp_path_factory.mktemp("composefile") / "compose.yaml"
 
     def last(*versions):

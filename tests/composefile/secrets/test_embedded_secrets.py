@@ -1,4 +1,4 @@
-"""Secrets inside longer texts: each goes whole, and what stands around it stays."""
+"""Secrets inside longer texts are replaced whole, and the surrounding text is kept."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A key that the vault makes has the length and the alphabet that its application took before."""
+"""Generated keys have the length and alphabet of the original."""
 
 import pytest
 

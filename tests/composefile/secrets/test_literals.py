@@ -1,4 +1,4 @@
-"""In a mounted file only a whole literal becomes a secret; code stays, and what may hide one is asked."""
+"""In mounted files, only whole literals become secrets. Uncertain code is kept and reported."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.composefile.drafts import drafted, filled, is_hidden, project
 
 
 def mounted(folder, name, text):
-    """The file as the module has it, the questions about its lines, and all that was drafted."""
+    """Return the imported file, the questions about its lines, and the draft."""
     web = f"environment: {{DB_PASSWORD: GMCANARY1}}, volumes: ['./{name}:/{name}:ro']"
     done = drafted(folder, project(web), **{name: text})
     file = done.module["containers"]["web"]["files"][f"/{name}"]

@@ -1,4 +1,4 @@
-"""Logins as servers' own settings and commands spell them, and who has to make the password."""
+"""Logins in server configuration and commands, and the origin of their passwords."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values that are equal are not one thing for that, and what is no name is not quoted."""
+"""Equal values can be separate secrets, and messages do not quote possible values."""
 
 from __future__ import annotations
 

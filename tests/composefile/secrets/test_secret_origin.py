@@ -1,4 +1,4 @@
-"""The vault replaces no value unasked, whatever its name."""
+"""The vault never replaces a value silently, regardless of its name."""
 
 from __future__ import annotations
 
