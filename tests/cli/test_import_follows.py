@@ -1,4 +1,4 @@
-"""Routes and ports follow the files, and the lists describe the module that is written."""
+"""A repeated import updates routes and ports, and its report matches the written module."""
 
 import re
 import shutil
@@ -178,7 +178,7 @@ def test_a_project_under_a_new_name_is_asked_about(mesh, tmp_path):
 
 
 def test_each_import_names_where_the_module_differs_from_the_files(mesh):
-    """As after a revert that forgot `imported.yaml`: nothing is new, and the two don't agree."""
+    """Simulate a revert that omitted `imported.yaml`, so the module differs without new input."""
     again(mesh)
     assert "is up to date" in again(mesh)
     copy, file = mesh / "modules/wiki/plain.conf", mesh / "modules/wiki/module.yaml"

@@ -1,6 +1,6 @@
-"""A slip in any line of a public template's files harms nothing. The templates are in `../shared`.
+"""A typo in any line of a public Compose template (from `../shared`) does no damage.
 
-`GITMESH_SLIPS` says how many are tried; the name of each test has its seed.
+`GITMESH_SLIPS` sets the number of typos to try. Each test ID contains its seed.
 """
 
 import os
@@ -41,7 +41,7 @@ SLIPS = {
 
 
 def make_slip(folder, chance):
-    """Change one line, and return the file with what it had."""
+    """Corrupt one random line, and return the file and its original text."""
     while True:
         file = folder / chance.choice(["compose.yaml"] * 4 + [".env"])
         text = file.read_text()
@@ -67,13 +67,13 @@ def test_a_slip_tells_no_secret_and_is_undone_by_its_mend(mesh, seed):
     chance = random.Random(seed)
     source = chance.choice(sorted(each for each in shared("templates").iterdir() if each.is_dir()))
     template, folder = written(source, mesh.parent / "from" / source.name), mesh / "modules/app"
-    for each in ("gitea", "miniflux", "umami", "vaultwarden"):  # which would only cost time
+    for each in ("gitea", "miniflux", "umami", "vaultwarden"):  # unused, and slow to load
         shutil.rmtree(mesh / "modules" / each)
 
     secrets, said = (
         [each for each in template.secrets if len(each) > 7],
         [],
-    )  # shorter ones are parts of names
+    )  # shorter secrets also occur inside names
 
     def imported():
         done = gitmesh("import", "compose", template.folder, "--name", "app", "--yes", "--repo", mesh)
