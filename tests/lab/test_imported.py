@@ -1,7 +1,7 @@
 """Five imported Compose projects of real applications run in one mesh.
 
-Three have run by Docker Compose on the same machine, and go on with their data; two begin empty. Each test
-goes on where the one before it ended, and does what gitmesh has said.
+Three ran under Docker Compose on the same machine and keep their data. Two start empty. The tests share
+state, run in order, and follow gitmesh's instructions.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.real import require
 pytestmark = [pytest.mark.system, pytest.mark.real]
 PROJECTS = Path(__file__).parent / "projects"
 RAN = {"forge": "3000/api/healthz", "calendar": "5232/.web/", "counter": "7379/PING"}
-"""Where each answered under Docker."""
+"""The port and path at which each project responds under Docker."""
 CURL = ("curl", "--silent", "--show-error", "--fail-with-body", "--max-time", "60")
 TIMED_OUT = 28
 ADA = ("--user", "ada:her-own-password")
@@ -41,7 +41,7 @@ EVENT = (
 
 @pytest.fixture(scope="module")
 def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    """One machine with the projects, and a mesh that is to run PostgreSQL and Caddy on it."""
+    """One machine with the projects, and an undeployed mesh with PostgreSQL and Caddy."""
     require(COMPOSE, "no docker-compose (conda-forge has it)")
     require(shutil.which("dockerd", path="/usr/sbin:/usr/bin"), "no Docker here (Debian: docker.io)")
     require(shutil.which("skopeo"), "skopeo is not installed")
@@ -64,14 +64,14 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
 
 
 def run_by_compose(house: House) -> None:
-    """Start three of the projects by Docker, and give each some data."""
+    """Start three of the projects with Docker Compose, and give each some data."""
     machine = house.lab[FIRST]
     shutil.copytree(PROJECTS, machine.files / "srv", dirs_exist_ok=True)
     machine.write("srv/forge/.env", "DB_PASSWORD=GMCANARYforge1\n")
     machine.write("srv/images/.env", "HTTP_SECRET=GMCANARYimages1\n")
     layers = {"storage-driver": "vfs", "data-root": "/var/lib/containers/docker"}
     machine.write("etc/docker/daemon.json", json.dumps({**layers, "registry-mirrors": [f"http://{PLACE}"]}))
-    # Only where forwarding was off, as on a new Debian, does Docker make its firewall drop.
+    # Docker sets a DROP policy only if forwarding was disabled, as on a fresh Debian.
     machine.shell("echo 0 >/proc/sys/net/ipv4/ip_forward && systemctl start docker")
     for name, where in RAN.items():
         answers = f"{' '.join(CURL)} --retry 90 --retry-delay 1 --retry-all-errors http://127.0.0.1:{where}"
@@ -92,13 +92,13 @@ def run_by_compose(house: House) -> None:
 
 
 def visit(house: House, name: str, path: str, *how: str, check: bool = True) -> Done:
-    """Ask a project from the outside world, by its public name."""
+    """Request a project's public URL as an external client."""
     way = ("--insecure", "--resolve", f"{name}.hellas.net:443:{WORLD}.13")
     return house.lab.outside(*CURL, *way, *how, f"https://{name}.hellas.net/{path}", check=check)
 
 
 def comes_up(house: House, name: str, path: str, says: str, *how: str) -> None:
-    """Wait until it answers so."""
+    """Wait until the response contains `says`."""
     house.until(f"{name} says {says}", lambda: says in visit(house, name, path, *how, check=False).said)
 
 
@@ -113,7 +113,6 @@ def in_docker(house: House) -> set[str]:
 
 
 def test_nothing_that_has_data_begins_without_it(house: House) -> None:
-    """The calendar and the counter are deployed before anybody has thought of adopting them."""
     before = in_docker(house)
     for name in ("calendar", "counter", "images", "metrics", "site"):
         house.sh(f"gitmesh import compose /srv/{name} --node {FIRST}")
