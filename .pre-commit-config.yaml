@@ -1,4 +1,4 @@
-# Runs what CI runs, from the same environment, so that the versions can't differ: `./dev lint` made it.
+# Runs the CI checks from the environment that `./dev lint` creates, so that tool versions match.
 repos:
   - repo: local
     hooks:
@@ -18,9 +18,15 @@ repos:
         language: system
         types: [python]
         pass_filenames: false
-      - id: house
-        name: the house test
-        entry: .venv/bin/python -m pytest -q tests/test_house.py tests/test_rules_table.py
+      - id: imports
+        name: import rules
+        entry: .venv/bin/lint-imports --no-cache
+        language: system
+        types: [python]
+        pass_filenames: false
+      - id: source-rules
+        name: source rules
+        entry: .venv/bin/python -m pytest -q tests/test_source_rules.py tests/test_rules_table.py
         language: system
         types: [python]
         pass_filenames: false

@@ -1,5 +1,4 @@
-"""The house (its rules are in CONTRIBUTING.md): who may import whom, what is pure, who may write, what things
-are called. Each check reads source and answers what is wrong; below them, each is shown to find something."""
+"""Source rules that ruff and import-linter cannot express, each with examples that violate it."""
 
 from __future__ import annotations
 
@@ -17,42 +16,6 @@ from gitmesh.cli.main import COMMANDS
 from tests.real import PROJECT
 
 PACKAGE = PROJECT / "gitmesh"
-
-# What each room may import from, itself aside. The order runs one way.
-_GROUND = frozenset({"core", "assets"})
-_MIDDLE = _GROUND | {"fsops", "repo", "trust"}
-MAY_IMPORT: Mapping[str, frozenset[str]] = {
-    "core": frozenset(),
-    "assets": frozenset(),
-    "explain": _GROUND,
-    "fsops": _GROUND,
-    "trust": _GROUND | {"fsops"},
-    "repo": _GROUND | {"fsops", "trust"},
-    "report": _MIDDLE | {"explain"},
-    "deploy": _MIDDLE,
-    "vault": _MIDDLE,
-    "catalogue": _MIDDLE | {"images"},
-    "images": _MIDDLE,
-    "composefile": _MIDDLE | {"images"},
-    # A pull runs the vault on the node that holds it; never the reverse.
-    "host": _MIDDLE | {"vault"},
-    "cli": _MIDDLE | {"report", "deploy", "vault", "catalogue", "composefile", "images", "host", "explain"},
-    "__main__": frozenset({"cli"}),
-    "__init__": frozenset(),
-}
-
-# The inner rooms of each, in their order: one may import from those before it.
-INNER: Mapping[str, tuple[str, ...]] = {
-    "core": ("model", "contract", "definition", "resolve", "compose", "plan", "adopt"),
-    "repo": ("git", "yaml", "load"),
-    "host": ("node", "fill", "runtimes", "adapters", "providers", "apply", "pull", "restore", "doctor"),
-    "cli": ("errors", "entry_point", "main", "output", "workspace", "keys", "nodes", "commands"),
-}
-# The command begins here, and imports the rest as late as it can.
-DOORS = ("gitmesh.cli.entry_point", "gitmesh.cli.main")
-
-# A node decides nothing.
-NOT_ON_A_NODE = ("gitmesh.core.resolve", "gitmesh.core.compose", "gitmesh.repo.load")
 
 PURE = frozenset({
     "__future__", "abc", "base64", "bisect", "collections", "copy", "dataclasses", "difflib", "enum",
@@ -82,6 +45,7 @@ MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.host.adapters.rabbitmq": "the salt of a stored password",
 }
 
+TERMINAL_CALLS = frozenset({"print", "input", "sys.exit", "sys.stdout.write", "sys.stderr.write"})
 KEYWORDS_FROM = 6
 
 
@@ -94,7 +58,7 @@ def module_name(path: Path) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
-def room(module: str) -> str:
+def top_package(module: str) -> str:
     """The first folder or file below gitmesh; `__init__` for the package itself."""
     parts = module.split(".")
     return parts[1] if len(parts) > 1 else "__init__"
@@ -119,35 +83,6 @@ def imports(tree: ast.AST, package: str) -> Iterator[tuple[int, str]]:
             yield from ((node.lineno, f"{base}.{alias.name}") for alias in node.names)
 
 
-def wrong_way(module: str, tree: ast.AST) -> Iterator[str]:
-    """Imports against the one way."""
-    here = room(module)
-    if here not in MAY_IMPORT:
-        yield f"{module}: the house has no room {here}"
-        return
-    for line, name in imports(tree, module.rpartition(".")[0]):
-        if not name.startswith("gitmesh."):
-            continue
-        there = room(name)
-        if there in ("__version__", here) or there in MAY_IMPORT[here]:
-            continue
-        yield f"{module}:{line}: {here} imports {there}"
-
-
-def wrong_way_inside(module: str, tree: ast.AST) -> Iterator[str]:
-    """Imports against the order of a room's inner rooms."""
-    order, (_, *path) = INNER.get(room(module), ()), module.split(".")
-    if not order or len(path) < 2 or module in DOORS:
-        return
-    if path[1] not in order:
-        yield f"{module}: {path[0]} has no inner room {path[1]}"
-        return
-    for line, name in imports(tree, module.rpartition(".")[0]):
-        later = [f"gitmesh.{path[0]}.{each}" for each in order[order.index(path[1]) + 1 :]]
-        if _within(name, frozenset(later)):
-            yield f"{module}:{line}: {path[1]} imports {name.split('.')[2]}"
-
-
 def classes_twice(sources: Mapping[str, str]) -> dict[str, list[str]]:
     """Names that more than one class has, with their modules."""
     modules: dict[str, list[str]] = {}
@@ -159,7 +94,7 @@ def classes_twice(sources: Mapping[str, str]) -> dict[str, list[str]]:
 
 def impure(module: str, tree: ast.AST) -> Iterator[str]:
     """What core may not do: import beyond the value modules, read, write or run anything."""
-    if room(module) != "core":
+    if top_package(module) != "core":
         return
     for line, name in imports(tree, module.rpartition(".")[0]):
         if not name.startswith("gitmesh.") and not _within(name, PURE):
@@ -231,6 +166,25 @@ def by_position(module: str, tree: ast.AST) -> Iterator[str]:
                 yield f"{module}:{node.lineno}: {len(node.args)} values for {name}, without keywords"
 
 
+def long_signatures(module: str, tree: ast.AST) -> Iterator[str]:
+    """Report functions with many positional parameters. Click always passes a command's by keyword."""
+    for node in nodes(tree):
+        if isinstance(node, ast.FunctionDef):
+            count = sum(each.arg not in ("self", "cls") for each in node.args.args)
+            is_command = any(".command" in ast.unparse(each) for each in node.decorator_list)
+            if count >= KEYWORDS_FROM and not is_command:
+                yield f"{module}:{node.lineno}: {node.name} has {count} positional parameters; add `*`"
+
+
+def terminal_use(module: str, tree: ast.AST) -> Iterator[str]:
+    """Report printing, prompting and exiting in the application layer and the API."""
+    if top_package(module) not in ("app", "api"):
+        return
+    for node in nodes(tree):
+        if isinstance(node, ast.Call) and (name := ast.unparse(node.func)) in TERMINAL_CALLS:
+            yield f"{module}:{node.lineno}: calls {name}; return a value or raise an error"
+
+
 def unexplained(module: str, source: str) -> Iterator[str]:
     """Exceptions from a checker without a reason beside them, and work put off."""
     for token in tokenize.generate_tokens(StringIO(source).readline):
@@ -248,56 +202,19 @@ def broken_rules(module: str, source: str) -> list[str]:
     tree = ast.parse(source)
     found = [
         each
-        for check in (wrong_way, wrong_way_inside, impure, writes, secret_making, by_position)
+        for check in (terminal_use, long_signatures, impure, writes, secret_making, by_position)
         for each in check(module, tree)
     ]
     return [*found, *unexplained(module, source)]
 
 
-def reached(start: str, graph: Mapping[str, set[str]]) -> dict[str, str]:
-    """The modules that importing `start` imports, each with the one that first reached it."""
-    came_from: dict[str, str] = {}
-    waiting = [start]
-    while waiting:
-        here = waiting.pop()
-        for there in sorted(graph.get(here, ())):
-            if there not in came_from and there != start:
-                came_from[there] = here
-                waiting.append(there)
-    return came_from
-
-
-def graph_of(sources: Mapping[str, str]) -> dict[str, set[str]]:
-    """Which module imports which, of the given ones."""
-    return {
-        module: {
-            known
-            for _, name in imports(ast.parse(source), module.rpartition(".")[0])
-            for known in (name, name.rpartition(".")[0])
-            if known in sources
-        }
-        for module, source in sources.items()
-    }
-
-
-def decides(graph: Mapping[str, set[str]]) -> Iterator[str]:
-    """Ways from the host to what resolves, composes or loads."""
-    for start in sorted(each for each in graph if room(each) == "host"):
-        for there, last in reached(start, graph).items():
-            if _within(there, frozenset(NOT_ON_A_NODE)):
-                yield f"{start} reaches {there} (through {last}); a node decides nothing"
-
-
-# --- the house ------------------------------------------------------------------------------------------
-
-
-def house() -> dict[str, str]:
+def source_by_module() -> dict[str, str]:
     """Every module of gitmesh, and its source."""
     return {module_name(path): path.read_text() for path in sorted(PACKAGE.rglob("*.py"))}
 
 
-def test_the_house_stands() -> None:
-    sources = house()
+def test_source_follows_the_rules() -> None:
+    sources = source_by_module()
     assert len(sources) > 20
     broken = [each for module, source in sources.items() for each in broken_rules(module, source)]
     assert not broken, "\n" + "\n".join(broken)
@@ -309,9 +226,9 @@ def test_exceptions_from_a_checker_have_their_reason_everywhere() -> None:
     assert not broken, "\n" + "\n".join(broken)
 
 
-def test_one_name_is_one_class() -> None:
+def test_class_names_are_unique() -> None:
     assert classes_twice({"a": "class A:", "b": "class A(B):\nclass B:"}) == {"A": ["a", "b"]}
-    assert classes_twice(house()) == {}
+    assert classes_twice(source_by_module()) == {}
 
 
 def test_a_command_is_in_the_file_of_its_name() -> None:
@@ -321,38 +238,28 @@ def test_a_command_is_in_the_file_of_its_name() -> None:
     }
 
 
-def test_a_node_decides_nothing() -> None:
-    broken = list(decides(graph_of(house())))
-    assert not broken, "\n" + "\n".join(broken)
-
-
 @pytest.mark.rule("C1")
 def test_only_the_vault_makes_secrets() -> None:
-    broken = [each for module, source in house().items() for each in secret_making(module, ast.parse(source))]
+    broken = [
+        each
+        for module, source in source_by_module().items()
+        for each in secret_making(module, ast.parse(source))
+    ]
     assert not broken, "\n" + "\n".join(broken)
 
 
-def test_who_may_do_more_is_there() -> None:
+def test_exempt_modules_exist() -> None:
     """An exception for a module that is gone would be one for whoever takes its name."""
-    rooms = {room(module) for module in house()}
-    assert set(MAY_IMPORT) >= rooms
-    assert {*MAY_WRITE, *MAY_BE_RANDOM, *DOORS} <= house().keys()
+    assert {*MAY_WRITE, *MAY_BE_RANDOM} <= source_by_module().keys()
 
 
 # --- each check finds something ---------------------------------------------------------------------------
 
 BAD = [
-    ("gitmesh.core.model.a", "from gitmesh.repo import load", "core imports repo"),
-    ("gitmesh.core.model.a", "from gitmesh import fsops", "core imports fsops"),
-    ("gitmesh.core.model.a", "from ...repo import load", "core imports repo"),
-    ("gitmesh.trust.a", "import gitmesh.repo.git.tree", "trust imports repo"),
-    ("gitmesh.vault.a", "def f():\n    from gitmesh.host import pull", "vault imports host"),
-    ("gitmesh.report.a", "from gitmesh.cli import main", "report imports cli"),
-    ("gitmesh.deploy.a", "from gitmesh.host import pull", "deploy imports host"),
-    ("gitmesh.core.model.a", "from gitmesh.core.resolve import seats", "model imports resolve"),
-    ("gitmesh.host.a", "", "host has no inner room a"),
+    ("gitmesh.app.a", "print(1)", "calls print"),
+    ("gitmesh.api", "sys.exit(1)", "calls sys.exit"),
+    ("gitmesh.trust.a", "def f(a, b, c, d, e, f): ...", "6 positional parameters"),
     ("gitmesh.trust.a", "Root(1, 2, 3, 4, 5, 6)", "without keywords"),
-    ("gitmesh.attic.a", "", "no room attic"),
     ("gitmesh.core.model.a", "import os", "core imports os"),
     ("gitmesh.core.model.a", "import pickle", "core imports pickle"),
     ("gitmesh.core.model.a", "import pygit2", "core imports pygit2"),
@@ -375,9 +282,9 @@ BAD = [
 ]
 
 
-@pytest.mark.parametrize(("module", "source", "said"), BAD)
-def test_what_is_wrong_is_found(module: str, source: str, said: str) -> None:
-    assert any(said in each for each in broken_rules(module, source))
+@pytest.mark.parametrize(("module", "source", "message"), BAD)
+def test_violations_are_reported(module: str, source: str, message: str) -> None:
+    assert any(message in each for each in broken_rules(module, source))
 
 
 GOOD = [
@@ -396,21 +303,8 @@ GOOD = [
 
 
 @pytest.mark.parametrize(("module", "source"), GOOD)
-def test_what_is_right_is_left_alone(module: str, source: str) -> None:
+def test_valid_code_passes(module: str, source: str) -> None:
     assert broken_rules(module, source) == []
-
-
-def test_a_way_round_is_found() -> None:
-    sources = {
-        "gitmesh.host.pull.pipeline": "from gitmesh.vault import run",
-        "gitmesh.vault.run": "from gitmesh.repo.load.commit import load",
-        "gitmesh.repo.load.commit": "",
-    }
-    found = list(decides(graph_of(sources)))
-    assert found == [
-        "gitmesh.host.pull.pipeline reaches gitmesh.repo.load.commit (through gitmesh.vault.run); "
-        "a node decides nothing"
-    ]
 
 
 def test_no_pattern_repeats_a_group_possessively() -> None:
