@@ -6,7 +6,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.leavers import check_vault_stays
 from gitmesh.app.keys.next_root import RootSigning, load_root_chain, with_vault_renamed
 from gitmesh.app.keys.node_token import NodeFile, check_name
-from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.workspace.arguments import known_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.app.workspace.save_edits import Edit, edit_errors

@@ -40,7 +40,7 @@ from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.providers import sign_in
 from gitmesh.host.providers.login_checks import MissingStampError, authenticate
-from gitmesh.host.providers.provision_result import ProvisionResult
+from gitmesh.host.providers.provision import ProvisionResult
 from tests.host.benches import consumer, credential
 from tests.host.declared import ADMIN, DATABASE, DECLARATION, VALUES, with_assignment
 from tests.host.servers import ADMIN as PASSWORD

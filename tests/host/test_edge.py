@@ -30,8 +30,7 @@ from gitmesh.host.adapters.edge import CaddyEdge, route_of
 from gitmesh.host.adapters.edge_routes import owners, with_routes
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.providers.deprovision import Deprovisioner
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision
+from gitmesh.host.providers.provision import PreviousProvision, provide
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret

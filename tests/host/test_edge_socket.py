@@ -17,8 +17,7 @@ from gitmesh.host.adapters.edge import CaddyEdge
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.node.expectations import holds_anything
 from gitmesh.host.providers.deprovision import Deprovisioner
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision
+from gitmesh.host.providers.provision import PreviousProvision, provide
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from tests.host.server_benches import EdgeBench
 from tests.host.servers import ADDRESS, Server, caddy_in, newer_caddy_in

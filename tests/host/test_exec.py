@@ -30,8 +30,7 @@ from gitmesh.host.fill.holes import SecretValue
 from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.providers.deprovision import Deprovisioner
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision, ProvisionResult
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.host.runtimes.container_exec import ContainerShell, NotRunningError, enter_container
 from gitmesh.trust.secret import Secret

@@ -14,8 +14,7 @@ from gitmesh.host.adapters.base import Backend, BackendDownError, Credential, Is
 from gitmesh.host.adapters.exec import Exec
 from gitmesh.host.fill.holes import SecretValue
 from gitmesh.host.providers import backends
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision, ProvisionResult
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.keys import SealingKey
 from gitmesh.trust.seal import open_issued, seal_issued

@@ -14,8 +14,7 @@ from gitmesh.host.adapters.base import Backend, Consumer, Credential, EnsureResu
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.providers import backends
 from gitmesh.host.providers.deprovision import Deprovisioner
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision, ProvisionResult
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from tests.host.fake_adapter import FakeAdapter, FakeServer
 from tests.host.test_provide import APPLYING, DECLARATION, OTHER, RUNNING, TO, secret, to_vault

@@ -39,8 +39,7 @@ from gitmesh.host.fill.holes import SecretValue, Values
 from gitmesh.host.providers import backends
 from gitmesh.host.providers import sign_in as under_test
 from gitmesh.host.providers.login_checks import NoCheckError
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision, ProvisionResult
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.providers.sign_in import sign_in_all
 from gitmesh.host.pull.conditions import provision_conditions
 from gitmesh.trust.documents import Confirm

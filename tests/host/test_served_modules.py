@@ -14,8 +14,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.host.fill.holes import SecretValue, Values
-from gitmesh.host.providers.provision import provide
-from gitmesh.host.providers.provision_result import PreviousProvision, ProvisionResult
+from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult, provide
 from gitmesh.host.providers.sign_in import sign_in_all
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.secret import Secret

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 
 from gitmesh.assets import asset
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import UneditableError, drop, put, render
+from gitmesh.repo.yaml.edit import UneditableError, drop, put
+from gitmesh.repo.yaml.render import render
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.real import shared
 

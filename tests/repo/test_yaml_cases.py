@@ -17,7 +17,7 @@ from gitmesh.core.model.refusal import Code, Refusal, Span
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import render
+from gitmesh.repo.yaml.render import render
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.cli.small_mesh import FILES
 

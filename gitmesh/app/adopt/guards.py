@@ -12,7 +12,7 @@ from gitmesh.app.adopt.server import (
     unnamed_servers,
 )
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_draft import known_module
+from gitmesh.app.workspace.arguments import known_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.reconcile.merge_edits import KEPT, previous_project
 from gitmesh.core.adopt.assignment import Adoption

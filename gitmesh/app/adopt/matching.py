@@ -21,7 +21,7 @@ from gitmesh.app.adopt.guards import (
 from gitmesh.app.adopt.server import database_containers, replaced_redis, unnamed_servers
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.registry_logins import with_logins
-from gitmesh.app.workspace.assignment_draft import known_module
+from gitmesh.app.workspace.arguments import known_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.reconcile.merge_edits import KEPT
 from gitmesh.core.adopt.assignment import Adoption, adopt

@@ -28,7 +28,7 @@ from gitmesh.app.adopt.summary import (
     next_steps,
     ordered_takeover_command,
 )
-from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.arguments import readable_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Edit, exposed_inputs
 from gitmesh.core.compose.declarations import compose

@@ -17,7 +17,7 @@ from gitmesh.app.compose_import.drafting import draft_for_mesh, existing_module_
 from gitmesh.app.compose_import.inputs import input_files, load_project, note_unread_files
 from gitmesh.app.compose_import.result import ImportResult, no_services_error
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.workspace.arguments import known_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import ignored_by_git
 from gitmesh.app.workspace.save_edits import exposed_inputs, write

@@ -8,7 +8,7 @@ from pathlib import Path
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_line
-from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.arguments import readable_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clone import access_from, scratch_repo
 from gitmesh.app.workspace.save_edits import write

@@ -20,7 +20,8 @@ from gitmesh.host.node.home import ETC, DamagedStateError
 from gitmesh.host.node.installation import NODE_FILE, NotEnrolledError, read_installation
 from gitmesh.host.node.state import StateStore
 from gitmesh.repo.git.transport import without_credentials
-from gitmesh.repo.yaml.edit import drop, put, render
+from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.repo.yaml.render import render
 from gitmesh.trust.documents import DeployerRole, Role, Roles, VaultRole
 from gitmesh.trust.enrolment import Token
 from gitmesh.trust.envelope import DocumentKind, read_unverified

@@ -9,8 +9,9 @@ from msgspec import Struct, field
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import open_origin, roots_in
+from gitmesh.app.workspace.clone import open_origin
 from gitmesh.app.workspace.request_edits import with_entries
+from gitmesh.app.workspace.trust_roots import roots_in
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Mesh

@@ -17,7 +17,7 @@ from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.model.wireguard import free_address, free_network
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.repo.yaml.edit import render
+from gitmesh.repo.yaml.render import render
 from gitmesh.trust.people import with_names
 
 REQUIREMENTS = ".github/requirements.txt"

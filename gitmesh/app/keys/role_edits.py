@@ -17,7 +17,7 @@ from gitmesh.app.keys.forced_rotations import (
 )
 from gitmesh.app.keys.key_file import check_public, read_public_key
 from gitmesh.app.keys.next_root import RootEdit, with_roles
-from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.workspace.arguments import known_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.codec import DecodeError, decode
 from gitmesh.trust.documents import Role, Roles, Root, VaultRole

@@ -19,7 +19,7 @@ from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wir
 from gitmesh.app.nodes.shell_steps import StepCallback
 from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
 from gitmesh.app.nodes.this_machine import needs_root_error
-from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.arguments import readable_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Edit, write
 from gitmesh.core.model.ids import node_of

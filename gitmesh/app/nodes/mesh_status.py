@@ -17,7 +17,8 @@ from gitmesh.app.nodes.missing_inputs import find_missing_inputs, index_of
 from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.nodes.went_back import went_back
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clone import access_from, open_origin, origin_of, remote_branch_files, scratch_repo
+from gitmesh.app.workspace.clone import access_from, open_origin, scratch_repo
+from gitmesh.app.workspace.local_git import origin_of, remote_branch_files
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import has_verification_code

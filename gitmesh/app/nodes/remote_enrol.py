@@ -16,7 +16,7 @@ from gitmesh.app.nodes.bare_machine import bring_up
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
 from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import remember_host
+from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write
 from gitmesh.core.model.mesh import Node
 from gitmesh.repo.yaml.edit import put

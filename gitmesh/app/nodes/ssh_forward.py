@@ -125,7 +125,7 @@ def _direct_host(node: Node, checkout: Checkout) -> str | None:
 
     Prefer the user's SSH configuration, then the host used at enrolment, then the mesh's addresses.
     """
-    from gitmesh.app.workspace.clone import remembered_host
+    from gitmesh.app.workspace.local_git import remembered_host
 
     settings = ssh_settings(node.name)
     if settings.get("hostname", node.name) != node.name:
@@ -149,7 +149,7 @@ def _has_git(node: Node, checkout: Checkout) -> bool:
 
 def _git_host(checkout: Checkout) -> str | None:
     """Return root's SSH destination on origin's host and port, or None if origin does not use SSH."""
-    from gitmesh.app.workspace.clone import origin_of
+    from gitmesh.app.workspace.local_git import origin_of
 
     origin = origin_of(checkout.folder) or ""
     with suppress(ValueError):

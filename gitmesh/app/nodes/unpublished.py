@@ -12,7 +12,8 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.exposure import open_exposures, removed_person_keys
 from gitmesh.app.keys.forced_rotations import received_by_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import ever_removed, open_origin, pushed_at, uncommitted
+from gitmesh.app.workspace.clone import open_origin
+from gitmesh.app.workspace.local_git import ever_removed, pushed_at, uncommitted
 from gitmesh.core.model.condition import MAIN, Condition, Reason, escalate_overdue
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Reviewer, UnsignableError

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from gitmesh.app.workspace.clone import committed_text, seen_at_origin
+from gitmesh.app.workspace.local_git import committed_text, seen_at_origin
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.trust.document_bytes import from_payload
 from gitmesh.trust.documents import Deploy

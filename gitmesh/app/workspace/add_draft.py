@@ -8,6 +8,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from gitmesh.app.errors import RefusedError, UsageError, did_you_mean
+from gitmesh.app.workspace.arguments import known_node
 from gitmesh.app.workspace.assign import (
     AssignPrompter,
     Wishes,
@@ -15,7 +16,7 @@ from gitmesh.app.workspace.assign import (
     complete_assignment,
     draft_assignment,
 )
-from gitmesh.app.workspace.assignment_draft import known_node, name_routes
+from gitmesh.app.workspace.assignment_draft import name_routes
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, shipped_files, shipped_modules
 from gitmesh.core.model.mesh import Module, Node

@@ -7,11 +7,11 @@ from pathlib import PurePosixPath
 
 from msgspec import Struct
 
-from gitmesh.app.workspace.arguments import is_pinnable, known_assignment
-from gitmesh.app.workspace.arguments import known_module as known_module
-from gitmesh.app.workspace.arguments import known_node as known_node
-from gitmesh.app.workspace.arguments import parse_value as parse_value
-from gitmesh.app.workspace.arguments import readable_node as readable_node
+from gitmesh.app.workspace.arguments import (
+    is_pinnable,
+    known_assignment,
+    known_module,
+)
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Edit, edit_errors
 from gitmesh.core.model.mesh import Assignment, Json, Module

@@ -10,23 +10,10 @@ from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.workspace.local_git import committed_text as committed_text
-from gitmesh.app.workspace.local_git import ever_removed as ever_removed
-from gitmesh.app.workspace.local_git import origin_of as origin_of
-from gitmesh.app.workspace.local_git import pushed_at as pushed_at
-from gitmesh.app.workspace.local_git import remember_host as remember_host
-from gitmesh.app.workspace.local_git import remembered_host as remembered_host
-from gitmesh.app.workspace.local_git import remote_branch_files as remote_branch_files
-from gitmesh.app.workspace.local_git import seen_at_origin as seen_at_origin
-from gitmesh.app.workspace.local_git import stage_with_rotations as stage_with_rotations
-from gitmesh.app.workspace.local_git import state_folder
-from gitmesh.app.workspace.local_git import uncommitted as uncommitted
-from gitmesh.app.workspace.local_git import versions_since as versions_since
-from gitmesh.app.workspace.trust_roots import check_not_behind as check_not_behind
-from gitmesh.app.workspace.trust_roots import removed_roots as removed_roots
-from gitmesh.app.workspace.trust_roots import root_of as root_of
-from gitmesh.app.workspace.trust_roots import root_warnings as root_warnings
-from gitmesh.app.workspace.trust_roots import roots_in as roots_in
+from gitmesh.app.workspace.local_git import (
+    origin_of,
+    state_folder,
+)
 from gitmesh.repo.git.run import Access
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import put, render
+from gitmesh.repo.yaml.edit import put
+from gitmesh.repo.yaml.render import render
 
 _WIDTH = 100
 BLOCKS = frozenset(("requires", "containers", "jobs", "env", "files", "mounts", "when"))

@@ -15,8 +15,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.headings import column, end_of, headings, indent_of
 from gitmesh.repo.yaml.parse import INVISIBLE, YamlNode, parse
-from gitmesh.repo.yaml.render import reads_as_string, render_string
-from gitmesh.repo.yaml.render import render as render
+from gitmesh.repo.yaml.render import reads_as_string, render, render_string
 from gitmesh.repo.yaml.strict import PASTED, format_keys, strictly_equal
 
 _BOM = b"\xef\xbb\xbf"
