@@ -15,7 +15,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from benchmarks.measure import PROJECT, checkout, environment_of, in_turn, once, show
+from benchmarks.measure import PROJECT, checkout, environment_of, measure_alternating, measure_once, show
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 
 GITMESH = (sys.executable, "-m", "gitmesh")
@@ -31,22 +31,24 @@ def compare(revision: str, folder: Path, runs: int) -> None:
         name: Path(shutil.copytree(project / "mesh-repo-template", folder / f"template-{number}"))
         for number, (name, project) in enumerate(projects.items())
     }
-    _show("check, the template", _checks(templates), projects, runs)
+    _measure_and_print("check, the template", _check_commands(templates), projects, runs)
     meshes = {name: folder / f"100x10-{number}" for number, name in enumerate(projects)}
     for name, mesh in meshes.items():
-        once(
+        measure_once(
             [sys.executable, "-m", "benchmarks.synthetic", str(mesh)], folder, environment_of(projects[name])
         )
-    _show("check, 100 nodes x 10", _checks(meshes), projects, runs)
-    _show("check, baseline mesh", _checks(dict.fromkeys(projects, meshes[revision])), projects, runs)
-    _serving_pull(projects, older, folder, runs)
+    _measure_and_print("check, 100 nodes x 10", _check_commands(meshes), projects, runs)
+    _measure_and_print(
+        "check, baseline mesh", _check_commands(dict.fromkeys(projects, meshes[revision])), projects, runs
+    )
+    _compare_provider_pull(projects, older, folder, runs)
 
 
-def _checks(meshes: Mapping[str, Path]) -> dict[str, Sequence[str]]:
+def _check_commands(meshes: Mapping[str, Path]) -> dict[str, Sequence[str]]:
     return {name: [*GITMESH, "check", "--repo", str(mesh)] for name, mesh in meshes.items()}
 
 
-def _serving_pull(projects: Mapping[str, Path], older: Path, folder: Path, runs: int) -> None:
+def _compare_provider_pull(projects: Mapping[str, Path], older: Path, folder: Path, runs: int) -> None:
     binaries = find_postgres()
     if binaries is None:
         print("skipped the provider pull: PostgreSQL is not installed")
@@ -69,13 +71,15 @@ def _serving_pull(projects: Mapping[str, Path], older: Path, folder: Path, runs:
         root = shutil.copytree(sparta, folder / f"sparta-{number}", symlinks=True)
         pulls[name] = [*GITMESH, "pull", "--root", str(root)]
     with PostgresServer(binaries, demo / "postgres", sparta / _SUPERUSER, address, port, log=folder / "log"):
-        _show("pull, provider node", pulls, projects, runs)
+        _measure_and_print("pull, provider node", pulls, projects, runs)
 
 
-def _show(what: str, commands: Mapping[str, Sequence[str]], projects: Mapping[str, Path], runs: int) -> None:
-    figures = in_turn(commands, projects, runs)
+def _measure_and_print(
+    label: str, commands: Mapping[str, Sequence[str]], projects: Mapping[str, Path], runs: int
+) -> None:
+    figures = measure_alternating(commands, projects, runs)
     older = next(iter(figures.values())).core
     for name, figure in figures.items():
         # Compare per round, because the machine's speed varies less within a round.
         share = statistics.median(own / other for own, other in zip(figure.core, older, strict=True))
-        show(f"{what}, {name}", figure, f"{share:.2f} times the baseline CPU time")
+        show(f"{label}, {name}", figure, f"{share:.2f} times the baseline CPU time")

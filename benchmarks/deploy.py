@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from benchmarks.measure import ENVIRONMENT, Figure, describe_target, measure, once, show
+from benchmarks.measure import ENVIRONMENT, Figure, describe_target, measure, measure_once, show
 from benchmarks.synthetic import PAGES
-from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install, run_genesis
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install_node_identity, run_genesis
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.mesh import Keys
 from gitmesh.deploy import publish
@@ -34,30 +34,30 @@ PULL = 0.15
 VAULT = "n0"
 
 
-def figures(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> None:
+def benchmark_deploys(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> None:
     """Print timings for an initial, a one-change and a no-change deployment, and an idle pull."""
-    what = "deploy, {} nodes x {}".format(*size)
-    made = Made(mesh, folder)
-    done = made.deploys(runs, made.forget)
-    show(f"{what}, initial", done, _beyond(made, done, ALL_NEW.get(size)))
+    label = "deploy, {} nodes x {}".format(*size)
+    fixture = BenchmarkMesh(mesh, folder)
+    done = fixture.measure_deploys(runs, fixture.reset_deployments)
+    show(f"{label}, initial", done, _describe_push_and_target(fixture, done, ALL_NEW.get(size)))
     numbers = itertools.count()
-    done = made.deploys(runs, lambda: made.change(next(numbers)))
-    show(f"{what}, one file changed", done, _beyond(made, done, ONE_CHANGE.get(size)))
-    done = made.deploys(runs, lambda: None)
-    show(f"{what}, no changes", done)
-    pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(made.root(PAGES))]
+    done = fixture.measure_deploys(runs, lambda: fixture.change(next(numbers)))
+    show(f"{label}, one file changed", done, _describe_push_and_target(fixture, done, ONE_CHANGE.get(size)))
+    done = fixture.measure_deploys(runs, lambda: None)
+    show(f"{label}, no changes", done)
+    pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(fixture.root(PAGES))]
     for _ in range(3):  # settle the node first
-        once(pull, folder)
+        measure_once(pull, folder)
     done = measure(pull, folder, runs)
     show("pull, mesh of {} nodes, no changes".format(*size), done, describe_target(done, PULL))
 
 
-def _beyond(made: Made, done: Figure, target: float | None) -> str:
-    pushed = sorted(made.pushed)[len(made.pushed) // 2]
+def _describe_push_and_target(fixture: BenchmarkMesh, done: Figure, target: float | None) -> str:
+    pushed = sorted(fixture.pushed)[len(fixture.pushed) // 2]
     return f"push: {pushed:.2f} s  " + describe_target(done, target, pushed)
 
 
-class Made:
+class BenchmarkMesh:
     """A fully enrolled mesh: a clone, an origin, and two nodes with installed keys."""
 
     def __init__(self, mesh: Path, folder: Path, pulling: str = PAGES) -> None:
@@ -67,24 +67,28 @@ class Made:
         self.keys: dict[str, SigningKey] = {}
         shutil.copytree(mesh, self.mesh)
         for key in ("origin", "mailbox"):
-            self._put("mesh.yaml", [key], self.origin.as_uri())
+            self._set_yaml_value("mesh.yaml", [key], self.origin.as_uri())
         run_genesis(open_mesh(self.mesh), self.root(VAULT), None, int(time.time()))
         first = (self.mesh / "trust/1.root.json").read_bytes()
         digest = newest_root({"trust/1.root.json": first}).digest
         for file in sorted((self.mesh / "nodes").iterdir()):
             node = file.stem
             if node in (VAULT, pulling):
-                keys = install(node, self.root(node), self.origin.as_uri(), self.origin.as_uri(), digest)
+                keys = install_node_identity(
+                    node, self.root(node), self.origin.as_uri(), self.origin.as_uri(), digest
+                )
             else:
                 self.keys[node] = made = SigningKey.generate()
                 keys = Keys(made.public_text, SealingKey.generate().public_text, 1)
-            self._put(f"nodes/{node}.yaml", ["keys"], {"sign": keys.sign, "seal": keys.seal, "epoch": 1})
+            self._set_yaml_value(
+                f"nodes/{node}.yaml", ["keys"], {"sign": keys.sign, "seal": keys.seal, "epoch": 1}
+            )
         _git(folder, "init", "-q", "--bare", "-b", "main", str(self.origin))
         _git(self.mesh, "init", "-q", "-b", "main")
         _git(self.mesh, "remote", "add", "origin", self.origin.as_uri())
         self._push("all")
 
-    def trusted(self) -> Root:
+    def trust_root(self) -> Root:
         """Return the trust root that genesis created."""
         return open_root((self.mesh / "trust/1.root.json").read_bytes()).root
 
@@ -92,7 +96,7 @@ class Made:
         """Return the directory that serves as the node's `/`."""
         return self.folder / "nodes" / node
 
-    def _put(self, path: str, keys: list[str], value: object) -> None:
+    def _set_yaml_value(self, path: str, keys: list[str], value: object) -> None:
         file = self.mesh / path
         file.write_bytes(put(file.read_bytes(), keys, value))
 
@@ -101,7 +105,7 @@ class Made:
         _git(self.mesh, "-c", "user.name=Ada", "-c", "user.email=ada@example.org", "commit", "-qm", message)
         _git(self.mesh, "push", "-q", "origin", "main")
 
-    def forget(self) -> None:
+    def reset_deployments(self) -> None:
         """Delete the controller's state and all refs except main."""
         shutil.rmtree(self.folder / "controller.git", ignore_errors=True)
         (self.folder / "controller.counters.json").unlink(missing_ok=True)
@@ -112,10 +116,12 @@ class Made:
     def change(self, number: int) -> None:
         """Push a commit that changes one route name on the pulling node."""
         file = next((self.mesh / f"assignments/{self.pulling}").iterdir())
-        self._put(str(file.relative_to(self.mesh)), ["values", "web.name"], f"new{number}.example.org")
+        self._set_yaml_value(
+            str(file.relative_to(self.mesh)), ["values", "web.name"], f"new{number}.example.org"
+        )
         self._push(f"change {number}")
 
-    def deploys(self, runs: int, before: Callable[[], object]) -> Figure:
+    def measure_deploys(self, runs: int, before: Callable[[], object]) -> Figure:
         """Measure deployments in separate processes, and store their push times in `pushed`."""
         log = self.folder / "pushed.json"
         log.write_text("")

@@ -19,7 +19,7 @@ from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, Declar
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import apply
 from gitmesh.host.fill.holes import Values, fill
-from gitmesh.host.runtimes.create import runtime_of
+from gitmesh.host.runtimes.create import create_runtime
 
 ASSIGNMENTS = CONTAINERS = 10
 TARGET = 2.0
@@ -39,12 +39,12 @@ def declaration(image: str) -> Declaration:
     return Declaration("5" * 32, "hellas", "athens", _ADDRESS, "/var/lib/mesh", {}, assignments)
 
 
-def inside() -> None:
+def apply_on_machine() -> None:
     """Apply the declaration from stdin, and print [seconds, started count, failures] as JSON."""
     declared = codec.decode(Declaration, json.load(sys.stdin))
     with RootDir(Path("/")) as root:
         start = time.monotonic()
-        runtime = runtime_of(root, declared, Values(), "podman")
+        runtime = create_runtime(root, declared, Values(), "podman")
         outcomes = apply(root, fill(declared, Values()), runtime, now=int(time.time()))
         took = time.monotonic() - start
     failed = [f"{each.assignment}: {dict(each.failed)}" for each in outcomes if each.failed]
@@ -76,6 +76,6 @@ def main() -> None:
 
 if __name__ == "__main__":
     if "--inside" in sys.argv:
-        inside()
+        apply_on_machine()
     else:
         main()

@@ -50,5 +50,5 @@ def kapitan(nodes: int, assignments: int, folder: Path, runs: int) -> Figure:
 PEERS: dict[str, Callable[[int, int, Path, int], Figure]] = {"ansible": ansible, "kapitan": kapitan}
 
 
-def is_here(peer: str) -> bool:
+def is_installed(peer: str) -> bool:
     return shutil.which(peer) is not None

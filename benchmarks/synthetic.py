@@ -51,33 +51,33 @@ def mesh_files(
     """
     if not 1 <= nodes <= MOST_NODES or not 0 <= assignments <= modules:
         raise ValueError(f"expected 1 to {MOST_NODES} nodes and at most {modules} assignments on each")
-    yield from _fixed()
+    yield from _foundation_files()
     # Keep names short: identities truncated to 18 characters can collide among 100,000 assignments.
     names = [f"app{number}" for number in range(modules)]
     for number, name in enumerate(names):
-        yield from _application(APPLICATIONS[number % len(APPLICATIONS)], name)
+        yield from _copy_module(APPLICATIONS[number % len(APPLICATIONS)], name)
     for number in range(nodes):
         node = f"n{number}"
-        yield f"nodes/{node}.yaml", _node(number)
+        yield f"nodes/{node}.yaml", _node_file(number)
         for place in range(assignments):
             name = f"page{place}" if node == pages else names[(number + place) % modules]
-            said = f"values: {{web.name: {name}.{node}.example.org}}\n"
-            yield f"assignments/{node}/{name}.yaml", said.encode()
+            content = f"values: {{web.name: {name}.{node}.example.org}}\n"
+            yield f"assignments/{node}/{name}.yaml", content.encode()
     for place in range(assignments):
         name = f"page{place}"
         yield f"modules/{name}/module.yaml", _PAGE.format(name=name, digest="0" * 64).encode()
-    for name, said in FOUNDATION.items():
-        yield f"assignments/n0/{name}.yaml", said.encode()
+    for name, content in FOUNDATION.items():
+        yield f"assignments/n0/{name}.yaml", content.encode()
 
 
-def _fixed() -> Iterator[tuple[str, bytes]]:
+def _foundation_files() -> Iterator[tuple[str, bytes]]:
     for path in [TEMPLATE / "mesh.yaml", *sorted((TEMPLATE / "contracts").iterdir())]:
         yield path.relative_to(TEMPLATE).as_posix(), path.read_bytes()
     for name in FOUNDATION:
-        yield from _application(name, name)
+        yield from _copy_module(name, name)
 
 
-def _application(template: str, name: str) -> Iterator[tuple[str, bytes]]:
+def _copy_module(template: str, name: str) -> Iterator[tuple[str, bytes]]:
     """Yield (path, content) for the files of the `template` module, renamed to `name`."""
     for path in sorted((TEMPLATE / "modules" / template).iterdir()):
         blob = path.read_bytes()
@@ -86,7 +86,7 @@ def _application(template: str, name: str) -> Iterator[tuple[str, bytes]]:
         yield f"modules/{name}/{path.name}", blob
 
 
-def _node(number: int) -> bytes:
+def _node_file(number: int) -> bytes:
     address = f"10.{number // 62500}.{number // 250 % 250}.{number % 250 + 1}"
     return f"address: {address}\npublic: n{number}.example.org\nports: {{from: 31000, to: 31999}}\n".encode()
 

@@ -15,8 +15,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.deploy import PULL, Made, deploy_once
-from benchmarks.measure import ENVIRONMENT, measure, once
+from benchmarks.deploy import PULL, BenchmarkMesh, deploy_once
+from benchmarks.measure import ENVIRONMENT, measure, measure_once
 from benchmarks.synthetic import mesh_files, write
 
 SIZES = (10, 1000)
@@ -56,13 +56,13 @@ sys.exit(done.wait())
 
 
 @dataclass(frozen=True, slots=True)
-class Wire:
+class TrafficCounter:
     """A directory of git wrappers that count the bytes that the server sends."""
 
     folder: Path
 
     @classmethod
-    def make(cls, folder: Path) -> Wire:
+    def make(cls, folder: Path) -> TrafficCounter:
         """Create `folder` and write the wrappers into it."""
         git = shutil.which("git")
         assert git is not None
@@ -90,7 +90,7 @@ class Wire:
     def received(self, command: list[str], where: Path) -> tuple[int, int]:
         """Run `command` and return (bytes received, number of connections)."""
         self.log.write_text("")
-        once(command, where, self.environment)
+        measure_once(command, where, self.environment)
         counts = [int(line) for line in self.log.read_text().splitlines()]
         return sum(counts), len(counts)
 
@@ -102,38 +102,40 @@ def main() -> int:
         "--nodes", type=int, action="append", help="mesh size, repeatable (default: 10, 1000)"
     )
     parser.add_argument("--runs", type=int, default=5, help="runs per measurement (default: 5)")
-    chosen = parser.parse_args()
-    for nodes in chosen.nodes or SIZES:
+    options = parser.parse_args()
+    for nodes in options.nodes or SIZES:
         with tempfile.TemporaryDirectory(prefix="gitmesh-wire-") as folder:
-            figures(nodes, Path(folder), chosen.runs)
+            benchmark_traffic(nodes, Path(folder), options.runs)
     return 0
 
 
-def figures(nodes: int, folder: Path, runs: int) -> None:
+def benchmark_traffic(nodes: int, folder: Path, runs: int) -> None:
     """Print the traffic and timings of pulls in a mesh of `nodes` nodes."""
     # Use the last node: refs are advertised by prefix, so n1 would also receive n10 to n19.
     node = f"n{nodes - 1}"
     write(folder / "files", mesh_files(nodes, 1, pages=node))
-    made = Made(folder / "files", folder, node)
+    fixture = BenchmarkMesh(folder / "files", folder, node)
     deploy_once(folder, folder / "pushed.json")
-    wire = Wire.make(folder / "programs")
-    pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(made.root(node))]
+    wire = TrafficCounter.make(folder / "programs")
+    pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(fixture.root(node))]
     for _ in range(3):  # the second pull reports on the first, and the third is idle
-        once(pull, folder)
+        measure_once(pull, folder)
     plain = folder / "plain.git"
     subprocess.run(["git", "init", "-q", "--bare", str(plain)], check=True)
-    fetch = ["git", "-C", str(plain), "fetch", "-q", "--depth=1", made.origin.as_uri(),
+    fetch = ["git", "-C", str(plain), "fetch", "-q", "--depth=1", fixture.origin.as_uri(),
              "+refs/heads/deploy:refs/heads/deploy"]  # fmt: skip
     whole, _ = wire.received(fetch, folder)
-    print(f"{nodes} nodes: initial fetch of the deploy branch: {_bytes(whole)}")
-    _line(nodes, "no changes", wire.received(pull, folder), wire.received(fetch, folder)[0], NOTHING_NEW)
+    print(f"{nodes} nodes: initial fetch of the deploy branch: {_format_kib(whole)}")
+    _print_traffic(
+        nodes, "no changes", wire.received(pull, folder), wire.received(fetch, folder)[0], NOTHING_NEW
+    )
     seconds = measure(pull, folder, runs)
     fetching = measure(fetch, folder, runs)
-    for what, figure in (("pull", seconds), ("git fetch", fetching)):
-        print(f"{nodes} nodes, no changes, {what} (target {PULL} s): {figure}")
-    made.change(1)
+    for label, figure in (("pull", seconds), ("git fetch", fetching)):
+        print(f"{nodes} nodes, no changes, {label} (target {PULL} s): {figure}")
+    fixture.change(1)
     deploy_once(folder, folder / "pushed.json")
-    _line(
+    _print_traffic(
         nodes,
         "one assignment changed",
         wire.received(pull, folder),
@@ -142,16 +144,16 @@ def figures(nodes: int, folder: Path, runs: int) -> None:
     )
 
 
-def _line(nodes: int, what: str, pull: tuple[int, int], whole: int, target: int) -> None:
+def _print_traffic(nodes: int, label: str, pull: tuple[int, int], whole: int, target: int) -> None:
     received, connections = pull
     print(
-        f"{nodes} nodes, {what}: pull {_bytes(received)} in {connections} connections "
-        f"(target {_bytes(target)}); "
-        f"git fetch {_bytes(whole)}, {whole / max(1, received):.1f} times as much"
+        f"{nodes} nodes, {label}: pull {_format_kib(received)} in {connections} connections "
+        f"(target {_format_kib(target)}); "
+        f"git fetch {_format_kib(whole)}, {whole / max(1, received):.1f} times as much"
     )
 
 
-def _bytes(count: int) -> str:
+def _format_kib(count: int) -> str:
     return f"{count / 1024:.1f} KiB"
 
 

@@ -15,21 +15,21 @@ from types import MappingProxyType
 from gitmesh.app import errors
 from gitmesh.app.status import read_status
 from gitmesh.app.workspace.arguments import validate_value
-from gitmesh.app.workspace.assign import Wishes, assign_module
+from gitmesh.app.workspace.assign import AssignOptions, assign_module
 from gitmesh.app.workspace.assignment_edits import pin_provider, set_assignment_value, unassign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.check import check_checkout
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.move import move_assignment
 from gitmesh.app.workspace.plan import UnresolvedCommitError, plan_checkout
-from gitmesh.app.workspace.save_edits import Edit, save_edit
+from gitmesh.app.workspace.save_edits import MeshEdit, save_edit
 from gitmesh.core.model.mesh import Assignment, ProviderKind
 from gitmesh.core.model.plan_steps import Step
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.report import json as refusal_report
 from gitmesh.report import plan as plan_report
-from gitmesh.report.overview import sentence
+from gitmesh.report.overview import describe_cause
 
 __all__ = [
     "AssignmentInfo",
@@ -240,7 +240,7 @@ class Workspace:
                 subject=cause.condition.subject,
                 reason=cause.condition.reason.value,
                 severity=cause.condition.severity.value,
-                message=sentence(cause),
+                message=describe_cause(cause),
             )
             for cause in overview.causes
         )
@@ -269,7 +269,7 @@ class Workspace:
     ) -> tuple[str, ...]:
         """Assign a module to a node, or edit the assignment. The keywords match `gitmesh assign`."""
         with _public_errors():
-            options = Wishes(
+            options = AssignOptions(
                 pins=tuple(f"{name}={provider}" for name, provider in (pins or {}).items()),
                 places=tuple(f"{name}={place}" for name, place in (places or {}).items()),
                 uses=tuple(uses),
@@ -306,13 +306,13 @@ class Workspace:
         paths = sorted({*self._saved.files, *self._edited.files})
         changes = self._saved.differing({path: self._edited.files.get(path) for path in paths})
         with _public_errors():
-            save_edit(Edit(self._saved, changes))
+            save_edit(MeshEdit(self._saved, changes))
             self._saved = self._edited = open_to_edit(self._saved.folder, quiet=True)
         return tuple(changes)
 
-    def _apply(self, edit: Edit) -> tuple[str, ...]:
+    def _apply(self, edit: MeshEdit) -> tuple[str, ...]:
         """Apply an edit in memory and return its notes."""
-        self._edited = self._edited.preview(edit.final_changes()).with_settings()
+        self._edited = self._edited.preview(edit.final_changes()).require_settings()
         return tuple(edit.notes)
 
 

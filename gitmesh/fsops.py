@@ -59,8 +59,8 @@ def write(path: Path, content: bytes, mode: int = 0o644, owner: Owner | None = N
     Returns False if `owner` could not be set, which needs root; the file then belongs to the current user.
     Raises `OSError` with `path`.
     """
-    with _named(path), _opened(path.parent) as directory:
-        return _put_at(directory, path.name, content, mode, owner, str(path))
+    with _errors_with_path(path), _open_directory(path.parent) as directory:
+        return _create_atomically(directory, path.name, content, mode=mode, owner=owner, full_path=str(path))
 
 
 def make_directory(path: Path, mode: int = 0o755, owner: Owner | None = None) -> bool:
@@ -70,13 +70,13 @@ def make_directory(path: Path, mode: int = 0o755, owner: Owner | None = None) ->
     """
     if not path.parent.is_dir():
         make_directory(path.parent)
-    with _named(path), _opened(path.parent) as parent:
-        return _make_at(parent, path.name, mode, owner, str(path))
+    with _errors_with_path(path), _open_directory(path.parent) as parent:
+        return _ensure_directory_at(parent, path.name, mode, owner, str(path))
 
 
 def remove(path: Path) -> bool:
     """Remove a file or link, and return whether it existed. Raises `OSError`."""
-    with _named(path), _opened(path.parent) as directory:
+    with _errors_with_path(path), _open_directory(path.parent) as directory:
         return _remove_at(directory, path.name, str(path))
 
 
@@ -86,7 +86,7 @@ def read_private(path: Path, limit: int = 1 << 16) -> bytes:
     The check and the read use one descriptor. Raises `ExposedFileError` or another `OSError`.
     """
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-    with _named(path), _closing(os.open(path, flags)) as descriptor:
+    with _errors_with_path(path), _closing(os.open(path, flags)) as descriptor:
         found = os.fstat(descriptor)
         if found.st_uid != os.geteuid() or found.st_mode & 0o077:
             raise ExposedFileError(
@@ -105,11 +105,11 @@ def exclusive_lock(path: Path, on_wait: Callable[[str], None] | None = None) -> 
     `path` is an existing directory, or a lock file that is created on demand and records the holder. A killed
     process releases the lock. Raises `OSError` with `path`.
     """
-    with _named(path):
+    with _errors_with_path(path):
         flags = os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT
         descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     with _closing(descriptor):
-        if not _locked(descriptor):
+        if not _try_lock(descriptor):
             if on_wait is not None:
                 on_wait(
                     "another gitmesh process"
@@ -154,18 +154,20 @@ class RootDir:
 
     def write(self, relative: str, content: bytes, mode: int = 0o644, owner: Owner | None = None) -> bool:
         """Write atomically like `fsops.write`, creating missing parents with mode 0755."""
-        with self._entry(relative, make=True) as (directory, name):
-            return _put_at(directory, name, content, mode, owner, self.shown(relative))
+        with self._open_parent(relative, make=True) as (directory, name):
+            return _create_atomically(
+                directory, name, content, mode=mode, owner=owner, full_path=self.shown(relative)
+            )
 
     def make_directory(self, relative: str, mode: int = 0o755, owner: Owner | None = None) -> bool:
         """Create a directory or update its mode and owner. Return False if `owner` could not be set."""
-        with self._entry(relative, make=True) as (directory, name):
-            return _make_at(directory, name, mode, owner, self.shown(relative))
+        with self._open_parent(relative, make=True) as (directory, name):
+            return _ensure_directory_at(directory, name, mode, owner, self.shown(relative))
 
     def read(self, relative: str, limit: int = LIMIT) -> bytes:
         """Return the content of a regular file of at most `limit` bytes."""
         with (
-            self._entry(relative) as (directory, name),
+            self._open_parent(relative) as (directory, name),
             _closing(_open_at(directory, name, os.O_RDONLY | os.O_NONBLOCK)) as descriptor,
         ):
             return _read_all(descriptor, limit)
@@ -186,16 +188,16 @@ class RootDir:
 
     def remove(self, relative: str) -> bool:
         """Remove a file or link, and return whether it existed."""
-        with suppress(FileNotFoundError), self._entry(relative) as (directory, name):
+        with suppress(FileNotFoundError), self._open_parent(relative) as (directory, name):
             return _remove_at(directory, name, self.shown(relative))
         return False
 
     def remove_directory(self, relative: str) -> bool:
         """Remove an empty directory. Return False if it is missing or not empty (E5)."""
         try:
-            with self._entry(relative) as (directory, name):
+            with self._open_parent(relative) as (directory, name):
                 with _closing(_open_at(directory, name, os.O_RDONLY | os.O_DIRECTORY)) as inside:
-                    _sweep(inside)
+                    _remove_stale_staging(inside)
                 fault("rmdir", self.shown(relative))
                 os.rmdir(name, dir_fd=directory)
                 _sync_directory(directory, self.shown(relative))
@@ -214,7 +216,7 @@ class RootDir:
         """
         import shutil  # lazy: it loads three compression libraries
 
-        with suppress(FileNotFoundError), self._entry(relative) as (directory, name):
+        with suppress(FileNotFoundError), self._open_parent(relative) as (directory, name):
             fault("rmtree", self.shown(relative))
             try:
                 shutil.rmtree(name, dir_fd=directory)
@@ -226,14 +228,14 @@ class RootDir:
 
     def stat(self, relative: str) -> os.stat_result | None:
         """Return a path's status without following links, or None if it does not exist."""
-        with suppress(FileNotFoundError), self._entry(relative) as (directory, name):
+        with suppress(FileNotFoundError), self._open_parent(relative) as (directory, name):
             return os.stat(name, dir_fd=directory, follow_symlinks=False)
         return None
 
     @contextmanager
     def socket_address(self, relative: str) -> Iterator[str]:
         """Yield a short address for a Unix socket that stays valid if its path is replaced."""
-        with self._entry(relative) as (directory, name):
+        with self._open_parent(relative) as (directory, name):
             descriptor = _open_at(directory, name, os.O_PATH)
         with _closing(descriptor):
             if stat.S_ISLNK(os.fstat(descriptor).st_mode):
@@ -250,23 +252,23 @@ class RootDir:
 
     def entries(self, relative: str) -> list[str]:
         """Return a directory's sorted names without staged files, or [] if it is missing."""
-        with _named(self.shown(relative)):
+        with _errors_with_path(self.shown(relative)):
             try:
-                with self._reached(_components(relative)) as directory:
+                with self._descend(_split_safe_path(relative)) as directory:
                     names = os.listdir(directory)  # noqa: PTH208 - pathlib takes no descriptors
                     return sorted(name for name in names if not name.startswith(STAGED))
             except FileNotFoundError:
                 return []
 
     @contextmanager
-    def _entry(self, relative: str, make: bool = False) -> Iterator[tuple[int, str]]:
+    def _open_parent(self, relative: str, make: bool = False) -> Iterator[tuple[int, str]]:
         """Yield (parent descriptor, base name), adding the full path to errors in the block."""
-        *parents, name = _components(relative)
-        with _named(self.shown(relative)), self._reached(parents, make) as directory:
+        *parents, name = _split_safe_path(relative)
+        with _errors_with_path(self.shown(relative)), self._descend(parents, make) as directory:
             yield directory, name
 
     @contextmanager
-    def _reached(self, components: list[str], make: bool = False) -> Iterator[int]:
+    def _descend(self, components: list[str], make: bool = False) -> Iterator[int]:
         """Yield a descriptor for the directory at `components`, creating missing ones if `make`."""
         descriptor = os.dup(self._descriptor)
         try:
@@ -276,7 +278,9 @@ class RootDir:
                 except FileNotFoundError:
                     if not make:
                         raise
-                    _make_at(descriptor, name, 0o755, None, self.shown("/".join(components[: position + 1])))
+                    _ensure_directory_at(
+                        descriptor, name, 0o755, None, self.shown("/".join(components[: position + 1]))
+                    )
                     below = _open_at(descriptor, name, os.O_RDONLY | os.O_DIRECTORY)
                 os.close(descriptor)
                 descriptor = below
@@ -288,7 +292,7 @@ class RootDir:
 # --- descriptor operations ---
 
 
-def _components(relative: str) -> list[str]:
+def _split_safe_path(relative: str) -> list[str]:
     components = [each for each in relative.split("/") if each]
     if not components or any(each in (".", "..") or "\0" in each for each in components):
         raise PathEscapeError(f"expected a path below the root without `.` and `..`, got {relative!r}")
@@ -296,7 +300,7 @@ def _components(relative: str) -> list[str]:
 
 
 @contextmanager
-def _named(path: Path | str) -> Iterator[None]:
+def _errors_with_path(path: Path | str) -> Iterator[None]:
     """Set `path` as the file name of any `OSError` raised in the block."""
     try:
         yield
@@ -315,7 +319,7 @@ def _closing(descriptor: int) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _opened(directory: Path) -> AbstractContextManager[int]:
+def _open_directory(directory: Path) -> AbstractContextManager[int]:
     return _closing(os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
 
 
@@ -345,24 +349,24 @@ def _read_all(descriptor: int, limit: int) -> bytes:
     return content
 
 
-def _put_at(
-    directory: int, name: str, content: bytes | None, mode: int, owner: Owner | None, shown: str
+def _create_atomically(
+    directory: int, name: str, content: bytes | None, *, mode: int, owner: Owner | None, full_path: str
 ) -> bool:
     """Stage and rename a file, or a directory if `content` is None. Return whether `owner` was set."""
-    create, discard = (_create_directory, os.rmdir) if content is None else (_create, os.unlink)
-    _sweep(directory)
-    staged, descriptor = _stage(directory, shown, create)
+    create, discard = (_create_directory, os.rmdir) if content is None else (_create_file, os.unlink)
+    _remove_stale_staging(directory)
+    staged, descriptor = _stage(directory, full_path, create)
     try:
         rest = memoryview(content or b"")
         while rest:
-            fault("write", shown)
+            fault("write", full_path)
             rest = rest[os.write(descriptor, rest) :]
-        owned = _own(descriptor, owner, shown)
-        fault("fchmod", shown)
+        owned = _try_chown(descriptor, owner, full_path)
+        fault("fchmod", full_path)
         os.fchmod(descriptor, mode)
-        fault("fsync", shown)
+        fault("fsync", full_path)
         os.fsync(descriptor)
-        fault("rename", shown)
+        fault("rename", full_path)
         os.rename(staged, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
         # Keep the original error. A later write removes the staged entry if this fails.
@@ -371,57 +375,57 @@ def _put_at(
         raise
     finally:
         os.close(descriptor)
-    _sync_directory(directory, shown)
+    _sync_directory(directory, full_path)
     return owned
 
 
-def _make_at(parent: int, name: str, mode: int, owner: Owner | None, shown: str) -> bool:
+def _ensure_directory_at(parent: int, name: str, mode: int, owner: Owner | None, full_path: str) -> bool:
     try:
         descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
-        return _put_at(parent, name, None, mode, owner, shown)
+        return _create_atomically(parent, name, None, mode=mode, owner=owner, full_path=full_path)
     with _closing(descriptor):
         found = os.fstat(descriptor)
-        owned = owner in (None, (found.st_uid, found.st_gid)) or _own(descriptor, owner, shown)
+        owned = owner in (None, (found.st_uid, found.st_gid)) or _try_chown(descriptor, owner, full_path)
         if stat.S_IMODE(os.fstat(descriptor).st_mode) != mode:
-            fault("fchmod", shown)
+            fault("fchmod", full_path)
             os.fchmod(descriptor, mode)
         return owned
 
 
-def _remove_at(directory: int, name: str, shown: str) -> bool:
-    fault("unlink", shown)
+def _remove_at(directory: int, name: str, full_path: str) -> bool:
+    fault("unlink", full_path)
     try:
         os.unlink(name, dir_fd=directory)
     except FileNotFoundError:
         return False
-    _sync_directory(directory, shown)
+    _sync_directory(directory, full_path)
     return True
 
 
-def _create(directory: int, staged: str, shown: str) -> int:
-    fault("open", shown)
+def _create_file(directory: int, staged: str, full_path: str) -> int:
+    fault("open", full_path)
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     return os.open(staged, flags, 0o600, dir_fd=directory)
 
 
-def _create_directory(parent: int, staged: str, shown: str) -> int:
-    fault("mkdir", shown)
+def _create_directory(parent: int, staged: str, full_path: str) -> int:
+    fault("mkdir", full_path)
     os.mkdir(staged, 0o700, dir_fd=parent)
     return _open_at(parent, staged, os.O_RDONLY | os.O_DIRECTORY)
 
 
-def _stage(directory: int, shown: str, create: Callable[[int, str, str], int]) -> tuple[str, int]:
+def _stage(directory: int, full_path: str, create: Callable[[int, str, str], int]) -> tuple[str, int]:
     """Create a hidden entry and return (name, descriptor), locked against concurrent cleanup."""
     while True:
         staged = STAGED + os.urandom(8).hex()
-        descriptor = create(directory, staged, shown)
-        if _locked(descriptor) and os.fstat(descriptor).st_nlink:
+        descriptor = create(directory, staged, full_path)
+        if _try_lock(descriptor) and os.fstat(descriptor).st_nlink:
             return staged, descriptor
         os.close(descriptor)
 
 
-def _locked(descriptor: int) -> bool:
+def _try_lock(descriptor: int) -> bool:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -429,18 +433,18 @@ def _locked(descriptor: int) -> bool:
     return True
 
 
-def _sweep(directory: int) -> None:
+def _remove_stale_staging(directory: int) -> None:
     """Remove the staged entries that killed processes left in `directory`."""
     for name in os.listdir(directory):
         if name.startswith(STAGED):
-            _sweep_one(directory, name)
+            _remove_if_unlocked(directory, name)
 
 
-def _sweep_one(directory: int, name: str) -> None:
+def _remove_if_unlocked(directory: int, name: str) -> None:
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     # Another process may be writing or removing this entry, so errors are ignored.
     with suppress(OSError), _closing(os.open(name, flags, dir_fd=directory)) as descriptor:
-        if not _locked(descriptor):
+        if not _try_lock(descriptor):
             return
         if stat.S_ISDIR(os.fstat(descriptor).st_mode):
             os.rmdir(name, dir_fd=directory)
@@ -448,11 +452,11 @@ def _sweep_one(directory: int, name: str) -> None:
             os.unlink(name, dir_fd=directory)
 
 
-def _own(descriptor: int, owner: Owner | None, shown: str) -> bool:
+def _try_chown(descriptor: int, owner: Owner | None, full_path: str) -> bool:
     """Set the owner. Return False if that needs root or the id is not in the user namespace."""
     if owner is None:
         return True
-    fault("fchown", shown)
+    fault("fchown", full_path)
     try:
         os.fchown(descriptor, *owner)
     except OSError as error:
@@ -462,6 +466,6 @@ def _own(descriptor: int, owner: Owner | None, shown: str) -> bool:
     return True
 
 
-def _sync_directory(directory: int, shown: str) -> None:
-    fault("fsyncdir", shown)
+def _sync_directory(directory: int, full_path: str) -> None:
+    fault("fsyncdir", full_path)
     os.fsync(directory)

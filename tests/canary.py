@@ -45,11 +45,11 @@ SPELLINGS = {
 
 def encodings(blob: bytes) -> list[str]:
     """Return the encodings in which `blob` contains the canary."""
-    return [name for name, spelt in SPELLINGS.items() if any(each in blob for each in spelt)]
+    return [name for name, encoded in SPELLINGS.items() if any(each in blob for each in encoded)]
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Leak:
     """The location and encodings of a match, without the rest of the secret."""
 
     where: str
@@ -65,7 +65,7 @@ _SECRET_FILE = re.compile(r"/run/gitmesh/secrets/[^/]+@[^/]+/")
 _KEY_FILE = re.compile(rb"(?:(?:ed25519|x25519)-private|gitmesh-enrol-1:[a-z0-9-]+):[A-Za-z0-9+/=]{44}\n?")
 
 
-def belongs(path: str, mode: int, blob: bytes) -> str | None:
+def allowed_reason(path: str, mode: int, blob: bytes) -> str | None:
     """Return why the file may contain a secret, or None if it may not.
 
     Only containers' secret files and private key files qualify, and only if other users have no access. The
@@ -136,7 +136,7 @@ PLANTED = {
 """The temporary folder prefixes of tests that write secrets on purpose, by reason."""
 
 
-def planted(path: str) -> str | None:
+def planted_reason(path: str) -> str | None:
     """Return why a test put the canary in `path`, relative to the temporary directory, or None."""
     return next((why for why, names in PLANTED.items() if path.startswith(names)), None)
 
@@ -144,9 +144,9 @@ def planted(path: str) -> str | None:
 # --- Files and repositories ---
 
 
-def search(folder: Path) -> list[Found]:
+def search(folder: Path) -> list[Leak]:
     """Return the leaks in all files and git objects under `folder`."""
-    found: list[Found] = []
+    found: list[Leak] = []
     for where, names, files in os.walk(folder):
         names.sort()
         for name in sorted(files):
@@ -156,7 +156,7 @@ def search(folder: Path) -> list[Found]:
     return found
 
 
-def _in_file(folder: Path, path: Path) -> list[Found]:
+def _in_file(folder: Path, path: Path) -> list[Leak]:
     try:
         about = path.lstat()
         if not stat.S_ISREG(about.st_mode) or about.st_size > _LARGEST:
@@ -166,17 +166,17 @@ def _in_file(folder: Path, path: Path) -> list[Found]:
         return []
     seen = encodings(blob)
     shown = str(path.relative_to(folder))
-    if not seen or belongs(str(path), about.st_mode, blob) or planted(shown):
+    if not seen or allowed_reason(str(path), about.st_mode, blob) or planted_reason(shown):
         return []
-    return [Found(shown, tuple(seen))]
+    return [Leak(shown, tuple(seen))]
 
 
-def _in_objects(folder: Path, repo: Path) -> list[Found]:
+def _in_objects(folder: Path, repo: Path) -> list[Leak]:
     shown = str(repo.relative_to(folder))
-    if planted(shown):
+    if planted_reason(shown):
         return []
     seen = sorted({each for blob in _inflated(repo) for each in encodings(blob)})
-    return [Found(f"the objects of {shown}", tuple(seen))] if seen else []
+    return [Leak(f"the objects of {shown}", tuple(seen))] if seen else []
 
 
 def _inflated(repo: Path) -> Iterator[bytes]:
@@ -193,26 +193,26 @@ def _inflated(repo: Path) -> Iterator[bytes]:
 
 # --- Output and subprocesses ---
 
-REVEALS = frozenset({"reveal"})
-TOKENS = (["node", "add"], ["node", "replace"])
+REVEALING_COMMANDS = frozenset({"reveal"})
+TOKEN_COMMANDS = (["node", "add"], ["node", "replace"])
 """The commands that print a one-time token on its own line."""
 _TOKEN = re.compile(r"^gitmesh-enrol-1:\S+$", re.MULTILINE)
-STARTS = {
+SUBPROCESS_EXEMPTIONS = {
     "tests/repo/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
     "tests/gates/test_workflows.py::test_what_the_check_said_": "act takes the token of a forge so",
 }
 """The reasons why tests may pass the canary to subprocesses, by test id prefix."""
-_NOT_OURS = ("PYTEST_CURRENT_TEST",)
+_PYTEST_VARIABLES = ("PYTEST_CURRENT_TEST",)
 """Ignored variables, because test ids include parameter values."""
 
 
 @dataclass
-class Watch:
+class LeakDetector:
     """The leaks `found` during the current test, and those `left` in `folder` at the end."""
 
     test: str = ""
     folder: Path | None = None
-    found: list[Found] = field(default_factory=list)
+    found: list[Leak] = field(default_factory=list)
     left: list[str] = field(default_factory=list)
 
     def look(self, where: str, text: str | bytes) -> None:
@@ -220,9 +220,9 @@ class Watch:
         blob = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
         seen = encodings(blob)
         if seen:
-            self.found.append(Found(where, tuple(seen)))
+            self.found.append(Leak(where, tuple(seen)))
 
-    def taken(self) -> list[Found]:
+    def taken(self) -> list[Leak]:
         """Return and clear the recorded leaks."""
         found, self.found = self.found, []
         return found
@@ -231,21 +231,21 @@ class Watch:
         """Search the arguments and environment of every new process, as an audit hook (S58)."""
         if event not in ("subprocess.Popen", "os.exec", "os.posix_spawn"):
             return
-        if any(self.test.startswith(name) for name in STARTS):
+        if any(self.test.startswith(name) for name in SUBPROCESS_EXEMPTIONS):
             return
         program, argv, environment = arguments[0], arguments[1], arguments[-1]
         shown = os.path.basename(os.fsdecode(program))  # noqa: PTH119 - may be bytes
         self.look(f"the arguments of {shown}", b"\0".join(map(_bytes, _flat(argv))))
         held = os.environ if environment is None else environment
-        values = [item for item in held.items() if item[0] not in _NOT_OURS]
+        values = [item for item in held.items() if item[0] not in _PYTEST_VARIABLES]
         self.look(f"the environment of {shown}", repr(values))
 
     def invoked(self, command: Sequence[str], output: str, error: BaseException | None) -> None:
         """Search a command's output and its traceback, including locals."""
         name = command[0] if command else ""
-        if list(command[:2]) in TOKENS:
+        if list(command[:2]) in TOKEN_COMMANDS:
             output = _TOKEN.sub("", output)
-        if name not in REVEALS:
+        if name not in REVEALING_COMMANDS:
             self.look(f"the output of gitmesh {name}", output)
         if error is not None and not isinstance(error, SystemExit):
             shown = traceback.TracebackException.from_exception(error, capture_locals=True)
@@ -255,7 +255,7 @@ class Watch:
         """Search the output of a gitmesh subprocess."""
         argv = [os.fsdecode(_bytes(each)) for each in _flat(arguments)] if isinstance(arguments, list) else []
         place = next((at for at, each in enumerate(argv) if each.rpartition("/")[2] == "gitmesh"), None)
-        if place is None or REVEALS & set(argv):
+        if place is None or REVEALING_COMMANDS & set(argv):
             return
         for each in said:
             self.look(f"the output of gitmesh {' '.join(argv[place + 1 : place + 2])}", each or b"")

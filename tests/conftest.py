@@ -19,7 +19,7 @@ from click.testing import CliRunner, Result
 from hypothesis import settings
 
 from gitmesh.trust.keys import SealingKey, SigningKey
-from gitmesh.vault.make import make
+from gitmesh.vault.make import generate_secret
 from tests import canary
 from tests.host.settled import copy_of, servers_down, settled_mesh
 from tests.in_process_git import in_process_git
@@ -28,7 +28,7 @@ from tests.world import World
 
 pytest_plugins = ["tests.tiers"]
 
-WATCH = canary.Watch()
+WATCH = canary.LeakDetector()
 
 # Deadlines would fail on a busy machine. Examples are fixed so that results are reproducible, except under
 # `./dev soak`.
@@ -81,19 +81,19 @@ def _secrets_carry_the_canary(tmp_path_factory: pytest.TempPathFactory) -> Itera
     invoke, communicate = CliRunner.invoke, subprocess.Popen.communicate
 
     def invoked(self: CliRunner, cli: Any, args: Any = None, *more: Any, **options: Any) -> Result:
-        done = invoke(self, cli, args, *more, **options)
+        result = invoke(self, cli, args, *more, **options)
         WATCH.invoked(
-            args.split() if isinstance(args, str) else list(args or ()), done.output, done.exception
+            args.split() if isinstance(args, str) else list(args or ()), result.output, result.exception
         )
-        return done
+        return result
 
     def communicated(self: Any, *arguments: Any, **options: Any) -> Any:
-        said = communicate(self, *arguments, **options)
-        WATCH.ran(self.args, *said)
-        return said
+        output = communicate(self, *arguments, **options)
+        WATCH.ran(self.args, *output)
+        return output
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("gitmesh.vault.store_update.make", canary.marked(make))
+        patch.setattr("gitmesh.vault.store_update.generate_secret", canary.marked(generate_secret))
         for kind in (SigningKey, SealingKey):
             patch.setattr(kind, "generate", classmethod(lambda cls: cls(canary.seed())))
         patch.setattr(CliRunner, "invoke", invoked)
@@ -164,14 +164,14 @@ def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
     settings = home / ".gitconfig"
     settings.write_text(GITCONFIG)
     with pytest.MonkeyPatch.context() as patch:
-        for name in [each for each in os.environ if _reaches_in(each)]:
+        for name in [each for each in os.environ if _must_unset(each)]:
             patch.delenv(name)
         for name, value in _settings(home, settings).items():
             patch.setenv(name, value)
         yield
 
 
-def _reaches_in(name: str) -> bool:
+def _must_unset(name: str) -> bool:
     """Return whether the variable would leak host configuration into tests."""
     if name in ("GITMESH_REQUIRE_REAL", "GITMESH_SHARED", "GITMESH_BLESS"):
         return False
@@ -195,7 +195,7 @@ def _settings(home: Path, settings: Path) -> dict[str, str]:
 def _cores_as_before() -> Iterator[None]:
     """Prevent in-process commands from disabling core dumps for later tests."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("gitmesh.host.node.memory.keep_private", lambda: None)
+        patch.setattr("gitmesh.host.node.memory.protect_process_memory", lambda: None)
         yield
 
 

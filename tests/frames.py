@@ -5,7 +5,7 @@ from __future__ import annotations
 import traceback
 
 
-def with_locals(error: BaseException | None) -> str:
+def format_with_locals(error: BaseException | None) -> str:
     """Return the exception chain and the locals of every frame outside the tests."""
     shown = []
     while error is not None:

@@ -51,7 +51,7 @@ exec "${given[@]/#\\/var\\//$TEST_ROOT/var/}"
 
 
 @dataclass
-class House:
+class RecipeRunner:
     """A mesh and its operators. `said` collects all output, and `names` holds the recipes' variables."""
 
     world: World
@@ -59,7 +59,7 @@ class House:
     names: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def begin(cls, folder: Path) -> House:
+    def begin(cls, folder: Path) -> RecipeRunner:
         """Deploy a mesh with approval by merge, and generate the operators' SSH keys."""
         world = World.begin(folder / "world", int(time.time()))
         # Avoid the default port, which a concurrent demo's PostgreSQL may use.
@@ -96,14 +96,14 @@ class House:
         house.pull(*NODES)
         return house
 
-    def copied(self, folder: Path) -> House:
+    def copied(self, folder: Path) -> RecipeRunner:
         """Return a copy of the mesh and its operators in `folder`."""
         world = copy_of(self.world, folder)
         git(folder / "homes/bob/mesh", "remote", "set-url", "origin", world.origin)
         for key in ("origin", "mailbox"):
             world.edit("mesh.yaml", [key], world.origin)
         world.commit_push("it is elsewhere")
-        return House(world, self.said, {**self.names, "ORIGIN": world.origin})
+        return RecipeRunner(world, self.said, {**self.names, "ORIGIN": world.origin})
 
     def home(self, name: str) -> Path:
         """Return the home of an operator or machine, creating it if necessary."""
@@ -127,12 +127,12 @@ class House:
 
     def run(self, block: str) -> None:
         """Run each part of a block on its machine, answering yes to all prompts."""
-        for place, lines in stretches(block):
+        for place, lines in split_by_machine(block):
             if place == "each node":
                 self.run("".join(f"# on {node}\n{lines}" for node in NODES))
                 continue
             self._carry(place)
-            done = subprocess.run(
+            result = subprocess.run(
                 ["bash", "-euo", "pipefail", "-c", lines],
                 cwd=self._folder(place),
                 env=self._environment(place),
@@ -140,9 +140,9 @@ class House:
                 capture_output=True,
                 text=True,
             )
-            assert done.returncode == 0, f"on {place}:\n{lines}\n{done.stdout}{done.stderr}"
-            self.said += done.stdout
-            self._listen(done.stdout)
+            assert result.returncode == 0, f"on {place}:\n{lines}\n{result.stdout}{result.stderr}"
+            self.said += result.stdout
+            self._listen(result.stdout)
 
     def _folder(self, place: str) -> Path:
         if place == "your machine":
@@ -239,7 +239,7 @@ def operator_fingerprint(path: Path) -> str:
     return said.stdout.split()[1]
 
 
-def stretches(block: str) -> list[tuple[str, str]]:
+def split_by_machine(block: str) -> list[tuple[str, str]]:
     """Return the (machine, commands) parts of a block, in order."""
     parts = re.split(r"^# on ([^,\n]+).*\n", block, flags=re.MULTILINE)
     assert not parts[0].strip(), f"commands before `# on …`: {parts[0]}"

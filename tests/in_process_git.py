@@ -24,17 +24,17 @@ def in_process_git() -> Iterator[None]:
     """Handle gitmesh's git transport in this process for the duration of the context."""
 
     def run(arguments: Sequence[str], url: str, repo: Path | None, *more) -> subprocess.CompletedProcess[str]:
-        play, said = _PLAYED.get(arguments[0]), None
+        play, output = _HANDLERS.get(arguments[0]), None
         if play is not None and url.startswith("file://"):
             end = arguments.index("--")
             with suppress(pygit2.GitError, KeyError, OSError):
                 origin = pygit2.Repository(url.removeprefix("file://"))
                 here = repo and pygit2.Repository(str(repo))
                 if not _has_hooks(origin):
-                    said = play(origin, here, arguments[1:end], arguments[end + 2 :])
-        if said is None:
+                    output = play(origin, here, arguments[1:end], arguments[end + 2 :])
+        if output is None:
             return run_git(arguments, url, repo, *more)
-        return subprocess.CompletedProcess(arguments, 0, said, said)
+        return subprocess.CompletedProcess(arguments, 0, output, output)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(transport, "run_git", run)
@@ -51,7 +51,7 @@ def _ls_remote(origin, _here, _options, patterns: Sequence[str]) -> str:
     return "".join(
         f"{commit}\t{ref}\n"
         for ref, commit in refs
-        if not patterns or any(_led(ref, each) for each in patterns)
+        if not patterns or any(_map_ref(ref, each) for each in patterns)
     )
 
 
@@ -60,7 +60,10 @@ def _fetch(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | 
     never = tuple(each[1:-1] for each in specs if each[0] == "^")
     theirs, ours = _refs(origin), _refs(here)
     wanted = {
-        to: ref for ref in theirs for pair in pairs if (to := _led(ref, *pair)) and not ref.startswith(never)
+        to: ref
+        for ref in theirs
+        for pair in pairs
+        if (to := _map_ref(ref, *pair)) and not ref.startswith(never)
     }
     if not wanted or any("*" not in source and source not in theirs for source, _ in pairs):
         return None
@@ -68,13 +71,13 @@ def _fetch(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | 
         return None
     if "--prune" in options:
         for name in ours.keys() - wanted.keys():
-            sources = (_led(name, target, source) for source, target in pairs)
+            sources = (_map_ref(name, target, source) for source, target in pairs)
             if any(each and not each.startswith(never) for each in sources):
                 here.references.delete(name)
     for to, ref in wanted.items():
         if ours.get(to) != theirs[ref]:
-            _bring(origin, here, to, theirs[ref])
-    return "".join(f" * [new ref] {transport._shown(ref)} -> {to}\n" for to, ref in wanted.items())
+            _copy_commit(origin, here, to, theirs[ref])
+    return "".join(f" * [new ref] {transport._short_ref_name(ref)} -> {to}\n" for to, ref in wanted.items())
 
 
 def _push(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | None:
@@ -90,11 +93,11 @@ def _push(origin, here, options: Sequence[str], specs: Sequence[str]) -> str | N
         if old and not forced and old not in map(str, here[new].parent_ids):
             return None
     for ref, new in updates.items():
-        _bring(here, origin, ref, new)
+        _copy_commit(here, origin, ref, new)
     return ""
 
 
-_PLAYED = {"ls-remote": _ls_remote, "fetch": _fetch, "push": _push}
+_HANDLERS = {"ls-remote": _ls_remote, "fetch": _fetch, "push": _push}
 """Functions that return a git command's output, or None to fall back to real git."""
 
 
@@ -102,7 +105,7 @@ def _refs(repo) -> dict[str, str]:
     return {ref.name: str(ref.target) for ref in repo.references.iterator()}
 
 
-def _led(name: str, source: str, target: str = "") -> str | None:
+def _map_ref(name: str, source: str, target: str = "") -> str | None:
     """Map a ref through a refspec, or return None if it does not match."""
     head, star, tail = source.partition("*")
     if not (name.startswith(head) and name.endswith(tail) if star else name == source):
@@ -110,7 +113,7 @@ def _led(name: str, source: str, target: str = "") -> str | None:
     return (target or source).replace("*", name[len(head) : len(name) - len(tail)])
 
 
-def _bring(source, target, ref: str, commit: str) -> None:
+def _copy_commit(source, target, ref: str, commit: str) -> None:
     """Copy a commit and all reachable objects to `target`, and point `ref` at it."""
     waiting = [pygit2.Oid(hex=commit)]
     while waiting:

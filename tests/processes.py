@@ -15,11 +15,11 @@ from threading import Event, Thread
 from tests.canary import CANARY
 
 
-def own_secret() -> str:
+def unique_secret() -> str:
     return CANARY + secrets.token_hex(16)
 
 
-def shown() -> set[bytes]:
+def process_snapshot() -> set[bytes]:
     """Return the arguments and environment of every process, including those in containers."""
     found = set()
     for each in Path("/proc").glob("[0-9]*"):
@@ -30,14 +30,14 @@ def shown() -> set[bytes]:
 
 
 @contextmanager
-def watched() -> Iterator[set[bytes]]:
+def watch_processes() -> Iterator[set[bytes]]:
     """Collect process snapshots for the duration of the context."""
     seen: set[bytes] = set()
     done = Event()
 
     def watch() -> None:
         while not done.is_set():
-            seen.update(shown())
+            seen.update(process_snapshot())
             time.sleep(0.01)
 
     watcher = Thread(target=watch)

@@ -75,7 +75,7 @@ def case_proofs(cases: Path = TESTS / "cases" / "refused", pages: Path = PAGES) 
     return found
 
 
-def said_proofs(cases: Path = TESTS / "cases") -> list[Proof]:
+def listed_proofs(cases: Path = TESTS / "cases") -> list[Proof]:
     """Return the entries of `proves.toml`. Raise ValueError if a case folder is missing."""
     found = []
     for kind, said in tomllib.loads((cases / "proves.toml").read_text()).items():
@@ -86,8 +86,8 @@ def said_proofs(cases: Path = TESTS / "cases") -> list[Proof]:
     return found
 
 
-def everything() -> list[Proof]:
-    return sorted({*proofs(), *case_proofs(), *said_proofs()})
+def all_proofs() -> list[Proof]:
+    return sorted({*proofs(), *case_proofs(), *listed_proofs()})
 
 
 def proofs_in(source: str, name: str) -> Iterator[Proof]:
@@ -124,18 +124,18 @@ def marks(nodes: Iterable[ast.AST]) -> list[tuple[str, int]]:
     ]
 
 
-def unknown(found: Iterable[Proof], known: Mapping[str, str]) -> list[str]:
+def unknown_rules(found: Iterable[Proof], known: Mapping[str, str]) -> list[str]:
     """Return a message for each marker that names an undefined rule."""
     return [f"{each.test} (line {each.line}) names {each.rule}" for each in found if each.rule not in known]
 
 
-def table(known: Mapping[str, str], found: Iterable[Proof]) -> str:
+def render_table(known: Mapping[str, str], found: Iterable[Proof]) -> str:
     tests: dict[str, list[str]] = {rule: [] for rule in known}
     for each in found:
         if each.test not in tests[each.rule]:
             tests[each.rule].append(each.test)
     proven = sum(map(bool, tests.values()))
-    parts = [HEAD, f"{proven} of {len(known)} rules have a test. Without one: {_open(tests)}.\n"]
+    parts = [HEAD, f"{proven} of {len(known)} rules have a test. Without one: {_untested_rules(tests)}.\n"]
     for letter, title in GROUPS.items():
         rows = [_row(rule, known[rule], tests[rule]) for rule in known if rule.startswith(letter)]
         parts.append(
@@ -144,7 +144,7 @@ def table(known: Mapping[str, str], found: Iterable[Proof]) -> str:
     return "\n".join(parts)
 
 
-def _open(tests: Mapping[str, list[str]]) -> str:
+def _untested_rules(tests: Mapping[str, list[str]]) -> str:
     return ", ".join(rule for rule, named in tests.items() if not named) or "none"
 
 
@@ -155,11 +155,11 @@ def _row(rule: str, sentence: str, tests: list[str]) -> str:
 
 def main() -> int:
     """Write the table and return 0, or return 1 if a marker names an undefined rule."""
-    known, found = rules(), everything()
-    if wrong := unknown(found, known):
+    known, found = rules(), all_proofs()
+    if wrong := unknown_rules(found, known):
         print("tests/rules.toml has no such rule:\n  " + "\n  ".join(wrong), file=sys.stderr)
         return 1
-    TABLE.write_text(table(known, found))
+    TABLE.write_text(render_table(known, found))
     proven = len({each.rule for each in found})
     print(f"wrote {TABLE.relative_to(TESTS.parent)}: {proven} of {len(known)} rules have a test")
     return 0

@@ -9,7 +9,7 @@ import random
 import sys
 from pathlib import Path
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.record import EMPTY, to_json
 from gitmesh.core.model.refusal import sort_refusals
@@ -20,7 +20,7 @@ from gitmesh.report.terminal import render
 from gitmesh.trust.canonical import encode as canonical
 
 
-def said_of(folder: Path, seed: str | None = None) -> bytes:
+def resolved_bytes(folder: Path, seed: str | None = None) -> bytes:
     """Return a mesh's declarations and record, or its refusals. `seed` shuffles the input files."""
     files = list(open_tree(folder).files.items())
     if seed is not None:
@@ -30,9 +30,9 @@ def said_of(folder: Path, seed: str | None = None) -> bytes:
     refusals = sort_refusals([*refused, *resolution.refusals])
     if refusals:
         return render(refusals, dict(files), colour=False).encode()
-    declared = {node: encode(each) for node, each in compose(resolution).items()}
+    declared = {node: encode(each) for node, each in build_declarations(resolution).items()}
     return canonical({"declared": declared, "record": to_json(resolution.record, mesh.id)})
 
 
 if __name__ == "__main__":
-    sys.stdout.buffer.write(said_of(Path(sys.argv[1]), *sys.argv[2:]))
+    sys.stdout.buffer.write(resolved_bytes(Path(sys.argv[1]), *sys.argv[2:]))

@@ -14,13 +14,13 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.canary import CANARY, SPELLINGS, Watch, encodings, search
+from tests.canary import CANARY, SPELLINGS, LeakDetector, encodings, search
 from tests.host.settled import settled_mesh
 from tests.real import PROJECT
 from tests.world import git
 
 RAW = CANARY.encode()
-WRITTEN: dict[str, Callable[[bytes], bytes]] = {
+ENCODERS: dict[str, Callable[[bytes], bytes]] = {
     "raw": bytes,
     "base64": b64encode,
     "base64 for a URL": lambda blob: urlsafe_b64encode(blob).rstrip(b"="),
@@ -48,18 +48,18 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.mark.rule("S53")
-@pytest.mark.parametrize("form", WRITTEN)
+@pytest.mark.parametrize("form", ENCODERS)
 @pytest.mark.parametrize("before", range(4))
 def test_row_53_the_canary_is_found_in_every_encoding(form: str, before: int) -> None:
     for after in range(4):
-        assert encodings(WRITTEN[form](b"\xfe" * before + RAW + b"\xff" * after)), (before, after)
-    assert encodings(WRITTEN[form](b"\xfe" * before + RAW[1:] + b"\xff")) == []
+        assert encodings(ENCODERS[form](b"\xfe" * before + RAW + b"\xff" * after)), (before, after)
+    assert encodings(ENCODERS[form](b"\xfe" * before + RAW[1:] + b"\xff")) == []
 
 
 @pytest.mark.rule("S53")
-def test_row_53_it_is_found_in_files_and_in_git_objects(folder: Path) -> None:
-    for number, spelt in enumerate(sum(SPELLINGS.values(), ())):
-        (folder / f"file{number}").write_bytes(b"\0" + spelt + b"\n")
+def test_row_53_canary_is_found_in_files_and_git_objects(folder: Path) -> None:
+    for number, encoded in enumerate(sum(SPELLINGS.values(), ())):
+        (folder / f"file{number}").write_bytes(b"\0" + encoded + b"\n")
     assert {str(each.where) for each in search(folder)} == {f"file{number}" for number in range(8)}
     for name in ("loose", "packed"):
         repo = folder / name
@@ -76,7 +76,7 @@ def test_row_53_it_is_found_in_files_and_in_git_objects(folder: Path) -> None:
 
 
 @pytest.mark.rule("S53", "S55")
-def test_row_53_a_secret_belongs_in_its_own_file_closed_to_others(folder: Path) -> None:
+def test_row_53_secret_is_allowed_only_in_its_private_file(folder: Path) -> None:
     secret = folder / "run/gitmesh/secrets/gitea@athens/gitea/run/secrets/password"
     key = folder / "etc/gitmesh/keys/sign"
     for path, content in ((secret, RAW), (key, b"ed25519-private:" + b64encode(RAW + bytes(24)) + b"\n")):
@@ -93,10 +93,10 @@ def test_row_53_a_secret_belongs_in_its_own_file_closed_to_others(folder: Path) 
 
 
 @pytest.mark.rule("S53", "S58")
-def test_row_53_a_test_that_lets_it_out_fails(folder: Path) -> None:
+def test_row_53_leaking_test_fails(folder: Path) -> None:
     (folder / "test_inner.py").write_text(INNER)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.conftest", "-p", "no:cacheprovider"]
-    done = subprocess.run(
+    result = subprocess.run(
         [*command, "--rootdir", str(folder), f"--basetemp={folder / 'inner'}", str(folder / "test_inner.py")],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(PROJECT)},
@@ -104,11 +104,11 @@ def test_row_53_a_test_that_lets_it_out_fails(folder: Path) -> None:
         text=True,
         check=False,
     )
-    assert done.returncode == 1, done.stdout
-    assert "4 failed, 2 passed" in done.stdout
+    assert result.returncode == 1, result.stdout
+    assert "4 failed, 2 passed" in result.stdout
     for where in ("Captured stdout call", "Captured log call", "the arguments of", "the environment of"):
-        assert where in done.stdout
-    assert "test_leaves0/left: raw" in done.stdout
+        assert where in result.stdout
+    assert "test_leaves0/left: raw" in result.stdout
 
 
 @pytest.mark.rule("S53")
@@ -117,7 +117,7 @@ def test_row_53_the_traceback_of_a_command_is_searched_with_its_locals() -> None
         held = CANARY + "-held"
         raise RuntimeError(len(held))
 
-    watch = Watch()
+    watch = LeakDetector()
     with pytest.raises(RuntimeError) as raised:
         fails()
     watch.invoked(["pull"], "nothing", raised.value)
@@ -129,9 +129,7 @@ def test_row_53_the_traceback_of_a_command_is_searched_with_its_locals() -> None
 
 @pytest.mark.integration
 @pytest.mark.rule("C10", "S53")
-def test_row_53_a_mesh_at_work_leaves_its_secrets_nowhere_else(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_row_53_running_mesh_leaks_no_secrets(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     with settled_mesh(tmp_path) as world:
         secrets = [path for path in tmp_path.rglob("run/gitmesh/secrets/**/*") if path.is_file()]

@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 from tests.real import PROJECT, require
-from tests.said_of import said_of
+from tests.said_of import resolved_bytes
 
 pytestmark = pytest.mark.integration
 
 NOBODY = 65534
 TEMPLATE = PROJECT / "mesh-repo-template"
 
-SURROUNDINGS: dict[str, dict[str, str]] = {
+ENVIRONMENTS: dict[str, dict[str, str]] = {
     "another hash seed and time zone": {"PYTHONHASHSEED": "1", "TZ": "Asia/Kathmandu"},
     "the locale C": {
         "PYTHONHASHSEED": "4711",
@@ -57,11 +57,11 @@ def mesh(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 def run(command: list[str], environment: dict[str, str], cwd: Path, umask: int = 0o022) -> bytes:
     """Run Python with this checkout, and return its output followed by its exit code."""
     own = {**os.environ, "PYTHONPATH": str(PROJECT), "PYTHONDONTWRITEBYTECODE": "1", **environment}
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, *command], env=own, cwd=cwd, umask=umask, capture_output=True, check=False
     )
-    assert done.stdout, done.stderr.decode(errors="replace")
-    return done.stdout + f"exit code {done.returncode}".encode()
+    assert result.stdout, result.stderr.decode(errors="replace")
+    return result.stdout + f"exit code {result.returncode}".encode()
 
 
 def check(mesh: Path, environment: dict[str, str], cwd: Path = PROJECT, umask: int = 0o022) -> bytes:
@@ -69,7 +69,7 @@ def check(mesh: Path, environment: dict[str, str], cwd: Path = PROJECT, umask: i
     return run(command, environment, cwd, umask)
 
 
-def made(mesh: Path, environment: dict[str, str], seed: str, cwd: Path = PROJECT) -> bytes:
+def resolve_in_subprocess(mesh: Path, environment: dict[str, str], seed: str, cwd: Path = PROJECT) -> bytes:
     return run(["-m", "tests.said_of", str(mesh), seed], environment, cwd)
 
 
@@ -77,17 +77,17 @@ def made(mesh: Path, environment: dict[str, str], seed: str, cwd: Path = PROJECT
 def expected(mesh: Path) -> dict[str, bytes]:
     """The reference outputs, with hash seed 0."""
     plain = {"PYTHONHASHSEED": "0"}
-    return {"check": check(mesh, plain), "made": made(mesh, plain, "0")}
+    return {"check": check(mesh, plain), "made": resolve_in_subprocess(mesh, plain, "0")}
 
 
-@pytest.mark.parametrize("name", SURROUNDINGS)
+@pytest.mark.parametrize("name", ENVIRONMENTS)
 @pytest.mark.rule("B22")
-def test_the_same_bytes_in_other_surroundings(
+def test_output_is_independent_of_the_environment(
     mesh: Path, expected: dict[str, bytes], locales: Path, name: str
 ) -> None:
-    surroundings = {"LOCPATH": str(locales)} | SURROUNDINGS[name]
+    surroundings = {"LOCPATH": str(locales)} | ENVIRONMENTS[name]
     assert check(mesh, surroundings) == expected["check"]
-    assert made(mesh, surroundings, name) == expected["made"]
+    assert resolve_in_subprocess(mesh, surroundings, name) == expected["made"]
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +104,7 @@ def locales(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.rule("B22")
-def test_the_same_bytes_from_another_folder_under_another_umask(
+def test_output_is_independent_of_directory_and_umask(
     mesh: Path, expected: dict[str, bytes], tmp_path: Path
 ) -> None:
     assert check(mesh, {}, tmp_path, 0o077) == expected["check"]
@@ -112,19 +112,19 @@ def test_the_same_bytes_from_another_folder_under_another_umask(
 
 
 @pytest.mark.rule("B22")
-def test_the_same_bytes_from_a_clone_and_from_files_in_any_order(
+def test_output_is_independent_of_clone_and_file_order(
     mesh: Path, expected: dict[str, bytes], tmp_path: Path
 ) -> None:
     clone = tmp_path / "clone"
     subprocess.run(["git", "clone", "--quiet", str(mesh), str(clone)], check=True)
-    assert made(clone, {}, "1") == expected["made"]
+    assert resolve_in_subprocess(clone, {}, "1") == expected["made"]
     backwards = tmp_path / "backwards"
     for file in sorted((each for each in mesh.rglob("*") if each.is_file()), reverse=True):
         copy = backwards / file.relative_to(mesh)
         if ".git" not in copy.relative_to(backwards).parts:
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_bytes(file.read_bytes())
-    assert made(backwards, {}, "2") == expected["made"]
+    assert resolve_in_subprocess(backwards, {}, "2") == expected["made"]
 
 
 @pytest.fixture
@@ -139,10 +139,12 @@ def readable(mesh: Path) -> Iterator[Path]:
 
 @pytest.mark.rule("B22")
 @pytest.mark.real
-def test_the_same_bytes_as_another_user(readable: Path, expected: dict[str, bytes], tmp_path: Path) -> None:
+def test_output_is_independent_of_the_user(
+    readable: Path, expected: dict[str, bytes], tmp_path: Path
+) -> None:
     require(os.geteuid() == 0, "only root can become another user")
     # Trigger all imports first, because the user `nobody` may be unable to read this Python.
-    assert said_of(readable) + b"exit code 0" == expected["made"]
+    assert resolved_bytes(readable) + b"exit code 0" == expected["made"]
     answer = tmp_path / "answer"
     with answer.open("wb") as file:
         child = os.fork()
@@ -152,7 +154,7 @@ def test_the_same_bytes_as_another_user(readable: Path, expected: dict[str, byte
                 os.setgroups([])
                 os.setgid(NOBODY)
                 os.setuid(NOBODY)
-                file.write(said_of(readable) + b"exit code 0")
+                file.write(resolved_bytes(readable) + b"exit code 0")
                 file.flush()
                 ended = 0
             finally:

@@ -45,7 +45,7 @@ def fake_python(dev: ModuleType, says: str) -> None:
     dev.PYTHON.chmod(0o755)
 
 
-def test_a_second_call_runs_nothing(dev: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_current_environment_is_not_reinstalled(dev: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     fake_python(dev, dev.python_version())
     (dev.VENV / "gitmesh-dev").write_text(dev.fingerprint())
     monkeypatch.setattr(dev, "create_venv", lambda: pytest.fail("it made an environment"))
@@ -54,7 +54,7 @@ def test_a_second_call_runs_nothing(dev: ModuleType, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("file", ["pyproject.toml", "constraints.txt"])
-def test_a_changed_description_installs_again(dev, capsys, file):
+def test_changed_dependencies_trigger_a_reinstall(dev, capsys, file):
     fake_python(dev, dev.python_version())
     (dev.VENV / "gitmesh-dev").write_text(dev.fingerprint())
     with (dev.PROJECT / file).open("a") as description:
@@ -65,7 +65,7 @@ def test_a_changed_description_installs_again(dev, capsys, file):
 
 
 @pytest.mark.parametrize("says", ["3.9", "nonsense"])
-def test_an_environment_of_another_python_is_made_again(
+def test_environment_of_another_python_is_recreated(
     dev: ModuleType, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], says: str
 ) -> None:
     fake_python(dev, says)
@@ -110,7 +110,7 @@ def test_the_software_list_names_existing_tests():
     assert [each for each in patterns if not any((PROJECT / "tests").glob(each))] == []
 
 
-def test_what_tests_write_lies_in_memory_and_goes_with_them(
+def test_temporary_files_are_in_memory_and_cleaned_up(
     dev: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """The folder is open to servers that run as other users. Leftovers of killed runs are removed."""
@@ -131,7 +131,7 @@ def test_what_tests_write_lies_in_memory_and_goes_with_them(
 
 
 @pytest.mark.parametrize("why", ["TMPDIR", "--basetemp", "no room"])
-def test_a_folder_that_was_chosen_is_left_alone(
+def test_memory_is_not_used_if_overridden_or_too_small(
     dev: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, why: str
 ) -> None:
     monkeypatch.delenv("TMPDIR", raising=False)
@@ -171,10 +171,10 @@ def test_arguments_select_tiers_and_packages(dev, monkeypatch, arguments, tiers,
 
 
 @pytest.mark.parametrize(("arguments", "status"), [([], 2), (["--help"], 0), (["nope"], 2)])
-def test_it_says_how_it_is_used(arguments: list[str], status: int) -> None:
-    done = subprocess.run(
+def test_usage_is_printed(arguments: list[str], status: int) -> None:
+    result = subprocess.run(
         [sys.executable, PROJECT / "dev", *arguments], capture_output=True, text=True, check=False
     )
-    assert done.returncode == status
-    assert "usage: ./dev COMMAND" in done.stdout + done.stderr
-    assert "--quick" in done.stdout + done.stderr
+    assert result.returncode == status
+    assert "usage: ./dev COMMAND" in result.stdout + result.stderr
+    assert "--quick" in result.stdout + result.stderr

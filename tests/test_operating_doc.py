@@ -18,10 +18,10 @@ from jsonschema import validate
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.trust.secret import Secret
-from tests.house import House, recipes
+from tests.house import RecipeRunner, recipes
 from tests.images.served import serving
 from tests.real import PROJECT, require
-from tests.test_trust_doc import ALL_RESTORED, CHANGE, RUN, VAULT
+from tests.test_trust_doc import ALL_RESTORED, CHANGE, RECIPE_TESTS, VAULT
 from tests.world import NODES, git
 
 SECTIONS = recipes()
@@ -37,30 +37,30 @@ REDIS = {
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> House:
+def house(tmp_path: Path) -> RecipeRunner:
     """A mesh in which everything runs that can without a backend."""
-    found = House.begin(tmp_path)
+    found = RecipeRunner.begin(tmp_path)
     found.pull(*NODES)
     return found
 
 
-def another_machine(house: House) -> None:
+def check_node_added(house: RecipeRunner) -> None:
     house.pull("thebes")
     assert "thebes" in house.status()
 
 
-def valued(house: House) -> None:
+def check_value_changed(house: RecipeRunner) -> None:
     assert "code.example.org" in house.said
     assert b"code.example.org" in house.world.deployed()["nodes/delphi/declaration.json"]
 
 
-def rotated(house: House) -> None:
+def check_rotated(house: RecipeRunner) -> None:
     assert "rotations.d/gitea@athens.database.yaml" in house.world.files("refs/heads/main")
     assert git(house.world.mesh, "rev-parse", "HEAD")[:12] in house.status(), "it is deployed"
 
 
 @contextmanager
-def later_gitea(house: House) -> Iterator[None]:
+def registry_with_newer_gitea(house: RecipeRunner) -> Iterator[None]:
     with serving(house.home("you")) as registry:
         house.world.edit("mesh.yaml", ["registries"], {"docker.io": {"mirror": registry.address}})
         for tag in ("1.25.3-rootless", "1.26.0-rootless"):
@@ -68,11 +68,11 @@ def later_gitea(house: House) -> Iterator[None]:
         yield
 
 
-def updated(house: House) -> None:
+def check_image_updated(house: RecipeRunner) -> None:
     assert b"gitea:1.26.0-rootless@" in house.world.deployed()["nodes/athens/declaration.json"]
 
 
-def lose_disk(house: House) -> None:
+def lose_disk(house: RecipeRunner) -> None:
     """Empty PostgreSQL's previously used directory on sparta."""
     data = house.world.root("sparta") / "var/lib/mesh/postgres/data"
     (data / "pgdata").mkdir()
@@ -83,27 +83,27 @@ def lose_disk(house: House) -> None:
     assert "gitmesh assign postgres sparta --fresh data" in house.status()
 
 
-def begun_anew(house: House) -> None:
+def check_fresh_start(house: RecipeRunner) -> None:
     house.pull("sparta")
     assert "--fresh" not in house.status()
 
 
-def adopted(house: House) -> None:
+def check_adopted(house: RecipeRunner) -> None:
     assert "data stays /srv/redis" in house.said
     declared = json.loads(house.world.deployed()["nodes/athens/declaration.json"])
     assert declared["assignments"]["redis@athens"]["directories"]["data"]["location"] == "/srv/redis"
 
 
-def paused(house: House) -> None:
+def check_paused(house: RecipeRunner) -> None:
     house.pull("athens")
     assert re.search(r"^paused +athens is paused.*repair", house.status(), re.MULTILINE)
 
 
-def reverted(house: House) -> None:
+def check_reverted(house: RecipeRunner) -> None:
     assert b"git.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
 
 
-def moved(house: House) -> None:
+def check_moved(house: RecipeRunner) -> None:
     declared = house.world.deployed()
     assert b"gitea@delphi" in declared["nodes/delphi/declaration.json"]
     assert b'"gitea_athens"' in declared["nodes/delphi/declaration.json"], "it keeps its identity"
@@ -117,7 +117,7 @@ def moved(house: House) -> None:
     assert (waits_for("deploy~1"), waits_for("deploy")) == ({"data", "config"}, set())
 
 
-def upgraded(house: House) -> None:
+def check_upgraded(house: RecipeRunner) -> None:
     declared = json.loads(house.world.deployed()["nodes/sparta/declaration.json"])
     data = declared["assignments"]["postgres@sparta"]["directories"]["data"]
     assert data["location"] == "/var/lib/mesh/postgres/data-18" and "moving" not in data
@@ -125,7 +125,7 @@ def upgraded(house: House) -> None:
     assert re.search(r"\bo\d+\b.*/var/lib/mesh/postgres/data on sparta", house.said)
 
 
-def sort_otherwise(house: House) -> None:
+def change_collation_version(house: RecipeRunner) -> None:
     """Simulate a PostgreSQL image whose base system differs from the one that created the data."""
     changed = "UPDATE pg_database SET datcollversion = 'older' WHERE datallowconn"
     house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
@@ -133,12 +133,12 @@ def sort_otherwise(house: House) -> None:
     assert "sorts text differently" in house.status()
 
 
-def rebuilt(house: House) -> None:
+def check_reindexed(house: RecipeRunner) -> None:
     house.pull("sparta")
     assert "sorts text differently" not in house.status()
 
 
-def another_provider(house: House) -> None:
+def check_provider_changed(house: RecipeRunner) -> None:
     before = json.loads(git(house.world.bare, "show", "deploy~1:nodes/athens/declaration.json"))
     gitea = before["assignments"]["gitea@athens"]
     assert gitea["moving"] == {"database": "postgres@sparta"}
@@ -146,7 +146,7 @@ def another_provider(house: House) -> None:
     assert b'"moving"' not in house.world.deployed()["nodes/athens/declaration.json"]
 
 
-def renamed(house: House) -> None:
+def check_renamed(house: RecipeRunner) -> None:
     house.pull("delphi", "sparta")
     pulled = house.world.pull("athens", int(time.time()))
     assert (pulled.node, pulled.stale, pulled.failed) == ("corinth", "", [])
@@ -158,7 +158,7 @@ def renamed(house: House) -> None:
     }  # fmt: skip
 
 
-def older_password(house: House) -> None:
+def set_outdated_password(house: RecipeRunner) -> None:
     """Change the superuser's password, as restoring an old backup would."""
     changed = "ALTER USER postgres PASSWORD 'older'"
     house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
@@ -166,9 +166,9 @@ def older_password(house: House) -> None:
     assert "rejected the administrator login" in house.status()
 
 
-def restored(house: House) -> None:
+def check_database_restored(house: RecipeRunner) -> None:
     """Check the data as the application, then repeat the restore from a clone and check again."""
-    with gitea(house) as session:
+    with gitea_session(house) as session:
         assert session.run("SELECT name FROM members") == [["Ada"]]
         session.run("ALTER TABLE members ADD COLUMN more text")
         assert session.run("SHOW search_path") == [["public, kept"]]
@@ -178,40 +178,40 @@ def restored(house: House) -> None:
     house.run(f"# on your machine\ngitmesh restore gitea {house.home('sparta')}/gitea.sql --format json\n")
     schema = json.loads((PROJECT / "schemas/shown.json").read_text())
     validate(json.loads(house.said.splitlines()[-1]), schema)
-    with gitea(house) as session:
+    with gitea_session(house) as session:
         assert session.run("SELECT * FROM members") == [["Ada"]]
     assert {each.assignment for each in house.world.pull("sparta", int(time.time())).waiting} == set()
     assert "failed" not in house.status()
 
 
-def taken_away(house: House) -> None:
+def check_removed(house: RecipeRunner) -> None:
     assert b"gitea@athens" not in house.world.deployed()["nodes/athens/declaration.json"]
     house.run("# on your machine\ngit fetch -q && gitmesh purge\n")
     assert re.search(r"\bo\d+\b.*gitea@athens", house.said)
 
 
-COMES_OF_IT: dict[str, Callable[[House], None]] = {
-    "Add a node without SSH access": another_machine,
-    "Change a setting": valued,
-    "Rotate a password": rotated,
-    "Update an image": updated,
-    "Restore a directory": begun_anew,
-    "Adopt running containers": adopted,
-    "Pause a node for maintenance": paused,
-    "Revert a change": reverted,
-    "Move a service to another node": moved,
-    "Upgrade PostgreSQL to a new major version": upgraded,
-    "Reindex PostgreSQL after a base image change": rebuilt,
-    "Move a database to another server": another_provider,
-    "Rename a node or module": renamed,
-    "Restore a database": restored,
-    "Remove a service": taken_away,
+RECIPE_CHECKS: dict[str, Callable[[RecipeRunner], None]] = {
+    "Add a node without SSH access": check_node_added,
+    "Change a setting": check_value_changed,
+    "Rotate a password": check_rotated,
+    "Update an image": check_image_updated,
+    "Restore a directory": check_fresh_start,
+    "Adopt running containers": check_adopted,
+    "Pause a node for maintenance": check_paused,
+    "Revert a change": check_reverted,
+    "Move a service to another node": check_moved,
+    "Upgrade PostgreSQL to a new major version": check_upgraded,
+    "Reindex PostgreSQL after a base image change": check_reindexed,
+    "Move a database to another server": check_provider_changed,
+    "Rename a node or module": check_renamed,
+    "Restore a database": check_database_restored,
+    "Remove a service": check_removed,
 }
 
 
 def test_each_section_is_run() -> None:
     """The recipes listed here run in tests/lab/test_bare.py and tests/years/test_key_checks.py."""
-    assert SECTIONS.keys() - COMES_OF_IT.keys() - {CHANGE, VAULT, ALL_RESTORED, *RUN} == {
+    assert SECTIONS.keys() - RECIPE_CHECKS.keys() - {CHANGE, VAULT, ALL_RESTORED, *RECIPE_TESTS} == {
         "Recover a key that was replaced by mistake",
         "Add an application",
         "Upgrade gitmesh",
@@ -232,10 +232,10 @@ WITH_SERVER = ("Restore a database", "Reindex PostgreSQL")
         pytest.param(each, marks=pytest.mark.real)
         if each.startswith((*WITH_SERVER, "Update an image"))
         else each
-        for each in COMES_OF_IT
+        for each in RECIPE_CHECKS
     ],
 )
-def test_it_does_what_it_says(house: House, title: str) -> None:
+def test_recipe_has_its_documented_effect(house: RecipeRunner, title: str) -> None:
     if title == "Revert a change":
         house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
         house.world.commit_push("another name")
@@ -253,22 +253,22 @@ def test_it_does_what_it_says(house: House, title: str) -> None:
         module = house.world.mesh / "modules/postgres/module.yaml"
         module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
     around = (
-        served
+        postgres_with_lost_database
         if title.startswith(WITH_SERVER)
-        else later_gitea
+        else registry_with_newer_gitea
         if title == "Update an image"
         else nullcontext
     )
     with around(house):
         if title.startswith("Reindex PostgreSQL"):
-            sort_otherwise(house)
+            change_collation_version(house)
         for block in SECTIONS[title]:
             if title.startswith("Restore a database") and "hellas.postgres" in block:
-                older_password(house)
+                set_outdated_password(house)
             # tests/lab/test_upgrade.py and tests/host/test_administrator_recipes.py run these blocks.
             if not re.search("pull --upgrade|hellas.redis|hellas.mariadb", block):
                 house.run(block.replace("git push\n", f"git push\n{AS_THE_HOOK}"))
-        COMES_OF_IT[title](house)
+        RECIPE_CHECKS[title](house)
 
 
 # --- Real PostgreSQL ---
@@ -288,12 +288,12 @@ SSH = """\
 
 
 @contextmanager
-def served(house: House) -> Iterator[None]:
+def postgres_with_lost_database(house: RecipeRunner) -> Iterator[None]:
     """Run sparta's PostgreSQL, with gitea's database dumped to a file on sparta and then dropped."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
     assert binaries is not None
-    sparta, address, port = house.world.root("sparta"), *reached(house)
+    sparta, address, port = house.world.root("sparta"), *postgres_address(house)
     (password,) = sparta.glob("run/gitmesh/secrets/postgres@sparta/**/postgres_password_file")
     with TemporaryDirectory(prefix="gitmesh-server-") as folder:
         Path(folder).chmod(0o755)
@@ -310,7 +310,7 @@ def served(house: House) -> Iterator[None]:
             podman.chmod(0o755)
             for _ in range(3):
                 house.pull("sparta", "delphi", "athens")
-            with gitea(house) as session:
+            with gitea_session(house) as session:
                 session.run("CREATE TABLE members (name text)")
                 session.run("INSERT INTO members VALUES ('Ada')")
                 session.run("ALTER DATABASE gitea_athens SET search_path = public, kept")
@@ -325,14 +325,16 @@ def served(house: House) -> Iterator[None]:
             yield
 
 
-def reached(house: House) -> tuple[str, int]:
+def postgres_address(house: RecipeRunner) -> tuple[str, int]:
     declared = json.loads(house.world.deployed()["nodes/sparta/declaration.json"])
     (publish,) = declared["assignments"]["postgres@sparta"]["containers"]["postgres"]["publish"]
     return publish["address"], publish["port"]
 
 
-def gitea(house: House) -> PostgresSession:
+def gitea_session(house: RecipeRunner) -> PostgresSession:
     """Connect with the credentials of gitea's container."""
     root = house.world.root("athens")
     password = next(root.glob("run/gitmesh/secrets/gitea@athens/**/gitea__database__passwd__file"))
-    return PostgresSession(*reached(house), "gitea_athens_a", Secret(password.read_text()), "gitea_athens")
+    return PostgresSession(
+        *postgres_address(house), "gitea_athens_a", Secret(password.read_text()), "gitea_athens"
+    )

@@ -15,7 +15,7 @@ gitmesh() { echo gitmesh "$@"; }
 """
 
 
-def typed(root: Path, block: str) -> str:
+def run_block(root: Path, block: str) -> str:
     """Run a block with system paths mapped under `root`, and return its output."""
     script = STAND_INS + re.sub(r"(?<=[ =])/(?=etc|var|opt| )", f"{root}/", block)
     environment = {"HOME": str(root), "PATH": "/usr/bin:/bin"}
@@ -30,35 +30,35 @@ def put(file: Path, text: str) -> Path:
     return file
 
 
-def test_the_first_machine_starts_from_a_whole_backup_that_replaced_nothing(tmp_path: Path) -> None:
+def test_restore_needs_a_complete_backup_and_overwrites_nothing(tmp_path: Path) -> None:
     (block,) = recipes()["Restore the first node"]
     rows = put(tmp_path / "var/lib/mesh/postgres/data/rows", "older")
     subprocess.run(["tar", "-czf", "first.tar.gz", "var"], cwd=tmp_path, check=True)
     rows.write_text("today")
-    assert "not done" in typed(tmp_path, block) and rows.read_text() == "today"
+    assert "not done" in run_block(tmp_path, block) and rows.read_text() == "today"
     (tmp_path / "var").rename(tmp_path / "aside")
     (tmp_path / "var/lib/mesh/lost+found").mkdir(parents=True)
     backup = tmp_path / "first.tar.gz"
     whole = backup.read_bytes()
     backup.write_bytes(whole[:20])
-    assert "gitmesh start" not in typed(tmp_path, block)
+    assert "gitmesh start" not in run_block(tmp_path, block)
     backup.write_bytes(whole)
-    assert "gitmesh start" in typed(tmp_path, block) and rows.read_text() == "older"
+    assert "gitmesh start" in run_block(tmp_path, block) and rows.read_text() == "older"
 
 
 def test_only_a_virtual_environment_is_cleared(tmp_path: Path) -> None:
     (block,) = sections("how-to/upgrade.md")["Upgrade Debian"]
     put(tmp_path / "constraints.txt", "")
     put(tmp_path / "opt/gitmesh/venv/bin/python3", "")
-    assert "--clear" not in typed(tmp_path, block)
+    assert "--clear" not in run_block(tmp_path, block)
     put(tmp_path / "opt/gitmesh/venv/pyvenv.cfg", "")
-    assert "--clear" in typed(tmp_path, block)
+    assert "--clear" in run_block(tmp_path, block)
 
 
-def test_the_users_of_redis_are_set_aside_once_it_has_stopped(tmp_path: Path) -> None:
+def test_redis_users_are_set_aside_only_after_it_stops(tmp_path: Path) -> None:
     (block,) = (each for each in recipes()["Restore a database"] if ".acl" in each)
     users = put(tmp_path / "var/lib/mesh/redis/data/users.acl", "user mine")
-    typed(tmp_path, f"systemctl() {{ false; }}\n{block}")
+    run_block(tmp_path, f"systemctl() {{ false; }}\n{block}")
     assert users.exists()
-    assert "gitmesh pull" in typed(tmp_path, f"systemctl() {{ :; }}\n{block}")
+    assert "gitmesh pull" in run_block(tmp_path, f"systemctl() {{ :; }}\n{block}")
     assert not users.exists() and [each.read_text() for each in users.parent.iterdir()] == ["user mine"]

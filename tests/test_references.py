@@ -32,14 +32,14 @@ def _prose():
 
 
 @functools.cache
-def _tails():
+def _path_suffixes():
     """Return every suffix of each file's path, such as `pull/glance.py` and `glance.py`."""
     paths = [each.relative_to(PROJECT).parts for each in _files(f"{_READ} {_SOURCE} benchmarks/*.md")]
     return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
 
 
 @functools.cache
-def _defined(path):
+def _top_level_names(path):
     return {
         getattr(node, "name", None) or getattr(node, "id", None)
         for statement in ast.parse(path.read_text()).body
@@ -58,25 +58,25 @@ def _rules():
     return tomllib.loads((PROJECT / "tests/rules.toml").read_text())["rules"]
 
 
-def ids(_path, text):
+def unknown_rule_ids(_path, text):
     brackets = " ".join(re.findall(r"\([^()]*\)", text))
     return [each for each in re.findall(r"(?<![\w+-])[A-GIST]\d{1,3}\b", brackets) if each not in _rules()]
 
 
-def files(_path, text):
+def missing_files(_path, text):
     named = re.findall(r"(?<![\w/<>*.-])((?:\w+/)+[\w-]+\.py|\w+\.py(?=`)|docs/[\w/-]+\.md)\b", text)
     return [
         each
         for each in named
-        if each not in _tails() and not (PROJECT / each).exists() and "NAME" not in each
+        if each not in _path_suffixes() and not (PROJECT / each).exists() and "NAME" not in each
     ]
 
 
-def dotted_names(_path, text):
+def unknown_dotted_names(_path, text):
     """Yield unresolvable names that start with one of our packages or end in a class name."""
     for name in re.findall(r"`([a-z_]+(?:\.\w+)+)(?:\(\))?`", text):
         *module, last = parts = name.removeprefix("gitmesh.").split(".")
-        if not module or last in ("py", "json", "yaml", "md"):
+        if not module or last in ("py", "json", "yaml", "md", "ini"):
             continue
         is_key = len(parts) == 2 and parts[0] in ("deploy", "vault")  # a mesh.yaml key
         is_key |= name == "core.fsync"  # a git setting
@@ -86,10 +86,10 @@ def dotted_names(_path, text):
 
 
 def _resolves(parts):
-    if {"/".join(parts) + ".py", "/".join(parts) + "/__init__.py"} & _tails():
+    if {"/".join(parts) + ".py", "/".join(parts) + "/__init__.py"} & _path_suffixes():
         return True
     return parts[0] in {*sys.stdlib_module_names, "jsonschema"} or any(
-        parts[cut] in _defined(path)
+        parts[cut] in _top_level_names(path)
         for cut in range(1, len(parts))
         for path in PROJECT.glob(f"gitmesh/**/{'/'.join(parts[:cut])}.py")
     )
@@ -101,12 +101,12 @@ def _words_of_code():
     return set(re.findall(r"\w+", re.sub(r'(?s)""".*?"""|# [^\n]*', "", code)))
 
 
-def classes(path, text):
+def unknown_classes(path, text):
     named = re.findall(r"`((?:[A-Z][a-z]+)+)`", text) if path.is_relative_to(PROJECT / "gitmesh") else []
     return [each for each in named if each not in _words_of_code()]
 
 
-def links(path, text):
+def broken_links(path, text):
     """Yield broken Markdown links, and broken page anchors mentioned in any file."""
     found = [(PROJECT, each) for each in re.findall(r"(?<![\w/])docs/[\w/-]+\.md#[\w-]+", text)]
     if path.suffix == ".md":
@@ -130,8 +130,11 @@ def _anchors(page):
     return {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings}
 
 
-@pytest.mark.parametrize("dangling", [outside_documents, ids, files, dotted_names, classes, links])
-def test_no_reference_leads_nowhere(dangling):
+@pytest.mark.parametrize(
+    "dangling",
+    [outside_documents, unknown_rule_ids, missing_files, unknown_dotted_names, unknown_classes, broken_links],
+)
+def test_no_reference_is_dangling(dangling):
     found = [
         f"{path.relative_to(PROJECT)}: {each}"
         for path, text in _prose().items()
@@ -140,7 +143,7 @@ def test_no_reference_leads_nowhere(dangling):
     assert not found, "\n".join(found)
 
 
-def test_what_the_table_of_a_pull_says_to_search_for_is_in_its_file():
+def test_code_tour_search_terms_exist():
     page = (PROJECT / "docs/development/code-tour.md").read_text()
     section = page.partition("## Follow a pull")[2].partition("\n## ")[0]
     rows = re.findall(r"(?m)\| `([^`]+)` \| `([\w/]+\.py)`[^|]*\|$", section)

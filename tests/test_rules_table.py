@@ -6,17 +6,27 @@ from pathlib import Path
 
 import pytest
 
-from tests.rules import GROUPS, TABLE, Proof, case_proofs, everything, proofs_in, rules, table, unknown
+from tests.rules import (
+    GROUPS,
+    TABLE,
+    Proof,
+    all_proofs,
+    case_proofs,
+    proofs_in,
+    render_table,
+    rules,
+    unknown_rules,
+)
 
 
 def test_every_mark_names_a_rule() -> None:
-    assert not unknown(everything(), rules())
+    assert not unknown_rules(all_proofs(), rules())
 
 
 def test_the_table_is_not_stale() -> None:
     known = rules()
-    found = [each for each in everything() if each.rule in known]
-    assert TABLE.read_text() == table(known, found), "docs/development/rules.md is stale: ./dev rules"
+    found = [each for each in all_proofs() if each.rule in known]
+    assert TABLE.read_text() == render_table(known, found), "docs/development/rules.md is stale: ./dev rules"
 
 
 def test_every_rule_has_a_group_and_a_sentence() -> None:
@@ -44,7 +54,7 @@ def not_a_test(): ...
 """
 
 
-def test_marks_are_found_wherever_they_stand() -> None:
+def test_markers_are_found_in_every_position() -> None:
     found = {(each.rule, each.test) for each in proofs_in(MARKED, "x/test_x.py")}
     one, two = "tests/x/test_x.py::test_one", "tests/x/test_x.py::TestMany::test_two"
     assert found == {
@@ -58,8 +68,8 @@ def test_marks_are_found_wherever_they_stand() -> None:
     }
 
 
-def test_a_mark_of_no_rule_is_named() -> None:
-    said = unknown(
+def test_unknown_rule_is_reported() -> None:
+    said = unknown_rules(
         [Proof("B99", "tests/test_x.py::test_y", 7), Proof("B1", "tests/test_x.py::test_z", 8)], rules()
     )
     assert said == ["tests/test_x.py::test_y (line 7) names B99"]
@@ -67,7 +77,10 @@ def test_a_mark_of_no_rule_is_named() -> None:
 
 @pytest.mark.parametrize("rule", ["B4", "S70"])
 def test_a_rule_moves_from_open_to_proven(rule: str) -> None:
-    before, after = table(rules(), []), table(rules(), [Proof(rule, "tests/a/test_a.py::test_a", 1)])
+    before, after = (
+        render_table(rules(), []),
+        render_table(rules(), [Proof(rule, "tests/a/test_a.py::test_a", 1)]),
+    )
     assert before.count("| – |") == after.count("| – |") + 1
     assert f"0 of {len(rules())} rules have a test" in before
     assert "| `a/test_a.py::test_a` |" in after

@@ -24,9 +24,9 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.edit import put
 from gitmesh.vault.store import Store
 from tests.host.servers import free_port
-from tests.processes import shown
+from tests.processes import process_snapshot
 from tests.real import require
-from tests.world import git, objects, spellings
+from tests.world import encoded_forms, git, git_object_bytes
 
 AUDIT = """\
 import os
@@ -42,7 +42,7 @@ def _started(event, arguments):
 sys.addaudithook(_started)
 """
 """Startup code that logs the arguments and environment of every subprocess of the demo."""
-LOUD = ("fsync=off", "log_statement=all", "log_min_duration_statement=0", "log_min_messages=debug1",
+LOG_ALL = ("fsync=off", "log_statement=all", "log_min_duration_statement=0", "log_min_messages=debug1",
         "log_min_error_statement=debug5", "log_error_verbosity=verbose", "log_connections=on")  # fmt: skip
 
 CADDY = {"caddy@delphi": ("edge at /var/lib/mesh/caddy/config/admin.sock", "gitea@athens.web")}
@@ -50,7 +50,7 @@ CADDY = {"caddy@delphi": ("edge at /var/lib/mesh/caddy/config/admin.sock", "gite
 
 
 @dataclass
-class Told:
+class RecordedDemo:
     """A demo and all output of its commands."""
 
     story: DemoStory
@@ -84,7 +84,7 @@ class Told:
 
 
 @pytest.fixture
-def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Iterator[Told]:
+def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Iterator[RecordedDemo]:
     """An unstarted demo in a folder that PostgreSQL's user can access."""
     require(find_postgres(), "no PostgreSQL is installed: apt-get install postgresql")
     folder = Path(tempfile.mkdtemp(prefix="gitmesh-story-"))
@@ -92,19 +92,19 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
     for name in ("temporary", "audit", "story"):
         (folder / name).mkdir()
     (folder / "audit/sitecustomize.py").write_text(AUDIT)
-    told = Told(DemoStory(folder / "story"), folder / "arguments.log", capture=capsys)
+    told = RecordedDemo(DemoStory(folder / "story"), folder / "arguments.log", capture=capsys)
     monkeypatch.setenv("PYTHONPATH", str(folder / "audit"))
     monkeypatch.setenv("STORY_ARGUMENTS", str(told.arguments))
     monkeypatch.setenv("TMPDIR", str(folder / "temporary"))
-    monkeypatch.setattr(demo, "PostgresServer", functools.partial(PostgresServer, settings=LOUD))
+    monkeypatch.setattr(demo, "PostgresServer", functools.partial(PostgresServer, settings=LOG_ALL))
     gitmesh = demo_mesh.run_gitmesh
 
     def printing(where: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-        done = gitmesh(where, *arguments)
-        told.printed.append(done.stdout)
+        result = gitmesh(where, *arguments)
+        told.printed.append(result.stdout)
         if arguments[0] == "pull":
-            told.pulled[Path(arguments[2]).name] = json.loads(done.stdout)
-        return done
+            told.pulled[Path(arguments[2]).name] = json.loads(result.stdout)
+        return result
 
     for module in (demo, demo_mesh):
         monkeypatch.setattr(module, "run_gitmesh", printing)
@@ -118,22 +118,22 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
 @pytest.mark.smoke
 @pytest.mark.real
 @pytest.mark.rule("B10", "B11", "C2", "D2", "E1", "S53", "C10", "G10")
-def test_the_story_from_three_refusals_to_a_login_that_works(told: Told) -> None:
+def test_demo_runs_from_refusals_to_a_working_login(told: RecordedDemo) -> None:
     story = told.story
-    story.begin()
+    story.create()
     port = _move_port(story)
-    _three_refusals(told)
-    _answered(told)
+    _check_refusals(told)
+    _check_fixes(told)
     story.deploy()
     assert "deploy 1: published for athens, delphi, sparta" in told.said()
-    _pulled(told, port)
+    _check_pull_rounds(told, port)
     story.show()
     assert re.search(r"as gitea_athens_a, acting as gitea_athens, in database gitea_athens\.", told.said())
-    _owners(story)
-    _nothing_new(told)
+    _check_secret_permissions(story)
+    _check_idempotence(told)
     told.printed += _processes()
     story.end()
-    _nothing_shown(told)
+    _check_no_leaks(told)
 
 
 def _move_port(story: DemoStory) -> int:
@@ -144,10 +144,10 @@ def _move_port(story: DemoStory) -> int:
     return port
 
 
-def _three_refusals(told: Told) -> None:
-    told.story.refuse()
-    said = told.said()
-    assert re.findall(r"^refused\[(\S+)\]", said, re.MULTILINE) == [
+def _check_refusals(told: RecordedDemo) -> None:
+    told.story.show_refusals()
+    output = told.said()
+    assert re.findall(r"^refused\[(\S+)\]", output, re.MULTILINE) == [
         "ambiguous-provider", "seat-unheld", "value-missing",
     ]  # fmt: skip
     for answer in (
@@ -155,16 +155,16 @@ def _three_refusals(told: Told) -> None:
         "gitmesh set gitea@athens web.name VALUE",
         "gitmesh assign gitmesh-vault delphi --hold mesh-vault",
     ):
-        assert answer in said
+        assert answer in output
 
 
-def _answered(told: Told) -> None:
+def _check_fixes(told: RecordedDemo) -> None:
     story = told.story
     comments = {path: _comments(path) for path in story.mesh.rglob("*.yaml")}
     assert sum(map(len, comments.values())) > 10
-    story.answer()
+    story.fix_refusals()
     assert "resolved: 5 assignments on 3 nodes" in told.said()
-    assert all(_comments(path) == said for path, said in comments.items() if said)
+    assert all(_comments(path) == output for path, output in comments.items() if output)
     assert (story.mesh / "assignments/athens/gitea.yaml").read_text() == (
         "# the team's forge; ask Ada before moving it\n"
         "values:\n  web.name: git.example.org\n"
@@ -177,35 +177,35 @@ def _comments(path: Path) -> list[str]:
     return [line.partition("#")[2] for line in path.read_text().splitlines() if "#" in line]
 
 
-def _pulled(told: Told, port: int) -> None:
+def _check_pull_rounds(told: RecordedDemo, port: int) -> None:
     """Run the pull rounds of step 4, checking the waiting assignments after each."""
     story = told.story
     gitea, postgres = (
         ("postgres@sparta", "database"),
         (f"postgres at 127.0.0.12:{port}", "gitea@athens.database"),
     )
-    assert story._round()
+    assert story._pull_all_nodes()
     assert told.waiting() == CADDY | {"gitea@athens": gitea, "postgres@sparta": postgres}
-    assert not story._round(), "with nobody there to answer, waiting again does nothing"
+    assert not story._pull_all_nodes(), "with nobody there to answer, waiting again does nothing"
     assert told.waiting() == CADDY | {"gitea@athens": gitea, "postgres@sparta": postgres}
     assert not list(story.node("athens").glob("run/gitmesh/secrets/**/*passwd*"))
 
     assert story._start_postgres()
-    assert story._round()
+    assert story._pull_all_nodes()
     assert told.pulled["sparta"]["new"] == [
         "postgres@sparta: created gitea_athens for gitea@athens.database",
         "set the login of gitea@athens.database",
     ]
     assert told.waiting() == CADDY | {"gitea@athens": gitea}
-    assert story._round()
+    assert story._pull_all_nodes()
     assert "authenticated with the login of gitea@athens.database" in told.pulled["athens"]["new"]
     assert told.waiting() == CADDY
     assert {each["state"] for id_, each in told.assignments().items() if id_ not in CADDY} == {"applied"}
-    story._round()
-    assert not story._round()
+    story._pull_all_nodes()
+    assert not story._pull_all_nodes()
 
 
-def _owners(story: DemoStory) -> None:
+def _check_secret_permissions(story: DemoStory) -> None:
     """Assert that every secret file has mode 0400 and belongs to its container's `reads-as`."""
     found = 0
     for node in NODES:
@@ -229,7 +229,7 @@ def _owners(story: DemoStory) -> None:
     assert found == 11, "gitea's four, five of its first start, and a superuser's on sparta and on delphi"
 
 
-def _nothing_new(told: Told) -> None:
+def _check_idempotence(told: RecordedDemo) -> None:
     bare = told.story.folder / "origin.git"
     before = git(bare, "for-each-ref")
     told.story.repeat()
@@ -239,7 +239,7 @@ def _nothing_new(told: Told) -> None:
     assert git(bare, "for-each-ref") == before
 
 
-def _nothing_shown(told: Told) -> None:
+def _check_no_leaks(told: RecordedDemo) -> None:
     """Assert that secrets appear in no encoding outside their readers' files."""
     story, values = told.story, _values(told.story)
     assert len(values) == 7
@@ -249,20 +249,20 @@ def _nothing_shown(told: Told) -> None:
     repos += sorted(base.glob("story/nodes/*/var/lib/gitmesh/*.git"))
     repos += sorted(base.glob("story/nodes/*/var/lib/gitmesh/git"))
     assert len(repos) == 6
-    places |= {f"the objects of {repo}": objects(repo) for repo in repos}
+    places |= {f"the objects of {repo}": git_object_bytes(repo) for repo in repos}
     log = places[str(story.folder / "postgres.log")]
     assert b"statement: " in log and b"gitea_athens_a" in log
     started = places[str(told.arguments)]
     assert b"cat-file" in started or b"'fetch'" in started
     for secret, value in values.items():
         for where, content in places.items():
-            for spelt in spellings(value):
-                assert spelt not in content, f"{secret} stands in {where}"
+            for encoded in encoded_forms(value):
+                assert encoded not in content, f"{secret} stands in {where}"
 
 
 def _processes() -> list[str]:
     """Return the arguments and environments of visible processes, including PostgreSQL."""
-    found = [each.decode(errors="replace") for each in shown()]
+    found = [each.decode(errors="replace") for each in process_snapshot()]
     assert any("gitmesh-story-" in text and "listen_addresses" in text for text in found)
     return found
 

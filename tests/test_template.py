@@ -12,7 +12,7 @@ import pytest
 
 from benchmarks.synthetic import mesh_files
 from gitmesh import __version__
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.record import Record
@@ -45,18 +45,18 @@ DOCUMENTS = sorted(name for name in template() if name.endswith(".yaml"))
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
-def test_each_file_is_what_its_schema_says(name: str) -> None:
+def test_each_file_matches_its_schema(name: str) -> None:
     value, refusals = read(name, template()[name])
     assert refusals == []
     assert check(KINDS.get(name.partition("/")[0], "mesh"), name, value) == []
 
 
-def test_it_resolves() -> None:
+def test_template_resolves() -> None:
     assert refusals_of(template()) == ()
 
 
 @pytest.mark.rule("G8")
-def test_what_keeps_a_database_says_when_an_earlier_release_can_not_read_it() -> None:
+def test_database_consumers_declare_an_upgrade_policy() -> None:
     """They migrate their database at startup, so a revert must be refused."""
     mesh = load(template())[0]
     keeps = [
@@ -70,24 +70,24 @@ def test_what_keeps_a_database_says_when_an_earlier_release_can_not_read_it() ->
 
 
 @pytest.mark.rule("G8")
-def test_mariadb_brings_its_own_tables_over_to_a_newer_image() -> None:
+def test_mariadb_upgrades_its_system_tables() -> None:
     """The image does so only on request, and the module's `upgrade` policy depends on it."""
     resolution = resolve(load({**template(), "assignments/athens/mariadb.yaml": b""})[0], Record())
-    (container,) = compose(resolution)["athens"].assignments["mariadb@athens"].containers.values()
+    (container,) = build_declarations(resolution)["athens"].assignments["mariadb@athens"].containers.values()
     assert encode(container.env["MARIADB_AUTO_UPGRADE"]) == "1"
     assert container.files["/usr/local/bin/mariadb-upgrade"].mode == "0555"
 
 
-def test_gitea_is_told_to_close_its_metrics_where_nobody_scrapes_them() -> None:
+def test_gitea_disables_metrics_without_a_scraper() -> None:
     """The image persists settings in app.ini, so an old token would otherwise keep working."""
-    gitea = compose(resolve(load(template())[0], Record()))["athens"].assignments["gitea@athens"]
+    gitea = build_declarations(resolve(load(template())[0], Record()))["athens"].assignments["gitea@athens"]
     assert encode(gitea.containers["gitea"].env["GITEA__metrics__ENABLED"]) == "false"
 
 
 @pytest.mark.rule("D6")
-def test_c61_umami_signs_with_a_secret_of_its_own_that_a_rotation_of_its_database_leaves() -> None:
+def test_c61_umami_app_secret_is_independent_of_its_database() -> None:
     resolution = resolve(load(template())[0], Record())
-    (container,) = compose(resolution)["athens"].assignments["umami@athens"].containers.values()
+    (container,) = build_declarations(resolution)["athens"].assignments["umami@athens"].containers.values()
     secrets = {
         hole.secret for hole in holes(container.env_file["APP_SECRET"]) if isinstance(hole, SecretHole)
     }
@@ -97,14 +97,14 @@ def test_c61_umami_signs_with_a_secret_of_its_own_that_a_rotation_of_its_databas
 @pytest.mark.parametrize(
     "left_out", ["assignments/sparta/postgres.yaml", "assignments/delphi/gitmesh-vault.yaml"]
 )
-def test_it_is_refused_without_what_others_need(left_out: str) -> None:
+def test_template_is_refused_without_a_required_provider(left_out: str) -> None:
     files = template()
     del files[left_out]
     assert refusals_of(files) != ()
 
 
 @pytest.mark.rule("B10")
-def test_three_things_left_open_are_said_at_once() -> None:
+def test_three_refusals_are_reported_together() -> None:
     """The demo starts with these refusals."""
     files = template() | {
         "assignments/athens/gitea.yaml": b"# the team's forge; ask Ada before moving it\n",
@@ -125,7 +125,7 @@ def test_three_things_left_open_are_said_at_once() -> None:
 
 @pytest.mark.rule("D7")
 @pytest.mark.parametrize("last", ["smtp_password", "invitations_allowed"])
-def test_what_was_saved_in_vaultwarden_keeps_no_old_token(tmp_path: Path, last: str) -> None:
+def test_vaultwarden_drops_saved_settings_that_the_mesh_provides(tmp_path: Path, last: str) -> None:
     """Vaultwarden prefers `config.json` to its environment, so the start script clears them."""
     saved: dict[str, str | int] = {
         "domain": "https://old.example.org", "signups_allowed": True, "admin_token": 'GMCANARY,"old',
@@ -154,7 +154,7 @@ def test_what_was_saved_in_vaultwarden_keeps_no_old_token(tmp_path: Path, last: 
 
 @pytest.mark.parametrize("starts_between", [0, 1])
 @pytest.mark.parametrize("given", [True, False])
-def test_vaultwarden_forgets_the_mail_that_the_mesh_gave_and_keeps_a_persons(
+def test_vaultwarden_clears_only_mail_settings_from_the_mesh(
     tmp_path: Path, given: bool, starts_between: int
 ) -> None:
     script = (TEMPLATE / "modules/vaultwarden/before-start.sh").read_text().replace("/data/", f"{tmp_path}/")
@@ -172,7 +172,7 @@ def test_vaultwarden_forgets_the_mail_that_the_mesh_gave_and_keeps_a_persons(
     assert json.loads(config.read_text()) == left | {"signups_allowed": True}
 
 
-def test_what_a_newcomer_copies_holds_no_key_and_no_run_bit() -> None:
+def test_template_has_no_keys_symlinks_or_executables() -> None:
     for path in TEMPLATE.rglob("*"):
         assert not path.is_symlink()
         assert path.is_dir() or not path.stat().st_mode & 0o111, (
@@ -207,7 +207,7 @@ def test_a_synthetic_mesh_is_the_same_each_time() -> None:
         list(mesh_files(1, 71))
 
 
-def test_documents_name_files_that_are_there() -> None:
+def test_documentation_links_exist() -> None:
     texts = [*PROJECT.glob("*.md"), *(PROJECT / "docs").rglob("*.md"), PROJECT / "benchmarks" / "README.md"]
     for text in texts:
         for target in re.findall(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)", re.sub("`[^`]*`", "", text.read_text())):

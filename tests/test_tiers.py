@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.real import PROJECT
-from tests.rules import case_proofs, everything, said_proofs
+from tests.rules import all_proofs, case_proofs, listed_proofs
 
 MARKED = """
 import pytest
@@ -24,8 +24,8 @@ class TestSystem:
 
 def collect(*arguments):
     command = [sys.executable, "-m", "pytest", "-p", "tests.tiers", "--collect-only", "-q", *arguments]
-    done = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=True)
-    return {line.partition("[")[0] for line in done.stdout.splitlines() if "::test_" in line}
+    result = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=True)
+    return {line.partition("[")[0] for line in result.stdout.splitlines() if "::test_" in line}
 
 
 @pytest.mark.parametrize(
@@ -41,6 +41,6 @@ def test_the_closest_marker_selects_the_tier(tmp_path, tier, name):
 @pytest.mark.integration
 def test_every_tested_rule_has_a_test_in_ci():
     in_ci = collect("--tier=unit", "--tier=smoke", "--tier=integration")
-    in_ci |= {case.test for case in (*case_proofs(), *said_proofs())}
-    proofs = everything()
+    in_ci |= {case.test for case in (*case_proofs(), *listed_proofs())}
+    proofs = all_proofs()
     assert {each.rule for each in proofs if each.test in in_ci} == {each.rule for each in proofs}

@@ -13,10 +13,10 @@ import pytest
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import Role
-from gitmesh.trust.errors import RESTORED
+from gitmesh.trust.errors import RESTORE_GUIDE
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key
 from gitmesh.trust.sshsig import SshKey
-from tests.house import House, recipes
+from tests.house import RecipeRunner, recipes
 from tests.world import DATABASE, NODES
 
 pytestmark = pytest.mark.system
@@ -28,7 +28,7 @@ VAULT = "Move the vault"
 """Run by test_vault_move_recipe.py."""
 ALL_RESTORED = "Recover newer secrets"
 """Run by tests/years/test_all_restored.py."""
-SIGNED = """\
+APPROVE_AND_DEPLOY = """\
 # on your machine
 gitmesh approve --key ~/.ssh/id_ed25519 --yes
 # on bob's machine
@@ -38,75 +38,75 @@ sudo gitmesh deploy
 """
 
 
-def secrets(house: House) -> dict[str, bytes]:
+def secrets(house: RecipeRunner) -> dict[str, bytes]:
     """Return the secret files of all nodes, by path."""
     found = (each for node in NODES for each in (house.world.root(node) / "run/gitmesh/secrets").rglob("*"))
     return {str(each): each.read_bytes() for each in found if each.is_file()}
 
 
 @pytest.fixture(scope="module")
-def merged(tmp_path_factory: pytest.TempPathFactory) -> House:
-    house = House.begin(tmp_path_factory.mktemp("merged"))
+def merged(tmp_path_factory: pytest.TempPathFactory) -> RecipeRunner:
+    house = RecipeRunner.begin(tmp_path_factory.mktemp("merged"))
     house.guard()
     return house
 
 
 @pytest.fixture(scope="module")
-def governed(merged: House, tmp_path_factory: pytest.TempPathFactory) -> House:
+def governed(merged: RecipeRunner, tmp_path_factory: pytest.TempPathFactory) -> RecipeRunner:
     house = merged.copied(tmp_path_factory.mktemp("governed"))
-    change(house, TWO_OF_THREE)
+    change_trust(house, TWO_OF_THREE)
     house.pull(*NODES)
     return house
 
 
 @pytest.fixture
-def house(merged: House, tmp_path: Path) -> House:
+def house(merged: RecipeRunner, tmp_path: Path) -> RecipeRunner:
     """A mesh with approval by merge."""
     return merged.copied(tmp_path / "house")
 
 
 @pytest.fixture
-def team(governed: House, tmp_path: Path) -> House:
+def team(governed: RecipeRunner, tmp_path: Path) -> RecipeRunner:
     """A mesh that two of alice (on "your machine"), bob and carol must approve."""
     return governed.copied(tmp_path / "team")
 
 
-def procedure(house: House, title: str) -> None:
+def run_recipe(house: RecipeRunner, title: str) -> None:
     for block in SECTIONS[title]:
         house.run(block)
 
 
-def change(house: House, title: str) -> None:
+def change_trust(house: RecipeRunner, title: str) -> None:
     """Run a recipe that changes the root, then sign it, publish it and pull on every node."""
-    procedure(house, title)
-    procedure(house, CHANGE)
+    run_recipe(house, title)
+    run_recipe(house, CHANGE)
     house.pull(*NODES)
 
 
-def of(house: House, *names: str) -> Role:
+def role_of(house: RecipeRunner, *names: str) -> Role:
     """Return a role with these operators' keys and a threshold of two."""
     keys = [(house.home("you") / f"keys/{name}.pub").read_text() for name in names]
     return Role(tuple(str(SshKey.parse(each)) for each in keys), 2)
 
 
-RUN: dict[str, Callable[[House], None]] = {}
+RECIPE_TESTS: dict[str, Callable[[RecipeRunner], None]] = {}
 """The test of each recipe, by heading."""
 
 
-def runs(title: str) -> Callable[[Callable[[House], None]], Callable[[House], None]]:
-    def keep(test: Callable[[House], None]) -> Callable[[House], None]:
-        RUN[title] = test
+def covers_recipe(title: str) -> Callable[[Callable[[RecipeRunner], None]], Callable[[RecipeRunner], None]]:
+    def keep(test: Callable[[RecipeRunner], None]) -> Callable[[RecipeRunner], None]:
+        RECIPE_TESTS[title] = test
         return test
 
     return keep
 
 
 @pytest.mark.rule("F3")
-@runs(TWO_OF_THREE)
-def test_from_a_merge_to_two_of_three(team: House) -> None:
+@covers_recipe(TWO_OF_THREE)
+def test_switch_to_two_of_three_approval(team: RecipeRunner) -> None:
     house = team
     roles = house.world.trusted_root().roles
-    assert roles.approver == roles.root == of(house, "alice", "bob", "carol")
+    assert roles.approver == roles.root == role_of(house, "alice", "bob", "carol")
     # Neither a merge nor a single signature changes the deploy.
     before = house.world.deployed()["approval.json"]
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
@@ -132,10 +132,10 @@ sudo gitmesh deploy
 
 
 @pytest.mark.rule("G14")
-@runs("Replace a node without SSH access")
-def test_a_node_is_lost(house: House) -> None:
+@covers_recipe("Replace a node without SSH access")
+def test_lost_node_is_replaced(house: RecipeRunner) -> None:
     house.approve_alone()
-    procedure(house, "Replace a node without SSH access")
+    run_recipe(house, "Replace a node without SSH access")
     for _ in range(3):
         house.pull("delphi", "sparta")
     old, new = house.world.root("athens"), house.world.root("new-athens")
@@ -150,10 +150,10 @@ def test_a_node_is_lost(house: House) -> None:
 
 
 @pytest.mark.rule("G14")
-@runs("Revoke a stolen node")
-def test_a_node_is_stolen(house: House) -> None:
+@covers_recipe("Revoke a stolen node")
+def test_stolen_node_is_revoked(house: RecipeRunner) -> None:
     house.approve_alone()
-    procedure(house, "Revoke a stolen node")
+    run_recipe(house, "Revoke a stolen node")
     assert DATABASE in house.said
     assert DATABASE in (house.world.mesh / f"rotations.d/{DATABASE}.yaml").read_text()
     house.pull("delphi", "sparta")
@@ -162,8 +162,8 @@ def test_a_node_is_stolen(house: House) -> None:
 
 
 @pytest.mark.rule("G14")
-@runs("Remove a node")
-def test_a_machine_is_retired(house: House) -> None:
+@covers_recipe("Remove a node")
+def test_a_machine_is_retired(house: RecipeRunner) -> None:
     house.approve_alone()
     house.run("""\
 # on your machine
@@ -174,26 +174,26 @@ gitmesh approve --key ~/.ssh/id_ed25519 --yes
 # on the controller
 sudo gitmesh deploy
 """)
-    procedure(house, "Remove a node")
+    run_recipe(house, "Remove a node")
     deployed = house.world.deployed()
     assert "nodes/athens/slice.json" not in deployed
     assert read_slice(deployed["nodes/delphi/slice.json"]).secrets["gitea@delphi.database"].generation == 1
 
 
 @pytest.mark.rule("F1", "S8")
-@runs("Replace the controller key")
-def test_row_08_the_controllers_key_is_stolen(team: House) -> None:
+@covers_recipe("Replace the controller key")
+def test_row_08_stolen_controller_key_is_replaced(team: RecipeRunner) -> None:
     key = team.world.root("delphi") / CONTROLLER_KEY
     shutil.copy2(key, stolen := team.home("delphi") / "stolen.key")
-    change(team, "Replace the controller key")
+    change_trust(team, "Replace the controller key")
     roles = team.world.trusted_root().roles
     assert roles.deployer.keys == (read_key(key, SigningKey).public_text,)
     team.run(f"# on the controller\ngitmesh deploy\n! gitmesh deploy --key {stolen}\n")
 
 
 @pytest.mark.rule("F1")
-@runs("Resolve a conflict in the trust directory")
-def test_two_change_who_is_trusted_at_once(team: House) -> None:
+@covers_recipe("Resolve a conflict in the trust directory")
+def test_concurrent_trust_changes_are_merged(team: RecipeRunner) -> None:
     team.run("""\
 # on your machine
 gitmesh trust join dave ~/keys/dave.pub --key ~/.ssh/id_ed25519
@@ -209,62 +209,62 @@ gitmesh trust show 2>&1 && exit 1 || test $? = 1
 git merge --abort
 """)
     assert team.said.count("git restore --source=origin/main --staged --worktree trust") == 2, team.said
-    procedure(team, "Resolve a conflict in the trust directory")
+    run_recipe(team, "Resolve a conflict in the trust directory")
     _, bob, signed = SECTIONS[CHANGE][0].partition("# on bob's machine")
     team.run(bob + signed)
-    assert team.world.trusted_root().roles.root == of(team, "alice", "bob", "dave")
+    assert team.world.trusted_root().roles.root == role_of(team, "alice", "bob", "dave")
 
 
-@runs("Add an operator")
-def test_an_operator_joins(team: House) -> None:
-    change(team, "Add an operator")
+@covers_recipe("Add an operator")
+def test_an_operator_joins(team: RecipeRunner) -> None:
+    change_trust(team, "Add an operator")
     roles = team.world.trusted_root().roles
-    assert roles.approver == roles.root == of(team, "alice", "bob", "carol", "dave")
+    assert roles.approver == roles.root == role_of(team, "alice", "bob", "carol", "dave")
 
 
 @pytest.mark.rule("S15")
-@runs("Remove an operator")
-def test_row_15_an_operator_leaves(team: House) -> None:
-    change(team, "Remove an operator")
+@covers_recipe("Remove an operator")
+def test_row_15_an_operator_leaves(team: RecipeRunner) -> None:
+    change_trust(team, "Remove an operator")
     roles = team.world.trusted_root().roles
-    assert roles.approver == roles.root == of(team, "alice", "bob")
+    assert roles.approver == roles.root == role_of(team, "alice", "bob")
     assert "if one key is lost, the trust root can never be updated" in team.said
 
 
 @pytest.mark.rule("S15")
-@runs("Replace an operator key")
-def test_row_15_an_operators_laptop_is_stolen(team: House) -> None:
-    change(team, "Replace an operator key")
+@covers_recipe("Replace an operator key")
+def test_row_15_an_operators_laptop_is_stolen(team: RecipeRunner) -> None:
+    change_trust(team, "Replace an operator key")
     roles = team.world.trusted_root().roles
-    assert roles.approver == roles.root == of(team, "alice", "bob", "new")
+    assert roles.approver == roles.root == role_of(team, "alice", "bob", "new")
 
 
 @pytest.mark.rule("C9", "G14")
-@runs("Replace the genesis node")
-def test_the_machine_of_genesis_burns(team: House) -> None:
+@covers_recipe("Replace the genesis node")
+def test_lost_genesis_node_is_replaced(team: RecipeRunner) -> None:
     for _ in range(3):
         team.pull(*NODES)
     had = secrets(team)
     assert had
     shutil.rmtree(team.world.root("delphi"))
     shutil.rmtree(team.home("delphi"))
-    procedure(team, "Replace the genesis node")
+    run_recipe(team, "Replace the genesis node")
     for new in (team.world.root("new-delphi"), team.home("new-delphi")):
         new.rename(new.with_name("delphi"))
-    procedure(team, CHANGE)
+    run_recipe(team, CHANGE)
     for _ in range(3):
         team.pull(*NODES)
     assert secrets(team) == had
     assert {team.world.pull(each).stale for each in NODES} == {""}
 
 
-BURNT = "Reset without the vault"
+RESET_WITHOUT_VAULT = "Reset without the vault"
 
 
 @pytest.mark.rule("C9", "S14")
 @pytest.mark.parametrize("left", ["nothing", "the recovery key"])
-@runs(BURNT)
-def test_the_machine_of_genesis_burns_with_every_key(house: House, left: str) -> None:
+@covers_recipe(RESET_WITHOUT_VAULT)
+def test_trust_is_reset_after_losing_the_vault_and_root_keys(house: RecipeRunner, left: str) -> None:
     for _ in range(3):
         house.pull(*NODES)
     had = secrets(house)
@@ -272,7 +272,7 @@ def test_the_machine_of_genesis_burns_with_every_key(house: House, left: str) ->
     shutil.rmtree(house.world.root("delphi"))
     for lost in (house.home("delphi"), house.home("you") / "keys"):
         shutil.rmtree(lost)
-    recovers, block = SECTIONS[BURNT]
+    recovers, block = SECTIONS[RESET_WITHOUT_VAULT]
     if left == "the recovery key":
         house.run(recovers + block)
     else:
@@ -303,15 +303,15 @@ gitmesh hand postgres@sparta.superuser --file {password}
 
 @pytest.mark.rule("F3", "G1", "S1")
 @pytest.mark.parametrize("copy", ["the controller's copy", "no copy"])
-@runs("Resume deployments")
-def test_row_01_the_git_host_is_restored(team: House, copy: str) -> None:
+@covers_recipe("Resume deployments")
+def test_row_01_the_git_host_is_restored(team: RecipeRunner, copy: str) -> None:
     house, bare = team, team.world.bare
     backup = house.world.folder / "backup.git"
     shutil.copytree(bare, backup, symlinks=True)
     for name in ("code", "forge"):
         house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"{name}.example.org")
         house.world.commit_push(name)
-        house.run(SIGNED)
+        house.run(APPROVE_AND_DEPLOY)
     for _ in range(3):
         house.pull(*NODES)
     had, newest = secrets(house), house.world.deployed()
@@ -322,12 +322,12 @@ def test_row_01_the_git_host_is_restored(team: House, copy: str) -> None:
         for each in (house.world.root("delphi") / "var/lib/gitmesh").glob("controller.*"):
             shutil.rmtree(each) if each.is_dir() else each.unlink()
     house.pull(*NODES)
-    assert RESTORED in house.status() and "the same on 2 more nodes" in house.said
+    assert RESTORE_GUIDE in house.status() and "the same on 2 more nodes" in house.said
     main, signed = SECTIONS["Resume deployments"]
     house.run(main)
     if copy == "no copy":
         house.pull(*NODES)
-        assert RESTORED in house.status()
+        assert RESTORE_GUIDE in house.status()
         house.run(signed)
     else:
         assert house.world.deployed() == newest
@@ -340,22 +340,22 @@ def test_row_01_the_git_host_is_restored(team: House, copy: str) -> None:
 
 
 @pytest.mark.rule("C9")
-@runs("Replace a recovery key")
-def test_a_recovery_key_is_lost(team: House) -> None:
+@covers_recipe("Replace a recovery key")
+def test_a_recovery_key_is_lost(team: RecipeRunner) -> None:
     team.names["RECIPIENT"] = AgeKey.generate().public_text
-    change(team, "Replace a recovery key")
+    change_trust(team, "Replace a recovery key")
     assert team.world.trusted_root().recovery.age == (team.names["RECIPIENT"],)
 
 
 @pytest.mark.rule("S14")
-@runs("Replace the root key")
-def test_row_14_a_root_key_is_lost(house: House) -> None:
+@covers_recipe("Replace the root key")
+def test_row_14_a_root_key_is_lost(house: RecipeRunner) -> None:
     house.run("""\
 # on your machine
 gitmesh trust join alice ~/keys/alice.pub --key ~/keys/root.key
 rm ~/keys/root.key
 """)
-    procedure(house, "Replace the root key")
+    run_recipe(house, "Replace the root key")
     house.run("""\
 # on your machine
 git add -A && git commit -m 'Who is trusted' && git push
@@ -363,19 +363,19 @@ git add -A && git commit -m 'Who is trusted' && git push
 sudo gitmesh deploy
 """)
     house.pull(*NODES)
-    assert house.world.trusted_root().roles.root.keys == of(house, "alice").keys
+    assert house.world.trusted_root().roles.root.keys == role_of(house, "alice").keys
 
 
 @pytest.mark.rule("S14", "G1")
-@runs("Reset with a working vault")
-def test_row_14_too_few_root_keys_are_left(team: House) -> None:
+@covers_recipe("Reset with a working vault")
+def test_row_14_trust_is_reset_after_losing_the_root_keys(team: RecipeRunner) -> None:
     for _ in range(3):
         team.pull(*NODES)
     had, record = secrets(team), team.world.deployed()["record.json"]
     assert had
     for lost in ("you/keys", "you/.ssh", "bob/.ssh"):
         shutil.rmtree(team.home("you").parent / lost)
-    procedure(team, "Reset with a working vault")
+    run_recipe(team, "Reset with a working vault")
     for _ in range(2):
         assert {team.world.pull(each, int(time.time())).stale for each in NODES} == {""}
     team.run("# on the controller\nsudo gitmesh deploy\n")
@@ -385,7 +385,7 @@ def test_row_14_too_few_root_keys_are_left(team: House) -> None:
 
 
 @pytest.mark.parametrize("removal", ["true", "git commit -qm 'No roots'"], ids=["staged", "committed"])
-def test_a_new_beginning_takes_up_no_key_that_was_taken_out(team: House, removal: str) -> None:
+def test_trust_reset_rejects_a_removed_key(team: RecipeRunner, removal: str) -> None:
     left = team.world.root("delphi") / ROOT_KEY
     shutil.copy2(team.home("you") / "keys/root.key", left)
     team.run(f"""\
@@ -399,25 +399,25 @@ test ! -e trust/1.root.json
     assert left.read_bytes() != (team.home("you") / "keys/root.key").read_bytes()
 
 
-def test_a_node_that_is_told_the_wrong_root_says_so(house: House) -> None:
+def test_node_reports_a_wrong_root_digest(house: RecipeRunner) -> None:
     house.pull("sparta")
     tells = SECTIONS["Reset with a working vault"][0].partition("# on each node\n")[2]
     house.run(f"# on sparta\nROOT={'a' * 64}\n{tells.rstrip()} 2>&1 || test $? = 75\n")
     assert "does not match the sha256 given to this node" in house.said
 
 
-def test_a_new_beginning_warns_where_the_store_is_not(house: House) -> None:
+def test_trust_reset_warns_if_the_store_is_absent(house: RecipeRunner) -> None:
     begins = "git clone -q \"$ORIGIN\" {0} && cd {0} && git rm -q 'trust/*.root.json'\nsudo gitmesh genesis\n"
     warning = "the vault's store is not on this machine"
     house.run(f"# on the vault's node\n{begins.format('hellas')}")
     assert warning not in house.said
     house.run(f"# on the new delphi\n{begins.format('hellas')}")
     assert house.said.count(warning) == 1
-    house.run(SECTIONS[BURNT][0] + begins.format("recovered"))
+    house.run(SECTIONS[RESET_WITHOUT_VAULT][0] + begins.format("recovered"))
     assert house.said.count(warning) == 1
 
 
-def test_a_node_that_is_left_out_of_a_new_beginning_says_so(house: House) -> None:
+def test_node_that_missed_a_trust_reset_is_reported(house: RecipeRunner) -> None:
     house.pull(*NODES)
     (house.world.root("delphi") / ROOT_KEY).unlink(missing_ok=True)
     begins, _, tells = SECTIONS["Reset with a working vault"][0].partition("# on each node\n")

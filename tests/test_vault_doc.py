@@ -13,8 +13,8 @@ from gitmesh.explain import page
 from gitmesh.host.pull.pull_result import PullResult
 from tests import house as places
 from tests.cli.begun import gitmesh
-from tests.house import House
-from tests.test_trust_doc import CHANGE, SECTIONS, TWO_OF_THREE, VAULT, change, secrets
+from tests.house import RecipeRunner
+from tests.test_trust_doc import CHANGE, SECTIONS, TWO_OF_THREE, VAULT, change_trust, secrets
 from tests.world import NODES, World, git
 
 pytestmark = pytest.mark.system
@@ -23,20 +23,20 @@ LEAVE = "gitmesh move gitmesh-vault@athens delphi"
 
 
 @pytest.fixture(scope="module")
-def governed(tmp_path_factory: pytest.TempPathFactory) -> House:
+def governed(tmp_path_factory: pytest.TempPathFactory) -> RecipeRunner:
     """A mesh that two of three operators must approve."""
-    house = House.begin(tmp_path_factory.mktemp("governed"))
+    house = RecipeRunner.begin(tmp_path_factory.mktemp("governed"))
     house.guard()
-    change(house, TWO_OF_THREE)
+    change_trust(house, TWO_OF_THREE)
     house.pull(*NODES)
     return house
 
 
-def says(pulled: PullResult) -> str:
+def pull_messages(pulled: PullResult) -> str:
     return "\n".join([*(each.message for each in pulled.failed), *pulled.remarks, *pulled.new])
 
 
-def loses(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+def lose_delphi(house: RecipeRunner, monkeypatch: pytest.MonkeyPatch) -> None:
     """Move the controller to another machine, and delete delphi."""
     forge = house.world.root("forge")
     for name in (CONTROLLER_KEY, "etc/gitmesh/node.yaml"):
@@ -48,8 +48,8 @@ def loses(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.rule("C9", "S49", "B13")
 @pytest.mark.parametrize("lost", [False, True])
-def test_row_49_the_vault_moves_whether_or_not_its_machine_is_there(
-    lost: bool, governed: House, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_row_49_vault_moves_with_or_without_its_old_node(
+    lost: bool, governed: RecipeRunner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     house = governed.copied(tmp_path / "house")
     for _ in range(3):
@@ -58,7 +58,7 @@ def test_row_49_the_vault_moves_whether_or_not_its_machine_is_there(
     assert had
     shutil.copy2(house.home("you") / "recovery.age", house.home("athens") / "recovery.age")
     if lost:
-        loses(house, monkeypatch)
+        lose_delphi(house, monkeypatch)
     there = [node for node in NODES if not lost or node != "delphi"]
     names_it, takes_it_up = SECTIONS[VAULT]
     house.run(names_it.partition("# on your machine")[0])
@@ -80,13 +80,13 @@ sudo gitmesh deploy
     assert house.world.deployed()["approval.json"] == stood["approval.json"]
     house.run(bob + signed)
     # A timer may pull before an operator has run the recovery.
-    told = "\n".join(says(house.world.pull(node, int(time.time()))) for node in there)
+    told = "\n".join(pull_messages(house.world.pull(node, int(time.time()))) for node in there)
     assert "gitmesh vault recover" in told
     house.run(takes_it_up)
     after = house.world.trusted_root().roles.vault
     assert (after.node, after.epoch) == ("athens", before.epoch + 1)
     for _ in range(3):
-        told += "\n".join(says(house.world.pull(node, int(time.time()))) for node in there)
+        told += "\n".join(pull_messages(house.world.pull(node, int(time.time()))) for node in there)
     assert "rsync" not in told + house.said + house.status(), "its store comes from the backup alone"
     assert (
         "move-data gitmesh-vault@athens.store (from its backup, restore it with gitmesh vault recover"
@@ -94,10 +94,10 @@ sudo gitmesh deploy
     )
     assert {path: each for path, each in had.items() if Path(path).exists()} == secrets(house)
     assert house.world.files("refs/gitmesh/sealed/sparta")
-    assert not says(house.world.pull("athens", int(time.time())))
+    assert not pull_messages(house.world.pull("athens", int(time.time())))
 
 
-def test_the_page_of_the_refusal_has_the_same_commands() -> None:
+def test_refusal_page_matches_the_recipe() -> None:
     said = " ".join(page("seat-break-glass").split())
     for command in (
         "vault keys --format json > ~/vault.json",
@@ -109,7 +109,7 @@ def test_the_page_of_the_refusal_has_the_same_commands() -> None:
 
 
 @pytest.mark.rule("B13", "B10")
-def test_who_wants_it_to_stay_is_told_a_command_that_leaves_it(tmp_path: Path) -> None:
+def test_refusal_offers_a_command_to_undo_the_move(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     git(world.mesh, "fetch", "-q")
@@ -123,7 +123,7 @@ def test_who_wants_it_to_stay_is_told_a_command_that_leaves_it(tmp_path: Path) -
     assert "remove `mesh-vault` from `holds` in assignments/athens/gitmesh-vault.yaml" in told.output
 
 
-def half_moved(house: House, more: str = "") -> None:
+def start_vault_move(house: RecipeRunner, more: str = "") -> None:
     """Push a root that moves the vault to athens and still needs bob's signature."""
     keys, you, names_it = SECTIONS[VAULT][0].partition("# on your machine")
     house.run(keys)
@@ -133,10 +133,10 @@ def half_moved(house: House, more: str = "") -> None:
 
 
 @pytest.mark.parametrize("ends", ["revoke athens", "replace athens --token-file ~/token"])
-def test_a_machine_that_goes_does_not_become_the_vault(ends, governed, tmp_path):
+def test_revoked_or_replaced_node_does_not_become_the_vault(ends, governed, tmp_path):
     house = governed.copied(tmp_path / "house")
     before = house.world.trusted_root()
-    half_moved(house, "gitmesh trust join dave ~/keys/dave.pub\n")
+    start_vault_move(house, "gitmesh trust join dave ~/keys/dave.pub\n")
     house.run(f"# on your machine\ngitmesh node {ends} 2>&1\n")
     assert LEAVE in house.said
     house.run(f"# on your machine\n{LEAVE}\ngitmesh trust sign --key ~/.ssh/id_ed25519\n")
@@ -147,9 +147,9 @@ def test_a_machine_that_goes_does_not_become_the_vault(ends, governed, tmp_path)
     assert b'"revoked"' in house.world.deployed()["nodes/athens/slice.json"]
 
 
-def test_nobody_signs_for_a_vault_whose_machine_was_revoked_by_hand(governed, tmp_path):
+def test_move_to_a_manually_revoked_node_cannot_be_signed(governed, tmp_path):
     house = governed.copied(tmp_path / "house")
-    half_moved(house)
+    start_vault_move(house)
     house.run("""\
 # on bob's machine
 git pull && echo 'state: revoked' >> nodes/athens.yaml

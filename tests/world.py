@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
 
-from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install, publish_keys, run_genesis
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install_node_identity, run_genesis, write_node_keys
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.deploy.remote_state import newest_root
@@ -29,7 +29,7 @@ from gitmesh.repo.git.transport import Update, init_bare, push
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.documents import Confirm, Root
-from gitmesh.trust.keys import SigningKey, raw_seal, read_key
+from gitmesh.trust.keys import SigningKey, raw_sealing_key, read_key
 from gitmesh.trust.seal import seal_confirms
 
 NOW = 1_800_000_000
@@ -122,8 +122,8 @@ class World:
         """Generate the node's keys, and write the public keys to the clone."""
         first = (self.mesh / "trust/1.root.json").read_bytes()
         digest = newest_root({"trust/1.root.json": first}).digest
-        keys = install(node, self.root(node), self.origin, self.origin, digest)
-        publish_keys(self.mesh / "nodes" / f"{node}.yaml", keys)
+        keys = install_node_identity(node, self.root(node), self.origin, self.origin, digest)
+        write_node_keys(self.mesh / "nodes" / f"{node}.yaml", keys)
 
     def commit_push(self, message: str = "a change") -> str:
         """Commit all changes, push them to main, and return the commit."""
@@ -177,7 +177,14 @@ class World:
             for secret, version in versions.items()
         }
         blob = seal_confirms(
-            confirms, root.mesh, self.now, node, 1, seq, installed.sign(), raw_seal(root.roles.vault.seal)
+            confirms,
+            root.mesh,
+            self.now,
+            node=node,
+            epoch=1,
+            seq=seq,
+            key=installed.sign(),
+            vault=raw_sealing_key(root.roles.vault.seal),
         )
         self.send(f"refs/gitmesh/confirms/{node}", {"confirms.json": blob})
 
@@ -206,7 +213,11 @@ class World:
         cache = self.folder / "anyone.git"
         if not cache.exists():
             init_bare(cache)
-        commit = None if files is None else write_commit(cache, files, (), "anyone", self.now, "anyone")
+        commit = (
+            None
+            if files is None
+            else write_commit(cache, files, (), message="anyone", when=self.now, author="anyone")
+        )
         push(cache, self.origin, [Update(ref, commit, None, force=True)])
 
 
@@ -214,7 +225,7 @@ def git(where: Path, *arguments: str) -> str:
     """Run git, and return its output without trailing newlines."""
     names = {"GIT_AUTHOR_NAME": "Ada", "GIT_AUTHOR_EMAIL": "ada@example.org"}
     names |= {key.replace("AUTHOR", "COMMITTER"): value for key, value in names.items()}
-    done = subprocess.run(
+    result = subprocess.run(
         ["git", *arguments],
         cwd=where,
         check=True,
@@ -222,16 +233,16 @@ def git(where: Path, *arguments: str) -> str:
         capture_output=True,
         text=True,
     )
-    return done.stdout.rstrip("\n")
+    return result.stdout.rstrip("\n")
 
 
-def objects(repo: Path) -> bytes:
+def git_object_bytes(repo: Path) -> bytes:
     """Return the decompressed content of every object in the repository."""
     command = ["git", f"--git-dir={repo}", "cat-file", "--batch-all-objects", "--batch", "--unordered"]
     return subprocess.run(command, capture_output=True, check=True).stdout
 
 
-def spellings(value: str) -> set[bytes]:
+def encoded_forms(value: str) -> set[bytes]:
     """Return the forms in which a secret could leak: plain, base64 at any offset, hex and URL-quoted."""
     raw = value.encode()
     # Keep only the base64 characters that are independent of the surrounding bytes.

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.arrival import await_arrival
-from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_awaited
-from gitmesh.app.nodes.site import Site, Visit, first_login, read_secret
+from gitmesh.app.nodes.arrival import await_service
+from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_to_involved_nodes
+from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
 from gitmesh.app.nodes.ssh_forward import Route, route_to
 from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
-from gitmesh.app.workspace.assign import AssignPrompter, Wishes
+from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.own_commit import OwnCommit
-from gitmesh.app.workspace.save_edits import write
+from gitmesh.app.workspace.own_commit import AddCommit
+from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
 
@@ -30,7 +30,7 @@ class AddRequest(Struct, frozen=True, kw_only=True):
     folder: Path
     name: str
     node: str | None
-    wishes: Wishes
+    wishes: AssignOptions
     wait_minutes: int
     vault_host: str | None
     read_password: bool
@@ -72,9 +72,9 @@ class AddListener(DraftListener, Protocol):
 def add_service(request: AddRequest, listener: AddListener, prompter: AssignPrompter | None) -> AddResult:
     """Add the service, or resume adding it, until it runs or needs a merge or an approval."""
     name = request.name
-    own = OwnCommit(request.folder, name)
+    own = AddCommit(request.folder, name)
     branch = own.branch()
-    if branch == "main" and own.catch_up():
+    if branch == "main" and own.fast_forward():
         listener.fast_forwarded()
     head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
     if branch == "main" and not head.assignments_of(name) and own.is_proposed():
@@ -82,23 +82,25 @@ def add_service(request: AddRequest, listener: AddListener, prompter: AssignProm
     addition = Addition(
         name=name, head=head, tree=tree, wishes=request.wishes, prompter=prompter, listener=listener
     )
-    node, after = addition.drafted(request.node)
+    node, after = addition.prepare(request.node)
     _commit(addition, after, own, node, listener)
     added = _push(own, branch, node, listener) or _wait_until_running(request, after, node, listener)
     if added.secret is None:
         return added
     return _with_password(
-        added, after, own.unshown(node) if request.read_password else None, request.vault_host
+        added, after, own.unshown_password_marker(node) if request.read_password else None, request.vault_host
     )
 
 
 def mark_password_shown(request: AddRequest, added: AddResult) -> None:
     """Record that the operator has seen the result's password, if any, so that it is shown only once."""
     if added.password is not None and added.assignment is not None:
-        fsops.remove(OwnCommit(request.folder, request.name).unshown(node_of(added.assignment)))
+        fsops.remove(
+            AddCommit(request.folder, request.name).unshown_password_marker(node_of(added.assignment))
+        )
 
 
-def _commit(addition: Addition, after: Checkout, own: OwnCommit, node: str, listener: AddListener) -> None:
+def _commit(addition: Addition, after: Checkout, own: AddCommit, node: str, listener: AddListener) -> None:
     """Write and commit the addition once the listener confirms it, unless it is already committed."""
     head, tree = addition.head, addition.tree
     if not (paths := changed_paths(head, after)):
@@ -107,13 +109,13 @@ def _commit(addition: Addition, after: Checkout, own: OwnCommit, node: str, list
     plan = None if refused else plan_mesh(old, replace(after, record=old.record).resolve()[0])
     if not listener.confirm_commit(plan, paths, changed_paths(head, tree) - paths):
         raise CommandError("nothing was written")
-    write(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
+    write_changes(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
     if f"{own.module}@{node}" not in head.mesh.assignments:
-        fsops.write(own.unshown(node), b"", 0o644)
+        fsops.write(own.unshown_password_marker(node), b"", 0o644)
     own.commit(node, paths)
 
 
-def _push(own: OwnCommit, branch: str, node: str, listener: AddListener) -> AddResult | None:
+def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddResult | None:
     """Push the commit. Return None if it is on origin's main, or the result if it must be merged first."""
     id_ = f"{own.module}@{node}"
     if branch != "main":
@@ -133,7 +135,7 @@ def _push(own: OwnCommit, branch: str, node: str, listener: AddListener) -> AddR
     return None
 
 
-def _pull_request_result(own: OwnCommit, id_: str | None) -> AddResult:
+def _pull_request_result(own: AddCommit, id_: str | None) -> AddResult:
     """Return the result for a change that was pushed to a branch because main is protected."""
     branch = own.side_branch
     return AddResult(
@@ -153,8 +155,8 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
     id_, resolution = f"{request.name}@{node}", after.resolve()[0]
     site, again = Site.of(resolution, id_), f"gitmesh add {request.name} --node {node}"
     try:
-        with quick_pulls(routes_awaited(resolution, id_, after.folder) if minutes else set()):
-            visit = await_arrival(after.folder, id_, site, minutes, listener.waiting)
+        with quick_pulls(routes_to_involved_nodes(resolution, id_, after.folder) if minutes else set()):
+            visit = await_service(after.folder, id_, site, minutes, listener.waiting)
     except KeyboardInterrupt:
         listener.wait_interrupted(again)
         raise
@@ -172,9 +174,9 @@ def _wait_until_running(request: AddRequest, after: Checkout, node: str, listene
     )
 
 
-def _local_name_notes(site: Site, visit: Visit) -> Iterator[str]:
+def _local_name_notes(site: Site, visit: SiteProbe) -> Iterator[str]:
     """Yield advice for a local site that is missing from DNS or has an untrusted certificate."""
-    if visit.unnamed:
+    if visit.unresolved:
         yield (
             f"this machine cannot resolve {site.name}\n"
             f"point the name to {site.address} in your DNS or /etc/hosts"

@@ -43,7 +43,7 @@ class DemoMesh(Struct):
         """Return the root directory of a node's files."""
         return self.folder / "nodes" / name
 
-    def begin(self) -> None:
+    def create(self) -> None:
         """Create the mesh repository from the template, with three deliberate omissions."""
         shutil.copytree(asset("mesh-repo-template"), self.mesh)
         _git(self.folder, "init", "-q", "--bare", "-b", "main", "origin.git")

@@ -57,26 +57,26 @@ def expected_errors() -> Iterator[None]:
         yield
     except CommandError:
         raise
-    except Exception as wrong:
+    except Exception as error:
         # Imported late to keep startup fast.
         from gitmesh.host.node.home import DamagedStateError
         from gitmesh.repo.git.run import RepoError
         from gitmesh.trust.keys import InvalidKeyError
 
-        if isinstance(wrong, RepoError):
-            raise CommandError(wrong.message, wrong.command) from None
-        if isinstance(wrong, InvalidKeyError):
-            raise CommandError(wrong.message, wrong.fix) from None
-        if isinstance(wrong, DamagedStateError):
-            raise CommandError(f"{wrong}\n{wrong.way_out}") from None
+        if isinstance(error, RepoError):
+            raise CommandError(error.message, error.command) from None
+        if isinstance(error, InvalidKeyError):
+            raise CommandError(error.message, error.fix) from None
+        if isinstance(error, DamagedStateError):
+            raise CommandError(f"{error}\n{error.fix}") from None
         raise
 
 
 def did_you_mean(word: str, known: Sequence[str]) -> str:
     """Return a "did you mean" suffix with the closest match to `word`, or "" if none is close."""
-    from gitmesh.core.model.wording import nearest  # imported late to keep startup fast
+    from gitmesh.core.model.wording import closest_match  # imported late to keep startup fast
 
-    near = nearest(word, known)
+    near = closest_match(word, known)
     return f"; did you mean `{near}`?" if near else ""
 
 

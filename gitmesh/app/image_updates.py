@@ -16,7 +16,7 @@ from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Code
-from gitmesh.images.registry import AT_ONCE, RegistryError, why_unavailable
+from gitmesh.images.registry import MAX_PARALLEL_QUERIES, RegistryError, why_unavailable
 from gitmesh.images.update import ImageLine, ImageUpdate, image_lines
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
@@ -39,17 +39,17 @@ def open_for_images(repo: Path | None) -> Checkout:
     checkout = open_to_edit(repo, quiet=True)
     if any(each.code is not Code.SCHEMA for each in checkout.refused):
         report_unreadable_files(checkout)
-    return checkout.with_settings()
+    return checkout.require_settings()
 
 
 def look_up_images(
     checkout: Checkout, modules: Sequence[str], lookup: Lookup, on_progress: Callable[[str], None]
 ) -> ImageLookups:
     """Run `lookup` in parallel for each image of `modules` (default: all). Raises CommandError."""
-    lines, mesh = list(_lines(checkout, modules)), with_logins(checkout)
+    lines, mesh = list(_module_images(checkout, modules)), with_logins(checkout)
     if why := why_unavailable():
         raise CommandError(f"cannot query registries: {why}", "sudo apt-get install skopeo")
-    found, pool = ImageLookups(), ThreadPoolExecutor(AT_ONCE)
+    found, pool = ImageLookups(), ThreadPoolExecutor(MAX_PARALLEL_QUERIES)
     try:
         for line, asked in [(line, pool.submit(lookup, line, mesh)) for line in lines]:
             on_progress(f"looking up the images of {line.module}")
@@ -63,7 +63,7 @@ def look_up_images(
     return found
 
 
-def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
+def _module_images(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
     """Yield the images of `modules`, or all images that the mesh itself defines. Raises CommandError."""
     defined = {found[1]: path for path in checkout.files if (found := _DEFINITION.fullmatch(path))}
     for name in dict.fromkeys(modules or defined):
@@ -78,18 +78,20 @@ def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
             meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
             raise UsageError(f"unknown module `{name}`{did_you_mean(meant, list(defined))}")
         file, override = defined[name], f"modules/{name}/{OVERRIDE}"
-        own = file.startswith("modules/")
-        lines = list(image_lines(file, _read(checkout, file))) if own else []
+        is_local = file.startswith("modules/")
+        lines = list(image_lines(file, _parse_definition(checkout, file))) if is_local else []
         if override in checkout.files:
-            lines += image_lines(override, _read(checkout, override), _read(checkout, file))
-        if modules and not own and not lines:
+            lines += image_lines(
+                override, _parse_definition(checkout, override), _parse_definition(checkout, file)
+            )
+        if modules and not is_local and not lines:
             raise UsageError(
                 f"`{name}` gets its images from a catalogue", f"gitmesh catalogue update {file.split('/')[1]}"
             )
         yield from lines
 
 
-def _read(checkout: Checkout, file: str) -> Json:
+def _parse_definition(checkout: Checkout, file: str) -> Json:
     document, refusals = read(file, checkout.files[file])
     if refusals:
         raise CommandError(f"{file}: {refusals[0].message}", "gitmesh check")

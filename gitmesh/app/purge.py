@@ -9,8 +9,8 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.log import logger
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.app.workspace.request_edits import request_changes
+from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.frozen_text import is_unrecorded_resource
 from gitmesh.core.model.record import EMPTY, Orphan
 from gitmesh.repo.git.run import RepoError
@@ -30,19 +30,21 @@ class OrphanedData(Struct, frozen=True):
 
 
 def find_orphans(checkout: Checkout) -> OrphanedData:
-    given = {**checkout.record.purging, **checkout.record.orphans}
+    recorded = {**checkout.record.purging, **checkout.record.orphans}
     resolution, refused = checkout.resolve()
     if refused:
-        free = {id_: each for id_, each in given.items() if id_ not in checkout.mesh.purges}
+        free = {id_: each for id_, each in recorded.items() if id_ not in checkout.mesh.purges}
         return OrphanedData(
-            {id_: each for id_, each in free.items() if not _assigned(checkout, each)}, [], refused=True
+            {id_: each for id_, each in free.items() if not _is_owner_assigned(checkout, each)},
+            [],
+            refused=True,
         )
     left = resolution.record.orphans
-    known = {id_: each for id_, each in left.items() if id_ in given}
-    return OrphanedData(known, [each for id_, each in left.items() if id_ not in given], refused=False)
+    known = {id_: each for id_, each in left.items() if id_ in recorded}
+    return OrphanedData(known, [each for id_, each in left.items() if id_ not in recorded], refused=False)
 
 
-def _assigned(checkout: Checkout, orphan: Orphan) -> bool:
+def _is_owner_assigned(checkout: Checkout, orphan: Orphan) -> bool:
     """Return whether the orphan's former assignment exists, even as an invalid file."""
     module, _, node = orphan.assignment.partition("@")
     return (
@@ -68,13 +70,13 @@ def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
 
     try:
         remarks = [] if checkout.record == EMPTY else fetch_remarks(checkout)
-    except (CommandError, RepoError, VerificationError) as wrong:
-        logger.warning(safe(f"warning: cannot check the servers for unrecorded data: {wrong.message}"))
+    except (CommandError, RepoError, VerificationError) as error:
+        logger.warning(safe(f"warning: cannot check the servers for unrecorded data: {error.message}"))
         return []
     return [safe(each) for each in remarks if is_unrecorded_resource(each)]
 
 
-def purge_edit(checkout: Checkout, ids: Iterable[str], *, done: bool) -> Edit:
+def purge_edit(checkout: Checkout, ids: Iterable[str], *, done: bool) -> MeshEdit:
     """Return the edit that adds purge requests, or removes them if they are `done`."""
-    changes = with_entries(checkout, "purges", {(each,): None if done else True for each in ids})
-    return Edit(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")})
+    changes = request_changes(checkout, "purges", {(each,): None if done else True for each in ids})
+    return MeshEdit(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")})

@@ -97,6 +97,6 @@ def restore_database(
                 return database, load(request, head, backup)
         except StoppedError as why:
             raise CommandError(f"the dump was not loaded: {why}\n{database.name} is unchanged") from None
-        except RestoreError as wrong:
-            state = "" if isinstance(wrong, DroppedError) else f"\n{database.name} is unchanged"
-            raise CommandError(f"the dump was not loaded: {wrong}{state}", wrong.command) from None
+        except RestoreError as error:
+            state = "" if isinstance(error, DroppedError) else f"\n{database.name} is unchanged"
+            raise CommandError(f"the dump was not loaded: {error}{state}", error.command) from None

@@ -15,8 +15,8 @@ from gitmesh.app.errors import (
 )
 from gitmesh.app.nodes.mesh_status import collect_status, fetch_exposed_secrets
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.app.workspace.request_edits import request_changes
+from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Refusal
@@ -34,7 +34,7 @@ def rotate_secrets(
     names: Sequence[str],
     all_of: str | None = None,
     confirm_emergency: Callable[[SilentReaders], None] | None = None,
-) -> Edit:
+) -> MeshEdit:
     """Return the edit that rotates the secrets `names` and every login at the provider `all_of`.
 
     With `confirm_emergency`, nodes that are not reporting are cut off instead of awaited. If there are any,
@@ -50,17 +50,17 @@ def rotate_secrets(
     edits |= {("cut-off", each): silent.get(each, []) if confirm_emergency else None for each in chosen}
     edits |= {("cut-off", each): [node_of(each)] for each in exposed if secrets[each].applier}
     note = "after this is deployed, follow the rotation with: gitmesh status"
-    return Edit(checkout, with_entries(checkout, "rotations", edits), chosen, [note])
+    return MeshEdit(checkout, request_changes(checkout, "rotations", edits), chosen, [note])
 
 
-def abandon_rotations(checkout: Checkout, names: Sequence[str], all_of: str | None = None) -> Edit:
+def abandon_rotations(checkout: Checkout, names: Sequence[str], all_of: str | None = None) -> MeshEdit:
     """Return the edit that cancels rotations. Raise RefusedError if one replaces a revoked value."""
     _, chosen, exposed = _select_with_exposed(checkout, names, all_of)
     if exposed:
         message = f"the rotation of {', '.join(exposed)} replaces a revoked value and cannot be abandoned"
         raise RefusedError(message, "gitmesh explain credential-exposed")
-    changes = with_entries(checkout, "rotations", {("abandon", each): True for each in chosen})
-    return Edit(
+    changes = request_changes(checkout, "rotations", {("abandon", each): True for each in chosen})
+    return MeshEdit(
         checkout, changes, chosen, [f"to start a new rotation later, run: gitmesh rotate {chosen[0]}"]
     )
 
@@ -88,12 +88,12 @@ def _select_secrets(
             raise UsageError(f"specify one of this assignment's secrets: {', '.join(own)}")
         if name not in secrets:
             raise unknown_name_error("secret", name, rotating, refused)
-    given = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
-    if all_of is not None and not given:
-        givers = sorted({each.applier for each in secrets.values() if each.applier is not None})
-        message = f"`{all_of}` provides no login that can be rotated{did_you_mean(all_of, givers)}"
+    logins = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
+    if all_of is not None and not logins:
+        providers = sorted({each.applier for each in secrets.values() if each.applier is not None})
+        message = f"`{all_of}` provides no login that can be rotated{did_you_mean(all_of, providers)}"
         raise not_found_error(message, refused)
-    chosen = list(dict.fromkeys((*names, *(sorted(given) if all_of is not None else ()))))
+    chosen = list(dict.fromkeys((*names, *(sorted(logins) if all_of is not None else ()))))
     if not chosen:
         raise UsageError(
             "no secret was specified\n  pass a secret, or a provider as in --all-of postgres@sparta",
@@ -124,10 +124,10 @@ def _check_rotatable(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str
 def _next_generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
     """Return each secret's next generation, skipping reverted ones that the vault may already have used."""
     last = {each: checkout.mesh.rotations.get(each, 0) for each in chosen}
-    commit = checkout.deployed()
+    commit = checkout.deployed_commit()
     for blob in versions(checkout.folder, commit, "rotations.yaml", "rotations.d") if commit else ():
-        asked, _ = read("rotations.yaml", blob)
-        for each, generation in asked.items() if isinstance(asked, dict) else ():
+        requests, _ = read("rotations.yaml", blob)
+        for each, generation in requests.items() if isinstance(requests, dict) else ():
             if each in last and isinstance(generation, int):
                 last[each] = max(last[each], generation)
     return {each: generation + 1 for each, generation in last.items()}
@@ -135,6 +135,6 @@ def _next_generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, in
 
 def _find_silent_readers(repo: Path, chosen: Iterable[str]) -> SilentReaders:
     """Map each secret whose consumer's node is not reporting to that node."""
-    gone = {each.node for each in collect_status(repo).nodes if each.age is None or each.silent}
+    silent = {each.node for each in collect_status(repo).nodes if each.age is None or each.silent}
     readers = {name: node_of(name) for name in chosen}
-    return {name: [node] for name, node in readers.items() if node in gone}
+    return {name: [node] for name, node in readers.items() if node in silent}

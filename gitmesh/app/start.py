@@ -9,9 +9,15 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.keys.node_token import is_name
+from gitmesh.app.keys.node_token import is_valid_name
 from gitmesh.app.nodes.bare_machine import Survey, refuse_obstacles
-from gitmesh.app.nodes.preflight import FirstMachine, mesh_name, obstacles, ssh_address, survey_first
+from gitmesh.app.nodes.preflight import (
+    FirstMachine,
+    find_obstacles,
+    mesh_name,
+    ssh_address,
+    survey_first_node,
+)
 from gitmesh.core.model.ids import NAME
 
 _LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
@@ -66,7 +72,7 @@ def inspect_machine(options: StartOptions) -> Survey:
     )
     if options.folder is not None and not (parent := options.folder.resolve().parent).is_dir():
         raise UsageError(f"folder {parent} does not exist", shlex.join(["mkdir", "-p", str(parent)]))
-    return survey_first(options.host, options.mesh_name)
+    return survey_first_node(options.host, options.mesh_name)
 
 
 def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine, Survey]:
@@ -79,7 +85,7 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
         and existing != name
         and (_mesh_folder(options.folder, existing) / "mesh.yaml").is_file()
     ):
-        name, survey = existing, survey_first(options.host, existing)
+        name, survey = existing, survey_first_node(options.host, existing)
     ssh_host, port = ssh_address(survey)
     public = options.public or ssh_host
     if not re.fullmatch(_HOST, public, re.ASCII):
@@ -98,7 +104,7 @@ def plan_first_node(options: StartOptions, survey: Survey) -> tuple[FirstMachine
         folder=_mesh_folder(options.folder, name),
         keys=Path.home() / ".gitmesh" / name,
     )
-    refuse_obstacles(list(obstacles(first, survey, options.dns_check)))
+    refuse_obstacles(list(find_obstacles(first, survey, options.dns_check)))
     return first, survey
 
 
@@ -117,4 +123,4 @@ def _mesh_folder(given: Path | None, name: str) -> Path:
 def _first_label(dotted: str, otherwise: str) -> str:
     """Return the first label of a host name if it is a valid mesh or node name, or else `otherwise`."""
     label = dotted.lower().partition(".")[0]
-    return label if is_name(label) and label != "localhost" else otherwise
+    return label if is_valid_name(label) and label != "localhost" else otherwise

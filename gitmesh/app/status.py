@@ -10,7 +10,7 @@ from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.mesh_status import collect_status, open_readable
 from gitmesh.core.model.ids import module_of
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.report.expiry import expired
+from gitmesh.report.expiry import first_expired
 from gitmesh.report.overview import Overview
 from gitmesh.report.status import MeshStatus
 from gitmesh.trust.errors import VerificationError
@@ -26,10 +26,10 @@ def read_status(repo: Path | None, credentials: Path | None = None) -> Overview:
     """Fetch the nodes' reports and return the mesh's status with its causes. Raises `CommandError`."""
     try:
         return Overview.of(collect_status(repo, credentials))
-    except RepoError as wrong:
-        raise CommandError(wrong.message, wrong.command) from None
-    except VerificationError as wrong:
-        stale = f"stale: {wrong}; the nodes keep running their last accepted deployment"
+    except RepoError as error:
+        raise CommandError(error.message, error.command) from None
+    except VerificationError as error:
+        stale = f"stale: {error}; the nodes keep running their last accepted deployment"
         raise StaleError(stale, "gitmesh deploy") from None
 
 
@@ -48,12 +48,12 @@ def filter_status(overview: Overview, names: Sequence[str]) -> Overview:
 def expiry_error(status: MeshStatus) -> StaleError:
     """Return the error for an expired deployment, with the command that renews it or fixes the clock."""
 
-    expiry = expired(status.expiries, status.now)
+    expiry = first_expired(status.expiries, status.now)
     command = expiry.command if expiry else None
-    if not status.clock:
+    if not status.clock_warning:
         return StaleError(status.stale, command)
     return StaleError(
-        f"{status.stale}; {status.clock}\n  if the clock is correct, run: {command}",
+        f"{status.stale}; {status.clock_warning}\n  if the clock is correct, run: {command}",
         "sudo timedatectl set-ntp true",
     )
 
@@ -61,10 +61,12 @@ def expiry_error(status: MeshStatus) -> StaleError:
 def notify_webhooks(repo: Path | None, overview: Overview | CommandError, history: Path) -> Iterator[str]:
     """Send new problems, or the failure to read the status, to the webhooks. Yield delivery errors."""
     from gitmesh.app.nodes.notify import notify  # imported late because only --notify needs it
-    from gitmesh.report.notices import problems_in, unreadable
+    from gitmesh.report.notices import problems_in, status_unavailable
 
     mesh = open_readable(repo).mesh
     if not mesh.notify:
         raise CommandError("mesh.yaml lists no webhooks under `notify`", "gitmesh schema mesh")
-    seen = unreadable(overview.message) if isinstance(overview, CommandError) else problems_in(overview)
+    seen = (
+        status_unavailable(overview.message) if isinstance(overview, CommandError) else problems_in(overview)
+    )
     yield from notify(mesh.name, mesh.notify, seen, history, int(time.time()))

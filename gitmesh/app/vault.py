@@ -13,7 +13,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import logger
 from gitmesh.app.nodes.this_machine import file_error
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.clone import access_from, fetch_files
+from gitmesh.app.workspace.clone import fetch_files, operator_access
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation, NotEnrolledError, read_installation
@@ -29,8 +29,8 @@ from gitmesh.trust.keys import AgeKey, read_key
 from gitmesh.trust.root import TrustedRoot, open_root, pinned_root
 from gitmesh.trust.verify import walk_roots
 from gitmesh.vault.approved_secrets import all_roots, roots_of, store_location, vault_signers
-from gitmesh.vault.backup import RECOVERED, RecoveryResult, number_of, open_backup, recover
-from gitmesh.vault.keys import PublicHalves, make_keys
+from gitmesh.vault.backup import RECOVERED, RecoveryResult, last_backup_of, open_backup, recover
+from gitmesh.vault.keys import VaultPublicKeys, ensure_vault_keys
 from gitmesh.vault.mailbox import BACKUP
 from gitmesh.vault.run import KEYS
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
@@ -43,7 +43,7 @@ class VaultRecovery(Struct, frozen=True):
     """A restored backup, this machine's vault keys, and whether the trust root lists those keys."""
 
     backup: RecoveryResult
-    keys: PublicHalves
+    keys: VaultPublicKeys
     is_trusted: bool
 
 
@@ -64,17 +64,25 @@ def recover_store(root: Path, key_file: Path, repo: Path | None, mailbox: str | 
         mesh, signers = trusted.root.mesh, vault_signers(roots, trusted)
         _check_store_not_newer(root, files, mesh, signers)
         _warn_if_not_vault_node(root, trusted.root)
-        vault_keys = make_keys(root)
+        vault_keys = ensure_vault_keys(root)
         recipients = (vault_keys.age, *trusted.root.recovery.age)
-        backup = recover(files, mesh, signers, key_file, root / KEYS / "age", recipients, root)
-    except FileNotFoundError as wrong:
-        raise UsageError(f"{wrong.filename} does not exist") from None
-    except VerificationError as wrong:
-        raise CommandError(f"the backup failed verification: {wrong.message}") from None
-    except (SopsReadError, SopsEncryptError) as wrong:
-        raise _decryption_error(str(wrong), recovery, trusted.root) from None
-    except OSError as wrong:
-        raise file_error(wrong, root, "sudo gitmesh vault recover …") from None
+        backup = recover(
+            files,
+            mesh,
+            signers,
+            key_file=key_file,
+            own=root / KEYS / "age",
+            recipients=recipients,
+            root_folder=root,
+        )
+    except FileNotFoundError as error:
+        raise UsageError(f"{error.filename} does not exist") from None
+    except VerificationError as error:
+        raise CommandError(f"the backup failed verification: {error.message}") from None
+    except (SopsReadError, SopsEncryptError) as error:
+        raise _decryption_error(str(error), recovery, trusted.root) from None
+    except OSError as error:
+        raise file_error(error, root, "sudo gitmesh vault recover …") from None
     is_trusted = keys_by_name(trusted.root.roles.vault) == keys_by_name(vault_keys)
     return VaultRecovery(backup, vault_keys, is_trusted)
 
@@ -83,36 +91,36 @@ def read_vault_status(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState]
     """Return each secret's status and the vault's state after its last run. Raises CommandError."""
     try:
         return _read_store_status(root)
-    except SopsReadError as wrong:
-        raise CommandError(str(wrong), f"sudo {RECOVER}") from None
-    except OSError as wrong:
-        raise file_error(wrong, root, "sudo gitmesh vault status") from None
+    except SopsReadError as error:
+        raise CommandError(str(error), f"sudo {RECOVER}") from None
+    except OSError as error:
+        raise file_error(error, root, "sudo gitmesh vault status") from None
 
 
 def _read_store_status(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState]:
     if not root.is_dir():
         raise CommandError(f"{root} is not a folder", "pass the node's root directory as --root")
-    place, files = _locate_store(root)
-    if place is None:
+    store_path, files = _locate_store(root)
+    if store_path is None:
         raise CommandError(
             "no vault runs on this node: its approved declaration has no vault store", "gitmesh pull"
         )
     try:
-        mine = read_slice(files.get("slice.json", b""))
-    except VerificationError as wrong:
-        raise CommandError(wrong.message, "gitmesh pull") from None
-    store = Store(place, root / KEYS / "age", ())
-    kept = store.read_state()
+        node_slice = read_slice(files.get("slice.json", b""))
+    except VerificationError as error:
+        raise CommandError(error.message, "gitmesh pull") from None
+    store = Store(store_path, root / KEYS / "age", ())
+    stored = store.read_state()
     if damaged := store.damaged():
         raise SopsReadError("; ".join(damaged.values()))
-    if not kept and store.nodes():
+    if not stored and store.nodes():
         raise SopsReadError("the vault's state is missing or empty")
-    state = VaultState.from_json(kept) if kept else VaultState()
-    return secret_statuses(mine.secrets, state), state
+    state = VaultState.from_json(stored) if stored else VaultState()
+    return secret_statuses(node_slice.secrets, state), state
 
 
-def keys_by_name(of: PublicHalves | VaultRole) -> dict[str, str]:
-    return {"sign": of.sign, "seal": of.seal, "age": of.age}
+def keys_by_name(keys: VaultPublicKeys | VaultRole) -> dict[str, str]:
+    return {"sign": keys.sign, "seal": keys.seal, "age": keys.age}
 
 
 def _locate_store(root: Path) -> tuple[Path | None, Mapping[str, bytes]]:
@@ -133,20 +141,20 @@ def _check_store_not_newer(
     """
     backup = open_backup(files, mesh, signers)
     try:
-        place, _ = _locate_store(root)
+        store_path, _ = _locate_store(root)
     except DamagedStateError:
         return  # the next pull repairs the state and repeats this check
-    if place is None:
+    if store_path is None:
         return
-    store = Store(place, root / KEYS / "age", ())
-    mine = number_of(store)
+    store = Store(store_path, root / KEYS / "age", ())
+    local = last_backup_of(store)
     # In a newer but damaged store, the pull replaces only the files that cannot be decrypted.
-    if mine.seq <= backup.seq or not (root / KEYS / "age").exists() or store.damaged():
+    if local.seq <= backup.seq or not (root / KEYS / "age").exists() or store.damaged():
         return
-    here, there = (f"{each.seq} of {in_utc(each.issued)}" for each in (mine, backup))
+    here, there = (f"{each.seq} of {in_utc(each.issued)}" for each in (local, backup))
     raise CommandError(
-        f"the store in {place} was kept because it is newer (backup {here}) than the mailbox's copy (backup "
-        f"{there})\n  the next pull backs it up to the mailbox again",
+        f"the store in {store_path} was kept because it is newer (backup {here}) than the mailbox's copy "
+        f"(backup {there})\n  the next pull backs it up to the mailbox again",
         "sudo gitmesh pull",
     )
 
@@ -189,11 +197,11 @@ def _load_roots_and_mailbox(
     """
     try:
         installation = read_installation(root)
-    except NotEnrolledError as wrong:
+    except NotEnrolledError as error:
         if repo is None:
             command = "gitmesh vault recover --key RECOVERY.age --repo CLONE"
             raise CommandError(
-                f"--repo is required to read the trust roots, because {wrong}", command
+                f"--repo is required to read the trust roots, because {error}", command
             ) from None
     else:
         mailbox = mailbox or installation.mailbox
@@ -232,7 +240,7 @@ def _fetch_backup(root: Path, url: str) -> dict[str, bytes]:
     try:
         access = read_installation(root).access()
     except NotEnrolledError:
-        access = access_from(Path(), None)
+        access = operator_access(Path(), None)
     files = fetch_files(url, BACKUP, access)
     if files is None:
         raise CommandError(f"{without_credentials(url)} has no {BACKUP}")

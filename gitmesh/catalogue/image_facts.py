@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gitmesh.core.definition.checker import module_refusal
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.database_images import finds_data_by_hostname
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Container, Module
@@ -19,13 +19,13 @@ def image_warnings(module: Module) -> Iterator[Refusal]:
         facts = facts_of(repository(container.image))
         # The facts only apply to the image's default entrypoint.
         if facts is not None and not container.entrypoint:
-            yield from _not_kept(module, container, facts)
-            yield from _lost_by_rename(module, container)
-            yield from _could_be_files(module, container, facts)
+            yield from _unmounted_data_warnings(module, container, facts)
+            yield from _missing_hostname_warnings(module, container)
+            yield from _secret_in_env_warnings(module, container, facts)
 
 
-def _not_kept(module: Module, container: Container, facts: ImageFacts) -> Iterator[Refusal]:
-    mounted = [path for part in parts(container) for path in part.of.mounts]
+def _unmounted_data_warnings(module: Module, container: Container, facts: ImageFacts) -> Iterator[Refusal]:
+    mounted = [path for part in container_parts(container) for path in part.of.mounts]
     for folder in unmounted_paths(facts.content_of(container.image), (*mounted, *module.exceptions)):
         yield module_refusal(
             module,
@@ -38,7 +38,7 @@ def _not_kept(module: Module, container: Container, facts: ImageFacts) -> Iterat
         )
 
 
-def _lost_by_rename(module: Module, container: Container) -> Iterator[Refusal]:
+def _missing_hostname_warnings(module: Module, container: Container) -> Iterator[Refusal]:
     is_named = container.hostname or container.plain.get("network") == "host"
     if container.mounts and not is_named and finds_data_by_hostname(container.image, container.env):
         yield module_refusal(
@@ -50,8 +50,8 @@ def _lost_by_rename(module: Module, container: Container) -> Iterator[Refusal]:
         )
 
 
-def _could_be_files(module: Module, container: Container, facts: ImageFacts) -> Iterator[Refusal]:
-    for part in parts(container):
+def _secret_in_env_warnings(module: Module, container: Container, facts: ImageFacts) -> Iterator[Refusal]:
+    for part in container_parts(container):
         for name in part.of.env_file:
             # A reason that mentions the variable shows that the choice is deliberate.
             if (variable := facts.file_for(name)) and f"`{name}`" not in part.of.env_file_reason:

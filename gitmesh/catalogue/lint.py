@@ -11,14 +11,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.catalogue.image_facts import image_warnings
-from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_out
+from gitmesh.catalogue.literals import MeshLiterals, hard_coded_refusals, literal_warnings
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
-from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.mesh import Container, Mesh, Module
 from gitmesh.core.model.refusal import At, Refusal, relocate_refusal, sort_refusals
 from gitmesh.repo.load.commit import load
@@ -62,20 +62,20 @@ def lint(
     `refused` holds refusals from reading the files, and `also` yields extra warnings. The rest of the mesh
     only supplies the names that local modules must not hard-code.
     """
-    mesh, wrong = load(files, unread=refused)
-    refusals = [each for each in (*refused, *wrong) if each.at.file.startswith(DEFINITIONS)]
+    mesh, load_refusals = load(files, unread=refused)
+    refusals = [each for each in (*refused, *load_refusals) if each.at.file.startswith(DEFINITIONS)]
     warnings = list(also(mesh))
     own_names = {mesh.name, *mesh.nodes} - {""}
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     for module in mesh.modules.values():
         # A vendored module is independent of this mesh, so a matching node name is a coincidence.
-        refusals += written_out(module, () if _is_vendored(module) else own_names)
+        refusals += hard_coded_refusals(module, () if _is_vendored(module) else own_names)
         # Refuse even without a version tag: the next digest might start without the existing data.
         refusals += [each.refusal for each in image_flaws(module)]
         for flaw in command_flaws(module):
             (refusals if flaw.sure else warnings).append(flaw.refusal)
         warnings += literal_warnings(module, MeshLiterals() if _is_vendored(module) else given)
-        warnings += needed_yet_unused(module, consumed)
+        warnings += enforced_field_warnings(module, consumed)
         warnings += unpublished_upstreams(module)
         warnings += provision_warnings(module)
         warnings += podman_warnings(module)
@@ -84,7 +84,7 @@ def lint(
     warnings = [relocate_refusal(each, mesh.dropped_in) for each in warnings]
     refused_at = {each.at.of_value() for each in refusals}
     warnings = [each for each in warnings if each.at not in refused_at]
-    counted = [each for module in mesh.modules.values() for each in _counted(module)]
+    counted = [each for module in mesh.modules.values() for each in _module_exemptions(module)]
     return LintResult(sort_refusals(refusals), tuple(counted), sort_refusals(warnings))
 
 
@@ -92,19 +92,19 @@ def _is_vendored(module: Module) -> bool:
     return module.at.file.startswith("catalogue/")
 
 
-def _counted(module: Module) -> Iterator[Exemption]:
+def _module_exemptions(module: Module) -> Iterator[Exemption]:
     for what, reason in module.exceptions.items():
         yield Exemption("exceptions", module.name, what, reason, module.at.child("exceptions", what))
     # A container inherits its env-file and reason through `like`. Count them once.
     seen: set[At] = set()
-    for where, container in _containers(module):
-        for part in parts(container):
+    for where, container in _containers_and_jobs(module):
+        for part in container_parts(container):
             at = part.place("env-file")
             if part.of.env_file_reason and at not in seen:
                 seen.add(at)
                 yield Exemption("env-files", module.name, where, part.of.env_file_reason, at)
 
 
-def _containers(module: Module) -> Iterator[tuple[str, Container]]:
+def _containers_and_jobs(module: Module) -> Iterator[tuple[str, Container]]:
     yield from module.containers.items()
     yield from ((f"job {name}", job.spec) for name, job in module.jobs.items())

@@ -10,11 +10,11 @@ import re
 from collections.abc import Iterator, Mapping
 
 from gitmesh.catalogue.lint import DEFINITIONS, Exemption
-from gitmesh.core.definition.retired_forms import HOST_PATH, RETIRED
+from gitmesh.core.definition.retired_forms import HOST_PATH_FIX, RETIRED_PREFIXES
 from gitmesh.core.model.refusal import At
 from gitmesh.repo.yaml.parse import YamlNode, parse, span
 
-_REFERENCE = re.compile(rf"(?<!\$)\$\{{({'|'.join(RETIRED)})(?=[:}}])[^}}\s]*\}}?", re.ASCII)
+_REFERENCE = re.compile(rf"(?<!\$)\$\{{({'|'.join(RETIRED_PREFIXES)})(?=[:}}])[^}}\s]*\}}?", re.ASCII)
 _SECRET = re.compile(r"(?:PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|PRIVATE_?KEY)", re.ASCII)
 _SECRET_LITERAL = "require a secret with `key: {module: secret}` and use `{file: '${key:value}'}`"  # noqa: S105 - a suggested fix
 
@@ -25,63 +25,65 @@ def retired_uses(files: Mapping[str, bytes]) -> tuple[Exemption, ...]:
     for file in sorted(files):
         if file.startswith(DEFINITIONS) and file.endswith("/module.yaml"):
             text = files[file].decode("utf-8", "replace").removeprefix("\ufeff")
-            found += sorted(_uses(file, text), key=_place)
+            found += sorted(_retired_uses_in_file(file, text), key=_line_and_column)
     return tuple(found)
 
 
-def _place(use: Exemption) -> tuple[int, int]:
+def _line_and_column(use: Exemption) -> tuple[int, int]:
     where = use.at.span
     return (where.line, where.column) if where else (0, 0)
 
 
-def _uses(file: str, text: str) -> Iterator[Exemption]:
+def _retired_uses_in_file(file: str, text: str) -> Iterator[Exemption]:
     module = file.split("/")[-2]
     root = parse(text).root
-    required = _required(root)
+    required = _requirement_names(root)
     for match in _REFERENCE.finditer(text):
         if match[1] not in required:
             at = At(file, span=span(text, *match.span()))
-            yield Exemption("retired", module, f"${{{match[1]}:…}}", RETIRED[match[1]], at)
-    for what, better, node in _written(root) if root is not None else ():
+            yield Exemption("retired", module, f"${{{match[1]}:…}}", RETIRED_PREFIXES[match[1]], at)
+    for what, better, node in _retired_entries(root) if root is not None else ():
         yield Exemption("retired", module, what, better, At(file, span=span(text, node.start, node.end)))
 
 
-def _required(root: YamlNode | None) -> set[str]:
+def _requirement_names(root: YamlNode | None) -> set[str]:
     """Return the requirement names. `${machine:name}` is valid if `machine` is a requirement."""
-    requires = _entry(root, "requires")
+    requires = _map_value(root, "requires")
     return {key.value for key, _ in requires.entries} if requires is not None else set()
 
 
-def _entry(node: YamlNode | None, name: str) -> YamlNode | None:
+def _map_value(node: YamlNode | None, name: str) -> YamlNode | None:
     entries = node.entries if node is not None else []
     return next((value for key, value in entries if key.value == name), None)
 
 
-def _written(root: YamlNode) -> Iterator[tuple[str, str, YamlNode]]:
+def _retired_entries(root: YamlNode) -> Iterator[tuple[str, str, YamlNode]]:
     """Yield (form, replacement, YAML node) for retired syntax other than references."""
     for key, _ in root.entries:
         if key.value == "settings":
-            yield "settings:", RETIRED["settings"], key
-    for name, value in _maps(root):
+            yield "settings:", RETIRED_PREFIXES["settings"], key
+    for name, value in _walk_entries(root):
         if name in ("mounts", "volumes"):
-            yield from (("a host path", HOST_PATH, each) for each in _sides(value) if _is_path(each))
+            yield from (
+                ("a host path", HOST_PATH_FIX, each) for each in _mount_sources(value) if _is_path(each)
+            )
         if name in ("env", "environment"):
-            yield from (("a secret written out", _SECRET_LITERAL, each) for each in _secrets(value))
+            yield from (("a secret written out", _SECRET_LITERAL, each) for each in _literal_secrets(value))
 
 
-def _maps(node: YamlNode) -> Iterator[tuple[str, YamlNode]]:
+def _walk_entries(node: YamlNode) -> Iterator[tuple[str, YamlNode]]:
     """Yield every (key, value) pair below `node`, recursively."""
     for key, value in node.entries:
         yield key.value, value
-        yield from _maps(value)
+        yield from _walk_entries(value)
     for each in node.items:
-        yield from _maps(each)
+        yield from _walk_entries(each)
 
 
-def _sides(mounts: YamlNode) -> Iterator[YamlNode]:
+def _mount_sources(mounts: YamlNode) -> Iterator[YamlNode]:
     """Yield the nodes with mount sources: map values, their `from`, or `source:target` list items."""
     for _, value in mounts.entries:
-        source = _entry(value, "from") if value.kind == "map" else value
+        source = _map_value(value, "from") if value.kind == "map" else value
         if source is not None:
             yield source
     yield from (each for each in mounts.items if each.kind == "scalar" and ":" in each.value)
@@ -91,7 +93,7 @@ def _is_path(node: YamlNode) -> bool:
     return node.value[:1] in ("/", "~", ".")
 
 
-def _secrets(environment: YamlNode) -> Iterator[YamlNode]:
+def _literal_secrets(environment: YamlNode) -> Iterator[YamlNode]:
     """Yield literal values of variables named like secrets, except `*_FILE` paths."""
     for key, value in environment.entries:
         named = _SECRET.search(key.value) and not key.value.endswith("_FILE")

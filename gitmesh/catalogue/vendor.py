@@ -22,10 +22,10 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.catalogues import SEATS, digest, vendored
 from gitmesh.repo.yaml.edit import put
 
-PARTS = ("modules/", "contracts/", SEATS)
+VENDORED_PATHS = ("modules/", "contracts/", SEATS)
 """The only paths that are copied from a catalogue repository."""
-MOST_LINES = 400
-LONGEST = 200
+MAX_DIFF_LINES = 400
+MAX_LINE_LENGTH = 200
 _BRANCHES = ("main", "master")
 _COMMIT = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?", re.ASCII)
 _AT = re.compile(r"(?P<remote>.+)@(?P<commit>[A-Za-z0-9._-]+)", re.ASCII)
@@ -69,16 +69,16 @@ def fetch_catalogue(remote: str, revision: str | None = None) -> CatalogueCommit
         repo = Path(folder) / "catalogue.git"
         init_bare(repo)
         refs = fetch(repo, remote, ["refs/heads/*:refs/heads/*", "refs/tags/*:refs/tags/*"])
-        tree = open_tree(repo, _chosen(remote, revision, refs))
-    files = {path: blob for path, blob in tree.files.items() if path.startswith(PARTS)}
-    refusals = tuple(each for each in tree.refusals if each.at.file.startswith(PARTS))
+        tree = open_tree(repo, _resolve_revision(remote, revision, refs))
+    files = {path: blob for path, blob in tree.files.items() if path.startswith(VENDORED_PATHS)}
+    refusals = tuple(each for each in tree.refusals if each.at.file.startswith(VENDORED_PATHS))
     if not files and not refusals:
         raise RepoError(f"{remote} has no modules/ or contracts/ directory at {tree.commit}")
     assert tree.commit is not None
     return CatalogueCommit(tree.commit, files, refusals)
 
 
-def _chosen(remote: str, revision: str | None, refs: Mapping[str, str]) -> str:
+def _resolve_revision(remote: str, revision: str | None, refs: Mapping[str, str]) -> str:
     if revision is not None and _COMMIT.fullmatch(revision):
         return revision
     branches = _BRANCHES if revision is None else (revision,)
@@ -107,12 +107,17 @@ def changed_paths(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> li
 def diff(before: Mapping[str, bytes], after: Mapping[str, bytes], name: str) -> tuple[list[str], int]:
     """Return the lines of a truncated unified diff and the number of omitted lines."""
     folder = f"catalogue/{name}"
-    lines = [line for path, _ in changed_paths(before, after) for line in _diff(before, after, folder, path)]
-    shown = [line if len(line) <= LONGEST else f"{line[:LONGEST]}…" for line in lines[:MOST_LINES]]
-    return shown, max(len(lines) - MOST_LINES, 0)
+    lines = [
+        line for path, _ in changed_paths(before, after) for line in _diff_file(before, after, folder, path)
+    ]
+    shown = [
+        line if len(line) <= MAX_LINE_LENGTH else f"{line[:MAX_LINE_LENGTH]}…"
+        for line in lines[:MAX_DIFF_LINES]
+    ]
+    return shown, max(len(lines) - MAX_DIFF_LINES, 0)
 
 
-def _diff(before: Mapping[str, bytes], after: Mapping[str, bytes], folder: str, path: str) -> list[str]:
+def _diff_file(before: Mapping[str, bytes], after: Mapping[str, bytes], folder: str, path: str) -> list[str]:
     try:
         one, other = (files.get(path, b"").decode().splitlines() for files in (before, after))
     except UnicodeDecodeError:

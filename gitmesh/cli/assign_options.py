@@ -20,7 +20,7 @@ _OPTIONS = (
 )
 
 
-def wish_options(command: Command) -> Command:
+def assign_options(command: Command) -> Command:
     """Add the options that `assign` and `add` share, named after the fields of `AssignOptions`."""
     for option, name, metavar, help_ in reversed(_OPTIONS):
         command = click.option(option, name, multiple=True, metavar=metavar, help=help_)(command)

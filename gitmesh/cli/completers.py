@@ -20,7 +20,7 @@ Names = Callable[[Mesh, click.Context], Iterable[str]]
 Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
-def _completing(names: Names) -> Completer:
+def _completer(names: Names) -> Completer:
     """Turn `names` into a Click callback that opens the working tree and filters by the typed prefix."""
 
     def complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -35,67 +35,67 @@ def _completing(names: Names) -> Completer:
     return complete
 
 
-def _module(mesh: Mesh, ctx: click.Context) -> Module:
+def _typed_module(mesh: Mesh, ctx: click.Context) -> Module:
     """Return the module of the MODULE or ASSIGNMENT argument that was already typed."""
     name = ctx.params.get("module") or module_of(ctx.params["assignment"])
     return mesh.modules[name]
 
 
-@_completing
+@_completer
 def modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return mesh.modules
 
 
-@_completing
-def addable(mesh: Mesh, _: click.Context) -> Iterable[str]:
+@_completer
+def addable_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     from gitmesh.app.workspace.shipped import shipped_modules
 
     return (*mesh.modules, *shipped_modules())
 
 
-@_completing
+@_completer
 def nodes(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return mesh.nodes
 
 
-@_completing
+@_completer
 def assigned_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return (each.module for each in mesh.assignments.values())
 
 
-@_completing
+@_completer
 def assigned_nodes(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     return (each.node for each in mesh.assignments.values() if each.module == ctx.params["module"])
 
 
-@_completing
+@_completer
 def assignments(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return mesh.assignments
 
 
-@_completing
+@_completer
 def assignments_and_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return (*mesh.assignments, *mesh.modules)
 
 
-@_completing
-def anything(mesh: Mesh, _: click.Context) -> Iterable[str]:
+@_completer
+def nodes_and_services(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return (*mesh.nodes, *mesh.assignments, *mesh.modules)
 
 
-@_completing
+@_completer
 def placeable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the host requirements that have a path or port."""
-    requires = _module(mesh, ctx).requires
+    requires = _typed_module(mesh, ctx).requires
     return (
         name for name, each in requires.items() if each.kind is ProviderKind.HOST and each.contract in PLACED
     )
 
 
-@_completing
+@_completer
 def pinnable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the requirements that a module satisfies, except secrets, which cannot be pinned."""
-    requires = _module(mesh, ctx).requires
+    requires = _typed_module(mesh, ctx).requires
     return (
         name
         for name, each in requires.items()
@@ -103,24 +103,24 @@ def pinnable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     )
 
 
-@_completing
+@_completer
 def providers(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the assignments that can satisfy the typed requirement."""
-    return _providing(mesh, _module(mesh, ctx).requires[ctx.params["requirement"]].contract)
+    return _provider_ids(mesh, _typed_module(mesh, ctx).requires[ctx.params["requirement"]].contract)
 
 
-@_completing
+@_completer
 def contracts(mesh: Mesh, _: click.Context) -> Iterable[str]:
     """Complete the contracts that a module of the mesh provides."""
     return (name for module in mesh.modules.values() for name in module.provides if name != "secret")
 
 
-@_completing
+@_completer
 def contract_providers(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
-    return _providing(mesh, ctx.params["contract"])
+    return _provider_ids(mesh, ctx.params["contract"])
 
 
-def _providing(mesh: Mesh, contract: str) -> Iterable[str]:
+def _provider_ids(mesh: Mesh, contract: str) -> Iterable[str]:
     return (
         each.id
         for each in mesh.assignments.values()
@@ -128,10 +128,10 @@ def _providing(mesh: Mesh, contract: str) -> Iterable[str]:
     )
 
 
-@_completing
+@_completer
 def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the requirements and parameters whose values an operator sets."""
-    for name, each in _module(mesh, ctx).requires.items():
+    for name, each in _typed_module(mesh, ctx).requires.items():
         if each.kind is ProviderKind.OPERATOR:
             yield name
         elif each.contract in mesh.contracts:
@@ -139,7 +139,7 @@ def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
             yield from (f"{name}.{ask}" for ask, asked in asks.items() if asked.from_operator)
 
 
-@_completing
+@_completer
 def _requirements(mesh: Mesh, _: click.Context) -> Iterable[str]:
     """Complete ASSIGNMENT.REQUIREMENT."""
     for each in mesh.assignments.values():
@@ -147,7 +147,7 @@ def _requirements(mesh: Mesh, _: click.Context) -> Iterable[str]:
         yield from (f"{each.id}.{name}" for name in (module.requires if module is not None else ()))
 
 
-@_completing
+@_completer
 def _fields(mesh: Mesh, _: click.Context) -> Iterable[str]:
     """Complete ASSIGNMENT.REQUIREMENT.FIELD."""
     for each in mesh.assignments.values():
@@ -159,7 +159,7 @@ def _fields(mesh: Mesh, _: click.Context) -> Iterable[str]:
             )
 
 
-@_completing
+@_completer
 def handed(mesh: Mesh, _: click.Context) -> Iterable[str]:
     """Complete the names of handed secrets, both required and already supplied."""
     from gitmesh.core.resolve.resolver import resolve
@@ -168,7 +168,7 @@ def handed(mesh: Mesh, _: click.Context) -> Iterable[str]:
     return {*(each for each in asked if each is not None), *mesh.handed}
 
 
-@_completing
+@_completer
 def secrets(mesh: Mesh, _: click.Context) -> Iterable[str]:
     """Complete the IDs of the mesh's secrets."""
     from gitmesh.core.resolve.resolver import resolve
@@ -185,9 +185,9 @@ def explain_topics(ctx: click.Context, param: click.Parameter, incomplete: str) 
 
 def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete branches, tags and HEAD."""
-    from gitmesh.repo.git.run import environment, in_repository
+    from gitmesh.repo.git.run import environment, git_command_for
 
-    where = in_repository(Path(ctx.params.get("repo") or "."))
+    where = git_command_for(Path(ctx.params.get("repo") or "."))
     asked = ("for-each-ref", "--format=%(refname:short)", "refs/heads", "refs/remotes", "refs/tags")
     done = subprocess.run(
         [*where, *asked], env=environment(None), capture_output=True, text=True, check=False

@@ -22,10 +22,10 @@ def main() -> NoReturn:
     # Skip garbage collection during imports, and the final collection at exit.
     gc.disable()
     atexit.register(gc.freeze)
-    asked = plain_pull(sys.argv[1:])
-    if asked is not None:
+    pull = parse_plain_pull(sys.argv[1:])
+    if pull is not None:
         try:
-            _glance(*asked)
+            _exit_if_idle(*pull)
         except KeyboardInterrupt:
             exit_interrupted()
         except BrokenPipeError:
@@ -35,7 +35,7 @@ def main() -> NoReturn:
     run()
 
 
-def plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
+def parse_plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
     """Return (root, format) for a `gitmesh pull` with no other options, or None for any other command."""
     if arguments[:1] != ["pull"]:
         return None
@@ -48,7 +48,7 @@ def plain_pull(arguments: Sequence[str]) -> tuple[Path, str] | None:
     return Path(options.get("--root", "/")), form
 
 
-def _glance(root: Path, form: str) -> None:
+def _exit_if_idle(root: Path, form: str) -> None:
     """Print the pull's result and exit if there is nothing new."""
     from gitmesh.cli.output.pull_output import print_pull
     from gitmesh.host.pull.glance import glance

@@ -108,7 +108,7 @@ KEEP_PRIVATE = frozenset(
 )
 """The commands that handle private keys or secrets, and therefore protect their memory (C10)."""
 
-_WHERE = {name: where for commands in COMMANDS.values() for name, where in commands.items()}
+_IMPORT_PATHS = {name: where for commands in COMMANDS.values() for name, where in commands.items()}
 
 
 _REMOVE = ("to remove a service", "gitmesh unassign MODULE NODE")
@@ -143,13 +143,13 @@ class Commands(click.Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the command names in the order of the help."""
-        return list(_WHERE)
+        return list(_IMPORT_PATHS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return the command, or None if the name is unknown."""
-        if cmd_name not in _WHERE:
+        if cmd_name not in _IMPORT_PATHS:
             return None
-        module, _, attribute = _WHERE[cmd_name].partition(":")
+        module, _, attribute = _IMPORT_PATHS[cmd_name].partition(":")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
         return command
@@ -159,9 +159,9 @@ class Commands(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command, or raise UsageError with a hint or the closest name."""
         name = args[0]
-        if name not in _WHERE and not ctx.resilient_parsing and not name.startswith("-"):
+        if name not in _IMPORT_PATHS and not ctx.resilient_parsing and not name.startswith("-"):
             hints = "".join(f"\n{task}: {how}" for task, how in HINTS.get(name, ()))
-            hint = hints or did_you_mean(name, list(_WHERE))
+            hint = hints or did_you_mean(name, list(_IMPORT_PATHS))
             raise UsageError(f"unknown command `{name}`{hint}", "gitmesh -h")
         return super().resolve_command(ctx, args)
 
@@ -175,7 +175,7 @@ class Commands(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands, grouped by task."""
-        width = max(map(len, _WHERE))
+        width = max(map(len, _IMPORT_PATHS))
         for title, commands in COMMANDS.items():
             rows = []
             for name in commands:
@@ -208,11 +208,11 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     # check and frees nothing.
     gc.disable()
     if KEEP_PRIVATE.intersection((sys.argv[1:] if arguments is None else arguments)[:1]):
-        from gitmesh.host.node.memory import keep_private
+        from gitmesh.host.node.memory import protect_process_memory
 
-        keep_private()
+        protect_process_memory()
     try:
-        code = _run(arguments)
+        code = _run_with_retries(arguments)
         sys.stdout.flush()
     except click.ClickException as failure:
         failure.show()
@@ -233,7 +233,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     sys.exit(code if isinstance(code, int) else 0)
 
 
-def _run(arguments: Sequence[str] | None) -> Any:
+def _run_with_retries(arguments: Sequence[str] | None) -> Any:
     """Run a command, retrying if another process edited the same file first."""
     for _ in range(9):
         with suppress(ConcurrentEditError):

@@ -61,7 +61,7 @@ def make_format_option(*forms: str, help_: str = "Output format.") -> Callable[[
 format_option = make_format_option("text", "json")
 
 
-def module_alone(ctx: click.Context, _: click.Parameter, module: str) -> str:
+def reject_assignment_id(ctx: click.Context, _: click.Parameter, module: str) -> str:
     """Reject MODULE@NODE in a command that takes MODULE and NODE as separate arguments."""
     if "@" in (module or "") and not ctx.resilient_parsing:
         command = f"gitmesh {ctx.info_name} {shlex.join(module.split('@', 1))}"

@@ -27,12 +27,13 @@ from gitmesh.images.registry import Images
 _NONE: Mapping[str, str] = {}
 
 
-def draft(
+def draft_module(
     project: Project,
     name: str,
     mesh: Mesh,
+    *,
     images: Images,
-    unseen: Mapping[str, str] = _NONE,
+    image_errors: Mapping[str, str] = _NONE,
     before: Json = None,
     in_use: Collection[str] = (),
     handed: Collection[str] = (),
@@ -43,14 +44,22 @@ def draft(
     draft `before`, and new ones avoid the names `in_use`. The secrets in `handed` keep their values.
     """
     if before is not None:
-        project = replace(project, parts={part: project.parts[part] for part in _as_before(project, before)})
+        project = replace(
+            project,
+            services={service: project.services[service] for service in _previous_order(project, before)},
+        )
 
     def run_stages(naming: NameAllocator) -> ModuleDraft:
         ledger = Ledger()
-        parts = {part: without_invalid_paths(part, each, ledger) for part, each in project.parts.items()}
-        classified, secrets = classify_secrets(replace(project, parts=parts), naming, before, handed, ledger)
-        ledger.leave_all(project.problems)
-        facts = index_project(classified, mesh, images, unseen, before)
+        services = {
+            service: without_invalid_paths(service, each, ledger)
+            for service, each in project.services.items()
+        }
+        classified, secrets = classify_secrets(
+            replace(project, services=services), naming, before, handed, ledger
+        )
+        ledger.record_problems(project.problems)
+        facts = index_project(classified, mesh, images, image_errors, before)
         return emit_module(name, analyse_project(facts, mesh, secrets, ledger), secrets, ledger)
 
     # Requirement names depend on where each requirement is used, which only a first draft can show.
@@ -58,11 +67,11 @@ def draft(
     done = run_stages(naming)
     if before is None and not naming.numbered:
         return done
-    naming = NameAllocator(choose_names(before or {}, done.remembered, naming, in_use))
+    naming = NameAllocator(choose_names(before or {}, done.as_previous, naming, in_use))
     return run_stages(naming)
 
 
-def _as_before(project: Project, before: Json) -> list[str]:
+def _previous_order(project: Project, before: Json) -> list[str]:
     """Return the service names with containers in the order of the previous import.
 
     The first public container gets the route `web` and its host name. Jobs and servers keep their positions,
@@ -70,11 +79,12 @@ def _as_before(project: Project, before: Json) -> list[str]:
     """
     places = {each: index for index, each in enumerate(section(before, "containers"))}
 
-    def may_move(part: str) -> bool:
-        name, facts = to_module_name(part), facts_of(repository(image_of(project.parts[part])))
+    def may_move(service: str) -> bool:
+        name, facts = to_module_name(service), facts_of(repository(image_of(project.services[service])))
         return name in places or not (entry_of(before, "jobs", name) or (facts and facts.contract))
 
     moved = sorted(
-        filter(may_move, project.parts), key=lambda part: places.get(to_module_name(part), len(places))
+        filter(may_move, project.services),
+        key=lambda service: places.get(to_module_name(service), len(places)),
     )
-    return [moved.pop(0) if may_move(part) else part for part in project.parts]
+    return [moved.pop(0) if may_move(service) else service for service in project.services]

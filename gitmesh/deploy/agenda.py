@@ -13,13 +13,13 @@ from msgspec import Struct
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import find_blocker
-from gitmesh.deploy.content import bound_files, content
+from gitmesh.deploy.content import bound_files, build_deploy_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import (
     WARN_BEFORE,
     ApprovalQueue,
     PendingApproval,
-    approval_of,
+    build_approval,
     fetch_pending,
     same_content,
 )
@@ -28,12 +28,12 @@ from gitmesh.deploy.rebuild_approval import (
     ApprovalMismatchError,
     RebuiltApproval,
     StaleApprovalError,
-    base_of,
+    current_base,
     rebuild_approval,
 )
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.repo.git.log import is_ancestor
-from gitmesh.trust.counters import FAR
+from gitmesh.trust.counters import IMPLAUSIBLE_SEQ
 from gitmesh.trust.documents import Approval, Role, Root, SourceCommit
 from gitmesh.trust.people import People
 from gitmesh.trust.sshsig import VerifyingKey, raw_key, raw_of, verifying_keys
@@ -64,39 +64,39 @@ class Proposal(Struct, frozen=True):
     new one. `resolution` is None for a renewal.
     """
 
-    there: RemoteState
+    state: RemoteState
     base: ApprovalBase
     approval: Approval
     files: Mapping[str, bytes]
     resolution: Resolution | None
-    waits: PendingApproval | None = None
+    pending: PendingApproval | None = None
 
     @property
     def missing(self) -> tuple[VerifyingKey, ...]:
         """The keys of the approvers who have not signed yet."""
-        keys = self.there.trusted.root.roles.approver.keys
-        return verifying_keys(keys) if self.waits is None else self.waits.missing
+        keys = self.state.trusted.root.roles.approver.keys
+        return verifying_keys(keys) if self.pending is None else self.pending.missing
 
     @property
-    def wanting(self) -> int:
+    def signatures_needed(self) -> int:
         """The number of signatures still needed to meet the threshold."""
-        threshold = self.there.trusted.root.roles.approver.threshold
-        return threshold if self.waits is None else self.waits.wanting
+        threshold = self.state.trusted.root.roles.approver.threshold
+        return threshold if self.pending is None else self.pending.signatures_needed
 
     def is_in(self, others: Iterable[Proposal]) -> bool:
         """Return whether one of `others` approves the same commit and files, ignoring signers."""
         return any(same_content(self.approval, each.approval) for each in others)
 
     @classmethod
-    def of(cls, found: RebuiltApproval) -> Proposal:
+    def from_rebuilt(cls, found: RebuiltApproval) -> Proposal:
         """Return the proposal to add a signature to a pending approval."""
         return cls(
-            there=found.there,
+            state=found.state,
             base=found.base,
-            approval=found.waits.approval,
+            approval=found.pending.approval,
             files=found.files,
             resolution=found.resolution,
-            waits=found.waits,
+            pending=found.pending,
         )
 
 
@@ -108,17 +108,17 @@ class Agenda(Struct, frozen=True):
     approval was dropped, and `refused` why main's tip cannot be approved.
     """
 
-    stands: RemoteState
-    over: str
-    wait: tuple[Proposal, ...]
+    remote_state: RemoteState
+    queue_commit: str
+    pending: tuple[Proposal, ...]
     newest: Proposal | None = None
-    overtaken: str = ""
+    stale_reason: str = ""
     refused: UnresolvedMainError | UnsignableError | None = None
 
     @property
     def all(self) -> tuple[Proposal, ...]:
         """The pending proposals, followed by the new proposal if there is one."""
-        return self.wait if self.newest is None else (*self.wait, self.newest)
+        return self.pending if self.newest is None else (*self.pending, self.newest)
 
 
 class Reviewer(Struct, frozen=True):
@@ -132,46 +132,46 @@ class Reviewer(Struct, frozen=True):
     renew: bool = False
     anew: bool = False
 
-    def look(self, tip: str = "") -> Agenda:
+    def fetch_agenda(self, tip: str = "") -> Agenda:
         """Return the agenda for the commit `tip` (default: main's tip), rebuilding a damaged cache.
 
         Raises `UnsignableError`, `RepoError`, and `VerificationError` if the current deploy is invalid.
         """
-        with self.origin.in_turn():
-            return self.origin.mended(lambda: self._look(tip))
+        with self.origin.lock():
+            return self.origin.with_cache_repair(lambda: self._build_agenda(tip))
 
-    def _look(self, tip: str) -> Agenda:
+    def _build_agenda(self, tip: str) -> Agenda:
         """Fetch origin and build the agenda. The caller holds the cache lock."""
-        remote_state = self.origin.look(readers=False)
+        remote_state = self.origin.fetch_state(readers=False)
         root = remote_state.trusted.root
-        self._check_key(root, People.read(remote_state.tree.files))
-        waits = fetch_pending(self.origin, root, remote_state.least_approval)
-        found, overtaken = ((), "") if self.anew else self._remade(remote_state, waits)
+        self._check_approver(root, People.read(remote_state.tree.files))
+        pending = fetch_pending(self.origin, root, remote_state.least_approval)
+        found, overtaken = ((), "") if self.anew else self._rebuild_queue(remote_state, pending)
         if self.renew:
-            return self._renewed(remote_state, waits, found)
+            return self._renewal_agenda(remote_state, pending, found)
         tip = tip or remote_state.commit
-        wait = tuple(map(Proposal.of, found))
+        wait = tuple(map(Proposal.from_rebuilt, found))
         try:
-            first = base_of(remote_state)
-            undone = found and not first.approves(found[0].waits.approval)
-            if undone and self._newest(remote_state, first, tip, waits) is None:
+            first = current_base(remote_state)
+            undone = found and not first.approves(found[0].pending.approval)
+            if undone and self._propose_main(remote_state, first, tip, pending) is None:
                 # The pending change was undone on main, whether or not the commit is labelled as a revert.
                 return Agenda(
-                    remote_state, waits.commit, (), overtaken="main matches the current deployment again"
+                    remote_state, pending.commit, (), stale_reason="main matches the current deployment again"
                 )
-            if found and self._alone(found[-1].waits):
+            if found and self._is_sole_signer(found[-1].pending):
                 # Newer changes on main may replace this approval, because no other signature is lost.
-                newest = self._newest(remote_state, found[-1].base, tip, waits)
-                if newest is None or not same_content(newest.approval, found[-1].waits.approval):
-                    return Agenda(remote_state, waits.commit, wait[:-1], newest, overtaken)
-                return Agenda(remote_state, waits.commit, wait, None, overtaken)
+                newest = self._propose_main(remote_state, found[-1].base, tip, pending)
+                if newest is None or not same_content(newest.approval, found[-1].pending.approval):
+                    return Agenda(remote_state, pending.commit, wait[:-1], newest, overtaken)
+                return Agenda(remote_state, pending.commit, wait, None, overtaken)
             base = found[-1].next_base if found else first
-            newest = self._newest(remote_state, base, tip, waits)
+            newest = self._propose_main(remote_state, base, tip, pending)
             if newest is not None:
                 self._check_descends(remote_state, base, tip)
-            return Agenda(remote_state, waits.commit, wait, newest, overtaken)
+            return Agenda(remote_state, pending.commit, wait, newest, overtaken)
         except (UnresolvedMainError, UnsignableError) as refused:
-            return Agenda(remote_state, waits.commit, wait, overtaken=overtaken, refused=refused)
+            return Agenda(remote_state, pending.commit, wait, stale_reason=overtaken, refused=refused)
 
     def _check_descends(self, remote_state: RemoteState, base: ApprovalBase, tip: str) -> None:
         """Raise `UnsignableError` if main was rewritten: its log would not show the signed changes."""
@@ -184,23 +184,23 @@ class Reviewer(Struct, frozen=True):
                 "gitmesh approve --anew --key FILE",
             )
 
-    def _remade(
-        self, remote_state: RemoteState, waits: ApprovalQueue
+    def _rebuild_queue(
+        self, remote_state: RemoteState, pending: ApprovalQueue
     ) -> tuple[tuple[RebuiltApproval, ...], str]:
         """Rebuild pending approvals up to the first stale one. Return them and why it is stale, or ""."""
-        base, found = base_of(remote_state), list[RebuiltApproval]()
-        for each in waits.approvals:
+        base, found = current_base(remote_state), list[RebuiltApproval]()
+        for each in pending.approvals:
             number = each.approval.seq
             try:
                 rebuilt = rebuild_approval(remote_state, base, each, self.origin.now)
-                if not rebuilt.waits.complete and not self._may_sign(rebuilt.waits.role):
+                if not rebuilt.pending.complete and not self._may_sign(rebuilt.pending.role):
                     # A new approver would have to wait for the others, but can sign the current main.
                     raise StaleApprovalError("is for a commit from before you became an approver")
                 found.append(rebuilt)
-            except StaleApprovalError as wrong:
-                return tuple(found), f"approval {number} {wrong}"
-            except ApprovalMismatchError as wrong:
-                message = f"pending approval {number} {wrong}"
+            except StaleApprovalError as error:
+                return tuple(found), f"approval {number} {error}"
+            except ApprovalMismatchError as error:
+                message = f"pending approval {number} {error}"
                 raise UnsignableError(message, "gitmesh approve --anew --key FILE") from None
             base = found[-1].next_base
         return tuple(found), ""
@@ -209,13 +209,13 @@ class Reviewer(Struct, frozen=True):
         """Return whether the reviewer's key has `role`. True for a reviewer without a key."""
         return not self.key or raw_key(self.key) in map(raw_key, role.keys)
 
-    def _alone(self, waits: PendingApproval) -> bool:
+    def _is_sole_signer(self, pending: PendingApproval) -> bool:
         """Return whether the approval is incomplete and only this operator has signed it."""
         mine = raw_key(self.key) if self.key else None
-        return not waits.complete and all(raw_of(each) == mine for each in waits.signers)
+        return not pending.complete and all(raw_of(each) == mine for each in pending.signers)
 
-    def _newest(
-        self, remote_state: RemoteState, base: ApprovalBase, tip: str, waits: ApprovalQueue
+    def _propose_main(
+        self, remote_state: RemoteState, base: ApprovalBase, tip: str, pending: ApprovalQueue
     ) -> Proposal | None:
         """Return a proposal for the commit `tip`, or None if `base` already covers that commit.
 
@@ -223,32 +223,32 @@ class Reviewer(Struct, frozen=True):
         """
         if base.is_past(remote_state, tip):
             return None
-        number = _number(remote_state, base, waits)
-        there = remote_state.at(tip, base.record_for(remote_state, tip, number))
-        resolution, refusals = there.resolve()
+        number = _next_approval_seq(remote_state, base, pending)
+        state = remote_state.at_commit(tip, base.record_for(remote_state, tip, number))
+        resolution, refusals = state.resolve()
         if refusals:
-            raise UnresolvedMainError(refusals, there.tree.files)
-        if awaited := find_blocker(there):
+            raise UnresolvedMainError(refusals, state.tree.files)
+        if awaited := find_blocker(state):
             raise UnsignableError(f"main cannot be approved yet: {awaited.message}", awaited.command)
-        files = bound_files(content(resolution, there.tree.files))
+        files = bound_files(build_deploy_files(resolution, state.tree.files))
         if oversized := describe_oversized(files):
             raise UnsignableError(oversized, SHRINK_HINT)
-        approval = self._approval(there, base, files, there.source, waits)
-        if base.says(there, approval) and not self._ends(remote_state, base):
+        approval = self._new_approval(state, base, files, state.source, pending)
+        if base.covers(state, approval) and not self._needs_reapproval(remote_state, base):
             return None
-        return Proposal(there, base, approval, files, resolution)
+        return Proposal(state, base, approval, files, resolution)
 
-    def _ends(self, remote_state: RemoteState, base: ApprovalBase) -> bool:
+    def _needs_reapproval(self, remote_state: RemoteState, base: ApprovalBase) -> bool:
         """Return whether an unchanged main needs signing: `base` expires soon or origin was restored."""
         assert base.approval is not None
         restored = remote_state.restored or remote_state.skipped > 0
         return (restored and base.deploy > 0) or base.approval.expires <= self.origin.now + WARN_BEFORE
 
-    def _renewed(
-        self, remote_state: RemoteState, waits: ApprovalQueue, found: Sequence[RebuiltApproval]
+    def _renewal_agenda(
+        self, remote_state: RemoteState, pending: ApprovalQueue, found: Sequence[RebuiltApproval]
     ) -> Agenda:
         """Return the agenda that extends the current approval, ignoring changes on main."""
-        base = base_of(remote_state)
+        base = current_base(remote_state)
         if base.approval is None:
             raise UnsignableError("there is no deployment to renew", "gitmesh approve --key FILE")
         if not self._may_sign(remote_state.published.trusted.root.roles.approver):
@@ -258,10 +258,10 @@ class Reviewer(Struct, frozen=True):
                 "gitmesh approve --key FILE",
             )
         if found and found[0].resolution is None:
-            return Agenda(remote_state, waits.commit, (Proposal.of(found[0]),))
+            return Agenda(remote_state, pending.commit, (Proposal.from_rebuilt(found[0]),))
         if found:
             # A renewal would change the pending approval's predecessor and so void its signatures.
-            first = found[0].waits
+            first = found[0].pending
             number, count = first.approval.seq, f"{len(first.signers)} of {first.role.threshold}"
             raise UnsignableError(
                 f"renewing would invalidate pending approval {number}, which has {count} signatures\n"
@@ -275,23 +275,25 @@ class Reviewer(Struct, frozen=True):
                 "Approve main instead",
                 "gitmesh approve --restored --key FILE",
             )
-        there = remote_state.published
-        approval = self._approval(there, base, base.files, base.approval.source, waits)
-        return Agenda(remote_state, waits.commit, (), Proposal(there, base, approval, base.files, None))
+        state = remote_state.published
+        approval = self._new_approval(state, base, base.files, base.approval.source, pending)
+        return Agenda(remote_state, pending.commit, (), Proposal(state, base, approval, base.files, None))
 
-    def _approval(
+    def _new_approval(
         self,
-        there: RemoteState,
+        state: RemoteState,
         base: ApprovalBase,
         files: Mapping[str, bytes],
         source: SourceCommit,
-        waits: ApprovalQueue,
+        pending: ApprovalQueue,
     ) -> Approval:
         """Build an approval of `files` with a sequence number that has not been signed before."""
-        number = _number(there, base, waits)
-        return approval_of(files, source, there.trusted.root, number, base.digest, self.origin.now)
+        number = _next_approval_seq(state, base, pending)
+        return build_approval(
+            files, source, state.trusted.root, seq=number, prev=base.digest, now=self.origin.now
+        )
 
-    def _check_key(self, root: Root, people: People) -> None:
+    def _check_approver(self, root: Root, people: People) -> None:
         """Raise `UnsignableError` if the mesh approves by merging or the key is not an approver's."""
         if root.roles.merges:
             raise UnsignableError(
@@ -305,7 +307,7 @@ class Reviewer(Struct, frozen=True):
             raise UnsignableError(message, "gitmesh trust show")
 
 
-def _number(there: RemoteState, base: ApprovalBase, waits: ApprovalQueue) -> int:
+def _next_approval_seq(state: RemoteState, base: ApprovalBase, pending: ApprovalQueue) -> int:
     """Return the sequence number for a new approval based on `base`, above the pending ones."""
-    given = [each.approval.seq + 1 for each in waits.approvals if each.approval.seq < FAR]
-    return max([base.number, there.next_approval if there.restored else 0, *given])
+    given = [each.approval.seq + 1 for each in pending.approvals if each.approval.seq < IMPLAUSIBLE_SEQ]
+    return max([base.number, state.next_approval if state.restored else 0, *given])

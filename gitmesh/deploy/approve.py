@@ -50,21 +50,21 @@ class Operator(Struct, frozen=True):
         `VerificationError` if the current deploy is invalid, and `PushRaceError` if every attempt loses a
         race.
         """
-        seen = self.look()
-        asked = self._asked(seen)
-        chosen = list(itertools.takewhile(agreed, asked))
-        if asked and not chosen:
+        seen = self.fetch_agenda()
+        unsigned = self._unsigned_proposals(seen)
+        chosen = list(itertools.takewhile(agreed, unsigned))
+        if unsigned and not chosen:
             return ()
-        agenda = seen if self._stands(seen) else self._again(chosen)
+        agenda = seen if self._is_deploy_unchanged(seen) else self._refresh_agenda(chosen)
         for _ in range(ATTEMPTS - 1):
             try:
-                return self._sign(agenda, chosen)
+                return self._sign_and_push(agenda, chosen)
             except PushRaceError:
                 # Never overwrite the operator who pushed first, even with --anew.
-                agenda = replace(self, anew=False)._again(chosen)
-        return self._sign(agenda, chosen)
+                agenda = replace(self, anew=False)._refresh_agenda(chosen)
+        return self._sign_and_push(agenda, chosen)
 
-    def _asked(self, seen: Agenda) -> list[Proposal]:
+    def _unsigned_proposals(self, seen: Agenda) -> list[Proposal]:
         """Return the proposals that lack this operator's signature.
 
         If the agenda is empty, raises the error that blocks main, or `AlreadyApprovedError`.
@@ -72,52 +72,54 @@ class Operator(Struct, frozen=True):
         if not seen.all:
             if seen.refused is not None:
                 raise seen.refused
-            raise AlreadyApprovedError(_standing(seen.stands))
-        return [each for each in seen.all if each.waits is None or each.waits.lacks(self._key)]
+            raise AlreadyApprovedError(_current_approval(seen.remote_state))
+        return [
+            each for each in seen.all if each.pending is None or each.pending.awaits_signer(self._public_key)
+        ]
 
-    def _stands(self, seen: Agenda) -> bool:
+    def _is_deploy_unchanged(self, seen: Agenda) -> bool:
         """Return whether origin still has the deploy that the reviewed agenda is based on."""
         at = remote_refs(self.origin.url, [WHOLE_REF], access=self.origin.access)
-        return at.get(WHOLE_REF) == seen.stands.seen.refs.get(WHOLE_REF)
+        return at.get(WHOLE_REF) == seen.remote_state.seen.refs.get(WHOLE_REF)
 
-    def _again(self, chosen: Sequence[Proposal]) -> Agenda:
+    def _refresh_agenda(self, chosen: Sequence[Proposal]) -> Agenda:
         """Refetch the agenda at the reviewed commit. Raise `UnsignableError` if it lacks any of `chosen`."""
-        agenda = self.look(chosen[-1].approval.source.commit if chosen else "")
+        agenda = self.fetch_agenda(chosen[-1].approval.source.commit if chosen else "")
         if all(each.is_in(agenda.all) for each in chosen):
             return agenda
         message = "the pending approvals or the current deployment changed while you were reviewing"
         raise UnsignableError(message, "gitmesh approve --key FILE")
 
-    def _sign(self, agenda: Agenda, chosen: Sequence[Proposal]) -> tuple[PendingApproval, ...]:
+    def _sign_and_push(self, agenda: Agenda, chosen: Sequence[Proposal]) -> tuple[PendingApproval, ...]:
         """Sign the `chosen` proposals, push the queue if it changed, and return its approvals."""
-        waits = [each.waits for each in agenda.wait if each.waits is not None]
+        pending = [each.pending for each in agenda.pending if each.pending is not None]
         blobs = [
-            add_signature(each.waits.blob, DocumentKind.APPROVAL, self.signer)
-            if each.is_in(chosen) and each.waits.lacks(self._key)
-            else each.waits.blob
-            for each in agenda.wait
-            if each.waits is not None
+            add_signature(each.pending.blob, DocumentKind.APPROVAL, self.signer)
+            if each.is_in(chosen) and each.pending.awaits_signer(self._public_key)
+            else each.pending.blob
+            for each in agenda.pending
+            if each.pending is not None
         ]
-        roles = [each.role for each in waits]
+        roles = [each.role for each in pending]
         if agenda.newest is not None and agenda.newest.is_in(chosen):
             blobs.append(sign_document(agenda.newest.approval, [self.signer]))
-            roles.append(agenda.newest.there.trusted.root.roles.approver)
-        if blobs != [each.blob for each in waits]:
-            with self.origin.in_turn():
-                push_pending(self.origin, blobs, agenda.over)
+            roles.append(agenda.newest.state.trusted.root.roles.approver)
+        if blobs != [each.blob for each in pending]:
+            with self.origin.lock():
+                push_pending(self.origin, blobs, agenda.queue_commit)
         found = [open_pending(blob, role) for blob, role in zip(blobs, roles, strict=True)]
         return tuple(each for each in found if each is not None)
 
     @property
-    def _key(self) -> VerifyingKey:
+    def _public_key(self) -> VerifyingKey:
         return verifying_key(self.signer.public_text)
 
-    def look(self, tip: str = "") -> Agenda:
+    def fetch_agenda(self, tip: str = "") -> Agenda:
         """Return this operator's agenda for the commit `tip` (default: main's tip)."""
-        return Reviewer(self.origin, self.signer.public_text, self.renew, self.anew).look(tip)
+        return Reviewer(self.origin, self.signer.public_text, self.renew, self.anew).fetch_agenda(tip)
 
 
-def _standing(remote_state: RemoteState) -> PendingApproval:
+def _current_approval(remote_state: RemoteState) -> PendingApproval:
     """Return the deployed approval with its signers."""
     assert remote_state.head is not None
     found = open_pending(

@@ -16,17 +16,24 @@ from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.deploy.content import RECORD, approved_record, content, full_record, record_in, unsigned_files
-from gitmesh.deploy.pending import SPEC, same_content
+from gitmesh.deploy.content import (
+    RECORD_PATH,
+    approved_record,
+    build_deploy_files,
+    full_record,
+    unsigned_files,
+    unverified_record,
+)
+from gitmesh.deploy.pending import RESOLVER_SPEC, same_content
 from gitmesh.deploy.remote_state import Origin, newest_root, without_later_roots
-from gitmesh.deploy.replay import replayed_record
+from gitmesh.deploy.replay import replay_record
 from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.objects import parents_of, read_file, read_files
 from gitmesh.repo.git.transport import RepoError, fetch
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.trust import canonical
-from gitmesh.trust.counters import SKIPPED, Counters
+from gitmesh.trust.counters import RESTORE_GAP, Counters
 from gitmesh.trust.document_bytes import from_payload, unverified_document
 from gitmesh.trust.documents import WHOLE_REF, Approval, Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified, signed_by
@@ -66,25 +73,28 @@ def audit(origin: Origin, number: int = NEWEST) -> AuditResult:
     Raises `VerificationError` for an invalid signature or digest, and `RepoError` if the deploy or its source
     commit is missing.
     """
-    with origin.in_turn():
-        remote_state = origin.look(readers=False)
-        kept = _find(origin, number)
-        files = read_files(origin.cache, kept.commit, size_limits.RECORD)
-        head = _verified(files, remote_state.roots)
+    with origin.lock():
+        remote_state = origin.fetch_state(readers=False)
+        deploy_commit = _find_deploy(origin, number)
+        files = read_files(origin.cache, deploy_commit.commit, size_limits.RECORD)
+        head = _verify_past_head(files, remote_state.roots)
         keys = verifying_keys(head.trusted.root.roles.approver.keys)
         signers = signed_by(files["approval.json"], DocumentKind.APPROVAL, keys)
         approved_record(files, head)
-        record, own = _record(origin, kept, head, files)
-        differs = _audited(origin, kept, head, files, record, remote_state.roots)
+        record, own = _input_record(origin, deploy_commit, head, files)
+        differs = _find_mismatches(
+            origin, deploy_commit, head, files=files, record=record, roots=remote_state.roots
+        )
         people = People.read(open_tree(origin.cache, head.approval.source.commit).files)
         people = People({**people.keys, CONTROLLER: head.trusted.root.roles.deployer.keys})
         return AuditResult(head, signers, people, differs, own)
 
 
-def _audited(
+def _find_mismatches(
     origin: Origin,
-    kept: _DeployCommit,
+    deploy_commit: _DeployCommit,
     head: Head,
+    *,
     files: Mapping[str, bytes],
     record: Record,
     roots: Mapping[str, bytes],
@@ -94,22 +104,27 @@ def _audited(
     After a restore, a record replayed through main's commits is also accepted; release 0.1.0 did not replay.
     Raises the same errors as `audit`.
     """
-    before = None if kept.before is None else _approval_at(origin, kept.before)
-    if head.approval.seq > (0 if before is None else before.seq) + SKIPPED:
+    before = None if deploy_commit.before is None else _approval_at(origin, deploy_commit.before)
+    if head.approval.seq > (0 if before is None else before.seq) + RESTORE_GAP:
         starts: list[tuple[Record, str] | None] = []
-        if kept.before is not None and before is not None:
-            starts = [(record, before.source.commit), before_hasty_deploy(origin, kept.before, roots)]
+        if deploy_commit.before is not None and before is not None:
+            starts = [
+                (record, before.source.commit),
+                base_of_premature_deploy(origin, deploy_commit.before, roots),
+            ]
         if not (before or head.approval).prev:
             starts.append((EMPTY, ""))
         for start, since in filter(None, starts):
-            replayed = replayed_record(origin.cache, start, since, head.approval.source.commit)
+            replayed = replay_record(origin.cache, start, since, head.approval.source.commit)
             with suppress(RepoError):
-                if not any(_differing(_made(origin, head, replayed), files)):
+                if not any(_differing_paths(_rebuild_files(origin, head, replayed), files)):
                     return ()
-    return tuple(sorted(_differing(_made(origin, head, record), files)))
+    return tuple(sorted(_differing_paths(_rebuild_files(origin, head, record), files)))
 
 
-def before_hasty_deploy(origin: Origin, commit: str, roots: Mapping[str, bytes]) -> tuple[Record, str] | None:
+def base_of_premature_deploy(
+    origin: Origin, commit: str, roots: Mapping[str, bytes]
+) -> tuple[Record, str] | None:
     """Return the input record and previous source commit of a deploy that may have missed a restore.
 
     Such a deploy covers several commits of main without skipping sequence numbers. Returns None if the deploy
@@ -120,10 +135,15 @@ def before_hasty_deploy(origin: Origin, commit: str, roots: Mapping[str, bytes])
         return None
     before, approval = _approval_at(origin, parent), _approval_at(origin, commit)
     since = before.source.commit
-    if approval.seq > before.seq + SKIPPED or len(main_line(origin.cache, since, approval.source.commit)) < 2:
+    if (
+        approval.seq > before.seq + RESTORE_GAP
+        or len(main_line(origin.cache, since, approval.source.commit)) < 2
+    ):
         return None
     files = read_files(origin.cache, commit, size_limits.RECORD)
-    return _record(origin, _DeployCommit(commit, parent), _verified(files, roots), files)[0], since
+    return _input_record(origin, _DeployCommit(commit, parent), _verify_past_head(files, roots), files)[
+        0
+    ], since
 
 
 def _approval_at(origin: Origin, commit: str) -> Approval:
@@ -132,7 +152,7 @@ def _approval_at(origin: Origin, commit: str) -> Approval:
     return unverified_document(Approval, blob, size_limits.HEAD)
 
 
-def _find(origin: Origin, number: int) -> _DeployCommit:
+def _find_deploy(origin: Origin, number: int) -> _DeployCommit:
     """Return the deploy branch's commit for deploy `number`. Raise `RepoError` if it is missing."""
     commit = fetch(origin.cache, origin.url, [WHOLE_REF], access=origin.access).get(WHOLE_REF)
     if commit is None:
@@ -140,7 +160,7 @@ def _find(origin: Origin, number: int) -> _DeployCommit:
     oldest = 0
     while commit is not None:
         before = next(iter(parents_of(origin.cache, commit)), None)
-        oldest = _number(origin, commit)
+        oldest = _deploy_seq_at(origin, commit)
         if number in (NEWEST, oldest):
             return _DeployCommit(commit, before)
         commit = before
@@ -149,7 +169,7 @@ def _find(origin: Origin, number: int) -> _DeployCommit:
     )
 
 
-def _number(origin: Origin, commit: str) -> int:
+def _deploy_seq_at(origin: Origin, commit: str) -> int:
     """Return the unverified sequence number of the deploy in `commit`."""
     blob = read_file(origin.cache, commit, "deploy.json", size_limits.HEAD)
     found = None if blob is None else read_unverified(blob, DocumentKind.DEPLOY).payload.get("seq")
@@ -158,7 +178,7 @@ def _number(origin: Origin, commit: str) -> int:
     return found
 
 
-def _verified(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
+def _verify_past_head(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
     """Verify a deploy's signed documents as of their issue time, under the trust root of that time."""
     blob = files.get("deploy.json", b"")
     payload = read_unverified(blob, DocumentKind.DEPLOY, size_limits.HEAD).payload
@@ -172,8 +192,8 @@ def _verified(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
     return verify_head(bundle, trusted, Counters(root_version=trusted.root.version), issued)
 
 
-def _record(
-    origin: Origin, kept: _DeployCommit, head: Head, files: Mapping[str, bytes]
+def _input_record(
+    origin: Origin, deploy_commit: _DeployCommit, head: Head, files: Mapping[str, bytes]
 ) -> tuple[Record, bool]:
     """Return the deploy's input record, and whether its own record substitutes for a missing predecessor.
 
@@ -181,12 +201,12 @@ def _record(
     """
     if not head.deploy.prev:
         return EMPTY, False
-    if kept.before is None:
-        return full_record(record_in(files), head.approval, files), True
-    before = read_files(origin.cache, kept.before, size_limits.RECORD)
+    if deploy_commit.before is None:
+        return full_record(unverified_record(files), head.approval, files), True
+    before = read_files(origin.cache, deploy_commit.before, size_limits.RECORD)
     deploy = read_unverified(before.get("deploy.json", b""), DocumentKind.DEPLOY, size_limits.HEAD)
     approval = read_unverified(before.get("approval.json", b""), DocumentKind.APPROVAL, size_limits.HEAD)
-    blob = before.get(RECORD, b"")
+    blob = before.get(RECORD_PATH, b"")
     # A renewal reuses the previous approval. Any other approval references it as `prev`.
     chained = approval.digest in (head.approval.prev, head.approval_sha256)
     if deploy.digest != head.deploy.prev or not chained:
@@ -203,19 +223,20 @@ def _record(
             "record.json of the previous deploy: content does not match the approval",
         )
     approved = from_payload(Approval, approval.payload)
-    record = full_record(record_in(before), approved, before)
+    record = full_record(unverified_record(before), approved, before)
     if same_content(approved, head.approval):
         return record, False  # a renewal, which was resolved when it was first published
     return confirm_provider_moves(record, from_payload(Deploy, deploy.payload).confirmed or ()), False
 
 
-def _made(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
+def _rebuild_files(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
     """Resolve the approved commit locally and return the resulting files. Raises `RepoError`."""
     source = head.approval.source
-    if head.approval.resolver_spec != SPEC:
+    if head.approval.resolver_spec != RESOLVER_SPEC:
         spec = head.approval.resolver_spec
         raise RepoError(
-            f"the deploy was resolved with resolver version {spec}, but this gitmesh has version {SPEC}"
+            f"the deploy was resolved with resolver version {spec}, "
+            f"but this gitmesh has version {RESOLVER_SPEC}"
         )
     try:
         tree = open_tree(origin.cache, source.commit)
@@ -228,18 +249,20 @@ def _made(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
     resolution = resolve(mesh, record)
     if tree.refusals or {each.code for each in refused} - CANNOT_RUN or resolution.refusals:
         raise RepoError(f"approved commit {source.commit} does not resolve on this machine", "gitmesh check")
-    return content(resolution, tree.files)
+    return build_deploy_files(resolution, tree.files)
 
 
-def _differing(expected: Mapping[str, bytes], files: Mapping[str, bytes]) -> Iterator[str]:
+def _differing_paths(expected: Mapping[str, bytes], files: Mapping[str, bytes]) -> Iterator[str]:
     """Yield the paths whose published content differs from `expected`.
 
     The declaration of a node without a slice may be absent: it is informational, not approved, and omitted by
     renewals.
     """
-    there = unsigned_files(files)
-    for path in expected.keys() | there.keys():
+    published = unsigned_files(files)
+    for path in expected.keys() | published.keys():
         slice_ = path.removesuffix("declaration.json") + "slice.json"
         shown = path.endswith("/declaration.json") and slice_ not in expected
-        if expected.get(path) != there.get(path) and not (shown and path in expected and path not in there):
+        if expected.get(path) != published.get(path) and not (
+            shown and path in expected and path not in published
+        ):
             yield path

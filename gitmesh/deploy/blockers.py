@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST
+from gitmesh.core.model.format_versions import FIRST_RELEASE
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.seats import awaits_root
@@ -18,15 +18,15 @@ from gitmesh.deploy.content import approved_slice, bound_files
 from gitmesh.deploy.irreversible import describe_readmission, readmission_hint, readmitted_nodes
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.remote_state import Origin, RemoteState
-from gitmesh.deploy.reports import nodes_behind
-from gitmesh.deploy.revocations import vault_is_gone
+from gitmesh.deploy.reports import outdated_nodes
+from gitmesh.deploy.revocations import is_new_vault_revoked
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.succession import NEXT, read_pending_root
+from gitmesh.trust.succession import PENDING_ROOT_PATH, read_pending_root
 
-SIGN_ROOT = "gitmesh trust sign --key FILE"
-NAME_VAULT = "gitmesh trust vault --node NODE --public FILE --key FILE"
+SIGN_ROOT_COMMAND = "gitmesh trust sign --key FILE"
+SET_VAULT_COMMAND = "gitmesh trust vault --node NODE --public FILE --key FILE"
 
 
 class Blocker(Struct, frozen=True):
@@ -41,26 +41,30 @@ class Blocker(Struct, frozen=True):
     refused: bool = False
 
 
-def find_blocker(there: RemoteState) -> Blocker | None:
+def find_blocker(state: RemoteState) -> Blocker | None:
     """Return the trust problem that blocks approval of a commit that resolves, or None."""
-    unsigned = awaits_root(there.mesh) or _rotates_too_early(there)
-    return Blocker(unsigned, SIGN_ROOT) if unsigned else _lets_back_in(there) or _names_gone_vault(there)
+    unsigned = awaits_root(state.mesh) or _describe_early_rotation(state)
+    return (
+        Blocker(unsigned, SIGN_ROOT_COMMAND)
+        if unsigned
+        else _readmission_blocker(state) or _lost_vault_blocker(state)
+    )
 
 
-def held_by_nodes(
-    origin: Origin, there: RemoteState, formats: str, files: Mapping[str, bytes]
+def find_reader_blocker(
+    origin: Origin, state: RemoteState, formats: str, files: Mapping[str, bytes]
 ) -> Blocker | None:
     """Return why nodes could not read main's `files`: their size, or their `formats`. Files that are already
     deployed are renewed without reading the nodes' reports. Raises DamagedRepoError."""
     if oversized := describe_oversized(files):
         return Blocker(oversized, SHRINK_HINT, refused=True)
-    if formats == FIRST or bound_files(files).items() <= there.seen.files.items():
+    if formats == FIRST_RELEASE or bound_files(files).items() <= state.seen.files.items():
         return None
-    return _unread(origin, there, formats)
+    return _outdated_nodes_blocker(origin, state, formats)
 
 
-def held_approval(
-    origin: Origin, tip: Mesh, there: RemoteState, resolution: Resolution | None, files: Mapping[str, bytes]
+def find_approval_blocker(
+    origin: Origin, tip: Mesh, state: RemoteState, resolution: Resolution | None, files: Mapping[str, bytes]
 ) -> Blocker | None:
     """Return why nodes could not read the approved commit in `state`, or None if they can.
 
@@ -70,31 +74,31 @@ def held_approval(
         return None
     # A node that main has since revoked or paused must not block the approval of that change. But main is
     # unsigned, so it must not undo a revocation that operators have signed.
-    revoked = {name: each for name, each in there.mesh.nodes.items() if each.state == "revoked"}
-    there = replace(there, mesh=replace(there.mesh, nodes={**tip.nodes, **revoked}))
-    hold = held_by_nodes(origin, there, resolution.formats, files)
-    if hold is None:
+    revoked = {name: each for name, each in state.mesh.nodes.items() if each.state == "revoked"}
+    state = replace(state, mesh=replace(state.mesh, nodes={**tip.nodes, **revoked}))
+    blocker = find_reader_blocker(origin, state, resolution.formats, files)
+    if blocker is None:
         return None
     message = (
-        f"commit {there.commit[:12]} is approved and must be deployed first (gitmesh approve --anew --key "
-        f"FILE approves main instead), but {hold.message}"
+        f"commit {state.commit[:12]} is approved and must be deployed first (gitmesh approve --anew --key "
+        f"FILE approves main instead), but {blocker.message}"
     )
-    return replace(hold, message=message)
+    return replace(blocker, message=message)
 
 
-def _unread(origin: Origin, there: RemoteState, formats: str) -> Blocker | None:
+def _outdated_nodes_blocker(origin: Origin, state: RemoteState, formats: str) -> Blocker | None:
     """Return a blocker if nodes cannot read `formats`, or cannot be checked before a format change."""
     try:
-        behind = nodes_behind(origin, there, formats)
+        behind = outdated_nodes(origin, state, formats)
     except DamagedRepoError:
         raise
-    except RepoError as wrong:
-        if formats == there.record.formats:
+    except RepoError as error:
+        if formats == state.record.formats:
             return None  # treat every node as not reporting
         message = (
-            f"mesh.yaml specifies gitmesh {formats}, but the nodes' versions cannot be read: {wrong.message}"
+            f"mesh.yaml specifies gitmesh {formats}, but the nodes' versions cannot be read: {error.message}"
         )
-        return Blocker(message, wrong.command or "gitmesh deploy", refused=True)
+        return Blocker(message, error.command or "gitmesh deploy", refused=True)
     if not behind:
         return None
     clients = ", ".join(f"{node} runs {client}" for node, client in sorted(behind.items()))
@@ -106,29 +110,29 @@ def _unread(origin: Origin, there: RemoteState, formats: str) -> Blocker | None:
     )
 
 
-def pending_root_in(there: RemoteState) -> Root | None:
+def pending_root_in(state: RemoteState) -> Root | None:
     """Return the trust root that awaits signatures in this commit of main, or None."""
-    if NEXT not in there.tree.files:
+    if PENDING_ROOT_PATH not in state.tree.files:
         return None
     try:
-        return read_pending_root(there.trusted, there.tree.files[NEXT]).root
+        return read_pending_root(state.trusted, state.tree.files[PENDING_ROOT_PATH]).root
     except VerificationError:
         return None  # the pending root was signed or replaced after this commit
 
 
-def _rotates_too_early(there: RemoteState) -> str:
+def _describe_early_rotation(state: RemoteState) -> str:
     """Return a message if new secrets would be readable by a key that the pending root removes, or ""."""
-    root, following = there.trusted.root, pending_root_in(there)
-    if following is None or _readers(root) <= _readers(following):
+    root, following = state.trusted.root, pending_root_in(state)
+    if following is None or _store_recipients(root) <= _store_recipients(following):
         return ""
-    head, node = there.head, root.roles.vault.node
-    vault = None if head is None else approved_slice(there.seen.files, head.approval, node)
+    head, node = state.head, root.roles.vault.node
+    vault = None if head is None else approved_slice(state.seen.files, head.approval, node)
     secrets = {} if vault is None else vault.secrets
     deployed = {id_: each.generation for id_, each in secrets.items()}
     # The vault also stores handed values, regardless of the handed file's recipients.
     handed = {each.handed: each.handed_sha256 for each in secrets.values()}
-    same = all(handed.get(name, digest) == digest for name, digest in there.mesh.handed.items())
-    if same and all(generation <= deployed.get(id_, 0) for id_, generation in there.mesh.rotations.items()):
+    same = all(handed.get(name, digest) == digest for name, digest in state.mesh.handed.items())
+    if same and all(generation <= deployed.get(id_, 0) for id_, generation in state.mesh.rotations.items()):
         return ""
     return (
         f"it requests new secrets, which the key that trust root {following.version} removes could read "
@@ -136,26 +140,26 @@ def _rotates_too_early(there: RemoteState) -> str:
     )
 
 
-def _readers(root: Root) -> set[str]:
+def _store_recipients(root: Root) -> set[str]:
     """Return the age recipients that can decrypt the vault's store."""
     return {root.roles.vault.age, *root.recovery.age}
 
 
-def _lets_back_in(there: RemoteState) -> Blocker | None:
+def _readmission_blocker(state: RemoteState) -> Blocker | None:
     """Return a blocker if a node has revoked or replaced keys again, for example after a revert."""
-    if there.seen.commit is None:
+    if state.seen.commit is None:
         return None
-    for name, epoch in readmitted_nodes(there.mesh, there.seen.files, there.cache, there.seen.commit):
+    for name, epoch in readmitted_nodes(state.mesh, state.seen.files, state.cache, state.seen.commit):
         message = f"{describe_readmission(name)}; revert that change, or, {readmission_hint(epoch)}"
         return Blocker(message, f"git log -p nodes/{name}.yaml", refused=True)
     return None
 
 
-def _names_gone_vault(there: RemoteState) -> Blocker | None:
+def _lost_vault_blocker(state: RemoteState) -> Blocker | None:
     """Return a blocker if nodes would take their secrets from a revoked or replaced machine."""
-    if not vault_is_gone(there):
+    if not is_new_vault_revoked(state):
         return None
-    return Blocker(describe_lost_vault(there.trusted.root), NAME_VAULT, refused=True)
+    return Blocker(describe_lost_vault(state.trusted.root), SET_VAULT_COMMAND, refused=True)
 
 
 def describe_lost_vault(root: Root) -> str:

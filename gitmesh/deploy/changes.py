@@ -38,7 +38,7 @@ TITLES = (
     "users", "commands", "files", "ports", "mounts", "grants", "images", "recipients", "keys", "settings",
 )  # fmt: skip
 """The change categories in display order. `settings` is the catch-all."""
-_LINES = 12
+_MAX_LINES = 12
 """The number of lines shown per file, starting at the first difference."""
 
 Fact = tuple[str, str, str]
@@ -59,133 +59,143 @@ def sensitive_changes(before: Mapping[str, bytes], after: Mapping[str, bytes]) -
 
     Pass results of `approved_files` or `build_deploy_files`. Other files raise `VerificationError`.
     """
-    was, will_be = _facts(before), _facts(after)
+    was, will_be = _collect_facts(before), _collect_facts(after)
     subjects = sorted(was.keys() | will_be.keys(), key=lambda each: (TITLES.index(each[0]), each[1]))
     return tuple(
-        SensitiveChange(*each, *_differing(was.get(each), will_be.get(each)))
+        SensitiveChange(*each, *_trim_common_lines(was.get(each), will_be.get(each)))
         for each in subjects
         if was.get(each) != will_be.get(each)
     )
 
 
-def _facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
+def _collect_facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
     """Return the security-sensitive values in a deploy's files, keyed by (category, subject)."""
     found: dict[tuple[str, str], list[str]] = {}
     for path, blob in files.items():
         match path.split("/"):
             case ["nodes", _, "slice.json"]:
-                facts = _of_slice(read_slice(blob))
+                facts = _slice_facts(read_slice(blob))
             case ["nodes", _, "declaration.json"]:
-                facts = _of_declaration(read_declaration(blob))
+                facts = _declaration_facts(read_declaration(blob))
             case _:
                 continue  # shards, the record, and handed files, whose digests are in slices
         for title, subject, fact in facts:
-            there = found.setdefault((title, subject), [])
-            if fact not in there:  # a secret appears in the slice of every recipient
-                there.append(fact)
+            values = found.setdefault((title, subject), [])
+            if fact not in values:  # a secret appears in the slice of every recipient
+                values.append(fact)
     return {key: " and ".join(sorted(fact)) for key, fact in found.items()}
 
 
-def _of_slice(mine: Slice) -> Iterator[Fact]:
-    keys = f"{mine.state}, epoch {mine.epoch}, signing key {mine.sign}, sealing key {mine.seal}"
-    yield "keys", mine.node, keys
-    for assignment, granted in mine.grants.items():
+def _slice_facts(slice_: Slice) -> Iterator[Fact]:
+    keys = f"{slice_.state}, epoch {slice_.epoch}, signing key {slice_.sign}, sealing key {slice_.seal}"
+    yield "keys", slice_.node, keys
+    for assignment, granted in slice_.grants.items():
         yield "grants", assignment, ", ".join(sorted(granted))
-    for id_, secret in mine.secrets.items():
+    for id_, secret in slice_.secrets.items():
         gets = [f"{each.node} ({each.role})" for each in secret.recipients or ()]
         gets += [] if secret.reveal is None else [f"revealed to {secret.reveal}"]
         if gets:
             yield "recipients", id_, ", ".join(sorted(gets))
         yield "settings", id_, _describe_secret(secret)
-    if mine.pause is not None:
-        yield "settings", f"{mine.node} paused", _text(encode(mine.pause))
+    if slice_.pause is not None:
+        yield "settings", f"{slice_.node} paused", _format_json(encode(slice_.pause))
 
 
 def _describe_secret(secret: SliceSecret) -> str:
     """Describe a secret's settings without its recipients. The plan reports rotations separately."""
     fields = encode(replace(secret, recipients=None, reveal=None, role=None))
-    return _text({key: each for key, each in fields.items() if key not in ("generation", "contract-sha256")})
+    return _format_json(
+        {key: each for key, each in fields.items() if key not in ("generation", "contract-sha256")}
+    )
 
 
-def _of_declaration(mine: Declaration) -> Iterator[Fact]:
+def _declaration_facts(declaration: Declaration) -> Iterator[Fact]:
     # The constraints on secrets and answers repeat their own nodes' slices and contracts.
-    rest = replace(mine, assignments={}, secrets={}, answers={})
-    yield from _others(encode(rest), mine.node, ("node", "wireguard"))
-    if mine.wireguard is not None:
-        peers = ", ".join(mine.wireguard.peers) or "nobody"
-        yield "ports", f"{mine.node} WireGuard", f"{mine.wireguard.port}/udp, for {peers}"
+    rest = replace(declaration, assignments={}, secrets={}, answers={})
+    yield from _remaining_facts(encode(rest), declaration.node, ("node", "wireguard"))
+    if declaration.wireguard is not None:
+        peers = ", ".join(declaration.wireguard.peers) or "nobody"
+        yield "ports", f"{declaration.node} WireGuard", f"{declaration.wireguard.port}/udp, for {peers}"
         # Keyed by peer only, so that an entry shared by all nodes is shown once.
-        for name, peer in mine.wireguard.peers.items():
-            yield "keys", f"{name} as a WireGuard peer", _text(encode(peer))
-    yield from chain.from_iterable(_of_assignment(id_, spec) for id_, spec in mine.assignments.items())
+        for name, peer in declaration.wireguard.peers.items():
+            yield "keys", f"{name} as a WireGuard peer", _format_json(encode(peer))
+    yield from chain.from_iterable(
+        _assignment_facts(id_, spec) for id_, spec in declaration.assignments.items()
+    )
 
 
-def _of_assignment(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
+def _assignment_facts(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
     for name, directory in spec.directories.items():
         whose = f"{directory.owner} {directory.mode}" if directory.owner else "image default"
         yield "mounts", f"{id_} {name}", f"{directory.location} ({whose})"
-        yield from _others(encode(directory), f"{id_} {name}", ("location", "owner", "mode"))
+        yield from _remaining_facts(encode(directory), f"{id_} {name}", ("location", "owner", "mode"))
     for name, container in spec.containers.items():
-        yield from _of_container(f"{id_} {name}", container)
+        yield from _container_facts(f"{id_} {name}", container)
     for name, job in spec.jobs.items():
-        of = f"{id_} {name}{' on the machine itself' if job.where == 'host' else ''}"
-        yield from _of_container(of, job.spec)
-        yield from _others(encode(job), of, ("spec",))
+        subject = f"{id_} {name}{' on the machine itself' if job.where == 'host' else ''}"
+        yield from _container_facts(subject, job.spec)
+        yield from _remaining_facts(encode(job), subject, ("spec",))
     # Start-up dependencies and credential checks confer no privilege.
     rest = replace(spec, directories={}, containers={}, jobs={}, needs=(), checks={})
-    yield from _others(encode(rest), id_)
+    yield from _remaining_facts(encode(rest), id_)
 
 
-def _of_container(of: str, container: ContainerSpec) -> Iterator[Fact]:
-    yield "users", of, container.user or ("image default" if container.image else "root")
-    for what, words in ((f"{of} entrypoint", container.entrypoint), (of, container.command)):
+def _container_facts(subject: str, container: ContainerSpec) -> Iterator[Fact]:
+    yield "users", subject, container.user or ("image default" if container.image else "root")
+    for what, words in ((f"{subject} entrypoint", container.entrypoint), (subject, container.command)):
         if words:
-            yield "commands", what, " ".join(shlex.quote(_filled(each)) for each in words)
+            yield "commands", what, " ".join(shlex.quote(_format_fillable(each)) for each in words)
     if container.image:
-        yield "images", of, container.image
+        yield "images", subject, container.image
     for each in container.publish:
-        yield "ports", f"{of} {each.listens}/{each.protocol}", f"{each.address}:{each.port} ({each.reach})"
+        yield (
+            "ports",
+            f"{subject} {each.listens}/{each.protocol}",
+            f"{each.address}:{each.port} ({each.reach})",
+        )
     for at, mount in container.mounts.items():
         read_only = " read-only" if mount.read_only else ""
-        yield "mounts", f"{of} {at}", f"{mount.kind} {mount.location}{read_only}"
+        yield "mounts", f"{subject} {at}", f"{mount.kind} {mount.location}{read_only}"
     for path, file in container.files.items():
-        yield "files", f"{of} {path}", _file(file)
+        yield "files", f"{subject} {path}", _describe_file(file)
     for name, value in chain(container.env.items(), container.env_file.items()):
-        yield "settings", f"{of} {name}", _filled(value)
+        yield "settings", f"{subject} {name}", _format_fillable(value)
     rest = replace(
         container, user=None, entrypoint=(), command=(), publish=(), mounts={}, files={}, env={},
         env_file={},
     )  # fmt: skip
-    yield from _others(encode(rest), of, ("image",))
+    yield from _remaining_facts(encode(rest), subject, ("image",))
 
 
-def _others(value: Json, of: str, without: tuple[str, ...] = ()) -> Iterator[Fact]:
+def _remaining_facts(value: Json, subject: str, without: tuple[str, ...] = ()) -> Iterator[Fact]:
     """Yield a fact for each leaf of a JSON object, skipping the top-level keys in `without`."""
     for key, each in value.items():
         if key in without:
             continue
-        place = f"{of} {key}"
+        place = f"{subject} {key}"
         if isinstance(each, dict) and each:
-            yield from _others(each, place)
+            yield from _remaining_facts(each, place)
         elif key == "consumers":
-            yield from (("settings", f"{place} {one['to']}", _text(one)) for one in each)
+            yield from (("settings", f"{place} {one['to']}", _format_json(one)) for one in each)
         else:
-            yield "commands" if key == "command" else "settings", place, _text(each)
+            yield "commands" if key == "command" else "settings", place, _format_json(each)
 
 
-def _text(value: Json) -> str:
+def _format_json(value: Json) -> str:
     if isinstance(value, list) and all(isinstance(each, str) for each in value):
         return shlex.join(value)
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, sort_keys=True)
 
 
-def _filled(text: FillableText) -> str:
+def _format_fillable(text: FillableText) -> str:
     """Render holes as `${name}`, escaping literal `${` so that text cannot imitate a hole."""
     pieces = (text,) if isinstance(text, str) else text.pieces
-    return "".join(each.replace("${", "$${") if isinstance(each, str) else _hole(each) for each in pieces)
+    return "".join(
+        each.replace("${", "$${") if isinstance(each, str) else _format_hole(each) for each in pieces
+    )
 
 
-def _hole(hole: Hole) -> str:
+def _format_hole(hole: Hole) -> str:
     match hole:
         case SecretHole():
             name = hole.secret
@@ -198,29 +208,29 @@ def _hole(hole: Hole) -> str:
     return f"${{{name}{' in a URL' if hole.url else ''}}}"
 
 
-def _file(file: FileSpec) -> str:
+def _describe_file(file: FileSpec) -> str:
     """Describe a file's owner, mode and content. Any file may be run, whatever its name or first line."""
-    about = f"{file.owner} {file.mode}"
+    header = f"{file.owner} {file.mode}"
     if file.content is not None:
         copied = base64.b64decode(file.content)
         try:
-            return _below(about, copied.decode())
+            return _with_header(header, copied.decode())
         except UnicodeDecodeError:
-            return f"{about}, sha256 {canonical.digest(copied)}"
+            return f"{header}, sha256 {canonical.digest(copied)}"
     if file.format == "text":
-        return _below(about, _filled(file.text))
-    filled = {place: _filled(each) for place, each in file.holes.items()}
+        return _with_header(header, _format_fillable(file.text))
+    filled = {place: _format_fillable(each) for place, each in file.holes.items()}
     shown = json.dumps(file.tree, ensure_ascii=False, sort_keys=True, indent=1)
     return "\n".join(
-        [f"{about} {file.format}", shown, *(f"{place}: {value}" for place, value in filled.items())]
+        [f"{header} {file.format}", shown, *(f"{place}: {value}" for place, value in filled.items())]
     )
 
 
-def _below(about: str, text: str) -> str:
-    return f"{about}\n{text}" if "\n" in text else f"{about} {text}"
+def _with_header(header: str, text: str) -> str:
+    return f"{header}\n{text}" if "\n" in text else f"{header} {text}"
 
 
-def _differing(was: str | None, will_be: str | None) -> tuple[str | None, str | None]:
+def _trim_common_lines(was: str | None, will_be: str | None) -> tuple[str | None, str | None]:
     """Return both texts without their common leading and trailing lines, truncated for display."""
     one, other = (None if each is None else each.split("\n") for each in (was, will_be))
     if one is not None and other is not None and len(one) + len(other) > 2:
@@ -228,11 +238,11 @@ def _differing(was: str | None, will_be: str | None) -> tuple[str | None, str | 
             del one[0], other[0]
         while one and other and one[-1] == other[-1]:
             del one[-1], other[-1]
-    return _short(one), _short(other)
+    return _join_truncated(one), _join_truncated(other)
 
 
-def _short(lines: list[str] | None) -> str | None:
+def _join_truncated(lines: list[str] | None) -> str | None:
     if lines is None:
         return None
-    more = [f"… and {len(lines) - _LINES} more lines"] if len(lines) > _LINES else []
-    return "\n".join([*lines[:_LINES], *more])
+    more = [f"… and {len(lines) - _MAX_LINES} more lines"] if len(lines) > _MAX_LINES else []
+    return "\n".join([*lines[:_MAX_LINES], *more])

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.confirmations import local_moves, not_started_fact
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.deploy.remote_state import Origin, RemoteState
-from gitmesh.deploy.reports import SILENT, active_nodes, reports
+from gitmesh.deploy.reports import REPORT_TIMEOUT, active_nodes, fetch_verified_reports
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Report
 from gitmesh.trust.moved_away import may_run
@@ -26,35 +26,42 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
 
     The reports cover rollout progress, completed moves and completed purges. Raises `DamagedRepoError`.
     """
-    head, least = remote_state.head, max(remote_state.last.newest, remote_state.trusted.root.issued)
+    head, last_issued = remote_state.head, max(remote_state.last.newest, remote_state.trusted.root.issued)
     if head is None:
-        return replace(remote_state, time=max(origin.now, least))
+        return replace(remote_state, time=max(origin.now, last_issued))
     record = remote_state.record
-    known, moving, purging = head.deploy.confirmed or (), unconfirmed_moves(record), _purging(record)
+    known, moving, purging = head.deploy.confirmed or (), unconfirmed_moves(record), _pending_purges(record)
     first = () if head.deploy.rollout is None else head.deploy.rollout.first
     left = {old: id_ for id_, entry in record.assignments.items() for old in entry.ran_as}
     upgrades = revertible_upgrades(record)
     asked = {*first, *map(node_of, (*moving, *left, *left.values(), *upgrades.values())), *purging.values()}
     try:
-        found = {each.node: each for each in reports(origin, remote_state, head, asked)} if asked else {}
-        time = _time(origin, remote_state, head, least)
+        found = (
+            {each.node: each for each in fetch_verified_reports(origin, remote_state, head, asked)}
+            if asked
+            else {}
+        )
+        time = _next_issue_time(origin, remote_state, head, last_issued)
     except DamagedRepoError:
         raise
-    except RepoError as wrong:
-        return replace(remote_state, unheard=wrong, confirmed=known, time=max(origin.now, least))
-    works = [each for each in moving if _works(found, head, each)]
+    except RepoError as error:
+        return replace(remote_state, unheard=error, confirmed=known, time=max(origin.now, last_issued))
+    works = [each for each in moving if _is_reported_healthy(found, head, each)]
     gone = [id_ for id_, node in purging.items() if node in found and found[node].purged(id_)]
     stopped = [
         old
         for old, id_ in left.items()
         if _has_stopped(found.get(node_of(old)), head, old)
         # The new node checks for keys only on the machines listed in the record (S49).
-        and (_works(found, head, id_) or not _had_key(found[node_of(old)], record.assignments[id_].as_))
+        and (
+            _is_reported_healthy(found, head, id_)
+            or not _reports_key_of(found[node_of(old)], record.assignments[id_].as_)
+        )
     ]
     # Unlike the other facts, this one is withdrawn as soon as the node stops reporting it.
     not_started = [fact for fact, id_ in upgrades.items() if _lacks_image(found.get(node_of(id_)), head, id_)]
     confirmed = {*(set(known) - upgrades.keys()), *works, *gone, *stopped, *not_started}
-    return replace(remote_state, reports=found, confirmed=_few(confirmed), time=time)
+    return replace(remote_state, reports=found, confirmed=_fit_size_limit(confirmed), time=time)
 
 
 def revertible_upgrades(record: Record) -> dict[str, str]:
@@ -75,7 +82,7 @@ def _lacks_image(report: Report | None, head: Head, assignment: str) -> bool:
 
 def unconfirmed_moves(record: Record) -> list[str]:
     """Return the requirements with an unconfirmed move, or none if the format has no confirmations."""
-    if not can_read(record.formats or FIRST, V0_2):
+    if not can_read(record.formats or FIRST_RELEASE, V0_2):
         return []
     return [
         f"{id_}.{name}"
@@ -84,16 +91,16 @@ def unconfirmed_moves(record: Record) -> list[str]:
     ]
 
 
-def _purging(record: Record) -> dict[str, str]:
+def _pending_purges(record: Record) -> dict[str, str]:
     """Map the id of each orphan being purged to the node that must confirm the deletion."""
-    if not can_read(record.formats or FIRST, V0_2):
+    if not can_read(record.formats or FIRST_RELEASE, V0_2):
         return {}
     return {id_: each.node for id_, each in record.purging.items() if not each.gone}
 
 
-def _works(found: Mapping[str, Report], head: Head, requirement: str) -> bool:
+def _is_reported_healthy(node_reports: Mapping[str, Report], head: Head, requirement: str) -> bool:
     """Return whether the requirement's assignment is reported healthy under the current deploy."""
-    report = found.get(node_of(requirement))
+    report = node_reports.get(node_of(requirement))
     assignment = assignment_of(requirement)
     return report is not None and report.deploy_seq == head.deploy.seq and report.works(assignment)
 
@@ -105,12 +112,12 @@ def _has_stopped(report: Report | None, head: Head, assignment: str) -> bool:
     )
 
 
-def _had_key(report: Report, identity: str) -> bool:
+def _reports_key_of(report: Report, identity: str) -> bool:
     """Return whether the report lists a key that belongs to `identity`."""
     return any(each.startswith(f"{identity}.") for each in report.keys or ())
 
 
-def _few(confirmed: Iterable[str]) -> tuple[str, ...]:
+def _fit_size_limit(confirmed: Iterable[str]) -> tuple[str, ...]:
     """Return the sorted facts that fit in a deploy document. A later deploy publishes the rest."""
     found, room = [], size_limits.HEAD // 2
     for each in sorted(confirmed):
@@ -120,7 +127,7 @@ def _few(confirmed: Iterable[str]) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _time(origin: Origin, remote_state: RemoteState, head: Head, least: int) -> int:
+def _next_issue_time(origin: Origin, remote_state: RemoteState, head: Head, last_issued: int) -> int:
     """Return the next deploy's issue time in seconds, normally no earlier than `last_issued`.
 
     Readers that adopted `last_issued` would treat a correctly dated deploy as expired (S6). The time moves
@@ -129,10 +136,10 @@ def _time(origin: Origin, remote_state: RemoteState, head: Head, least: int) -> 
     """
     root = remote_state.trusted.root
     others = max(root.issued, 0 if root.roles.merges else head.approval.issued)
-    if least <= origin.now + root.limits.deploy_max_age or others > origin.now + SILENT:
-        return max(origin.now, least)
-    node_reports = reports(origin, remote_state, head, active_nodes(remote_state))
-    lately = [each for each in node_reports if abs(origin.now - each.issued) < SILENT]
+    if last_issued <= origin.now + root.limits.deploy_max_age or others > origin.now + REPORT_TIMEOUT:
+        return max(origin.now, last_issued)
+    node_reports = fetch_verified_reports(origin, remote_state, head, active_nodes(remote_state))
+    recent = [each for each in node_reports if abs(origin.now - each.issued) < REPORT_TIMEOUT]
     # Older releases reject a deploy that is dated before the previous one.
-    agreed = lately and all(can_read(each.client, V0_2) for each in lately)
-    return origin.now if agreed else least
+    agreed = recent and all(can_read(each.client, V0_2) for each in recent)
+    return origin.now if agreed else last_issued

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.slices import shards, slices
+from gitmesh.deploy.slices import build_shards, build_slices
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_blob
 from gitmesh.trust.document_bytes import read_shard, unsigned_bytes
@@ -19,36 +19,40 @@ from gitmesh.trust.documents import Approval, Slice, shard_of
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among
 
-RECORD = "record.json"
-SIGNED = ("approval.json", "deploy.json")
+RECORD_PATH = "record.json"
+SIGNED_PATHS = ("approval.json", "deploy.json")
 """The two signed documents, whose digests cover all other files."""
 _SHARD = "shards/"
 _DECLARATION = "/declaration.json"
 
 
-def content(resolution: Resolution, files: Mapping[str, bytes]) -> dict[str, bytes]:
+def build_deploy_files(resolution: Resolution, files: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return all files of a deploy except the signed documents and trust roots, deterministically.
 
     `files` are main's files. Handed files that a slice references are copied from them unchanged.
     """
-    declarations = compose(resolution)
+    declarations = build_declarations(resolution)
     declared = {name: declaration_blob(each) for name, each in declarations.items()}
     found = {f"nodes/{name}/declaration.json": blob for name, blob in declared.items()}
-    by_node = slices(resolution, declarations, declared)
+    by_node = build_slices(resolution, declarations, declared)
     slice_blobs = {name: canonical.encode(each) for name, each in by_node.items()}
     found |= {f"nodes/{name}/slice.json": blob for name, blob in slice_blobs.items()}
-    found |= {f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in shards(slice_blobs).items()}
+    found |= {
+        f"{_SHARD}{name}.json": unsigned_bytes(each) for name, each in build_shards(slice_blobs).items()
+    }
     found |= {
         path: files[path] for path in map(_handed_path, _handed_names(by_node.values())) if path in files
     }
-    found[RECORD] = canonical.encode(to_json(resolution.record, resolution.mesh.id))
+    found[RECORD_PATH] = canonical.encode(to_json(resolution.record, resolution.mesh.id))
     return found
 
 
 def unsigned_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return a deploy's files without the signed documents and trust roots."""
     return {
-        path: blob for path, blob in files.items() if path not in SIGNED and not path.startswith("trust/")
+        path: blob
+        for path, blob in files.items()
+        if path not in SIGNED_PATHS and not path.startswith("trust/")
     }
 
 
@@ -70,9 +74,9 @@ def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
     }
 
 
-def record_in(files: Mapping[str, bytes]) -> Record:
+def unverified_record(files: Mapping[str, bytes]) -> Record:
     """Decode the record in a deploy's files without checking its digest."""
-    return from_json(canonical.decode(files[RECORD], size_limits.RECORD))
+    return from_json(canonical.decode(files[RECORD_PATH], size_limits.RECORD))
 
 
 def approved_record(files: Mapping[str, bytes], head: Head) -> Record:
@@ -80,7 +84,9 @@ def approved_record(files: Mapping[str, bytes], head: Head) -> Record:
 
     Raises `VerificationError` if the record does not match the approval or has a newer format.
     """
-    return confirm_provider_moves(open_record(head.approval, files.get(RECORD)), head.deploy.confirmed or ())
+    return confirm_provider_moves(
+        open_record(head.approval, files.get(RECORD_PATH)), head.deploy.confirmed or ()
+    )
 
 
 def approved_slice(files: Mapping[str, bytes], approval: Approval, node: str) -> Slice | None:
@@ -98,7 +104,7 @@ def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
     older deploys did not include them.
     """
     approved_record(files, head)
-    found = {RECORD: files[RECORD]}
+    found = {RECORD_PATH: files[RECORD_PATH]}
     for name in head.approval.shards:
         shard = files.get(f"{_SHARD}{name}.json")
         if shard is None or canonical.digest(shard) != head.approval.shards[name]:
@@ -107,13 +113,13 @@ def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
             )
         found[f"{_SHARD}{name}.json"] = shard
         for node in read_shard(shard):
-            node_files, slice_ = _approved_node(files, head.approval, node, shard)
+            node_files, slice_ = _verify_node_files(files, head.approval, node, shard)
             found |= node_files
-            found |= _approved_handed(files, slice_)
+            found |= _verify_handed_files(files, slice_)
     return found
 
 
-def _approved_node(
+def _verify_node_files(
     files: Mapping[str, bytes], approval: Approval, node: str, shard: bytes | None
 ) -> tuple[dict[str, bytes], Slice]:
     """Return a node's approved files by path and its decoded slice. Raises `VerificationError`."""
@@ -131,17 +137,17 @@ def full_record(record: Record, approval: Approval, files: Mapping[str, bytes]) 
     Files that do not match the approval are ignored. The next deploy repairs them.
     """
     found: dict[str, bytes] = {}
-    worth = (path for path in supplement_paths(record) if is_supplement(files.get(path, b"")))
-    for node in sorted({path.split("/")[1] for path in worth}):
+    supplements = (path for path in supplement_paths(record) if is_supplement(files.get(path, b"")))
+    for node in sorted({path.split("/")[1] for path in supplements}):
         shard = files.get(f"{_SHARD}{shard_of(node, len(approval.shards))}.json")
         try:
-            found |= _approved_node(files, approval, node, shard)[0]
+            found |= _verify_node_files(files, approval, node, shard)[0]
         except VerificationError:
             continue
     return complete_record(record, found)
 
 
-def _approved_handed(files: Mapping[str, bytes], slice_: Slice) -> Iterator[tuple[str, bytes]]:
+def _verify_handed_files(files: Mapping[str, bytes], slice_: Slice) -> Iterator[tuple[str, bytes]]:
     """Yield (path, content) for each published handed file of a slice, checking its digest."""
     for secret in slice_.secrets.values():
         path = "" if secret.handed is None else _handed_path(secret.handed)

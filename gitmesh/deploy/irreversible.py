@@ -15,13 +15,13 @@ from pathlib import Path
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.git.history import files_at, removed_files
-from gitmesh.repo.git.run import ask_git
+from gitmesh.repo.git.run import query_git
 from gitmesh.repo.git.transport import DamagedRepoError
 from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import NodeState, Slice
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.succession import NEXT
+from gitmesh.trust.succession import PENDING_ROOT_PATH
 
 _SLICES = "nodes/*/slice.json"
 _REVOKED = b'"revoked"'
@@ -38,31 +38,34 @@ def find_reversals(
     if not _descends(clone, tip or deployed, deployed):
         return ()
     try:
-        return _undone(clone, deployed, tip or deployed, mesh, files)
+        return _reversal_refusals(clone, deployed, tip or deployed, mesh, files)
     except DamagedRepoError:
         return ()  # if the history is unreadable, leave the check to the controller
 
 
 def _descends(clone: Path, tip: str, commit: str) -> bool:
     """Return whether `tip` descends from `commit`. Unlike `is_ancestor`, this works in a push quarantine."""
-    return ask_git(clone, "merge-base", "--is-ancestor", commit, tip).returncode == 0
+    return query_git(clone, "merge-base", "--is-ancestor", commit, tip).returncode == 0
 
 
-def _undone(
+def _reversal_refusals(
     clone: Path, deployed: str, tip: str, mesh: Mesh, files: Mapping[str, bytes]
 ) -> tuple[Refusal, ...]:
     """Return refusals for removed trust roots and readmitted node keys."""
-    branch = _fetched(clone, mesh.branch, "approval.json")
-    main = _fetched(clone, "main", "mesh.yaml")
-    had = [branch, main] if _descends(clone, tip, main) else [branch]
+    branch = _origin_ref(clone, mesh.branch, "approval.json")
+    main = _origin_ref(clone, "main", "mesh.yaml")
+    refs = [branch, main] if _descends(clone, tip, main) else [branch]
     paths = [f"nodes/{name}/slice.json" for name in mesh.nodes]
     blobs = files_at(clone, [f"{branch}:{path}" for path in paths])
     slices = {path: blob for path, blob in zip(paths, blobs, strict=True) if blob is not None}
-    keys = (_keys_back(mesh, *each) for each in readmitted_nodes(mesh, slices, clone, branch))
-    return (*_roots_taken_away(clone, had, [f"{deployed}..{each}" for each in (*had[1:], tip)], files), *keys)
+    keys = (_readmission_refusal(mesh, *each) for each in readmitted_nodes(mesh, slices, clone, branch))
+    return (
+        *_removed_root_refusals(clone, refs, [f"{deployed}..{each}" for each in (*refs[1:], tip)], files),
+        *keys,
+    )
 
 
-def _fetched(clone: Path, branch: str, path: str) -> str:
+def _origin_ref(clone: Path, branch: str, path: str) -> str:
     """Return the remote-tracking ref of `branch` if it has `path`, or the local ref (for a bare origin)."""
     ref = f"refs/remotes/origin/{branch}"
     (found,) = files_at(clone, [f"{ref}:{path}"])
@@ -77,10 +80,10 @@ def first_missing_root(files: Mapping[str, bytes]) -> tuple[int, str]:
     return next((each, path) for each in count(1) if (path := f"trust/{each}.root.json") not in files)
 
 
-def missing_root_refusal(wrong: str, path: str) -> Refusal:
+def missing_root_refusal(message: str, path: str) -> Refusal:
     """Return the refusal for a trust root that was removed from main."""
     answer = Fix(f"restore the file: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
-    return Refusal(Code.ROOT_BAD, path, wrong, At(path), answers=(answer,))
+    return Refusal(Code.ROOT_BAD, path, message, At(path), answers=(answer,))
 
 
 def has_next_root(files: Mapping[str, bytes], blobs: Iterable[bytes | None]) -> bool:
@@ -95,15 +98,17 @@ def has_next_root(files: Mapping[str, bytes], blobs: Iterable[bytes | None]) -> 
     return False
 
 
-def _roots_taken_away(
-    clone: Path, had: list[str], spans: list[str], files: Mapping[str, bytes]
+def _removed_root_refusals(
+    clone: Path, refs: list[str], spans: list[str], files: Mapping[str, bytes]
 ) -> Iterator[Refusal]:
     """Yield a refusal if the first root missing from `files` is in `refs` or was removed in `spans`."""
     version, path = first_missing_root(files)
-    blobs = list(files_at(clone, [f"{each}:{path}" for each in had]))
+    blobs = list(files_at(clone, [f"{each}:{path}" for each in refs]))
     for span in spans:
         with suppress(DamagedRepoError):  # the range may end in a push quarantine
-            blobs += [each for each in removed_files(clone, span, path) if each != files.get(NEXT)]
+            blobs += [
+                each for each in removed_files(clone, span, path) if each != files.get(PENDING_ROOT_PATH)
+            ]
     if has_next_root(files, blobs):
         yield missing_root_refusal(
             f"trust root {version} was removed, but a trust root can only be undone by adding the next one",
@@ -125,12 +130,14 @@ def readmitted_nodes(
     arriving = {
         name: node.keys
         for name, node in sorted(mesh.nodes.items())
-        if node.keys is not None and node.state != "revoked" and not _counts(deployed, name, node.keys.sign)
+        if node.keys is not None
+        and node.state != "revoked"
+        and not _is_deployed_key(deployed, name, node.keys.sign)
     }
-    revoked = list(_revoked(deployed, repo, deploy)) if arriving else []
+    revoked = list(_revoked_slices(deployed, repo, deploy)) if arriving else []
     for name, keys in arriving.items():
         ended = [each.epoch for each in revoked if each.sign == keys.sign and each.epoch >= keys.epoch]
-        if (own := slice_in(deployed, name)) and own.epoch > keys.epoch:
+        if (own := unverified_slice(deployed, name)) and own.epoch > keys.epoch:
             ended.append(own.epoch)
         if ended:
             yield name, max(ended) + 1
@@ -152,7 +159,7 @@ def readmission_hint(epoch: int) -> str:
     )
 
 
-def slice_in(files: Mapping[str, bytes], node: str) -> Slice | None:
+def unverified_slice(files: Mapping[str, bytes], node: str) -> Slice | None:
     """Decode the node's slice without verification. Return None if it is missing or malformed."""
     try:
         return read_slice(files.get(f"nodes/{node}/slice.json", b""))
@@ -160,7 +167,7 @@ def slice_in(files: Mapping[str, bytes], node: str) -> Slice | None:
         return None
 
 
-def _keys_back(mesh: Mesh, node: str, epoch: int) -> Refusal:
+def _readmission_refusal(mesh: Mesh, node: str, epoch: int) -> Refusal:
     answers = (
         Fix(f"revert that change; to find it, run: git log -p nodes/{node}.yaml"),
         Fix(readmission_hint(epoch)),
@@ -170,7 +177,7 @@ def _keys_back(mesh: Mesh, node: str, epoch: int) -> Refusal:
     )
 
 
-def _counts(deployed: Mapping[str, bytes], node: str, key: str) -> bool:
+def _is_deployed_key(deployed: Mapping[str, bytes], node: str, key: str) -> bool:
     """Return whether the node's slice contains `key` and is not revoked.
 
     This searches the raw bytes, because decoding every slice of a large mesh takes seconds.
@@ -179,10 +186,10 @@ def _counts(deployed: Mapping[str, bytes], node: str, key: str) -> bool:
     return key.encode() in blob and _REVOKED not in blob
 
 
-def _revoked(deployed: Mapping[str, bytes], repo: Path, deploy: str) -> Iterator[Slice]:
+def _revoked_slices(deployed: Mapping[str, bytes], repo: Path, deploy: str) -> Iterator[Slice]:
     """Yield the slices of revoked nodes, including those since removed from the mesh."""
-    standing = (blob for path, blob in deployed.items() if fnmatchcase(path, _SLICES))
-    for blob in chain(standing, removed_files(repo, deploy, _SLICES)):
+    current = (blob for path, blob in deployed.items() if fnmatchcase(path, _SLICES))
+    for blob in chain(current, removed_files(repo, deploy, _SLICES)):
         with suppress(VerificationError):
             if _REVOKED in blob and (found := read_slice(blob)).state is NodeState.REVOKED:
                 yield found

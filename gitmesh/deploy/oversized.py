@@ -11,7 +11,7 @@ SHRINK_HINT = "gitmesh plan  # then revert the change, remove assignments or spl
 
 def describe_oversized(files: Mapping[str, bytes]) -> str:
     """Describe the first limit that `files` exceed, or return an empty string if all fit."""
-    sizes = [(path, len(files[path]), _limit_of(path)) for path in sorted(files)]
+    sizes = [(path, len(files[path]), _size_limit(path)) for path in sorted(files)]
     sizes.append(("the deploy", sum(map(len, files.values())), size_limits.COMMIT))
     for name, size, limit in sizes:
         if size > limit:
@@ -19,7 +19,7 @@ def describe_oversized(files: Mapping[str, bytes]) -> str:
     return ""
 
 
-def _limit_of(path: str) -> int:
+def _size_limit(path: str) -> int:
     match path.split("/"):
         case ["approval.json" | "deploy.json"] | ["shards", _]:
             return min(size_limits.HEAD, size_limits.FILE)

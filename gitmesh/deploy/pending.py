@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model import size_limits
-from gitmesh.deploy.content import RECORD, shard_digests
+from gitmesh.deploy.content import RECORD_PATH, shard_digests
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.repo.git.objects import MalformedCommitError, read_files, write_commit
 from gitmesh.repo.git.transport import Update, fetch, push, remote_refs
@@ -23,17 +23,17 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified, signed_by
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.sshsig import VerifyingKey, raw_of, verifying_keys
 
-APPROVAL = "refs/gitmesh/approval"
-FILE = "approval.json"
+APPROVAL_REF = "refs/gitmesh/approval"
+FIRST_APPROVAL_FILE = "approval.json"
 """The head of the queue, and the only file that release 0.1.0 reads and writes."""
 APPROVAL_LIFE = 90 * 86400
 """An approval's lifetime in seconds, unless the trust root allows less. It limits how long a stolen
 controller key can keep nodes on an old approval."""
 WARN_BEFORE = 30 * 86400
 """Seconds before an operator approval expires at which `deploy` and `status` start to warn."""
-SPEC = "1"
+RESOLVER_SPEC = "1"
 """The version of the resolver's semantics, recorded in each approval for reproducibility."""
-_AHEAD = 86400
+_MAX_CLOCK_SKEW = 86400
 """Seconds by which an approval may be future-dated. Limited because nodes adopt issue times."""
 
 
@@ -58,11 +58,11 @@ class PendingApproval(Struct, frozen=True):
         return tuple(each for each in verifying_keys(self.role.keys) if raw_of(each) not in signed)
 
     @property
-    def wanting(self) -> int:
+    def signatures_needed(self) -> int:
         """The number of signatures still needed to meet the threshold."""
         return max(0, self.role.threshold - len(self.signers))
 
-    def lacks(self, key: VerifyingKey) -> bool:
+    def awaits_signer(self, key: VerifyingKey) -> bool:
         """Return whether `key` belongs to an approver who has not signed yet."""
         return raw_of(key) in map(raw_of, self.missing)
 
@@ -74,17 +74,19 @@ class ApprovalQueue(Struct, frozen=True):
     approvals: tuple[PendingApproval, ...] = ()
 
 
-def fetch_pending(origin: Origin, root: Root, least: int) -> ApprovalQueue:
+def fetch_pending(origin: Origin, root: Root, min_seq: int) -> ApprovalQueue:
     """Fetch the approval queue, skipping published approvals (below `min_seq`). Raises `RepoError`."""
-    if APPROVAL not in remote_refs(origin.url, [APPROVAL], access=origin.access):
+    if APPROVAL_REF not in remote_refs(origin.url, [APPROVAL_REF], access=origin.access):
         return ApprovalQueue()
-    commit = fetch(origin.cache, origin.url, [APPROVAL], access=origin.access).get(APPROVAL, "")
+    commit = fetch(origin.cache, origin.url, [APPROVAL_REF], access=origin.access).get(APPROVAL_REF, "")
     try:
         blobs = read_files(origin.cache, commit, size_limits.HEAD) if commit else {}
     except MalformedCommitError:
         return ApprovalQueue(commit)
-    found = [each for blob in blobs.values() if (each := _opened(blob, root)) is not None]
-    found = sorted((each for each in found if each.approval.seq >= least), key=lambda each: each.approval.seq)
+    found = [each for blob in blobs.values() if (each := _try_open_pending(blob, root)) is not None]
+    found = sorted(
+        (each for each in found if each.approval.seq >= min_seq), key=lambda each: each.approval.seq
+    )
     follow = [
         each
         for before, each in zip([None, *found], found, strict=False)
@@ -93,7 +95,7 @@ def fetch_pending(origin: Origin, root: Root, least: int) -> ApprovalQueue:
     return ApprovalQueue(commit, tuple(follow))
 
 
-def _opened(blob: bytes, root: Root) -> PendingApproval | None:
+def _try_open_pending(blob: bytes, root: Root) -> PendingApproval | None:
     try:
         return open_pending(blob, root.roles.approver)
     except VerificationError:
@@ -108,18 +110,22 @@ def open_pending(blob: bytes, role: Role) -> PendingApproval | None:
     return PendingApproval(approval, opened.digest, blob, signers, role) if signers else None
 
 
-def push_pending(origin: Origin, blobs: Sequence[bytes], over: str) -> None:
+def push_pending(origin: Origin, blobs: Sequence[bytes], expected_commit: str) -> None:
     """Replace the queue at `expected_commit` (empty for no queue) with the envelopes in `blobs`.
 
     Raises `PushRaceError` if someone else pushed first, and `RepoError`.
     """
-    files = {FILE if not number else f"{number}.json": blob for number, blob in enumerate(blobs)}
-    commit = write_commit(origin.cache, files, (), "pending approvals", origin.now, "approve")
-    push(origin.cache, origin.url, [Update(APPROVAL, commit, over)], access=origin.access)
+    files = {
+        FIRST_APPROVAL_FILE if not number else f"{number}.json": blob for number, blob in enumerate(blobs)
+    }
+    commit = write_commit(
+        origin.cache, files, (), message="pending approvals", when=origin.now, author="approve"
+    )
+    push(origin.cache, origin.url, [Update(APPROVAL_REF, commit, expected_commit)], access=origin.access)
 
 
-def approval_of(
-    files: Mapping[str, bytes], source: SourceCommit, root: Root, seq: int, prev: str, now: int
+def build_approval(
+    files: Mapping[str, bytes], source: SourceCommit, root: Root, *, seq: int, prev: str, now: int
 ) -> Approval:
     """Return an unsigned approval of a deploy's `files`. `prev` is the previous approval's digest."""
     return Approval(
@@ -129,8 +135,8 @@ def approval_of(
         prev=prev,
         expires=now + min(APPROVAL_LIFE, root.limits.approval_max_age),
         source=source,
-        resolver_spec=SPEC,
-        record_sha256=canonical.digest(files[RECORD]),
+        resolver_spec=RESOLVER_SPEC,
+        record_sha256=canonical.digest(files[RECORD_PATH]),
         shards=shard_digests(files),
     )
 
@@ -147,12 +153,15 @@ def same_files(one: Approval, other: Approval) -> bool:
     )  # fmt: skip
 
 
-def why_differs(approval: Approval, expected: Approval, now: int, most: int) -> str | None:
+def describe_mismatch(approval: Approval, expected: Approval, now: int, max_age: int) -> str | None:
     """Describe how `approval` differs from the locally built `expected`, or return None if it matches.
 
     The times may differ, provided that the approval is not future-dated and lasts at most `max_age` seconds.
     """
-    if not approval.issued <= approval.expires <= approval.issued + most or approval.issued > now + _AHEAD:
+    if (
+        not approval.issued <= approval.expires <= approval.issued + max_age
+        or approval.issued > now + _MAX_CLOCK_SKEW
+    ):
         return (
             "is valid for longer than the trust root allows, or is dated in the future (check the clocks of "
             "this machine and of the first signer)"

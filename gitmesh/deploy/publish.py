@@ -38,7 +38,7 @@ from gitmesh.trust.documents import FRESH_REF, WHOLE_REF, node_ref, shard_ref
 
 LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
 """Cache refs for the newest deploy and main seen locally, which a backup of origin would lack."""
-_ALL_REFS = ResourceLimits(seconds=1800)
+_ALL_REFS_LIMITS = ResourceLimits(seconds=1800)
 """A mesh of 10,000 nodes has as many refs, and git needs minutes to transfer them."""
 _MAIN = "refs/heads/main"
 _ABSENT = ""
@@ -84,13 +84,13 @@ def fetch_deploy_refs(
     refs = (
         listed
         if up_to_date_refs(cache, listed) == listed
-        else fetch(cache, origin, sorted(listed), _ALL_REFS, access)
+        else fetch(cache, origin, sorted(listed), _ALL_REFS_LIMITS, access)
     )
     tip = next((refs[ref] for ref in (WHOLE_REF, *branch) if ref in refs), None)
     return FetchedRefs(refs, tip, {} if tip is None else read_files(cache, tip, size_limits.RECORD))
 
 
-def small_refs(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
+def split_by_reader_ref(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
     """Group the deploy branch's files by the head, shard or node ref that publishes them."""
     refs: dict[str, dict[str, bytes]] = {}
     for path, blob in files.items():
@@ -115,9 +115,10 @@ def publish(
     cache: Path,
     origin: str,
     branch: Sequence[str],
+    *,
     refs: FetchedRefs,
     files: Mapping[str, bytes],
-    note: str,
+    message: str,
     now: int,
     access: Access | None = None,
 ) -> tuple[str, ...]:
@@ -127,11 +128,11 @@ def publish(
     origin has all of its content, and a damaged cache is rebuilt. Raises `PushRaceError` if another deploy
     was pushed first.
     """
-    whole = _advance(cache, branch, refs, files, note, now)
+    whole = _commit_deploy(cache, branch, refs, files=files, message=message, now=now)
     updates = [
         Update(ref, whole, refs.refs.get(ref, _ABSENT)) for ref in branch if refs.refs.get(ref) != whole
     ]
-    wanted = small_refs(files)
+    wanted = split_by_reader_ref(files)
     trees = trees_of(cache, {refs.refs[ref] for ref in wanted if ref in refs.refs})
     # A node's ref has the same tree as its folder on the deploy branch, so comparing ids is enough.
     folders = {node_ref(node): tree for node, tree in folders_of(cache, whole, "nodes").items()}
@@ -139,28 +140,34 @@ def publish(
         old = refs.refs.get(ref, _ABSENT)
         if old and trees[old] == folders.get(ref):
             continue
-        new = _commit(cache, ref_files, (), note, now)
+        new = _write_deploy_commit(cache, ref_files, (), message, now)
         if not old or trees[old] != tree_of(cache, new):
             updates.append(Update(ref, new, old))
     for ref, old in sorted(refs.refs.items()):
         if ref.startswith((shard_ref(""), node_ref(""))) and ref not in wanted:
             updates.append(Update(ref, None, old))
     if updates:
-        push(cache, origin, updates, atomic=True, limits=_ALL_REFS, access=access)
-    keep_last(cache, whole)
+        push(cache, origin, updates, atomic=True, limits=_ALL_REFS_LIMITS, access=access)
+    remember_tips(cache, whole)
     # Save the next deploy from fetching these refs. It still fetches any that cannot be set here.
     with suppress(DamagedRepoError):
         set_refs(cache, {each.ref: each.new for each in updates if each.new is not None})
     return tuple(each.ref for each in updates)
 
 
-def keep_last(cache: Path, whole: str | None, main: str | None = None) -> None:
+def remember_tips(cache: Path, whole: str | None, main: str | None = None) -> None:
     """Keep the newest deploy and main in `cache`, even if origin loses them. Raises `DamagedRepoError`."""
     set_refs(cache, {ref: at for ref, at in ((LAST_WHOLE, whole), (LAST_MAIN, main)) if at is not None})
 
 
-def _advance(
-    cache: Path, branch: Sequence[str], refs: FetchedRefs, files: Mapping[str, bytes], note: str, now: int
+def _commit_deploy(
+    cache: Path,
+    branch: Sequence[str],
+    refs: FetchedRefs,
+    *,
+    files: Mapping[str, bytes],
+    message: str,
+    now: int,
 ) -> str:
     """Return a deploy branch commit with `files`, reusing the last commit if nothing changed.
 
@@ -168,13 +175,15 @@ def _advance(
     """
     last = refs.commit
     if last is None:
-        return _commit(cache, files, (), note, now)
-    there = {refs.refs[ref] for ref in branch if ref in refs.refs}
-    others = sorted(each for each in there if not descends(cache, last, each))
+        return _write_deploy_commit(cache, files, (), message, now)
+    tips = {refs.refs[ref] for ref in branch if ref in refs.refs}
+    others = sorted(each for each in tips if not descends(cache, last, each))
     if not others and dict(files) == dict(refs.files):
         return last
-    return _commit(cache, files, (last, *others), note, now)
+    return _write_deploy_commit(cache, files, (last, *others), message, now)
 
 
-def _commit(cache: Path, files: Mapping[str, bytes], parents: tuple[str, ...], note: str, now: int) -> str:
-    return write_commit(cache, files, parents, note, now, _AUTHOR, durable=False)
+def _write_deploy_commit(
+    cache: Path, files: Mapping[str, bytes], parents: tuple[str, ...], message: str, now: int
+) -> str:
+    return write_commit(cache, files, parents, message=message, when=now, author=_AUTHOR, durable=False)

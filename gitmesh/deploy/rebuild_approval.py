@@ -8,21 +8,21 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.content import RECORD, approved_files, bound_files, content, full_record
+from gitmesh.deploy.content import RECORD_PATH, approved_files, bound_files, build_deploy_files, full_record
 from gitmesh.deploy.pending import (
     PendingApproval,
-    approval_of,
+    build_approval,
+    describe_mismatch,
     open_pending,
     same_content,
     same_files,
-    why_differs,
 )
 from gitmesh.deploy.remote_state import RemoteState
-from gitmesh.deploy.replay import replayed_record
-from gitmesh.deploy.revocations import revoked_recipients
+from gitmesh.deploy.replay import replay_record
+from gitmesh.deploy.revocations import describe_revoked_recipient
 from gitmesh.repo.git.log import commits, first_revert, is_ancestor
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.trust.counters import SKIPPED
+from gitmesh.trust.counters import RESTORE_GAP
 from gitmesh.trust.documents import Approval, Role, Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.sshsig import raw_key
@@ -67,9 +67,9 @@ class ApprovalBase(Struct, frozen=True):
         A jump in the number signals a restore to every verifier, and the record is then replayed. Raises
         `RepoError`.
         """
-        if number <= (0 if self.approval is None else self.approval.seq) + SKIPPED:
+        if number <= (0 if self.approval is None else self.approval.seq) + RESTORE_GAP:
             return self.record
-        return replayed_record(remote_state.cache, self.record, self.commit, commit)
+        return replay_record(remote_state.cache, self.record, self.commit, commit)
 
     def is_past(self, remote_state: RemoteState, commit: str) -> bool:
         """Return whether the base approves a commit that is later than `commit` and still on main.
@@ -79,13 +79,13 @@ class ApprovalBase(Struct, frozen=True):
         later = commit != self.commit and is_ancestor(remote_state.cache, commit, self.commit)
         return later and is_ancestor(remote_state.cache, self.commit, remote_state.commit)
 
-    def says(self, there: RemoteState, approval: Approval) -> bool:
+    def covers(self, state: RemoteState, approval: Approval) -> bool:
         """Return whether `approval` is unnecessary: its commit descends from the base and changes nothing."""
-        same = self.approves(approval) and self.root == there.trusted.root.version
-        return same and is_ancestor(there.cache, self.commit, there.commit)
+        same = self.approves(approval) and self.root == state.trusted.root.version
+        return same and is_ancestor(state.cache, self.commit, state.commit)
 
 
-def base_of(remote_state: RemoteState) -> ApprovalBase:
+def current_base(remote_state: RemoteState) -> ApprovalBase:
     """Return the current deploy as an approval base. Raises `VerificationError` and `RepoError`."""
     head = remote_state.head
     if head is None:
@@ -107,24 +107,24 @@ class RebuiltApproval(Struct, frozen=True):
     `resolution` is None for a renewal.
     """
 
-    waits: PendingApproval
+    pending: PendingApproval
     base: ApprovalBase
-    there: RemoteState
+    state: RemoteState
     files: Mapping[str, bytes]
     resolution: Resolution | None
 
     @property
     def next_base(self) -> ApprovalBase:
         """This approval as the base of the next one."""
-        approval = self.waits.approval
-        same = self.files[RECORD] == self.base.files.get(RECORD)
-        record = self.base.record if same else open_record(approval, self.files[RECORD])
+        approval = self.pending.approval
+        same = self.files[RECORD_PATH] == self.base.files.get(RECORD_PATH)
+        record = self.base.record if same else open_record(approval, self.files[RECORD_PATH])
         whole = full_record(record, approval, self.files)
-        version = self.there.trusted.root.version
+        version = self.state.trusted.root.version
         return ApprovalBase(
             number=approval.seq + 1,
             approval=approval,
-            digest=self.waits.digest,
+            digest=self.pending.digest,
             files=self.files,
             record=whole,
             root=version,
@@ -132,22 +132,24 @@ class RebuiltApproval(Struct, frozen=True):
 
 
 def rebuild_approval(
-    remote_state: RemoteState, base: ApprovalBase, waits: PendingApproval, now: int
+    remote_state: RemoteState, base: ApprovalBase, pending: PendingApproval, now: int
 ) -> RebuiltApproval:
     """Rebuild and check a pending approval, counting only signers in both its trust root and main's.
 
     Raises `StaleApprovalError` and `ApprovalMismatchError`.
     """
-    approval = waits.approval
+    approval = pending.approval
     if approval.prev != base.digest or approval.seq < base.number:
         raise StaleApprovalError("is not based on the preceding approval")
     if approval.expires <= now:
         raise StaleApprovalError("has expired")
     renews = base.approval is not None and same_content(approval, base.approval)
-    there = (
-        remote_state.published if renews else _at(remote_state, base, approval.source.commit, approval.seq)
+    state = (
+        remote_state.published
+        if renews
+        else _state_at_commit(remote_state, base, approval.source.commit, approval.seq)
     )
-    root = there.trusted.root
+    root = state.trusted.root
     if root.roles.deployer != remote_state.trusted.root.roles.deployer:
         raise StaleApprovalError(
             "would be published under a trust root whose controller key differs from the one on main"
@@ -155,22 +157,33 @@ def rebuild_approval(
     if renews:
         resolution, files = None, base.files
     else:
-        resolution, refusals = there.resolve()
+        resolution, refusals = state.resolve()
         if refusals:
             raise StaleApprovalError("is for a commit that does not resolve against the current deployment")
-        files = bound_files(content(resolution, there.tree.files))
-        if whom := revoked_recipients(remote_state, there, base.files, files):
+        files = bound_files(build_deploy_files(resolution, state.tree.files))
+        if whom := describe_revoked_recipient(remote_state, state, base.files, files):
             raise StaleApprovalError(f"would give secrets to {whom}")
-    expected = approval_of(
-        files, approval.source if renews else there.source, root, approval.seq, approval.prev, now
+    expected = build_approval(
+        files,
+        approval.source if renews else state.source,
+        root,
+        seq=approval.seq,
+        prev=approval.prev,
+        now=now,
     )
-    wrong = why_differs(approval, expected, now, root.limits.approval_max_age)
-    if wrong is not None:
-        raise ApprovalMismatchError(wrong)
-    return RebuiltApproval(_by_both(waits, root, remote_state.trusted.root), base, there, files, resolution)
+    mismatch = describe_mismatch(approval, expected, now, root.limits.approval_max_age)
+    if mismatch is not None:
+        raise ApprovalMismatchError(mismatch)
+    return RebuiltApproval(
+        _restrict_to_common_approvers(pending, root, remote_state.trusted.root),
+        base,
+        state,
+        files,
+        resolution,
+    )
 
 
-def _at(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int) -> RemoteState:
+def _state_at_commit(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int) -> RemoteState:
     """Return main at `commit` for approval `number`.
 
     Raises `StaleApprovalError` if the commit was dropped, superseded or reverted, or its trust root is
@@ -180,22 +193,22 @@ def _at(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int)
         raise StaleApprovalError("is for a commit that is no longer on main")
     if base.is_past(remote_state, commit):
         raise StaleApprovalError("is for a commit older than the deployed one")
-    back = first_revert(
+    revert = first_revert(
         commits(remote_state.cache, base.commit, commit),
         commits(remote_state.cache, commit, remote_state.commit),
     )
-    if back is not None:
-        raise StaleApprovalError(f"is for a change that commit {back.id[:12]} has since reverted on main")
+    if revert is not None:
+        raise StaleApprovalError(f"is for a change that commit {revert.id[:12]} has since reverted on main")
     try:
-        there = remote_state.at(commit, base.record_for(remote_state, commit, number))
+        state = remote_state.at_commit(commit, base.record_for(remote_state, commit, number))
     except (VerificationError, RepoError):
         raise StaleApprovalError("is for a commit whose trust root fails verification") from None
-    if there.trusted.root.version < base.root:
+    if state.trusted.root.version < base.root:
         raise StaleApprovalError("is for a commit older than the current trust root")
-    return there
+    return state
 
 
-def _by_both(waits: PendingApproval, root: Root, newest: Root) -> PendingApproval:
+def _restrict_to_common_approvers(pending: PendingApproval, root: Root, newest: Root) -> PendingApproval:
     """Return the approval with only the signers that both trust roots authorise.
 
     Nodes verify against `root`, but an operator removed in `newest` must no longer count. Raises
@@ -203,11 +216,11 @@ def _by_both(waits: PendingApproval, root: Root, newest: Root) -> PendingApprova
     """
     one, other = root.roles.approver, newest.roles.approver
     if one == other:
-        return waits
+        return pending
     still = set(map(raw_key, other.keys))
     both = tuple(key for key in one.keys if raw_key(key) in still)
     role = Role(both, max(one.threshold, other.threshold))
-    found = open_pending(waits.blob, role)
+    found = open_pending(pending.blob, role)
     if found is None or len(both) < role.threshold:
         raise StaleApprovalError("needs different signers because the trust root on main has changed")
     return found

@@ -26,7 +26,7 @@ from gitmesh.deploy.publish import (
     branch_refs,
     fetch_deploy_refs,
     fetch_main,
-    keep_last,
+    remember_tips,
 )
 from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, removed_files
 from gitmesh.repo.git.log import is_ancestor
@@ -36,14 +36,19 @@ from gitmesh.repo.git.tree import Tree, open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.trust import canonical
 from gitmesh.trust.anchor import Anchor, root_chain
-from gitmesh.trust.counters import FAR, SKIPPED, Counters, HighWaterMark
+from gitmesh.trust.counters import IMPLAUSIBLE_SEQ, RESTORE_GAP, Counters, HighWaterMark
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import WHOLE_REF, Approval, Report, SourceCommit
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
+from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.people import People
-from gitmesh.trust.root import TrustedRoot, open_root, version_of
-from gitmesh.trust.succession import NEXT, describe_missing_signatures, differences, read_pending_root
+from gitmesh.trust.root import TrustedRoot, open_root, root_version_of
+from gitmesh.trust.succession import (
+    PENDING_ROOT_PATH,
+    describe_missing_signatures,
+    read_pending_root,
+    root_differences,
+)
 from gitmesh.trust.verify import Bundle, Head, discard_future_times, verify_head, walk_roots
 
 T = TypeVar("T")
@@ -106,19 +111,19 @@ class RemoteState(Struct, frozen=True):
         """
         if self.head is None:
             return self
-        return self._under(_only_roots(self.seen.files), self.head.trusted)
+        return self._with_roots(_root_files(self.seen.files), self.head.trusted)
 
-    def _under(self, roots: Mapping[str, bytes], trusted: TrustedRoot) -> RemoteState:
+    def _with_roots(self, roots: Mapping[str, bytes], trusted: TrustedRoot) -> RemoteState:
         """Return this state under `roots` (newest: `trusted`) plus main's expiry-only successors."""
         found = dict(roots)
         while blob := self.roots.get(path := f"trust/{trusted.root.version + 1}.root.json"):
             following = open_root(blob)
-            if differences(trusted.root, following.root):
+            if root_differences(trusted.root, following.root):
                 break
             trusted, found[path] = following, blob
         return replace(self, roots=found, trusted=trusted)
 
-    def at(self, commit: str, record: Record) -> RemoteState:
+    def at_commit(self, commit: str, record: Record) -> RemoteState:
         """Return this state with main at `commit`, to be resolved with `record`.
 
         Raises `VerificationError` or `RepoError` if that commit has no valid trust root.
@@ -127,32 +132,32 @@ class RemoteState(Struct, frozen=True):
             return replace(self, upon=record)
         tree = open_tree(self.cache, commit)
         mesh, refused = load(tree.files, unread=tree.refusals)
-        roots = _only_roots(tree.files)
-        there = self._under(roots, newest_root(roots))
-        return replace(there, commit=commit, tree=tree, mesh=mesh, refused=tuple(refused), upon=record)
+        roots = _root_files(tree.files)
+        state = self._with_roots(roots, newest_root(roots))
+        return replace(state, commit=commit, tree=tree, mesh=mesh, refused=tuple(refused), upon=record)
 
     @property
     def next_deploy(self) -> int:
         """The next deploy's sequence number. Raises `RepoError` if the numbers are exhausted."""
-        return _after(self.last.deploy, "deploy", "deployer --set KEY") + self.leap
+        return _next_seq(self.last.deploy, "deploy", "deployer --set KEY") + self.leap
 
     @property
     def next_approval(self) -> int:
         """The next approval's sequence number. Raises `RepoError` if the numbers are exhausted."""
-        return max(self.least_approval, self._after_approvals + self.leap)
+        return max(self.least_approval, self._seq_after_last_approval + self.leap)
 
     @property
     def least_approval(self) -> int:
         """The lowest valid number for the next approval. Raises `RepoError` if the numbers are exhausted."""
         if self.head is None or not self.skipped:
-            return self._after_approvals
-        return max(self._after_approvals, self.head.approval.seq + 1 + self.skipped)
+            return self._seq_after_last_approval
+        return max(self._seq_after_last_approval, self.head.approval.seq + 1 + self.skipped)
 
     @property
-    def _after_approvals(self) -> int:
+    def _seq_after_last_approval(self) -> int:
         merges = self.trusted.root.roles.merges
         change = "deployer --set KEY" if merges else "approvers --remove KEY --add FILE"
-        return _after(self.last.approval, "approval", change)
+        return _next_seq(self.last.approval, "approval", change)
 
     @property
     def last(self) -> Counters:
@@ -174,10 +179,10 @@ class RemoteState(Struct, frozen=True):
         given = replace(
             seen, root_version=head.trusted.root.version, approval=approval, deploy=deploy, newest=newest
         )
-        if self.restored and began_anew(self.seen.files, self.roots):
+        if self.restored and was_mesh_recreated(self.seen.files, self.roots):
             return given
         _, kept, _ = walk_roots(head.trusted, Bundle.from_files(self.roots).roots, given)
-        return replace(kept, deploy=deploy if deploy.seq < FAR else kept.deploy)
+        return replace(kept, deploy=deploy if deploy.seq < IMPLAUSIBLE_SEQ else kept.deploy)
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """Resolve main with `record`. Return the resolution and all refusals. Raises `VerificationError`."""
@@ -185,10 +190,10 @@ class RemoteState(Struct, frozen=True):
         return resolution, sort_refusals([*self.tree.refusals, *self.refused, *resolution.refusals])
 
 
-def _after(last: HighWaterMark, what: str, change: str) -> int:
+def _next_seq(last: HighWaterMark, kind: str, change: str) -> int:
     """Return the number after `last`. If none is left, raise `RepoError` suggesting the trust `change`."""
-    if last.seq + SKIPPED >= canonical.LARGEST:
-        message = f"{what} {last.seq} has exhausted the sequence numbers, which indicates a stolen key"
+    if last.seq + RESTORE_GAP >= canonical.MAX_INTEGER:
+        message = f"{kind} {last.seq} has exhausted the sequence numbers, which indicates a stolen key"
         raise RepoError(message, f"gitmesh trust {change} --key FILE")
     return last.seq + 1
 
@@ -208,13 +213,13 @@ class Origin(Struct, frozen=True):
     restored: bool = False
     on_wait: Callable[[str], None] | None = None
 
-    def in_turn(self) -> AbstractContextManager[None]:
+    def lock(self) -> AbstractContextManager[None]:
         """Lock the cache. Concurrent runs would mistake each other's deploys for a rollback."""
         if not self.cache.parent.is_dir():
             fsops.make_directory(self.cache.parent)
-        return fsops.exclusive_lock(self._beside("lock"), self.on_wait)
+        return fsops.exclusive_lock(self._path_beside_cache("lock"), self.on_wait)
 
-    def mended(self, work: Callable[[], T]) -> T:
+    def with_cache_repair(self, work: Callable[[], T]) -> T:
         """Return the result of `work`. If the cache is damaged, rebuild it and retry once."""
         try:
             return work()
@@ -222,7 +227,7 @@ class Origin(Struct, frozen=True):
             rebuild(self.cache)
             return work()
 
-    def look(self, *, readers: bool = True) -> RemoteState:
+    def fetch_state(self, *, readers: bool = True) -> RemoteState:
         """Fetch and load main and verify the current deploy. `readers` also fetches node and shard refs.
 
         Raises `RepoError`, and `VerificationError` if the deploy is not this mesh's or was rolled back.
@@ -233,25 +238,25 @@ class Origin(Struct, frozen=True):
         tree = open_tree(self.cache, commit)
         mesh, refused = load(tree.files, unread=tree.refusals)
         refs = fetch_deploy_refs(self.cache, self.url, branch_refs(mesh), self.access, readers=readers)
-        roots, wrong = self._roots(commit, tree.files, refs.files)
+        roots, wrong = self._select_roots(commit, tree.files, refs.files)
         if wrong and all(each.code is not Code.ROOT_BAD for each in refused):
             # The required .sops.yaml recipients derive from the roots, so that refusal is only a symptom.
             refused = [each for each in refused if each.code is not Code.SOPS_RULES]
             refused.append(missing_root_refusal(wrong, first_missing_root(tree.files)[1]))
-        trusted, counters = newest_root(roots), self._kept()
+        trusted, counters = newest_root(roots), self._load_counters()
         against = Counters(root_version=1) if self.restored else counters
-        if self.restored and began_anew(refs.files, roots):
+        if self.restored and was_mesh_recreated(refs.files, roots):
             # Verify the deploy against its own roots, so that the record survives (G1).
             under = deployed_root(refs.files, refs.files, newest_root(refs.files))
         else:
             under = deployed_root(refs.files, roots, trusted)
-        head = None if self.restored and refs.lost else verify_standing(refs, under, against, self.now)
+        head = None if self.restored and refs.lost else verify_current_deploy(refs, under, against, self.now)
         if head is not None and not self.restored:
             known = discard_future_times(refs.files.get("deploy.json"), trusted, counters, self.now).newest
             counters = replace(head.counters, newest=max(known, head.counters.newest))
-            self.keep(counters)
+            self.save_counters(counters)
         if not self.restored:
-            keep_last(self.cache, refs.commit, commit)
+            remember_tips(self.cache, refs.commit, commit)
         return RemoteState(
             cache=self.cache,
             commit=commit,
@@ -264,11 +269,11 @@ class Origin(Struct, frozen=True):
             head=head,
             counters=counters,
             restored=self.restored,
-            skipped=self._skipped(refs, head),
-            leap=self._leap(head, counters),
+            skipped=self._gap_since_approval(refs, head),
+            leap=self._restore_gap(head, counters),
         )
 
-    def _leap(self, head: Head | None, counters: Counters) -> int:
+    def _restore_gap(self, head: Head | None, counters: Counters) -> int:
         """Return how many sequence numbers to skip for a restore declared in this run.
 
         If nothing newer than the backup was seen, add one per minute of its age, because the same backup may
@@ -277,21 +282,25 @@ class Origin(Struct, frozen=True):
         if not self.restored:
             return 0
         if head is None or counters.deploy.seq > head.deploy.seq:
-            return SKIPPED
-        return SKIPPED + max(0, self.now - head.deploy.issued) // 60
+            return RESTORE_GAP
+        return RESTORE_GAP + max(0, self.now - head.deploy.issued) // 60
 
-    def _skipped(self, refs: FetchedRefs, head: Head | None) -> int:
+    def _gap_since_approval(self, refs: FetchedRefs, head: Head | None) -> int:
         """Return how many numbers were skipped since the current approval was published, including now.
 
         Only the controller is notified of a restore, once, and it cannot sign for operators. The gap in its
         deploy numbers informs everyone else.
         """
-        if head is None or refs.commit is None or max(head.approval.seq, head.deploy.seq) >= FAR:
+        if head is None or refs.commit is None or max(head.approval.seq, head.deploy.seq) >= IMPLAUSIBLE_SEQ:
             return 0
-        since = head.deploy.seq - first_deploy(self.cache, refs.commit) if head.deploy.seq > SKIPPED else 0
-        return SKIPPED * max(since // SKIPPED, self.restored)
+        since = (
+            head.deploy.seq - first_deploy_of_approval(self.cache, refs.commit)
+            if head.deploy.seq > RESTORE_GAP
+            else 0
+        )
+        return RESTORE_GAP * max(since // RESTORE_GAP, self.restored)
 
-    def _roots(
+    def _select_roots(
         self, tip: str, main: Mapping[str, bytes], deployed: Mapping[str, bytes]
     ) -> tuple[dict[str, bytes], str]:
         """Return the trust roots to use, by path, and the problem with main's roots (or "").
@@ -300,7 +309,7 @@ class Origin(Struct, frozen=True):
         the mesh (G5). Raises `VerificationError` if the roots differ from those seen before or none are
         valid.
         """
-        anchor = Anchor(self._beside("roots.json"))
+        anchor = Anchor(self._path_beside_cache("roots.json"))
         wrong: VerificationError | RepoError
         try:
             newest_root(main)
@@ -310,19 +319,23 @@ class Origin(Struct, frozen=True):
             chain = root_chain(main)
             anchor.check(chain)
             wrong = VerificationError(VerificationReason.ROLLBACK, f"trust root {len(chain) + 1} was removed")
-            if not self.restored and _only_roots(deployed) and self._reverted(tip, main, deployed, anchor):
+            if (
+                not self.restored
+                and _root_files(deployed)
+                and self._was_root_reverted(tip, main, deployed, anchor)
+            ):
                 # The removed root may be unpublished, so fewer roots may be deployed than were seen.
                 anchor.check(root_chain(deployed))
-                return _only_roots(deployed), wrong.message
+                return _root_files(deployed), wrong.message
             if self.restored or len(chain) >= len(root_chain(deployed)):
-                anchor.hold(chain, restored=self.restored)
-                return _only_roots(main), ""
-        if not _only_roots(deployed):
+                anchor.pin_chain(chain, restored=self.restored)
+                return _root_files(main), ""
+        if not _root_files(deployed):
             raise wrong
-        anchor.hold(root_chain(deployed), restored=self.restored)
-        return _only_roots(deployed), wrong.message
+        anchor.pin_chain(root_chain(deployed), restored=self.restored)
+        return _root_files(deployed), wrong.message
 
-    def _reverted(
+    def _was_root_reverted(
         self, tip: str, main: Mapping[str, bytes], deployed: Mapping[str, bytes], anchor: Anchor
     ) -> bool:
         """Return whether a commit, as opposed to a restored backup, removed main's next trust root.
@@ -337,32 +350,34 @@ class Origin(Struct, frozen=True):
             return False
         gone = removed_files(self.cache, f"{approved}..{tip}", path)
         # A root that is pending again was not removed.
-        return has_next_root(main, [each for each in gone if each != main.get(NEXT)])
+        return has_next_root(main, [each for each in gone if each != main.get(PENDING_ROOT_PATH)])
 
-    def keep(self, counters: Counters) -> None:
+    def save_counters(self, counters: Counters) -> None:
         """Store `counters` so that older documents are rejected from now on."""
         blob = canonical.encode(encode_document(counters, strict=True))
-        if not self._file.exists() or self._file.read_bytes() != blob:
-            fsops.write(self._file, blob, 0o600)
+        if not self._counters_path.exists() or self._counters_path.read_bytes() != blob:
+            fsops.write(self._counters_path, blob, 0o600)
 
     @property
-    def _file(self) -> Path:
-        return self._beside("counters.json")
+    def _counters_path(self) -> Path:
+        return self._path_beside_cache("counters.json")
 
-    def _beside(self, ending: str) -> Path:
+    def _path_beside_cache(self, ending: str) -> Path:
         return self.cache.with_name(f"{self.cache.name.removesuffix('.git')}.{ending}")
 
-    def _kept(self) -> Counters:
+    def _load_counters(self) -> Counters:
         """Return the stored counters, or initial ones. Raise `RepoError` if the file is damaged."""
         try:
-            return decode_document(Counters, json.loads(self._file.read_bytes()), "counters", strict=True)
+            return decode_document(
+                Counters, json.loads(self._counters_path.read_bytes()), "counters", strict=True
+            )
         except FileNotFoundError:
             return Counters(root_version=1)
         except (ValueError, RecursionError, DecodeError):
             raise RepoError(
-                f"{self._file} is damaged; it records the sequence numbers last seen on "
+                f"{self._counters_path} is damaged; it records the sequence numbers last seen on "
                 f"{without_credentials(self.url)}",
-                f"rm {shlex.quote(str(self._file))}",
+                f"rm {shlex.quote(str(self._counters_path))}",
             ) from None
 
 
@@ -374,7 +389,7 @@ def _approved_commit(deployed: Mapping[str, bytes]) -> str:
         return ""
 
 
-def first_deploy(cache: Path, tip: str) -> int:
+def first_deploy_of_approval(cache: Path, tip: str) -> int:
     """Return the number of the first deploy that used the approval at `tip`.
 
     The number is not verified: a forgery only costs operators another signature. An unreadable number gives
@@ -387,15 +402,17 @@ def first_deploy(cache: Path, tip: str) -> int:
     try:
         seq = read_unverified(blob or b"", DocumentKind.DEPLOY).payload.get("seq")
     except VerificationError:
-        return FAR
-    return seq if isinstance(seq, int) and seq > 0 else FAR
+        return IMPLAUSIBLE_SEQ
+    return seq if isinstance(seq, int) and seq > 0 else IMPLAUSIBLE_SEQ
 
 
-def _only_roots(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    return {path: blob for path, blob in files.items() if version_of(path)}
+def _root_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
+    return {path: blob for path, blob in files.items() if root_version_of(path)}
 
 
-def verify_standing(refs: FetchedRefs, trusted: TrustedRoot, counters: Counters, now: int) -> Head | None:
+def verify_current_deploy(
+    refs: FetchedRefs, trusted: TrustedRoot, counters: Counters, now: int
+) -> Head | None:
     """Verify origin's current deploy and return its head, or None before the first deploy.
 
     An expired deploy is accepted, as is one that an older release published under an expired root. Raises
@@ -406,7 +423,7 @@ def verify_standing(refs: FetchedRefs, trusted: TrustedRoot, counters: Counters,
         raise VerificationError(
             VerificationReason.MISSING,
             f"{WHOLE_REF} is missing, including the record of ports, providers and data locations; run "
-            f"`gitmesh deploy --restored` to rebuild it (see {RESTORED})",
+            f"`gitmesh deploy --restored` to rebuild it (see {RESTORE_GUIDE})",
         )
     if not refs.files:
         if counters.deploy.seq:
@@ -437,7 +454,7 @@ def last_valid_head(bundle: Bundle, trusted: TrustedRoot, counters: Counters, no
 def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
     """Verify the chain from trust root 1 and return the newest. Raises `VerificationError`, `RepoError`."""
     roots = Bundle.from_files(files).roots
-    if 1 not in roots and NEXT in files:
+    if 1 not in roots and PENDING_ROOT_PATH in files:
         raise RepoError(
             "the first trust root on main does not have enough signatures yet",
             "gitmesh trust sign --key FILE",
@@ -450,10 +467,10 @@ def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
 
 def describe_pending_root(files: Mapping[str, bytes]) -> str:
     """Describe the pending trust root and its missing signatures, or return "" if none is pending."""
-    if NEXT not in files:
+    if PENDING_ROOT_PATH not in files:
         return ""
     try:
-        waits = read_pending_root(newest_root(files), files[NEXT])
+        waits = read_pending_root(newest_root(files), files[PENDING_ROOT_PATH])
     except (VerificationError, RepoError):
         return ""  # `gitmesh check` reports the problem
     if not waits.lacks:
@@ -461,7 +478,7 @@ def describe_pending_root(files: Mapping[str, bytes]) -> str:
     return describe_missing_signatures(waits, People.read(files))
 
 
-def began_anew(seen: Mapping[str, bytes], main: Mapping[str, bytes]) -> bool:
+def was_mesh_recreated(seen: Mapping[str, bytes], main: Mapping[str, bytes]) -> bool:
     """Return whether main's first trust root differs from the deploy's. Raises `VerificationError`."""
     before, after = (root_chain(without_later_roots(files, 1)) for files in (seen, main))
     return bool(before and after) and before[0].digest != after[0].digest

@@ -13,10 +13,10 @@ from gitmesh.repo.git.objects import MalformedCommitError, read_file
 from gitmesh.repo.git.transport import fetch
 from gitmesh.trust.documents import Approval, NodeState, Report, Slice
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.verify import MACHINE, Head, open_slice_among, open_slices, verify_report
+from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT, Head, open_slice_among, open_slices, verify_report
 
 _REPORTS = "refs/gitmesh/report/*"
-SILENT = 86400
+REPORT_TIMEOUT = 86400
 """Seconds without a report after which a node is no longer awaited. Healthy nodes report hourly."""
 
 
@@ -27,22 +27,24 @@ class Acknowledgements(Struct, frozen=True):
     missing: Mapping[str, str]
 
 
-def reports(origin: Origin, remote_state: RemoteState, head: Head, nodes: Collection[str]) -> list[Report]:
+def fetch_verified_reports(
+    origin: Origin, remote_state: RemoteState, head: Head, nodes: Collection[str]
+) -> list[Report]:
     """Return the valid reports of `nodes`. Raise `RepoError` if the mailbox is unreachable.
 
     A node whose slice was altered on origin is skipped, so that it cannot block the deploy that repairs it.
     """
-    refs = _fetched(origin, remote_state, [_REPORTS.replace("*", node) for node in nodes])
+    refs = _fetch_mailbox_refs(origin, remote_state, [_REPORTS.replace("*", node) for node in nodes])
     found = []
     for node in sorted(nodes):
         commit = refs.get(_REPORTS.replace("*", node))
         if commit is None or f"nodes/{node}/slice.json" not in remote_state.seen.files:
             continue
         with suppress(MalformedCommitError, VerificationError):
-            mine = open_slice_among(remote_state.seen.files, head.approval, node)
-            blob = read_file(origin.cache, commit, "report.json", MACHINE)
-            if blob is not None and mine.state is not NodeState.REVOKED:
-                found.append(verify_report(blob, mine, head.trusted.root.mesh)[0])
+            slice_ = open_slice_among(remote_state.seen.files, head.approval, node)
+            blob = read_file(origin.cache, commit, "report.json", MAX_MAILBOX_DOCUMENT)
+            if blob is not None and slice_.state is not NodeState.REVOKED:
+                found.append(verify_report(blob, slice_, head.trusted.root.mesh)[0])
     return found
 
 
@@ -51,14 +53,14 @@ def active_nodes(remote_state: RemoteState) -> list[str]:
     return [name for name, node in remote_state.mesh.nodes.items() if node.state == "active"]
 
 
-def _fetched(origin: Origin, remote_state: RemoteState, refs: Sequence[str]) -> dict[str, str]:
+def _fetch_mailbox_refs(origin: Origin, remote_state: RemoteState, refs: Sequence[str]) -> dict[str, str]:
     """Fetch `refs` from the mailbox and return their commits, by ref."""
     mailbox = remote_state.mesh.mailbox
     url = origin.url if mailbox in ("", remote_state.mesh.origin) else mailbox
     return fetch(origin.cache, url, refs, access=origin.access)
 
 
-def nodes_behind(origin: Origin, remote_state: RemoteState, formats: str) -> dict[str, str]:
+def outdated_nodes(origin: Origin, remote_state: RemoteState, formats: str) -> dict[str, str]:
     """Map each node that cannot read `formats` to the release that it runs. Raises `RepoError`.
 
     Nodes that are paused or have not reported for a day are omitted: they keep their deployment and report
@@ -74,9 +76,9 @@ def nodes_behind(origin: Origin, remote_state: RemoteState, formats: str) -> dic
     }
     return {
         each.node: each.client
-        for each in (reports(origin, remote_state, head, epochs) if epochs else ())
+        for each in (fetch_verified_reports(origin, remote_state, head, epochs) if epochs else ())
         if not can_read(each.client, formats)
-        and origin.now - each.issued < SILENT
+        and origin.now - each.issued < REPORT_TIMEOUT
         and each.epoch == epochs[each.node]
     }
 
@@ -86,35 +88,39 @@ def fetch_acknowledgements(origin: Origin, approval: Approval, since: int = 0) -
 
     Raises `RepoError`, and `VerificationError` if the current deploy is invalid.
     """
-    with origin.in_turn():
-        remote_state = origin.look(readers=False)
+    with origin.lock():
+        remote_state = origin.fetch_state(readers=False)
         head = remote_state.head
         if head is None or head.approval.seq < approval.seq:
             return Acknowledgements(0, {})
         since = since or head.deploy.seq
-        refs = _fetched(origin, remote_state, [_REPORTS])
+        refs = _fetch_mailbox_refs(origin, remote_state, [_REPORTS])
         missing = {}
-        for node, mine in _slices(remote_state, head).items():
+        for node, slice_ in _unrevoked_slices(remote_state, head).items():
             commit = refs.get(_REPORTS.replace("*", node))
-            wrong = _missing(origin, commit, mine, head, since)
-            if wrong is not None:
-                missing[node] = wrong
+            reason = _why_unacknowledged(origin, commit, slice_, head, since)
+            if reason is not None:
+                missing[node] = reason
         return Acknowledgements(since, missing)
 
 
-def _slices(remote_state: RemoteState, head: Head) -> dict[str, Slice]:
+def _unrevoked_slices(remote_state: RemoteState, head: Head) -> dict[str, Slice]:
     """Return the approved slices of all nodes that are not revoked, by node."""
     found = open_slices(dict(sorted(remote_state.seen.files.items())), head.approval)
-    return {node: mine for node, mine in found.items() if mine.state is not NodeState.REVOKED}
+    return {node: slice_ for node, slice_ in found.items() if slice_.state is not NodeState.REVOKED}
 
 
-def _missing(origin: Origin, commit: str | None, mine: Slice, head: Head, since: int) -> str | None:
+def _why_unacknowledged(
+    origin: Origin, commit: str | None, slice_: Slice, head: Head, since: int
+) -> str | None:
     """Return why the node's report at `commit` does not acknowledge deploy `since`, or None if it does."""
     try:
-        blob = None if commit is None else read_file(origin.cache, commit, "report.json", MACHINE)
+        blob = (
+            None if commit is None else read_file(origin.cache, commit, "report.json", MAX_MAILBOX_DOCUMENT)
+        )
         if blob is None:
             return "has not reported yet"
-        report, _ = verify_report(blob, mine, head.trusted.root.mesh)
+        report, _ = verify_report(blob, slice_, head.trusted.root.mesh)
     except (MalformedCommitError, VerificationError):
         return "sent a report that fails verification"
     if report.deploy_seq < since:

@@ -9,20 +9,25 @@ from msgspec.structs import replace
 
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.record import EMPTY
-from gitmesh.deploy.audit import before_hasty_deploy
+from gitmesh.deploy.audit import base_of_premature_deploy
 from gitmesh.deploy.publish import LAST_MAIN, LAST_WHOLE, branch_refs, publish
 from gitmesh.deploy.remote_state import Origin, RemoteState
-from gitmesh.deploy.replay import drafts_advice, first_deployed_command, replayed_record, says_first
-from gitmesh.deploy.reports import active_nodes, reports
+from gitmesh.deploy.replay import (
+    commits_from_first_deployed,
+    drafts_advice,
+    first_deployed_command,
+    replay_record,
+)
+from gitmesh.deploy.reports import active_nodes, fetch_verified_reports
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import read_files, read_ref
 from gitmesh.repo.git.transport import DamagedRepoError, PushRaceError, RepoError, without_credentials
 from gitmesh.trust import canonical
-from gitmesh.trust.counters import FAR
+from gitmesh.trust.counters import IMPLAUSIBLE_SEQ
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Approval
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from gitmesh.trust.errors import RESTORED, VerificationError
+from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError
 
 
 def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]:
@@ -54,7 +59,16 @@ def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]
     # Build on the cached commit, so that every deploy since the backup remains auditable.
     refs = replace(remote_state.seen, commit=whole, files=files)
     branch = branch_refs(remote_state.mesh)
-    return publish(origin.cache, origin.url, branch, refs, files, f"deploy {seq}", origin.now, origin.access)
+    return publish(
+        origin.cache,
+        origin.url,
+        branch,
+        refs=refs,
+        files=files,
+        message=f"deploy {seq}",
+        now=origin.now,
+        access=origin.access,
+    )
 
 
 def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
@@ -71,11 +85,11 @@ def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
         if node.keys and node.state != "revoked"
     }
     if head is None:
-        _check_first(origin, remote_state)
+        _check_never_deployed(origin, remote_state)
     if head is None or not epochs:
         return
     try:
-        node_reports = reports(origin, remote_state, head, epochs)
+        node_reports = fetch_verified_reports(origin, remote_state, head, epochs)
     except DamagedRepoError:
         raise
     except RepoError:
@@ -84,8 +98,8 @@ def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
         seq = each.deploy_seq
         if each.epoch != epochs[each.node] or each.deploy_sha256 == head.deploy_sha256:
             continue
-        if head.deploy.seq <= seq < FAR:
-            if origin.look(readers=False).seen.commit != remote_state.seen.commit:
+        if head.deploy.seq <= seq < IMPLAUSIBLE_SEQ:
+            if origin.fetch_state(readers=False).seen.commit != remote_state.seen.commit:
                 raise PushRaceError({"deploy": "another deploy was published first"})
             has = (
                 "a different deploy with that number"
@@ -94,26 +108,26 @@ def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
             )
             raise RepoError(
                 f"{each.node} accepted deploy {seq}, but origin has {has}, so publishing is blocked\n"
-                f"If origin was restored from a backup, see {RESTORED}. Otherwise the node's report is "
+                f"If origin was restored from a backup, see {RESTORE_GUIDE}. Otherwise the node's report is "
                 f"false, so run this and commit the result: gitmesh node revoke {each.node}",
                 "gitmesh deploy --restored",
             )
 
 
-def _check_first(origin: Origin, remote_state: RemoteState) -> None:
+def _check_never_deployed(origin: Origin, remote_state: RemoteState) -> None:
     """Raise `RepoError` before a first deploy if main's history has a rename or move, implying existing data.
 
     Reports cannot show this, because a hook on a new git host deploys before any node has reported there.
     """
-    replayed = replayed_record(origin.cache, EMPTY, "", remote_state.commit)
-    anew = remote_state.resolve()[0].record
-    ran = replace(remote_state, upon=replayed).resolve()[0].record
-    for id_, each in {**ran.assignments, **ran.unassigned}.items():
-        if each.came or not each.was.items() <= anew.of(id_).was.items():
+    replayed = replay_record(origin.cache, EMPTY, "", remote_state.commit)
+    without_history = remote_state.resolve()[0].record
+    with_history = replace(remote_state, upon=replayed).resolve()[0].record
+    for id_, each in {**with_history.assignments, **with_history.unassigned}.items():
+        if each.came or not each.was.items() <= without_history.of(id_).was.items():
             raise RepoError(
                 f"origin has no deploy, but the history of main shows that {id_} ran before and could lose "
                 "its keys or data without the record\n"
-                f"Nothing was published; see {RESTORED}. The same command applies if the mesh was never "
+                f"Nothing was published; see {RESTORE_GUIDE}. The same command applies if the mesh was never "
                 "deployed",
                 "gitmesh deploy --restored",
             )
@@ -122,11 +136,15 @@ def _check_first(origin: Origin, remote_state: RemoteState) -> None:
 def advice_on_refusal(remote_state: RemoteState) -> tuple[str, str] | None:
     """Return `drafts_advice` if a restore replays all of main, otherwise None. Raises `RepoError`."""
     head, cache, commit = remote_state.head, remote_state.cache, remote_state.commit
-    anew = head is None or not head.approval.prev or says_first(cache, head.approval.source.commit, commit)
-    return drafts_advice(cache, commit) if remote_state.restored and anew else None
+    from_start = (
+        head is None
+        or not head.approval.prev
+        or commits_from_first_deployed(cache, head.approval.source.commit, commit)
+    )
+    return drafts_advice(cache, commit) if remote_state.restored and from_start else None
 
 
-def caught_up(origin: Origin, remote_state: RemoteState) -> RemoteState:
+def with_replayed_record(origin: Origin, remote_state: RemoteState) -> RemoteState:
     """Return `remote_state`, with the record rebuilt by `deploy.replay` if origin was restored.
 
     Raises `RepoError` if main also comes from the backup and nodes report a newer deploy.
@@ -135,21 +153,21 @@ def caught_up(origin: Origin, remote_state: RemoteState) -> RemoteState:
     if not (remote_state.restored or remote_state.skipped):
         return remote_state
     if head is None or whole is None:
-        return replace(remote_state, upon=replayed_record(origin.cache, EMPTY, "", remote_state.commit))
+        return replace(remote_state, upon=replay_record(origin.cache, EMPTY, "", remote_state.commit))
     record, since = remote_state.record, head.approval.source.commit
     # With approval by merge, the first approval is replaced after a day. If it is still current, the git host
     # was set up from main alone.
     first = head.trusted.root.roles.merges and not head.approval.prev
     if remote_state.restored and since == remote_state.commit:
-        node_reports = reports(origin, remote_state, head, active_nodes(remote_state))
-        hasty = None
+        node_reports = fetch_verified_reports(origin, remote_state, head, active_nodes(remote_state))
+        premature = None
         taken = any(each.deploy_sha256 == head.deploy_sha256 for each in node_reports)
         if head.trusted.root.roles.merges and not taken:
             # A hook deploys as soon as main is pushed, before anyone can pass --restored.
             with suppress(VerificationError):
-                hasty = before_hasty_deploy(origin, whole, remote_state.roots)
-        record, since = hasty or (record, since)
-        for each in () if hasty else node_reports:
+                premature = base_of_premature_deploy(origin, whole, remote_state.roots)
+        record, since = premature or (record, since)
+        for each in () if premature else node_reports:
             declared = canonical.digest(remote_state.seen.files[f"nodes/{each.node}/declaration.json"])
             if each.deploy_seq > head.deploy.seq and each.applied and each.applied.sha256 != declared:
                 if first:
@@ -168,4 +186,4 @@ def caught_up(origin: Origin, remote_state: RemoteState) -> RemoteState:
                 )
     if first:
         record, since = EMPTY, ""
-    return replace(remote_state, upon=replayed_record(origin.cache, record, since, remote_state.commit))
+    return replace(remote_state, upon=replay_record(origin.cache, record, since, remote_state.commit))

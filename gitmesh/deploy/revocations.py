@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from gitmesh.core.model.mesh import Json
-from gitmesh.deploy.irreversible import slice_in
+from gitmesh.deploy.irreversible import unverified_slice
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import commits
@@ -14,67 +14,72 @@ from gitmesh.repo.yaml import document
 from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.documents import Root, VaultRole
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.succession import NEXT, read_pending_root
+from gitmesh.trust.succession import PENDING_ROOT_PATH, read_pending_root
 
 
-def coming_vault(there: RemoteState) -> VaultRole | None:
+def unpublished_vault(state: RemoteState) -> VaultRole | None:
     """Return the vault of main's newest trust root if it differs from the deployed vault, or None."""
-    vault = there.trusted.root.roles.vault
-    return None if there.head is None or vault == there.head.trusted.root.roles.vault else vault
+    vault = state.trusted.root.roles.vault
+    return None if state.head is None or vault == state.head.trusted.root.roles.vault else vault
 
 
-def vault_is_gone(there: RemoteState) -> bool:
+def is_new_vault_revoked(state: RemoteState) -> bool:
     """Return whether the unpublished vault's machine was revoked after a trust root named it.
 
     This reads main's history, because the node may have a new machine by now. An enrolment token represents
     the next machine: if the node already had a token or the vault stays on the node, the root may name that
     machine's keys.
     """
-    vault, head = coming_vault(there), there.head
+    vault, head = unpublished_vault(state), state.head
     if vault is None or head is None:
         return False
-    named = next(each.root.version for each in root_chain(there.roots) if each.root.roles.vault == vault)
+    named = next(each.root.version for each in root_chain(state.roots) if each.root.roles.vault == vault)
     if named == 1:
         return False  # the mesh is being recreated on an existing machine
-    versions = list(_node_since(there, head.approval.source.commit, named, vault.node))
+    versions = list(_node_file_versions(state, head.approval.source.commit, named, vault.node))
     revoked = [each for each in versions if each.get("state") == "revoked"]
     moves = vault.node != head.trusted.root.roles.vault.node
     return any("enrol" not in each or (moves and versions[-1] not in revoked) for each in revoked)
 
 
-def _node_since(there: RemoteState, after: str, version: int, node: str) -> Iterator[Mapping[str, Json]]:
+def _node_file_versions(
+    state: RemoteState, after: str, version: int, node: str
+) -> Iterator[Mapping[str, Json]]:
     """Yield the node's settings in the commits since `after` that have trust root `version`, newest first."""
     root, path = f"trust/{version}.root.json", f"nodes/{node}.yaml"
-    since = [each.id for each in commits(there.cache, after, there.commit)] or [there.commit]
-    blobs = list(files_at(there.cache, [f"{commit}:{each}" for commit in since for each in (root, path)]))
+    since = [each.id for each in commits(state.cache, after, state.commit)] or [state.commit]
+    blobs = list(files_at(state.cache, [f"{commit}:{each}" for commit in since for each in (root, path)]))
     for its_root, blob in dict.fromkeys(zip(blobs[::2], blobs[1::2], strict=True)):
         if its_root is not None and isinstance(settings := document.read(path, blob or b"")[0], dict):
             yield settings
 
 
-def revoked_recipients(
-    remote_state: RemoteState, there: RemoteState, before: Mapping[str, bytes], files: Mapping[str, bytes]
+def describe_revoked_recipient(
+    remote_state: RemoteState, state: RemoteState, before: Mapping[str, bytes], files: Mapping[str, bytes]
 ) -> str:
     """Describe a party revoked on main that `files` would give more secrets than `before`, or return "".
 
     `remote_state` is the current main, and `state` is the earlier commit that `files` were built from.
     """
-    vault = coming_vault(there)
-    for name in _gone(remote_state, there):
-        if (vault is not None and vault.node == name) or _secrets(files, name) - _secrets(before, name):
+    vault = unpublished_vault(state)
+    for name in _nodes_revoked_since(remote_state, state):
+        if (vault is not None and vault.node == name) or _secret_generations(
+            files, name
+        ) - _secret_generations(before, name):
             return f"{name}, which has since been revoked or replaced on main"
-    node = there.trusted.root.roles.vault.node
-    shown_to = {key for _, key in _revealed(files, node) - _revealed(before, node)}
+    node = state.trusted.root.roles.vault.node
+    shown_to = {key for _, key in _reveal_requests(files, node) - _reveal_requests(before, node)}
     if not all(
-        shown_to <= {*root.roles.approver.keys, *root.recovery.age} for root in _newest(remote_state, there)
+        shown_to <= {*root.roles.approver.keys, *root.recovery.age}
+        for root in _latest_roots(remote_state, state)
     ):
         return "a key that has since been removed from the trust root on main"
     return ""
 
 
-def _gone(remote_state: RemoteState, there: RemoteState) -> Iterator[str]:
+def _nodes_revoked_since(remote_state: RemoteState, state: RemoteState) -> Iterator[str]:
     """Yield the nodes that were trusted in `state` but are revoked or replaced in `remote_state`."""
-    for name, before in sorted(there.mesh.nodes.items()):
+    for name, before in sorted(state.mesh.nodes.items()):
         after = remote_state.mesh.nodes.get(name)
         if after is None or before.keys is None or before.state == "revoked":
             continue
@@ -82,23 +87,23 @@ def _gone(remote_state: RemoteState, there: RemoteState) -> Iterator[str]:
             yield name
 
 
-def _secrets(files: Mapping[str, bytes], node: str) -> set[tuple[str, int]]:
+def _secret_generations(files: Mapping[str, bytes], node: str) -> set[tuple[str, int]]:
     """Return (secret id, generation) for each secret in the node's slice."""
-    found = slice_in(files, node)
+    found = unverified_slice(files, node)
     return set() if found is None else {(id_, each.generation) for id_, each in found.secrets.items()}
 
 
-def _revealed(files: Mapping[str, bytes], vault: str) -> set[tuple[str, str]]:
+def _reveal_requests(files: Mapping[str, bytes], vault: str) -> set[tuple[str, str]]:
     """Return (secret id, recipient key without comment) for each reveal in the vault node's slice."""
-    found = slice_in(files, vault)
+    found = unverified_slice(files, vault)
     secrets = {} if found is None else found.secrets
     return {(id_, " ".join(each.reveal.split()[:2])) for id_, each in secrets.items() if each.reveal}
 
 
-def _newest(remote_state: RemoteState, there: RemoteState) -> Iterator[Root]:
+def _latest_roots(remote_state: RemoteState, state: RemoteState) -> Iterator[Root]:
     """Yield main's newest trust root, and any root that has become pending since `state`."""
     yield remote_state.trusted.root
-    blob = remote_state.tree.files.get(NEXT)
-    if blob is not None and blob != there.tree.files.get(NEXT):
+    blob = remote_state.tree.files.get(PENDING_ROOT_PATH)
+    if blob is not None and blob != state.tree.files.get(PENDING_ROOT_PATH):
         with suppress(VerificationError):
             yield read_pending_root(remote_state.trusted, blob).root

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.rollout import first_nodes, next_rollout, nodes_by_module
 from gitmesh.core.model.schedule import seconds
-from gitmesh.deploy.content import approved_record, record_in
+from gitmesh.deploy.content import approved_record, unverified_record
 from gitmesh.deploy.remote_state import RemoteState
 from gitmesh.repo.git.objects import MalformedCommitError, folders_of
 from gitmesh.repo.git.transport import RepoError
@@ -26,30 +26,30 @@ def remaining_rollout(remote_state: RemoteState) -> Rollout | None:
     if head is None or head.deploy.rollout is None:
         return None
     rollout = head.deploy.rollout
-    proven = _proven(remote_state, head, rollout)
+    proven = _proven_modules(remote_state, head, rollout)
     modules = {module: seq for module, seq in rollout.modules.items() if module not in proven}
     return replace(rollout, modules=modules) if modules else None
 
 
-def rollout_of(
+def plan_rollout(
     remote_state: RemoteState, files: Mapping[str, bytes], source: SourceCommit, seq: int
 ) -> Rollout | None:
     """Return the rollout for deploy `seq` of `files`, or None if all nodes apply it at once."""
     head, policy = remote_state.head, remote_state.mesh.rollout
-    left = remaining_rollout(remote_state)
+    remaining = remaining_rollout(remote_state)
     if head is None or all(remote_state.seen.files.get(path) == blob for path, blob in files.items()):
-        return left
+        return remaining
     if policy is None:
         return None
-    runs = nodes_by_module(record_in(files).assignments)
+    runs = nodes_by_module(unverified_record(files).assignments)
     first = first_nodes(remote_state.mesh, policy.first)
-    standing = {} if left is None else left.modules
-    changed = _changed(remote_state, head.approval.source, source) & runs.keys()
-    modules = next_rollout(standing, changed, runs, first, seq)
+    ongoing = {} if remaining is None else remaining.modules
+    changed = _changed_modules(remote_state, head.approval.source, source) & runs.keys()
+    modules = next_rollout(ongoing, changed, runs, first, seq)
     return Rollout(first, seconds(policy.healthy), modules) if modules else None
 
 
-def _changed(remote_state: RemoteState, before: SourceCommit, after: SourceCommit) -> set[str]:
+def _changed_modules(remote_state: RemoteState, before: SourceCommit, after: SourceCommit) -> set[str]:
     """Return the modules whose folder or catalogue differs between two commits (all if `before` is gone).
 
     A change that does not affect a node's services causes no wait.
@@ -68,7 +68,7 @@ def _changed(remote_state: RemoteState, before: SourceCommit, after: SourceCommi
     }
 
 
-def _proven(remote_state: RemoteState, head: Head, rollout: Rollout) -> set[str]:
+def _proven_modules(remote_state: RemoteState, head: Head, rollout: Rollout) -> set[str]:
     """Return the modules that have been healthy long enough on every first node that runs them."""
     runs = nodes_by_module(approved_record(remote_state.seen.files, head).assignments)
     reports = remote_state.reports

@@ -17,30 +17,30 @@ from msgspec.structs import replace
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.deploy.blockers import (
-    SIGN_ROOT,
+    SIGN_ROOT_COMMAND,
     Blocker,
+    find_approval_blocker,
     find_blocker,
-    held_approval,
-    held_by_nodes,
+    find_reader_blocker,
     pending_root_in,
 )
 from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
-from gitmesh.deploy.content import RECORD, SIGNED, approved_files, bound_files, content
+from gitmesh.deploy.content import RECORD_PATH, SIGNED_PATHS, approved_files, bound_files, build_deploy_files
 from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
-from gitmesh.deploy.pending import ApprovalQueue, approval_of, fetch_pending, same_content
+from gitmesh.deploy.pending import ApprovalQueue, build_approval, fetch_pending, same_content
 from gitmesh.deploy.publish import branch_refs, publish
 from gitmesh.deploy.rebuild_approval import (
     ApprovalBase,
     ApprovalMismatchError,
     RebuiltApproval,
     StaleApprovalError,
-    base_of,
+    current_base,
     rebuild_approval,
 )
 from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_root
-from gitmesh.deploy.restore import advice_on_refusal, caught_up, check_not_behind, restore_deploy
-from gitmesh.deploy.revocations import vault_is_gone
-from gitmesh.deploy.rollout import remaining_rollout, rollout_of
+from gitmesh.deploy.restore import advice_on_refusal, check_not_behind, restore_deploy, with_replayed_record
+from gitmesh.deploy.revocations import is_new_vault_revoked
+from gitmesh.deploy.rollout import plan_rollout, remaining_rollout
 from gitmesh.repo.git.transport import Access, PushRaceError, RepoError
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import HighWaterMark
@@ -106,14 +106,14 @@ class Controller(Struct, frozen=True):
         Nothing is overwritten by force. Raises `RepoError`, `VerificationError` if the current deploy is not
         this mesh's or was rolled back, and `PushRaceError` if every attempt loses a race.
         """
-        with self._seen.in_turn():
+        with self._remote.lock():
             for _ in range(ATTEMPTS - 1):
                 with contextlib.suppress(PushRaceError):
-                    return self._seen.mended(self._deploy)
-            return self._seen.mended(self._deploy)
+                    return self._remote.with_cache_repair(self._deploy_once)
+            return self._remote.with_cache_repair(self._deploy_once)
 
     @property
-    def _seen(self) -> Origin:
+    def _remote(self) -> Origin:
         return Origin(
             cache=self.cache,
             url=self.origin,
@@ -123,48 +123,48 @@ class Controller(Struct, frozen=True):
             on_wait=self.on_wait,
         )
 
-    def _deploy(self) -> DeployResult:
+    def _deploy_once(self) -> DeployResult:
         """Fetch and resolve main, then publish or renew. The caller holds the lock and handles retries."""
-        seen = self._seen.look()
-        if self.restored and (brought := restore_deploy(self._seen, seen)):
-            return self._then(brought)
-        remote_state = with_reports(self._seen, seen)
+        seen = self._remote.fetch_state()
+        if self.restored and (brought := restore_deploy(self._remote, seen)):
+            return self._deploy_again(brought)
+        remote_state = with_reports(self._remote, seen)
         root = remote_state.trusted.root
         self._check_key(remote_state)
         if remote_state.head is not None and self.now >= remote_state.last.newest + DEPLOY_LIFE:
             self._check_clock()
-        if _expired(remote_state):
-            return _under_expired_root(remote_state)
-        if not self.restored and (commit := self._say_first(remote_state)):
-            return self._then(commit)
-        resolution, refusals = caught_up(self._seen, remote_state).resolve()
-        hold = None if refusals else _awaited(remote_state)
-        files = {} if refusals or hold else content(resolution, remote_state.tree.files)
-        by_nodes = held_by_nodes(self._seen, remote_state, resolution.formats, files)
+        if _is_root_expired(remote_state):
+            return _expired_root_result(remote_state)
+        if not self.restored and (commit := self._publish_confirmations(remote_state)):
+            return self._deploy_again(commit)
+        resolution, refusals = with_replayed_record(self._remote, remote_state).resolve()
+        blocker = None if refusals else _main_blocker(remote_state)
+        files = {} if refusals or blocker else build_deploy_files(resolution, remote_state.tree.files)
+        by_nodes = find_reader_blocker(self._remote, remote_state, resolution.formats, files)
         if by_nodes:
-            hold, files = by_nodes, {}
-        done = DeployResult(
+            blocker, files = by_nodes, {}
+        result = DeployResult(
             commit=remote_state.commit,
             seq=0,
             pushed=(),
             files=remote_state.tree.files,
             refusals=refusals,
-            absent=_absent(remote_state.mesh),
-            held=hold,
+            absent=_unenrolled_nodes(remote_state.mesh),
+            held=blocker,
             unheard=remote_state.unheard,
         )
         if refusals and (advice := advice_on_refusal(remote_state)):
-            done = replace(done, held=Blocker(*advice, refused=True))
+            result = replace(result, held=Blocker(*advice, refused=True))
         if merge_approves(root, self.key.public_text):
-            return self._approve(remote_state, done, files)
-        if hold and not by_nodes:
-            return self._renew(remote_state, done)
-        waits = fetch_pending(self._seen, root, remote_state.least_approval)
+            return self._approve_and_publish(remote_state, result, files)
+        if blocker and not by_nodes:
+            return self._renew(remote_state, result)
+        queue = fetch_pending(self._remote, root, remote_state.least_approval)
         if by_nodes:
-            return self._renew_term(remote_state, done, waits)
-        return self._publish_approved(remote_state, done, bound_files(files), waits)
+            return self._publish_renewal_only(remote_state, result, queue)
+        return self._publish_approved(remote_state, result, bound_files(files), queue)
 
-    def _say_first(self, remote_state: RemoteState) -> tuple[str, ...]:
+    def _publish_confirmations(self, remote_state: RemoteState) -> tuple[str, ...]:
         """Publish the confirmations that main may depend on before resolving it. Return the pushed refs.
 
         These are completed purges no longer in purges.yaml (or the data would be orphaned again), completed
@@ -196,7 +196,7 @@ class Controller(Struct, frozen=True):
         mine = People.read(remote_state.tree.files).describe(key)
         message = f"trust root {root.version} does not list {mine} as the controller key"
         if (following := pending_root_in(remote_state)) and key in following.roles.deployer.keys:
-            raise RepoError(f"{message}; {describe_pending_root(remote_state.tree.files)}", SIGN_ROOT)
+            raise RepoError(f"{message}; {describe_pending_root(remote_state.tree.files)}", SIGN_ROOT_COMMAND)
         raise RepoError(
             f"{message}\n"
             "Pass the controller key with --key. If that key is lost, register this new key from a clone",
@@ -215,54 +215,63 @@ class Controller(Struct, frozen=True):
 
     # --- a merge approves --------------------------------------------------------------------------------
 
-    def _approve(
-        self, remote_state: RemoteState, done: DeployResult, files: Mapping[str, bytes]
+    def _approve_and_publish(
+        self, remote_state: RemoteState, result: DeployResult, files: Mapping[str, bytes]
     ) -> DeployResult:
         """Sign and publish an approval of `files`. If `files` is empty, renew the current deploy."""
         head = remote_state.head
         if files:
             source = remote_state.source
         elif head is None:
-            return done
+            return result
         elif self.restored:
             # Nodes would accept a renewal under a new number and roll back to the backup.
-            why = "" if done.held is None else f"{done.held.message} ({done.held.command}); "
+            why = "" if result.held is None else f"{result.held.message} ({result.held.command}); "
             message = (
                 f"{why}nothing was published, and nodes keep their current deployment; fix the problem "
                 "first, then push main"
             )
-            hold = Blocker(message, "gitmesh deploy --restored", refused=True)
-            return replace(done, seq=head.deploy.seq, held=hold)
+            blocker = Blocker(message, "gitmesh deploy --restored", refused=True)
+            return replace(result, seq=head.deploy.seq, held=blocker)
         else:
             # Renew the last approval while main is broken, so one bad merge cannot freeze the mesh (G5).
             files, source = approved_files(remote_state.seen.files, head), head.approval.source
-            if vault_is_gone(remote_state):
+            if is_new_vault_revoked(remote_state):
                 # Main's roots are normally still published, but not one with a revoked vault machine.
                 remote_state = remote_state.published
-                if _expired(remote_state) or not merge_approves(
+                if _is_root_expired(remote_state) or not merge_approves(
                     remote_state.trusted.root, self.key.public_text
                 ):
-                    return replace(done, seq=remote_state.last.deploy.seq)
-        if head is not None and self._fresh(remote_state, head, files):
-            return self._mend(remote_state, head, done)
+                    return replace(result, seq=remote_state.last.deploy.seq)
+        if head is not None and self._is_up_to_date(remote_state, head, files):
+            return self._repair_refs(remote_state, head, result)
         prev = "" if head is None else head.approval_sha256
-        approval = approval_of(
-            files, source, remote_state.trusted.root, remote_state.next_approval, prev, remote_state.time
+        approval = build_approval(
+            files,
+            source,
+            remote_state.trusted.root,
+            seq=remote_state.next_approval,
+            prev=prev,
+            now=remote_state.time,
         )
-        return self._publish(remote_state, done, files, approval, sign_document(approval, [self.key]))
+        return self._publish(remote_state, result, files, approval, sign_document(approval, [self.key]))
 
     # --- operators approve -------------------------------------------------------------------------------
 
     def _publish_approved(
-        self, remote_state: RemoteState, done: DeployResult, files: Mapping[str, bytes], waits: ApprovalQueue
+        self,
+        remote_state: RemoteState,
+        result: DeployResult,
+        files: Mapping[str, bytes],
+        queue: ApprovalQueue,
     ) -> DeployResult:
         """Publish the fully signed approvals in order, or renew the current deploy if there are none."""
-        if waits.approvals and remote_state.head is not None:
+        if queue.approvals and remote_state.head is not None:
             # Pending approvals depend on the current confirmations, so freeze those until publication.
             remote_state = replace(remote_state, confirmed=remote_state.head.deploy.confirmed or ())
-        base = base_of(remote_state)
+        base = current_base(remote_state)
         restored = self.restored or remote_state.skipped > 0
-        is_same = bool(files) and _says(base, remote_state, files) and not restored
+        is_same = bool(files) and _is_main_approved(base, remote_state, files) and not restored
         # A main that does not resolve cannot be approved and must be fixed first.
         awaited = Blocker(
             f"commit {remote_state.commit[:12]} on main is waiting for operator approval", _APPROVE
@@ -273,8 +282,8 @@ class Controller(Struct, frozen=True):
                 "main again"
             )
             awaited = Blocker(message, "gitmesh approve --restored --key FILE")
-        hold = None if is_same or done.refusals else awaited
-        for first in waits.approvals[:1]:
+        blocker = None if is_same or result.refusals else awaited
+        for first in queue.approvals[:1]:
             number = first.approval.seq
             if is_same and not base.approves(first.approval):
                 break  # main matches the current deploy again
@@ -282,80 +291,81 @@ class Controller(Struct, frozen=True):
                 found = rebuild_approval(remote_state, base, first, self.now)
             except StaleApprovalError:
                 break
-            except ApprovalMismatchError as wrong:
-                hold = Blocker(
-                    f"approval {number} {wrong}", "gitmesh approve --anew --key FILE", refused=True
+            except ApprovalMismatchError as error:
+                blocker = Blocker(
+                    f"approval {number} {error}", "gitmesh approve --anew --key FILE", refused=True
                 )
                 break
-            if not found.waits.complete:
-                hold = Blocker(
-                    f"approval {number} needs {found.waits.wanting} more of the approvers to sign it",
+            if not found.pending.complete:
+                blocker = Blocker(
+                    f"approval {number} needs {found.pending.signatures_needed} more of the approvers to "
+                    "sign it",
                     _APPROVE,
                 )
-            elif by_nodes := held_approval(
-                self._seen, remote_state.mesh, found.there, found.resolution, found.files
+            elif by_nodes := find_approval_blocker(
+                self._remote, remote_state.mesh, found.state, found.resolution, found.files
             ):
-                hold = by_nodes
+                blocker = by_nodes
             else:
-                return self._publish_first(found, done, more=len(waits.approvals) > 1)
-        return self._renew(remote_state, replace(done, held=hold))
+                return self._publish_first(found, result, more=len(queue.approvals) > 1)
+        return self._renew(remote_state, replace(result, held=blocker))
 
-    def _renew_term(
-        self, remote_state: RemoteState, done: DeployResult, waits: ApprovalQueue
+    def _publish_renewal_only(
+        self, remote_state: RemoteState, result: DeployResult, queue: ApprovalQueue
     ) -> DeployResult:
         """Renew while main is blocked, publishing a pending approval only if it extends the current one."""
         head = remote_state.head
-        if head is None or not any(same_content(e.approval, head.approval) for e in waits.approvals[:1]):
-            return self._renew(remote_state, done)
-        renewed = self._publish_approved(remote_state, done, {}, waits)
-        return renewed if renewed.held and renewed.held.refused else replace(renewed, held=done.held)
+        if head is None or not any(same_content(e.approval, head.approval) for e in queue.approvals[:1]):
+            return self._renew(remote_state, result)
+        renewed = self._publish_approved(remote_state, result, {}, queue)
+        return renewed if renewed.held and renewed.held.refused else replace(renewed, held=result.held)
 
-    def _publish_first(self, found: RebuiltApproval, done: DeployResult, *, more: bool) -> DeployResult:
+    def _publish_first(self, found: RebuiltApproval, result: DeployResult, *, more: bool) -> DeployResult:
         """Publish the first pending approval, then deploy again if `more` are queued or main has advanced."""
-        approval = found.waits.approval
-        done = replace(done, expires=approval.expires)
-        published = self._publish(found.there, done, found.files, approval, found.waits.blob)
-        if not more and approval.source.commit == done.commit:
+        approval = found.pending.approval
+        result = replace(result, expires=approval.expires)
+        published = self._publish(found.state, result, found.files, approval, found.pending.blob)
+        if not more and approval.source.commit == result.commit:
             return published
-        return self._then(published.pushed)
+        return self._deploy_again(published.pushed)
 
-    def _then(self, pushed: tuple[str, ...]) -> DeployResult:
+    def _deploy_again(self, pushed: tuple[str, ...]) -> DeployResult:
         """Run another deploy and add the refs `pushed` by the previous step to its result."""
-        then = replace(self, restored=False)._deploy()
+        then = replace(self, restored=False)._deploy_once()
         return replace(then, pushed=tuple(dict.fromkeys([*pushed, *then.pushed])))
 
-    def _renew(self, remote_state: RemoteState, done: DeployResult) -> DeployResult:
+    def _renew(self, remote_state: RemoteState, result: DeployResult) -> DeployResult:
         """Renew the current deploy under the deployed trust root, if due and the approval is still valid."""
         head = remote_state.head
         if head is None:
-            return done
+            return result
         remote_state = remote_state.published
         root = remote_state.trusted.root
-        done = replace(done, seq=head.deploy.seq, expires=head.approval.expires)
+        result = replace(result, seq=head.deploy.seq, expires=head.approval.expires)
         for what, expires in (
             (f"approval {head.approval.seq}", head.approval.expires),
             (f"trust root {root.version} of the current deployment", root.expires),
         ):
             if expires <= remote_state.time:
-                hold = Blocker(
+                blocker = Blocker(
                     f"{what} has expired, so the deployment cannot be renewed", _APPROVE, refused=True
                 )
-                return replace(done, held=hold)
+                return replace(result, held=blocker)
         if self.key.public_text not in root.roles.deployer.keys:
             # A new controller key on main takes effect only once operators approve its trust root.
-            return done
+            return result
         files = approved_files(remote_state.seen.files, head)
-        if self._fresh(remote_state, head, files):
-            return self._mend(remote_state, head, done)
+        if self._is_up_to_date(remote_state, head, files):
+            return self._repair_refs(remote_state, head, result)
         return self._publish(
-            remote_state, done, files, head.approval, remote_state.seen.files["approval.json"]
+            remote_state, result, files, head.approval, remote_state.seen.files["approval.json"]
         )
 
     # --- either way --------------------------------------------------------------------------------------
 
-    def _fresh(self, remote_state: RemoteState, head: Head, files: Mapping[str, bytes]) -> bool:
+    def _is_up_to_date(self, remote_state: RemoteState, head: Head, files: Mapping[str, bytes]) -> bool:
         """Return whether `files` are deployed and no renewal, rollout step or confirmation is due."""
-        seen = {path: blob for path, blob in remote_state.seen.files.items() if path not in SIGNED}
+        seen = {path: blob for path, blob in remote_state.seen.files.items() if path not in SIGNED_PATHS}
         deploy = head.deploy
         due = (
             not deploy.issued <= remote_state.time < deploy.issued + RENEW_AFTER
@@ -364,23 +374,23 @@ class Controller(Struct, frozen=True):
         )
         return seen == {**files, **remote_state.roots} and not due and not remote_state.restored
 
-    def _mend(self, remote_state: RemoteState, head: Head, done: DeployResult) -> DeployResult:
+    def _repair_refs(self, remote_state: RemoteState, head: Head, result: DeployResult) -> DeployResult:
         """Repair refs left inconsistent by an interrupted deploy, without signing a new deploy."""
         deploy = head.deploy
         pushed = self._push(remote_state, remote_state.seen.files, deploy.seq)
-        return replace(done, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
+        return replace(result, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
 
     def _publish(
         self,
         remote_state: RemoteState,
-        done: DeployResult,
+        result: DeployResult,
         files: Mapping[str, bytes],
         approval: Approval,
         blob: bytes,
     ) -> DeployResult:
         """Sign a new deploy and publish it with `files` and the approval's envelope `blob`."""
         if not self.restored:
-            check_not_behind(self._seen, remote_state)
+            check_not_behind(self._remote, remote_state)
         root = remote_state.trusted.root
         named = _mark_of(approval)
         deploy = Deploy(
@@ -392,7 +402,7 @@ class Controller(Struct, frozen=True):
             approval_seq=named.seq,
             approval_sha256=named.digest,
             expires=remote_state.time + min(DEPLOY_LIFE, root.limits.deploy_max_age),
-            rollout=rollout_of(remote_state, files, approval.source, remote_state.next_deploy),
+            rollout=plan_rollout(remote_state, files, approval.source, remote_state.next_deploy),
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
@@ -402,7 +412,7 @@ class Controller(Struct, frozen=True):
         if oversized := describe_oversized(documents if is_renewal else complete):
             raise RepoError(oversized, SHRINK_HINT)
         pushed = self._push(remote_state, complete, deploy.seq)
-        self._seen.keep(
+        self._remote.save_counters(
             replace(
                 remote_state.last,
                 root_version=root.version,
@@ -411,11 +421,20 @@ class Controller(Struct, frozen=True):
                 newest=max(root.issued, approval.issued, deploy.issued),
             )
         )
-        return replace(done, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
+        return replace(result, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
 
     def _push(self, remote_state: RemoteState, files: Mapping[str, bytes], seq: int) -> tuple[str, ...]:
         branch, refs = branch_refs(remote_state.mesh), remote_state.seen
-        return publish(self.cache, self.origin, branch, refs, files, f"deploy {seq}", self.now, self.access)
+        return publish(
+            self.cache,
+            self.origin,
+            branch,
+            refs=refs,
+            files=files,
+            message=f"deploy {seq}",
+            now=self.now,
+            access=self.access,
+        )
 
 
 def _mark_of(document: Approval | Deploy) -> HighWaterMark:
@@ -423,7 +442,7 @@ def _mark_of(document: Approval | Deploy) -> HighWaterMark:
     return HighWaterMark(document.seq, canonical.digest(canonical.encode(payload_of(document))))
 
 
-def _awaited(remote_state: RemoteState) -> Blocker | None:
+def _main_blocker(remote_state: RemoteState) -> Blocker | None:
     """Return the result of `find_blocker` with main's commit added to the message."""
     found = find_blocker(remote_state)
     if found is None:
@@ -431,22 +450,27 @@ def _awaited(remote_state: RemoteState) -> Blocker | None:
     return replace(found, message=f"commit {remote_state.commit[:12]} on main is blocked: {found.message}")
 
 
-def _expired(remote_state: RemoteState) -> bool:
+def _is_root_expired(remote_state: RemoteState) -> bool:
     """Return whether the newest trust root has expired at the next deploy's issue time."""
     return remote_state.trusted.root.expires <= remote_state.time
 
 
-def _under_expired_root(remote_state: RemoteState) -> DeployResult:
+def _expired_root_result(remote_state: RemoteState) -> DeployResult:
     """Return the result of publishing nothing, because nodes reject deploys under an expired root."""
     message = f"trust root {remote_state.trusted.root.version} has expired, so nodes reject new deploys"
-    hold = Blocker(
+    blocker = Blocker(
         message,
-        SIGN_ROOT if pending_root_in(remote_state) else "gitmesh trust renew --key FILE",
+        SIGN_ROOT_COMMAND if pending_root_in(remote_state) else "gitmesh trust renew --key FILE",
         refused=True,
     )
     seq = 0 if remote_state.head is None else remote_state.head.deploy.seq
     return DeployResult(
-        remote_state.commit, seq, (), remote_state.tree.files, absent=_absent(remote_state.mesh), held=hold
+        remote_state.commit,
+        seq,
+        (),
+        remote_state.tree.files,
+        absent=_unenrolled_nodes(remote_state.mesh),
+        held=blocker,
     )
 
 
@@ -456,18 +480,19 @@ def merge_approves(root: Root, controller: str) -> bool:
     return role.threshold == 1 and controller in role.keys
 
 
-def _says(base: ApprovalBase, remote_state: RemoteState, files: Mapping[str, bytes]) -> bool:
+def _is_main_approved(base: ApprovalBase, remote_state: RemoteState, files: Mapping[str, bytes]) -> bool:
     """Return whether `base` already covers main, which resolves to `files`."""
     root, now = remote_state.trusted.root, remote_state.time
-    return base.says(
-        remote_state, approval_of(files, remote_state.source, root, base.number, base.digest, now)
+    return base.covers(
+        remote_state,
+        build_approval(files, remote_state.source, root, seq=base.number, prev=base.digest, now=now),
     )
 
 
 def _same_record(remote_state: RemoteState, files: Mapping[str, bytes]) -> bool:
     """Return whether `files` have the deployed record. A new record already includes its confirmations."""
-    return files[RECORD] == remote_state.seen.files.get(RECORD)
+    return files[RECORD_PATH] == remote_state.seen.files.get(RECORD_PATH)
 
 
-def _absent(mesh: Mesh) -> tuple[str, ...]:
+def _unenrolled_nodes(mesh: Mesh) -> tuple[str, ...]:
     return tuple(name for name, node in sorted(mesh.nodes.items()) if node.keys is None)

@@ -17,8 +17,8 @@ from msgspec import Struct, field
 
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Json, Mesh
-from gitmesh.deploy.content import RECORD
-from gitmesh.deploy.irreversible import slice_in
+from gitmesh.deploy.content import RECORD_PATH
+from gitmesh.deploy.irreversible import unverified_slice
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, removed_files
 from gitmesh.repo.git.objects import folders_of
@@ -50,20 +50,20 @@ class SecretHistory(Struct):
     `gap` describes any missing history.
     """
 
-    had: dict[str, ReceivedSecret] = field(default_factory=dict)
-    all_of_it: bool = False
+    received: dict[str, ReceivedSecret] = field(default_factory=dict)
+    whole_store: bool = False
     gap: str = ""
     handed: set[str] = field(default_factory=set)
     opens: set[str] = field(default_factory=set)
 
-    def note(self, known_as: str, id_: str, entry: Json) -> None:
+    def add_secret(self, known_as: str, id_: str, entry: Json) -> None:
         """Record that the secret in a slice `entry` was received, keeping the highest generation."""
-        before, generation = self.had.get(known_as), entry["generation"]
+        before, generation = self.received.get(known_as), entry["generation"]
         if "handed_sha256" in entry:
             self.handed.add(entry["handed_sha256"])
         if before is None or before.generation < generation:
             kind, applier, handed = SecretKind(entry["kind"]), entry.get("applier"), entry.get("handed")
-            self.had[known_as] = ReceivedSecret(
+            self.received[known_as] = ReceivedSecret(
                 id=id_,
                 generation=generation,
                 assignment=entry["assignment"],
@@ -100,16 +100,16 @@ def received_by_node(origin: Origin, names: Collection[str]) -> SecretHistory:
 
     Raises `VerificationError` and `RepoError`.
     """
-    with origin.in_turn():
-        remote, found = origin.look(readers=False), SecretHistory()
-        return _of_node(_roots(remote), _deploys(remote, found), found, names)
+    with origin.lock():
+        remote, found = origin.fetch_state(readers=False), SecretHistory()
+        return _collect_for_node(_trust_roots(remote), _verified_deploys(remote, found), found, names)
 
 
-def _roots(remote_state: RemoteState) -> list[Root]:
+def _trust_roots(remote_state: RemoteState) -> list[Root]:
     return [each.root for each in root_chain(remote_state.roots)]
 
 
-def _of_node(
+def _collect_for_node(
     roots: Sequence[Root], deploys: Sequence[_PastDeploy], found: SecretHistory, names: Collection[str]
 ) -> SecretHistory:
     """Add the secrets received under `names` or earlier names of the machine to `found`, and return it."""
@@ -118,10 +118,10 @@ def _of_node(
         name = waiting.pop()
         if name not in done:
             done.add(name)
-            _read(deploys, found, name, _unless_revoked)
-            waiting += _called_before(deploys, name)
+            _collect_secrets(deploys, found, name, _secrets_unless_revoked)
+            waiting += _previous_names(deploys, name)
     vaults = [each for each in roots if each.roles.vault.node in done]
-    found.all_of_it = bool(vaults)
+    found.whole_store = bool(vaults)
     # A later vault with the same node name belongs to another machine.
     under = {each.root for each in deploys}
     found.opens = {each.roles.vault.age for each in vaults if each.version in under}
@@ -133,31 +133,31 @@ def received_by_person(origin: Origin, keys: Collection[str]) -> SecretHistory:
 
     Keys are spelled as in the trust root. Raises `VerificationError` and `RepoError`.
     """
-    with origin.in_turn():
-        remote, found = origin.look(readers=False), SecretHistory()
-        return _of_person(_roots(remote), _deploys(remote, found), found, keys)
+    with origin.lock():
+        remote, found = origin.fetch_state(readers=False), SecretHistory()
+        return _collect_for_person(_trust_roots(remote), _verified_deploys(remote, found), found, keys)
 
 
-def _of_person(
+def _collect_for_person(
     roots: Sequence[Root], deploys: Sequence[_PastDeploy], found: SecretHistory, keys: Collection[str]
 ) -> SecretHistory:
     """Add the secrets revealed to or recoverable by `keys` to `found`, and return it."""
     recovers = {each.version for each in roots if not set(keys).isdisjoint(each.recovery.age)}
-    found.all_of_it = bool(recovers)
+    found.whole_store = bool(recovers)
     found.opens = {key for each in roots for key in each.recovery.age if key in keys}
     # Secrets are revealed only to keys in the trust root.
-    named = {each.version for each in roots if not keys_of(each).isdisjoint(keys)}
+    named = {each.version for each in roots if not personal_keys(each).isdisjoint(keys)}
 
     def received(root: int, slice_: Json) -> Collection[str]:
         every = root in recovers
         return [id_ for id_, each in slice_["secrets"].items() if every or each.get("reveal") in keys]
 
     for node in {each.roles.vault.node for each in roots}:
-        _read([each for each in deploys if each.root in named], found, node, received)
+        _collect_secrets([each for each in deploys if each.root in named], found, node, received)
     return found
 
 
-def keys_of(root: Root) -> set[str]:
+def personal_keys(root: Root) -> set[str]:
     """Return the keys in `root` that people hold: their signing keys and the recovery keys."""
     return {*filter(is_person_key, (*root.roles.root.keys, *root.roles.approver.keys)), *root.recovery.age}
 
@@ -170,19 +170,19 @@ class DeployHistory:
 
     def __init__(self, remote_state: RemoteState) -> None:
         self._remote_state = remote_state
-        self.roots = _roots(remote_state)
+        self.roots = _trust_roots(remote_state)
 
     @cached_property
     def _deploys(self) -> Sequence[_PastDeploy]:
-        return _deploys(self._remote_state, SecretHistory())
+        return _verified_deploys(self._remote_state, SecretHistory())
 
     def of_person(self, keys: Collection[str]) -> SecretHistory:
         """Return the secrets revealed to or recoverable by `keys`."""
-        return _of_person(self.roots, self._deploys, SecretHistory(), keys)
+        return _collect_for_person(self.roots, self._deploys, SecretHistory(), keys)
 
     def of_node(self, name: str) -> SecretHistory:
         """Return the secrets that the machine called `name` received while not revoked."""
-        return _of_node(self.roots, self._deploys, SecretHistory(), [name])
+        return _collect_for_node(self.roots, self._deploys, SecretHistory(), [name])
 
     def find_requests(self, generations: Mapping[str, int]) -> dict[str, RotationRequest]:
         """Return the request for each of `generations` that is deployed, keyed by `Record.known_as`."""
@@ -206,21 +206,23 @@ class DeployHistory:
         """Yield each deploy that changed the vault's slice, newest first, with that slice and the record."""
         vaults = {each.version: each.roles.vault.node for each in self.roots}
         for node, deploys in groupby(self._deploys, lambda each: vaults.get(each.root, "")):
-            runs = groupby(_named(list(deploys), node), lambda each: each[1])
+            runs = groupby(_with_slice_ids(list(deploys), node), lambda each: each[1])
             changes = [list(run)[-1][0] for blob, run in runs if blob is not None]
-            yield from zip(changes, _approved(changes, node), strict=True)
+            yield from zip(changes, _verified_slices_and_records(changes, node), strict=True)
 
-    def leaving(self, mesh: Mesh) -> list[str]:
+    def departing_nodes(self, mesh: Mesh) -> list[str]:
         """Return the deployed nodes that were removed from `mesh`, excluding renamed nodes."""
         files = self._remote_state.seen.files
         names = {path.split("/")[1] for path in files if path.startswith("nodes/")}
         names -= {*mesh.nodes, *(each.was for each in mesh.nodes.values())}
-        signs = _signs(mesh)
+        signing_keys = _node_signing_keys(mesh)
         return sorted(
-            name for name in names if (slice_ := slice_in(files, name)) and slice_.sign not in signs
+            name
+            for name in names
+            if (slice_ := unverified_slice(files, name)) and slice_.sign not in signing_keys
         )
 
-    def left(self, mesh: Mesh) -> Iterator[tuple[str, SecretHistory]]:
+    def departed_nodes(self, mesh: Mesh) -> Iterator[tuple[str, SecretHistory]]:
         """Yield (last name, received secrets) for each machine removed by a deploy and not back in `mesh`."""
         remote_state = self._remote_state
         if remote_state.seen.commit is None:
@@ -229,54 +231,63 @@ class DeployHistory:
             read_slice(each)
             for each in removed_files(remote_state.cache, remote_state.seen.commit, "nodes/*/slice.json")
         )
-        signs = _signs(mesh)
-        for name in sorted({each.node for each in last if each.sign not in signs}):
+        signing_keys = _node_signing_keys(mesh)
+        for name in sorted({each.node for each in last if each.sign not in signing_keys}):
             deploys = self._deploys
-            for at, ((after, there), (before, was)) in enumerate(pairwise(_named(deploys, name))):
-                if there is None and was is not None and not _stays(name, before, after, signs):
-                    yield name, _of_node(self.roots, deploys[at + 1 :], SecretHistory(), [name])
+            for at, ((after, there), (before, was)) in enumerate(pairwise(_with_slice_ids(deploys, name))):
+                if (
+                    there is None
+                    and was is not None
+                    and not _is_still_member(name, before, after, signing_keys)
+                ):
+                    yield name, _collect_for_node(self.roots, deploys[at + 1 :], SecretHistory(), [name])
 
 
-def _signs(mesh: Mesh) -> set[str]:
+def _node_signing_keys(mesh: Mesh) -> set[str]:
     return {each.keys.sign for each in mesh.nodes.values() if each.keys is not None}
 
 
-def _stays(node: str, before: _PastDeploy, after: _PastDeploy, signs: Collection[str]) -> bool:
+def _is_still_member(
+    node: str, before: _PastDeploy, after: _PastDeploy, signing_keys: Collection[str]
+) -> bool:
     """Return whether `node` was only renamed between two deploys, or its key is in `signing_keys`."""
     cache = before.cache
     new = set(folders_of(cache, after.commit, "nodes")) - set(folders_of(cache, before.commit, "nodes"))
     places = [f"{before.commit}:nodes/{node}", *(f"{after.commit}:nodes/{each}" for each in new)]
     blobs = files_at(cache, [f"{each}/slice.json" for each in places])
     mine, *others = (read_slice(each).sign for each in blobs if each is not None)
-    return mine in others or mine in signs
+    return mine in others or mine in signing_keys
 
 
-def made_while_trusted(origin: Origin) -> SecretHistory:
+def requested_before_revocation(origin: Origin) -> SecretHistory:
     """Return the secrets requested from the deployed vault before its node was first revoked.
 
     Raises `VerificationError` and `RepoError`.
     """
-    with origin.in_turn():
-        remote, found = origin.look(readers=False), SecretHistory()
+    with origin.lock():
+        remote, found = origin.fetch_state(readers=False), SecretHistory()
         vault = remote.published.trusted.root.roles.vault
         versions = {each.root.version for each in root_chain(remote.roots) if each.root.roles.vault == vault}
 
         def received(root: int, slice_: Json) -> Collection[str]:
             if slice_["state"] == NodeState.REVOKED:
-                found.had.clear()  # deploys are read newest first, so these followed the revocation
-            return _unless_revoked(root, slice_)
+                found.received.clear()  # deploys are read newest first, so these followed the revocation
+            return _secrets_unless_revoked(root, slice_)
 
-        _read(
-            [each for each in _deploys(remote, found) if each.root in versions], found, vault.node, received
+        _collect_secrets(
+            [each for each in _verified_deploys(remote, found) if each.root in versions],
+            found,
+            vault.node,
+            received,
         )
         return found
 
 
-def _unless_revoked(_: int, slice_: Json) -> Collection[str]:
+def _secrets_unless_revoked(_: int, slice_: Json) -> Collection[str]:
     return () if slice_["state"] == NodeState.REVOKED else list(slice_["secrets"])
 
 
-def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastDeploy]:
+def _verified_deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastDeploy]:
     """Return the deploys newest first, following the digest chain. Set `found.gap` if the chain breaks."""
     if remote_state.head is None or remote_state.seen.commit is None:
         return ()
@@ -308,7 +319,7 @@ def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastD
     return deploys
 
 
-def _read(
+def _collect_secrets(
     deploys: Sequence[_PastDeploy],
     found: SecretHistory,
     node: str,
@@ -316,12 +327,12 @@ def _read(
 ) -> None:
     """Add to `found` the secrets that `received(root version, slice)` selects from each slice of `node`."""
     # Read a slice only once while it stays unchanged across deploys.
-    runs = groupby(_named(deploys, node), lambda each: (each[1], each[0].root))
+    runs = groupby(_with_slice_ids(deploys, node), lambda each: (each[1], each[0].root))
     last = [next(run)[0] for (name, _), run in runs if name is not None]
-    for deployed, (slice_, record) in zip(last, _approved(last, node), strict=True):
+    for deployed, (slice_, record) in zip(last, _verified_slices_and_records(last, node), strict=True):
         for id_ in received(deployed.root, slice_):
             of = slice_["secrets"][id_].get("of", id_)
-            found.note(_known_as(record, of), of, slice_["secrets"][id_])
+            found.add_secret(_known_as(record, of), of, slice_["secrets"][id_])
 
 
 def _known_as(record: Json, secret: str) -> str:
@@ -331,14 +342,14 @@ def _known_as(record: Json, secret: str) -> str:
     return secret if kept is None else f"{kept['as']}.{kept.get('was', {}).get(name, name)}"
 
 
-def _named(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[_PastDeploy, str | None]]:
+def _with_slice_ids(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[_PastDeploy, str | None]]:
     """Yield each deploy with the blob id of the node's slice, or None if it has no such slice."""
     if deploys:
         path, commits = f"nodes/{node}/slice.json", [each.commit for each in deploys]
         yield from zip(deploys, blob_ids_at(deploys[0].cache, commits, path), strict=True)
 
 
-def _approved(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[Json, Json]]:
+def _verified_slices_and_records(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[Json, Json]]:
     """Yield (the node's slice, the record) for each deploy, verified against its approval's digests."""
     if not deploys:
         return
@@ -347,7 +358,7 @@ def _approved(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[Json,
         deploys, files_at(cache, [f"{each.commit}:approval.json" for each in deploys]), strict=True
     ):
         opened = read_unverified(blob or b"", DocumentKind.APPROVAL, size_limits.HEAD)
-        _check(opened.digest, deployed.approval, deployed)
+        _check_digest(opened.digest, deployed.approval, deployed)
         approvals.append(opened.payload)
     shards = [shard_of(node, len(each["shards"])) for each in approvals]
     files = files_at(
@@ -355,18 +366,18 @@ def _approved(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[Json,
         [
             f"{deployed.commit}:{path}"
             for deployed, shard in zip(deploys, shards, strict=True)
-            for path in (f"shards/{shard}.json", f"nodes/{node}/slice.json", RECORD)
+            for path in (f"shards/{shard}.json", f"nodes/{node}/slice.json", RECORD_PATH)
         ],
     )
     for deployed, approval, name in zip(deploys, approvals, shards, strict=True):
         shard, slice_, record = (next(files) or b"" for _ in range(3))
-        _check(canonical.digest(shard), approval["shards"][name], deployed)
-        _check(canonical.digest(slice_), json.loads(shard)["nodes"].get(node), deployed)
-        _check(canonical.digest(record), approval["record_sha256"], deployed)
+        _check_digest(canonical.digest(shard), approval["shards"][name], deployed)
+        _check_digest(canonical.digest(slice_), json.loads(shard)["nodes"].get(node), deployed)
+        _check_digest(canonical.digest(record), approval["record_sha256"], deployed)
         yield json.loads(slice_), json.loads(record)
 
 
-def _check(digest: str, approved: str, deployed: _PastDeploy) -> None:
+def _check_digest(digest: str, approved: str, deployed: _PastDeploy) -> None:
     if digest != approved:
         raise VerificationError(
             VerificationReason.DIGEST,
@@ -374,9 +385,9 @@ def _check(digest: str, approved: str, deployed: _PastDeploy) -> None:
         )
 
 
-def _called_before(deploys: Sequence[_PastDeploy], node: str) -> Iterator[str]:
+def _previous_names(deploys: Sequence[_PastDeploy], node: str) -> Iterator[str]:
     """Yield the names that the machine had just before it became `node`, matched by signing key."""
-    for (after, there), (before, missing) in pairwise(_named(deploys, node)):
+    for (after, there), (before, missing) in pairwise(_with_slice_ids(deploys, node)):
         if there is None or missing is not None:
             continue
         names = sorted(folders_of(before.cache, before.commit, "nodes"))

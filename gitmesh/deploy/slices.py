@@ -20,14 +20,14 @@ from gitmesh.trust import canonical
 from gitmesh.trust.documents import Slices, shard_of
 
 
-def slices(
+def build_slices(
     resolution: Resolution, declarations: Mapping[str, Declaration], blobs: Mapping[str, bytes]
 ) -> dict[str, Json]:
     """Return the slice of each enrolled node. `blobs` are the declarations' published bytes."""
     mesh = resolution.mesh
     holder = resolution.holders.get("mesh-vault")
     vault = None if holder is None else mesh.assignments[holder].node
-    recipients, left = _recipients(declarations), _left(resolution)
+    recipients, left = _recipients_by_secret(declarations), _departures_by_node(resolution)
     grants: dict[str, dict[str, Json]] = {}
     for _, each in sorted(mesh.assignments.items()):
         if each.grants:
@@ -36,7 +36,7 @@ def slices(
     for name, node in sorted(mesh.nodes.items()):
         if node.keys is not None:
             readers = recipients if name == vault else {}
-            fields = _slice(resolution, node, declarations[name], readers, left.get(name, {}))
+            fields = _slice_fields(resolution, node, declarations[name], readers, left.get(name, {}))
             found[name] = {
                 **fields,
                 "declaration_sha256": canonical.digest(blobs[name]),
@@ -53,7 +53,7 @@ def shard_count(nodes: int) -> int:
     return count
 
 
-def shards(slice_blobs: Mapping[str, bytes]) -> dict[str, Slices]:
+def build_shards(slice_blobs: Mapping[str, bytes]) -> dict[str, Slices]:
     """Distribute the slices' digests over shards and return the shards by number."""
     count = shard_count(len(slice_blobs))
     found: dict[str, dict[str, str]] = {str(number): {} for number in range(count)}
@@ -62,7 +62,7 @@ def shards(slice_blobs: Mapping[str, bytes]) -> dict[str, Slices]:
     return {number: Slices(nodes) for number, nodes in found.items()}
 
 
-def _slice(
+def _slice_fields(
     resolution: Resolution,
     node: Node,
     declaration: Declaration,
@@ -72,15 +72,15 @@ def _slice(
     assert node.keys is not None
     mesh = resolution.mesh
     secrets = {
-        each: _secret(mesh, resolution.secrets[each], recipients.get(each, {}))
+        each: _secret_entry(mesh, resolution.secrets[each], recipients.get(each, {}))
         for each in sorted({*recipients, *declaration.secrets})
     }
     for each, spec in declaration.secrets.items():
-        secrets[each]["role"] = _role(spec)
-        if "apply" in spec.role and (cut := _cut_off(mesh, resolution.secrets[each])) is not None:
+        secrets[each]["role"] = _slice_role(spec)
+        if "apply" in spec.role and (cut := _cut_off_nodes(mesh, resolution.secrets[each])) is not None:
             secrets[each]["cut_off"] = cut
-    for each in _hashed(resolution, recipients):
-        secrets.setdefault(each, _secret(mesh, resolution.secrets[each], {}))
+    for each in _hash_sources(resolution, recipients):
+        secrets.setdefault(each, _secret_entry(mesh, resolution.secrets[each], {}))
     fields: dict[str, Json] = {
         "v": VERSION,
         "node": node.name,
@@ -88,7 +88,7 @@ def _slice(
         "seal": node.keys.seal,
         "epoch": node.keys.epoch,
         "state": node.state,
-        "answers_from": _answers_from(mesh, declaration),
+        "answers_from": _answer_signers(mesh, declaration),
         "secrets": secrets,
         **({"left": left} if left else {}),
     }
@@ -97,7 +97,7 @@ def _slice(
     return fields
 
 
-def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
+def _departures_by_node(resolution: Resolution) -> dict[str, dict[str, Json]]:
     """Return, by node, the assignments that left it, each with its own node's key if available.
 
     An assignment has left if its resource is orphaned, or it `moved` to another provider or from a directory
@@ -111,24 +111,26 @@ def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
         keys = None if node is None or node.state == "revoked" else node.keys
         return {} if keys is None else {"sign": keys.sign, "epoch": keys.epoch}
 
-    grown = can_read(resolution.formats, V0_2)
+    supports_moves = can_read(resolution.formats, V0_2)
     for each in (*record.orphans.values(), *record.purging.values()):
         if each.kind == "resource":
             # An existing assignment changed or dropped its provider, so do not wait for it to stop.
-            moved = {"moved": True} if grown and each.assignment in record.assignments else {}
+            moved = {"moved": True} if supports_moves and each.assignment in record.assignments else {}
             found.setdefault(each.node, {})[each.assignment] = {**leaves(each.assignment), **moved}
     for each in record.purging.values():
-        if grown and (id_ := moved_to(record, each)):
+        if supports_moves and (id_ := moved_to(record, each)):
             found.setdefault(each.node, {})[id_] = {**leaves(id_), "moved": True}
-    for id_, kept in record.assignments.items():
-        for provider in kept.leaving.values():
+    for id_, entry in record.assignments.items():
+        for provider in entry.leaving.values():
             found.setdefault(node_of(provider), {})[id_] = {**leaves(id_), "moved": True}
-        for old in kept.ran_as:
+        for old in entry.ran_as:
             found.setdefault(node_of(id_), {}).setdefault(old, leaves(old))
     return found
 
 
-def _secret(mesh: Mesh, secret: ResolvedSecret, recipients: Mapping[str, SecretSpec]) -> dict[str, Json]:
+def _secret_entry(
+    mesh: Mesh, secret: ResolvedSecret, recipients: Mapping[str, SecretSpec]
+) -> dict[str, Json]:
     """Return a secret's slice entry. Only the vault's slice passes `recipients`."""
     entry: dict[str, Json] = {
         "kind": secret.kind,
@@ -153,7 +155,7 @@ def _secret(mesh: Mesh, secret: ResolvedSecret, recipients: Mapping[str, SecretS
         entry["handed_sha256"] = mesh.handed[secret.handed]
     if recipients:
         entry["recipients"] = [
-            {"node": node, "role": _role(spec)} for node, spec in sorted(recipients.items())
+            {"node": node, "role": _slice_role(spec)} for node, spec in sorted(recipients.items())
         ]
         if secret.id in mesh.abandon:
             entry["abandon"] = True
@@ -166,7 +168,7 @@ def _secret(mesh: Mesh, secret: ResolvedSecret, recipients: Mapping[str, SecretS
     return entry
 
 
-def _cut_off(mesh: Mesh, secret: ResolvedSecret) -> list[str] | None:
+def _cut_off_nodes(mesh: Mesh, secret: ResolvedSecret) -> list[str] | None:
     """Return the nodes that immediately lose the login and its sessions, or None if nothing is urgent.
 
     A revoked consumer node is always included. An emergency rotation may have an empty list.
@@ -177,13 +179,13 @@ def _cut_off(mesh: Mesh, secret: ResolvedSecret) -> list[str] | None:
     return None if nodes is None and not stolen else sorted({*(nodes or ()), *stolen})
 
 
-def _hashed(resolution: Resolution, secrets: Iterable[str]) -> set[str]:
+def _hash_sources(resolution: Resolution, secrets: Iterable[str]) -> set[str]:
     """Return the secrets that `secrets` are hashes of. The vault generates them even without recipients."""
     found = (resolution.secrets[each].of for each in secrets)
     return {each for each in found if each is not None}
 
 
-def _role(spec: SecretSpec) -> str:
+def _slice_role(spec: SecretSpec) -> str:
     """Return a node's role for a secret, reducing `apply+present` to `apply`.
 
     If applier and reader share a node, one file serves both and the index's phase controls the reader's
@@ -192,7 +194,7 @@ def _role(spec: SecretSpec) -> str:
     return "apply" if spec.role == "apply+present" else spec.role
 
 
-def _recipients(declarations: Mapping[str, Declaration]) -> dict[str, dict[str, SecretSpec]]:
+def _recipients_by_secret(declarations: Mapping[str, Declaration]) -> dict[str, dict[str, SecretSpec]]:
     """Return, by secret, the nodes that use or apply it, with their specs."""
     found: dict[str, dict[str, SecretSpec]] = {}
     for node, declaration in sorted(declarations.items()):
@@ -201,7 +203,7 @@ def _recipients(declarations: Mapping[str, Declaration]) -> dict[str, dict[str, 
     return found
 
 
-def _answers_from(mesh: Mesh, declaration: Declaration) -> dict[str, Json]:
+def _answer_signers(mesh: Mesh, declaration: Declaration) -> dict[str, Json]:
     """Return the key and epoch of each node whose answers are accepted, excluding revoked nodes (F4)."""
     found: dict[str, Json] = {}
     for spec in declaration.answers.values():

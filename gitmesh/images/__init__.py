@@ -75,18 +75,18 @@ class ImageFacts(Struct, frozen=True):
 
 
 @cache
-def known() -> Mapping[str, ImageFacts]:
+def load_image_facts() -> Mapping[str, ImageFacts]:
     """Return all facts by image. A key such as `lscr.io/linuxserver/*` is a publisher's default."""
     found: dict[str, ImageFacts] = {}
     for path in sorted(_FOLDER.glob("*.yaml")):
-        facts = facts_in(path.name, path.read_bytes())
+        facts = parse_image_facts(path.name, path.read_bytes())
         found |= dict.fromkeys(facts.images, facts)
     return found
 
 
 def facts_of(image: str) -> ImageFacts | None:
     """Return the facts for an untagged name such as `docker.io/library/postgres`, or None."""
-    return known().get(image) or known().get(f"{image.rpartition('/')[0]}/*")
+    return load_image_facts().get(image) or load_image_facts().get(f"{image.rpartition('/')[0]}/*")
 
 
 def unmounted_paths(folders: Iterable[str], mounted: Collection[str]) -> list[str]:
@@ -98,21 +98,21 @@ def unmounted_paths(folders: Iterable[str], mounted: Collection[str]) -> list[st
     ]
 
 
-def facts_in(name: str, blob: bytes) -> ImageFacts:
+def parse_image_facts(name: str, blob: bytes) -> ImageFacts:
     """Parse an image facts file. Raises `ValueError` if it is invalid."""
     document, refusals = read(name, blob)
     if refusals or not isinstance(document, dict):
         raise ValueError(f"{name} is not a valid image facts file")
-    keys: dict[str, Any] = {key.replace("-", "_"): _frozen(value) for key, value in document.items()}
+    keys: dict[str, Any] = {key.replace("-", "_"): _lists_to_tuples(value) for key, value in document.items()}
     try:
         return ImageFacts(**keys)
-    except TypeError as wrong:
-        raise ValueError(f"{name}: {wrong}") from None
+    except TypeError as error:
+        raise ValueError(f"{name}: {error}") from None
 
 
-def _frozen(value: Any) -> Any:
+def _lists_to_tuples(value: Any) -> Any:
     if isinstance(value, list):
         return tuple(value)
     if isinstance(value, dict):
-        return {key: _frozen(each) for key, each in value.items()}
+        return {key: _lists_to_tuples(each) for key, each in value.items()}
     return value

@@ -19,9 +19,9 @@ from gitmesh.core.model.partial_struct import PartialStruct
 from gitmesh.trust.secret import Secret
 
 _PROGRAM = "skopeo"
-_PATIENCE = 60
+_TIMEOUT_SECONDS = 60
 """The timeout per query, long enough to page through thousands of tags."""
-AT_ONCE = 8
+MAX_PARALLEL_QUERIES = 8
 _MESSAGE = re.compile(r'msg="(.*)"')
 _DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
 _MALFORMED = "invalid reference format"
@@ -86,7 +86,7 @@ def inspect_images(
     names = sorted(set(images))
     if why := why_unavailable():
         return {}, dict.fromkeys(names, why)
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(MAX_PARALLEL_QUERIES) as pool:
         found = dict(zip(names, pool.map(answer, names), strict=True))
     seen = {name: each for name, each in found.items() if isinstance(each, RemoteImage)}
     return seen, {name: each for name, each in found.items() if isinstance(each, str)}
@@ -97,16 +97,16 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
     name, _, pinned = image.partition("@")
     repository = name.rpartition(":")[0]
     # skopeo takes a tag or a digest, and not both.
-    manifest = _run(f"{repository}@{pinned}" if pinned else name, registries, "inspect", "--raw")
+    manifest = _query_registry(f"{repository}@{pinned}" if pinned else name, registries, "inspect", "--raw")
     digest = f"sha256:{sha256(manifest).hexdigest()}"
     builds = {
         str(platform.get("architecture")): each.get("digest")
-        for each in _document(name, manifest).get("manifests") or ()
+        for each in _parse_response(name, manifest).get("manifests") or ()
         if (platform := each.get("platform") or {}).get("os") == "linux"
     }
     # Use the digest: for a tag, skopeo selects the build for this machine, which may be a Mac.
     build = f"{repository}@{next(iter(builds.values()), digest)}"
-    document = _document(name, _run(build, registries, "inspect", "--config"))
+    document = _parse_response(name, _query_registry(build, registries, "inspect", "--config"))
     config = document.get("config") or {}
     ports = [each.partition("/") for each in config.get("ExposedPorts") or {}]
     numbers = sorted(int(number) for number, _, kind in ports if number.isdecimal() and kind in ("", "tcp"))
@@ -116,10 +116,12 @@ def inspect(image: str, registries: Mapping[str, Registry]) -> RemoteImage:
 
 def tags(repository: str, registries: Mapping[str, Registry]) -> list[str]:
     """Fetch the tags of a repository such as `docker.io/library/nginx`. Raises `RegistryError`."""
-    return list(_document(repository, _run(repository, registries, "list-tags")).get("Tags") or ())
+    return list(
+        _parse_response(repository, _query_registry(repository, registries, "list-tags")).get("Tags") or ()
+    )
 
 
-def _document(name: str, blob: bytes) -> dict[str, Json]:
+def _parse_response(name: str, blob: bytes) -> dict[str, Json]:
     try:
         document = json.loads(blob)
     except ValueError:
@@ -129,14 +131,14 @@ def _document(name: str, blob: bytes) -> dict[str, Json]:
     return document
 
 
-def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> bytes:
+def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: str) -> bytes:
     own, _, rest = image.partition("/")
     spec = registries.get(own, Registry())
     name = f"{spec.mirror or own}/{rest}"
-    host, done, login = registry_of(name), _skopeo(name, arguments), None
+    host, done, login = registry_of(name), _run_skopeo(name, arguments), None
     is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
     if is_denied and isinstance(spec, RegistryWithLogin) and (login := spec.login()):
-        done = _signed_in(name, arguments, login)
+        done = _run_skopeo_with_login(name, arguments, login)
     if done.returncode == 0:
         return done.stdout
     errors = done.stderr.decode(errors="replace").strip()
@@ -161,15 +163,23 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
     raise RegistryError(f"cannot query {host} ({cause}); check the network or set a mirror in mesh.yaml")
 
 
-def _signed_in(name: str, arguments: Sequence[str], login: Secret) -> subprocess.CompletedProcess[bytes]:
+def _run_skopeo_with_login(
+    name: str, arguments: Sequence[str], login: Secret
+) -> subprocess.CompletedProcess[bytes]:
     """Run skopeo with credentials on stdin, keeping them out of arguments and files."""
     auths = {registry_of(name): {"auth": base64.b64encode(login.reveal()).decode()}}
-    return _skopeo(name, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode())
+    return _run_skopeo(name, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode())
 
 
-def _skopeo(name: str, arguments: Sequence[str], reads: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+def _run_skopeo(
+    name: str, arguments: Sequence[str], stdin: bytes = b""
+) -> subprocess.CompletedProcess[bytes]:
     command = [_PROGRAM, *arguments, f"docker://{name}"]
     try:
-        return subprocess.run(command, input=reads, capture_output=True, timeout=_PATIENCE, check=False)
+        return subprocess.run(
+            command, input=stdin, capture_output=True, timeout=_TIMEOUT_SECONDS, check=False
+        )
     except subprocess.TimeoutExpired:
-        raise RegistryError(f"{registry_of(name)} did not respond within {_PATIENCE} seconds") from None
+        raise RegistryError(
+            f"{registry_of(name)} did not respond within {_TIMEOUT_SECONDS} seconds"
+        ) from None

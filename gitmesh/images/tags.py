@@ -40,7 +40,7 @@ def newest(tag: str, tags: Iterable[str], fixed: int) -> str:
         version: each
         for each in tags
         if (version := parse(each))
-        and _follows(version, current)
+        and _is_newer_of_same_variant(version, current)
         and version.numbers[:fixed] == current.numbers[:fixed]
     }
     return later[max(later)] if later else tag
@@ -52,7 +52,7 @@ def major_numbers(tag: str) -> int:
     return 2 if version is not None and version.numbers[0] == 0 else 1
 
 
-def _follows(version: TagVersion, current: TagVersion) -> bool:
+def _is_newer_of_same_variant(version: TagVersion, current: TagVersion) -> bool:
     alike = version.variant == current.variant and len(version.numbers) == len(current.numbers)
     # Many images also have date tags, and `2021.12.16` is not an upgrade from `10.9.1`.
     counted_alike = len(str(version.numbers[0])) <= len(str(current.numbers[0])) + 1

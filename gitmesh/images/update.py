@@ -89,29 +89,29 @@ def _upgrade_version(current: str, old: str, new: str) -> str | None:
     return after if current == before != after else None
 
 
-def image_lines(file: str, document: Json, below: Json = None) -> Iterator[ImageLine]:
+def image_lines(file: str, document: Json, base: Json = None) -> Iterator[ImageLine]:
     """Yield the image lines of a module document, which may override the definition `base`.
 
     This reads the raw document because a module without digests does not load.
     """
-    whole = merge_patch(below, document)
+    whole = merge_patch(base, document)
     for kind in ("containers", "jobs"):
-        for name, each in _map(_map(document).get(kind)).items():
-            if isinstance(image := _map(each).get("image"), str):
+        for name, each in _as_mapping(_as_mapping(document).get(kind)).items():
+            if isinstance(image := _as_mapping(each).get("image"), str):
                 part = whole[kind][name]
                 start = {key: part[key] for key in _START if key in part}
-                mounted = (*_map(part.get("mounts")), *_map(part.get("tmpfs")))
+                mounted = (*_as_mapping(part.get("mounts")), *_as_mapping(part.get("tmpfs")))
                 yield ImageLine(
                     file=file,
                     keys=(kind, name),
                     image=image,
-                    upgrade=_map(part.get("upgrade")),
+                    upgrade=_as_mapping(part.get("upgrade")),
                     start=start,
                     mounted=mounted,
                 )
 
 
-def _map(value: Json) -> Mapping[str, Json]:
+def _as_mapping(value: Json) -> Mapping[str, Json]:
     return value if isinstance(value, dict) else {}
 
 
@@ -122,7 +122,7 @@ def complete_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
 
 def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     """Return an update to the tag's current digest. Raises `RegistryError`."""
-    return _update(line, line.tag, mesh)
+    return _update_to_tag(line, line.tag, mesh)
 
 
 def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
@@ -132,10 +132,10 @@ def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
     fixed = 2 if line.upgrade.get("minor") in ("manual", "confirmed") else tags.major_numbers(line.tag)
     latest = tags.newest(line.tag, known, 0)
     tag = latest if major else tags.newest(line.tag, known, fixed)
-    return _update(line, tag, mesh, None if latest == tag else latest)
+    return _update_to_tag(line, tag, mesh, None if latest == tag else latest)
 
 
-def _stale(line: ImageLine, new: RemoteImage, mesh: Mesh) -> tuple[str, ...]:
+def _stale_setting_warnings(line: ImageLine, new: RemoteImage, mesh: Mesh) -> tuple[str, ...]:
     """Return warnings about module settings that fit the pinned image but not `new`."""
     if line.digest in (None, new.digest):
         return ()
@@ -143,10 +143,13 @@ def _stale(line: ImageLine, new: RemoteImage, mesh: Mesh) -> tuple[str, ...]:
         old = registry.inspect(f"{line.repository}:{line.tag}@{line.digest}", mesh.registries)
     except RegistryError:
         old = None  # registries delete untagged images
-    return (*_repeated(line, old and old.config, new.config), *_assumed(line, old, new))
+    return (
+        *_copied_setting_warnings(line, old and old.config, new.config),
+        *_image_change_warnings(line, old, new),
+    )
 
 
-def _assumed(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iterator[str]:
+def _image_change_warnings(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iterator[str]:
     """Yield warnings about unmounted new volumes, a changed user and removed ports."""
     if line.keys[0] != "containers":
         return
@@ -165,7 +168,7 @@ def _assumed(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iter
         )
 
 
-def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
+def _copied_setting_warnings(line: ImageLine, old: Json, new: Json) -> list[str]:
     """Return warnings for outdated copies of the `old` image configuration (None if unreadable)."""
     start = dict(line.start)
     match start.get("entrypoint"):
@@ -186,7 +189,7 @@ def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
     return found
 
 
-def why_unfit(image: str, seen: RemoteImage, node: Node) -> str:
+def architecture_mismatch(image: str, seen: RemoteImage, node: Node) -> str:
     """Return why the image cannot run on `node`, or "" if it can or an architecture is unknown."""
     arch = node.machine.get("arch")
     if arch is None or not seen.architectures or _ARCHITECTURES.get(arch, arch) in seen.architectures:
@@ -194,14 +197,14 @@ def why_unfit(image: str, seen: RemoteImage, node: Node) -> str:
     return f"{image} is built only for {', '.join(seen.architectures)}, but {node.name} is {arch}"
 
 
-def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
+def _update_to_tag(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
     """Return an update to `tag`. Raise `RegistryError` if an assigned node's architecture is missing."""
     image = f"{line.repository}:{tag}"
     seen = registry.inspect(image, mesh.registries)
     runs = {each.node for each in mesh.assignments.values() if each.module == line.module}
     unstated = []
     for name in sorted(runs & mesh.nodes.keys()):
-        if why := why_unfit(image, seen, mesh.nodes[name]):
+        if why := architecture_mismatch(image, seen, mesh.nodes[name]):
             raise RegistryError(why)
         if "arch" not in mesh.nodes[name].machine:
             unstated.append(f"nodes/{name}.yaml")
@@ -210,5 +213,5 @@ def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> 
         files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not specify an architecture"
         alone = f"{image} is built only for {seen.architectures[0]}"
         warning = f"{alone}, and {files}; set `machine: {{arch: …}}` to the node's `uname -m` output"
-    stale = _stale(line, seen, mesh)
+    stale = _stale_setting_warnings(line, seen, mesh)
     return ImageUpdate(line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning)

@@ -9,7 +9,18 @@ from typing import assert_never
 from msgspec.structs import asdict
 
 from gitmesh.core.model.mesh import Json, Schema
-from gitmesh.core.model.refusal import TEXT, At, Cost, Drop, Edit, Fix, Overwrite, Put, Quote, Respell
+from gitmesh.core.model.refusal import (
+    TEXT_PLACEHOLDER,
+    At,
+    Cost,
+    Drop,
+    Edit,
+    Fix,
+    Overwrite,
+    Put,
+    Quote,
+    Respell,
+)
 from gitmesh.repo.yaml.document import locate, read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put
 from gitmesh.repo.yaml.parse import span
@@ -34,59 +45,57 @@ _COSTS = (
 )
 """The cost of a command, by pattern, regardless of the fix that suggests it."""
 
-_NOT_BY_HAND = ("catalogue/", "handed/", "trust/")
+_GENERATED_FOLDERS = ("catalogue/", "handed/", "trust/")
 
 Splice = tuple[int, int, str]
 """A text replacement: start offset, end offset and new text."""
 
 
-def fix_as_json(answer: Fix, at: At, files: Mapping[str, bytes]) -> dict[str, Json]:
+def fix_as_json(fix: Fix, at: At, files: Mapping[str, bytes]) -> dict[str, Json]:
     """Return a fix for the refusal at `at`, in the format of `schemas/refusals.json`."""
     try:
-        edits = list(_text_edits(answer, at, files))
+        edits = list(_text_edits(fix, at, files))
     except UneditableError:
         edits = []
     return {
-        "text": answer.text,
-        "command": answer.command,
+        "text": fix.text,
+        "command": fix.command,
         "edits": edits,
-        "placeholders": dict(answer.types) if edits else _placeholders(answer),
-        "cost": _cost(answer),
+        "placeholders": dict(fix.types) if edits else _placeholders(fix),
+        "cost": _cost(fix),
     }
 
 
-def _placeholders(answer: Fix) -> dict[str, Schema]:
+def _placeholders(fix: Fix) -> dict[str, Schema]:
     """Return the schema of each placeholder in the fix's command."""
-    words = re.split("[ @]", answer.command or "")
+    words = re.split("[ @]", fix.command or "")
     if words[0] != "gitmesh" or "--unset" in words:
         return {}  # uppercase words are then the user's own file names or keys
     return {
-        word: {**schema, **answer.types.get(word, {})}
-        for word, schema in _PLACEHOLDERS.items()
-        if word in words
+        word: {**schema, **fix.types.get(word, {})} for word, schema in _PLACEHOLDERS.items() if word in words
     }
 
 
-def _cost(answer: Fix) -> Cost | None:
+def _cost(fix: Fix) -> Cost | None:
     """Return the fix's declared or inferred cost, such as data loss, or None."""
-    of_command = (cost for pattern, cost in _COSTS if re.search(pattern, answer.command or ""))
-    drops = any(isinstance(each, Drop) for each in answer.edits)
-    return answer.cost or next(of_command, Cost.DISCARDS_TEXT if drops else None)
+    of_command = (cost for pattern, cost in _COSTS if re.search(pattern, fix.command or ""))
+    drops = any(isinstance(each, Drop) for each in fix.edits)
+    return fix.cost or next(of_command, Cost.DISCARDS_TEXT if drops else None)
 
 
-def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterator[Json]:
+def _text_edits(fix: Fix, refused: At, files: Mapping[str, bytes]) -> Iterator[Json]:
     """Yield the fix's edits, each relative to the result of the previous edits.
 
     Raises `UneditableError` if an edit cannot be determined reliably.
     """
     edited: dict[str, bytes] = {}
-    for edit in answer.edits:
+    for edit in fix.edits:
         at = (edit.at or refused) if isinstance(edit, Put | Drop) else refused
-        if at.file not in files or at.file.startswith(_NOT_BY_HAND) or not at.file.endswith(".yaml"):
+        if at.file not in files or at.file.startswith(_GENERATED_FOLDERS) or not at.file.endswith(".yaml"):
             raise UneditableError("the file is not editable YAML")
         blob = edited.get(at.file, files[at.file])
         text = blob.decode("utf-8-sig", "replace")
-        for start, end, new in _splices(edit, at, text, answer.types):
+        for start, end, new in _splices(edit, at, text, fix.types):
             yield {"file": at.file, **asdict(span(text, start, end)), "text": new}
             text = text[:start] + new + text[end:]
         edited[at.file] = text.encode()
@@ -98,75 +107,75 @@ def _splices(edit: Edit, at: At, text: str, words: Collection[str]) -> list[Spli
     """Return the replacements that apply `edit` to `text`, last first. `words` are placeholders."""
     match edit:
         case Respell():
-            return [_respelt(edit, at, text)]
+            return [_respell_splice(edit, at, text)]
         case Quote():
             # Insert two quotes instead of repeating the value, which may be a secret (C10).
-            start, end = _stretch(text, at)
+            start, end = _offsets_of(text, at)
             return [(end, end, "'"), (start, start, "'")]
         case Overwrite():
             return sorted(edit.stretches, reverse=True)
         case Put():
             word = next((each for each in words if each == edit.value), "")
-            new = put(text.encode(), _names(at.keys), edit.value).decode()
-            if word == TEXT and TEXT not in text:
+            new = put(text.encode(), _mapping_keys(at.keys), edit.value).decode()
+            if word == TEXT_PLACEHOLDER and TEXT_PLACEHOLDER not in text:
                 # `put` keeps the existing style, but arbitrary text needs single quotes.
-                new = re.sub(rf"""['"]?{re.escape(TEXT)}['"]?""", f"'{TEXT}'", new)
-            return [_difference(text, new, word)]
+                new = re.sub(rf"""['"]?{re.escape(TEXT_PLACEHOLDER)}['"]?""", f"'{TEXT_PLACEHOLDER}'", new)
+            return [_minimal_splice(text, new, word)]
         case Drop():
-            return [_difference(text, _dropped(text.encode(), at.keys).decode())]
+            return [_minimal_splice(text, _remove_value(text.encode(), at.keys).decode())]
         case _:
             assert_never(edit)
 
 
-def _respelt(edit: Respell, at: At, text: str) -> Splice:
+def _respell_splice(edit: Respell, at: At, text: str) -> Splice:
     """Return the splice that corrects a name in the key or value at `at`, unless it is ambiguous."""
     of_reference = ":" in edit.old
     pattern = re.escape(edit.old) if of_reference else rf"(?<![\w-]){re.escape(edit.old)}(?![\w-])"
     for place in (at, at.of_value()):
-        found = list(re.compile(rf"(?<!\$){pattern}").finditer(text, *_stretch(text, place)))
+        found = list(re.compile(rf"(?<!\$){pattern}").finditer(text, *_offsets_of(text, place)))
         if len(found) == 1 or (found and of_reference):
             return *found[0].span(), edit.new
     raise UneditableError("the name does not occur exactly once")
 
 
-def _dropped(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
+def _remove_value(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
     """Return the YAML without the key or list item at `keys`. An emptied list is removed too."""
     if not keys or isinstance(keys[-1], str):
-        return drop(blob, _names(keys))
-    items, above = read("", blob)[0], _names(keys[:-1])
-    for key in above:
+        return drop(blob, _mapping_keys(keys))
+    items, parent_keys = read("", blob)[0], _mapping_keys(keys[:-1])
+    for key in parent_keys:
         items = items.get(key) if isinstance(items, dict) else None
     if not isinstance(items, list):
         raise UneditableError("the value is not a list")
     rest = [each for index, each in enumerate(items) if index != keys[-1]]
-    return put(blob, above, rest) if rest else drop(blob, above)
+    return put(blob, parent_keys, rest) if rest else drop(blob, parent_keys)
 
 
-def _names(keys: tuple[str | int, ...]) -> list[str]:
+def _mapping_keys(keys: tuple[str | int, ...]) -> list[str]:
     """Return `keys` as strings, or raise `UneditableError` if they include a list index."""
     if any(isinstance(each, int) for each in keys):
         raise UneditableError("the key is inside a list")
     return list(map(str, keys))
 
 
-def _stretch(text: str, at: At) -> tuple[int, int]:
+def _offsets_of(text: str, at: At) -> tuple[int, int]:
     found = locate(text.encode(), at)
     lines = [0, *(each.end() for each in re.finditer("\n", text))]
     return lines[found.line - 1] + found.column - 1, lines[found.end_line - 1] + found.end_column - 1
 
 
-def _difference(old: str, new: str, word: str = "") -> Splice:
+def _minimal_splice(old: str, new: str, word: str = "") -> Splice:
     """Return the smallest splice from `old` to `new` that contains the whole placeholder `word`."""
     if old == new:
         raise UneditableError("it would change nothing")
-    head = _alike(old, new)
-    tail = _alike(old[head:][::-1], new[head:][::-1])
+    head = _common_prefix_length(old, new)
+    tail = _common_prefix_length(old[head:][::-1], new[head:][::-1])
     if word:
         start = new.index(word, max(head - len(word), 0))
         head, tail = min(head, start), min(tail, len(new) - start - len(word))
     return head, len(old) - tail, new[head : len(new) - tail]
 
 
-def _alike(one: str, other: str) -> int:
+def _common_prefix_length(one: str, other: str) -> int:
     shorter = min(len(one), len(other))
     return next((index for index in range(shorter) if one[index] != other[index]), shorter)

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import MAIN, UNDER_WAY, Condition, Reason, Severity
+from gitmesh.core.model.condition import IN_PROGRESS_REASONS, MAIN, Condition, Reason, Severity
 from gitmesh.core.model.frozen_text import (
     has_command_for_node,
     is_admin_rejected,
@@ -21,34 +21,34 @@ from gitmesh.core.model.frozen_text import (
     parse_unreachable,
 )
 from gitmesh.core.model.guarded_command import GUARDED
-from gitmesh.core.model.heartbeat import SILENT
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, describe_losses
 from gitmesh.report.wording import join_with_and, short_time
 
 _ABSENT = (Reason.NODE_REVOKED, Reason.NODE_SILENT, Reason.NODE_PAUSED, Reason.NODE_UNREPORTED)
 """Reasons why a node cannot be expected to act."""
-_UNREACHED = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
-_CUT = (Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT)
+_UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
+_DISCONNECTED = (Reason.NODE_UNREACHABLE, Reason.TUNNEL_SILENT)
 _SILENT_BACKEND = (Reason.BACKEND_DOWN, Reason.AWAITS_BACKEND)
 _WAITS = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
-_UNWELL = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
+_UNHEALTHY = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
 """The symptoms of a service whose database is down or whose disk is full."""
 _DOWN = (
     *(Reason.VAULT_FAILED, Reason.DATA_MISSING, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
     *(Reason.VALUE_WITHHELD, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.PORT_BLOCKED),
-    *(Reason.ASSIGNMENT_PAUSED, Reason.ADDRESS_MISSING, *UNDER_WAY),
-    *_UNWELL,
+    *(Reason.ASSIGNMENT_PAUSED, Reason.ADDRESS_MISSING, *IN_PROGRESS_REASONS),
+    *_UNHEALTHY,
     *_WAITS,
 )
 """Reasons why an assignment may be unable to serve its consumers."""
-_OF_A_FULL_DISK = (
+_DISK_FULL_SYMPTOMS = (
     *(Reason.DEPLOY_REFUSED, Reason.PULL_FAILED, Reason.VAULT_FAILED, Reason.APPLY_FAILED),
     *(Reason.AWAITS_PULL, Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.BACKEND_DOWN),
 )
-_NEXT_LOOK = 120
+_NEXT_REPORT_SECONDS = 120
 """The time within which every node pulls and reports again."""
-_NEXT_RUN = 600
+_NEXT_CONTROLLER_RUN_SECONDS = 600
 """The time within which the controller's job runs again and is reported."""
 _RANK = {reason: rank for rank, reason in enumerate(Reason)}
 
@@ -69,7 +69,7 @@ class Cause(Struct, frozen=True):
     @property
     def concerns(self) -> set[str]:
         """Return the affected nodes and assignments, excluding those that only fail to reach another."""
-        followers = (each.subject for each in self.follow if each.reason not in _UNREACHED)
+        followers = (each.subject for each in self.follow if each.reason not in _UNREACHABLE)
         return {self.condition.subject, *self.alike, *self.affects, *followers}
 
 
@@ -80,8 +80,8 @@ def subject_node(subject: str) -> str:
 
 def causes_of(status: MeshStatus) -> list[Cause]:
     """Return the mesh's root causes, with failures before waits."""
-    found = list(dict.fromkeys(_conditions(status)))
-    links = _Links(found, status)
+    found = list(dict.fromkeys(_collect_conditions(status)))
+    links = _CauseGraph(found, status)
     follow: dict[Condition, list[Condition]] = {}
     for each in found:
         root = links.root(each)
@@ -90,7 +90,7 @@ def causes_of(status: MeshStatus) -> list[Cause]:
     for use in status.uses:
         for provider in (use.provider, subject_node(use.provider)):
             serves.setdefault(provider, []).append(use)
-    causes = [_cause(root, rest, serves.get(root.subject, ())) for root, rest in follow.items()]
+    causes = [_build_cause(root, rest, serves.get(root.subject, ())) for root, rest in follow.items()]
     order = list(Severity)
     return sorted(
         causes, key=lambda each: (order.index(each.condition.severity), _RANK[each.condition.reason])
@@ -106,14 +106,14 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
         words = re.sub(rf"\b{re.escape(node)}\b|\b[\d.:-]{{5,}}\b", "", condition.message)
         if GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
             words = f"{condition.subject}: {condition.message}"
-        same = (
+        key = (
             condition.subject.rpartition("@")[0],
             condition.reason,
             condition.severity,
             words,
             each.effects,
         )
-        groups.setdefault(same, []).append(each)
+        groups.setdefault(key, []).append(each)
     return [
         replace(
             first,
@@ -127,7 +127,7 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
 # --- collecting conditions -----------------------------------------------------------------------------
 
 
-def _conditions(status: MeshStatus) -> Iterator[Condition]:
+def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
     """Yield the mesh's and nodes' current conditions, plus one for each unreachable target."""
     yield from status.conditions
     states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
@@ -139,7 +139,7 @@ def _conditions(status: MeshStatus) -> Iterator[Condition]:
     ]
     # The controller's job stays failed until its next run, even after a hook or an operator deployed.
     job = (status.controller, Reason.JOB_FAILED)
-    lately = status.now - status.issued < _NEXT_RUN
+    lately = status.now - status.issued < _NEXT_CONTROLLER_RUN_SECONDS
     reported = [
         e for e in reported if not ((e.subject, e.reason) == job and lately and e.since <= status.issued)
     ]
@@ -147,27 +147,27 @@ def _conditions(status: MeshStatus) -> Iterator[Condition]:
     nodes = {node.node: node for node in status.nodes}
     witnesses: dict[str, list[Condition]] = {}
     for each in reported:
-        if each.reason in _UNREACHED and subject_node(each.on) in nodes:
-            whom = subject_node(each.on) if each.reason is Reason.NODE_UNREACHABLE else each.on
-            witnesses.setdefault(whom, []).append(each)
-    for whom, theirs in witnesses.items():
-        if not any(each.reason in _ABSENT for each in nodes[subject_node(whom)].conditions):
-            yield _unreached(whom, theirs, nodes, status.now)
+        if each.reason in _UNREACHABLE and subject_node(each.on) in nodes:
+            target = subject_node(each.on) if each.reason is Reason.NODE_UNREACHABLE else each.on
+            witnesses.setdefault(target, []).append(each)
+    for target, theirs in witnesses.items():
+        if not any(each.reason in _ABSENT for each in nodes[subject_node(target)].conditions):
+            yield _unreachable_condition(target, theirs, nodes, status.now)
 
 
-def _unreached(
-    whom: str, witnesses: Sequence[Condition], nodes: Mapping[str, NodeStatus], now: int
+def _unreachable_condition(
+    target: str, witnesses: Sequence[Condition], nodes: Mapping[str, NodeStatus], now: int
 ) -> Condition:
     """Return the condition for an assignment or reporting node that `witnesses` cannot reach."""
     first = min(witnesses, key=lambda each: each.since)
     theirs = [subject_node(each.subject) for each in witnesses]
-    age = nodes[subject_node(whom)].age or 0
+    age = nodes[subject_node(target)].age or 0
     # The target reported after all witnesses did, so it may have recovered.
-    back = age < _NEXT_LOOK and all(age < (nodes[each].age or 0) for each in theirs)
-    failed = any(each.severity.wrong for each in witnesses) and not back
+    back = age < _NEXT_REPORT_SECONDS and all(age < (nodes[each].age or 0) for each in theirs)
+    failed = any(each.severity.needs_attention for each in witnesses) and not back
     message = f"cannot be reached from {join_with_and(theirs)}: {parse_unreachable(first.message)}"
     return Condition(
-        whom, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
+        target, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
     )
 
 
@@ -182,9 +182,11 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
             continue
         since, others = min(each.since for each in theirs), [subject_node(each.subject) for each in theirs]
         # In a network partition both nodes report each other, and one report is necessarily older.
-        cut = any(each.reason in _CUT and subject_node(each.on) in others for each in node.conditions)
+        cut = any(
+            each.reason in _DISCONNECTED and subject_node(each.on) in others for each in node.conditions
+        )
         if now - node.age < since and not cut:
-            late = any(each.severity.wrong for each in theirs) or node.age > SILENT
+            late = any(each.severity.needs_attention for each in theirs) or node.age > SILENT_AFTER_SECONDS
             message = (
                 f"has not reported since {short_time(now - node.age, now)}, and {join_with_and(others)} "
                 "cannot reach it"
@@ -196,14 +198,14 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
 # --- finding root causes -------------------------------------------------------------------------------
 
 
-class _Links:
+class _CauseGraph:
     """The links from each condition to the condition that explains it."""
 
     def __init__(self, conditions: Iterable[Condition], status: MeshStatus) -> None:
-        self._of: dict[str, list[Condition]] = {}
+        self._by_subject: dict[str, list[Condition]] = {}
         for each in sorted(conditions, key=lambda each: _RANK[each.reason]):
-            self._of.setdefault(each.subject, []).append(each)
-        every = (each for group in self._of.values() for each in group)
+            self._by_subject.setdefault(each.subject, []).append(each)
+        every = (each for group in self._by_subject.values() for each in group)
         self._tunnels = [each for each in every if each.reason is Reason.TUNNEL_SILENT]
         self._needs: dict[str, list[str]] = {}
         for use in status.uses:
@@ -216,7 +218,7 @@ class _Links:
     def root(self, condition: Condition) -> Condition:
         """Return the root cause of `condition`. In a cycle, the highest-ranked reason wins."""
         chain = [condition]
-        while (following := next(filter(None, self._before(chain[-1])), None)) is not None:
+        while (following := next(filter(None, self._candidate_causes(chain[-1])), None)) is not None:
             if following in chain:
                 return min(
                     chain[chain.index(following) :], key=lambda each: (_RANK[each.reason], each.subject)
@@ -226,17 +228,22 @@ class _Links:
 
     def _find(self, subject: str, *reasons: Reason) -> Condition | None:
         """Return the subject's highest-ranked condition with one of `reasons`, or None."""
-        return next((each for each in self._of.get(subject, ()) if each.reason in reasons), None)
+        return next((each for each in self._by_subject.get(subject, ()) if each.reason in reasons), None)
 
-    def _before(self, condition: Condition) -> Iterator[Condition | None]:
+    def _candidate_causes(self, condition: Condition) -> Iterator[Condition | None]:
         """Yield the conditions that may explain `condition`, likeliest first, with None for absent ones."""
         subject, reason, node = condition.subject, condition.reason, subject_node(condition.subject)
-        if reason in _OF_A_FULL_DISK:
+        if reason in _DISK_FULL_SYMPTOMS:
             yield self._find(node, Reason.DISK_FULL)
         of_store = subject == self._vault and reason in (Reason.VAULT_FAILED, Reason.DATA_MISSING)
         if not needs_vault_recovery(condition.message) and (of_store or is_vault_error(condition.message)):
             yield next(
-                (each for each in self._of.get(self._vault, ()) if needs_vault_recovery(each.message)), None
+                (
+                    each
+                    for each in self._by_subject.get(self._vault, ())
+                    if needs_vault_recovery(each.message)
+                ),
+                None,
             )
         if reason in (Reason.DEPLOY_REFUSED, Reason.AWAITS_PULL):
             yield self._expired
@@ -247,15 +254,17 @@ class _Links:
         elif reason is Reason.JOB_FAILED and subject == self._controller:
             yield self._find(MAIN, Reason.MAIN_REFUSED)
         elif reason in (Reason.START_FAILED, Reason.JOB_FAILED):
-            yield from self._lacked(subject)
+            yield from self._provider_outages(subject)
         elif reason in _SILENT_BACKEND:
             yield self._find(subject, *_DOWN)
-            yield next((each for each in self._of.get(subject, ()) if is_admin_rejected(each.message)), None)
-            yield from self._lacked(subject)
+            yield next(
+                (each for each in self._by_subject.get(subject, ()) if is_admin_rejected(each.message)), None
+            )
+            yield from self._provider_outages(subject)
         elif reason is Reason.AWAITS_CERTIFICATE:
             yield self._find(node, Reason.FIREWALL_DROPS, Reason.NAMES_UNRESOLVED)
-        elif reason in _UNWELL:
-            yield from self._lacked(subject)
+        elif reason in _UNHEALTHY:
+            yield from self._provider_outages(subject)
             yield self._find(node, Reason.NAMES_UNRESOLVED)
             if subject not in self._providers:  # a provider's refusal could equally be a result of its exit
                 yield self._find(subject, Reason.PROVIDER_REFUSED)
@@ -267,8 +276,8 @@ class _Links:
                 yield self._find(subject, Reason.CONTAINER_ENDED)
         elif reason in _WAITS:
             yield self._find(subject, Reason.PROVIDER_REFUSED)
-            yield from self._down(condition.on)
-            yield from self._down(self._vault)
+            yield from self._outage_causes(condition.on)
+            yield from self._outage_causes(self._vault)
             yield self._find(subject_node(condition.on), Reason.NODE_UNREACHABLE)
         elif reason is Reason.NODE_UNREACHABLE and condition.on:
             yield self._find(subject_node(condition.on), *_ABSENT, Reason.NODE_UNREACHABLE)
@@ -282,56 +291,66 @@ class _Links:
         elif reason is Reason.PROVIDER_REFUSED:
             yield from (self._find(each, Reason.ASSIGNMENT_PAUSED) for each in self._needs.get(subject, ()))
         elif reason is Reason.PORT_UNREACHABLE:
-            yield from self._down(condition.on or subject)
+            yield from self._outage_causes(condition.on or subject)
             yield self._find(subject_node(condition.on or subject), Reason.FIREWALL_DROPS)
             yield next(
-                (each for each in self._of.get(condition.on, ()) if each.reason is reason and not each.on),
+                (
+                    each
+                    for each in self._by_subject.get(condition.on, ())
+                    if each.reason is reason and not each.on
+                ),
                 None,
             )
 
-    def _down(self, assignment: str) -> Iterator[Condition | None]:
+    def _outage_causes(self, assignment: str) -> Iterator[Condition | None]:
         """Yield the conditions that may explain why an assignment is not serving."""
         yield self._find(subject_node(assignment), *_ABSENT)
         yield self._find(assignment, *_DOWN, *_SILENT_BACKEND)
         yield self._find(subject_node(assignment), Reason.AWAITS_PULL)
 
-    def _lacked(self, consumer: str) -> Iterator[Condition | None]:
+    def _provider_outages(self, consumer: str) -> Iterator[Condition | None]:
         """Yield the conditions that show a required provider of `consumer` to be unavailable."""
         for provider in self._needs.get(consumer, ()):
             yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING, Reason.ASSIGNMENT_PAUSED)
-            mine = self._of.get(consumer, ())
-            yield next((each for each in mine if each.reason in _UNREACHED and each.on == provider), None)
+            mine = self._by_subject.get(consumer, ())
+            yield next((each for each in mine if each.reason in _UNREACHABLE and each.on == provider), None)
 
 
-def _cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) -> Cause:
+def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) -> Cause:
     """Return a cause with only its observed effects, because a silent node's services may still run."""
     conditions = (root, *follow)
     down = {each.subject for each in conditions if each.reason is Reason.BACKEND_DOWN}
-    cut = {(each.subject, each.on) for each in conditions if each.reason in _UNREACHED}
+    cut = {(each.subject, each.on) for each in conditions if each.reason in _UNREACHABLE}
     dead = root.reason is Reason.NODE_SILENT and bool(cut)
-    lacks = [
+    broken_uses = [
         use
         for use in serves
-        if use.provider in down or (use.consumer, use.provider) in cut or (dead and _is_lost(use))
+        if use.provider in down
+        or (use.consumer, use.provider) in cut
+        or (dead and _breaks_remote_consumer(use))
     ]
-    named = {root.subject, *(each.consumer for each in lacks)}
+    named = {root.subject, *(each.consumer for each in broken_uses)}
     waiting = [each.subject for each in follow if each.reason in _WAITS and each.subject not in named]
-    sites = [each.on for each in follow if each.reason in _UNREACHED and each.on and not _among(each, lacks)]
+    sites = [
+        each.on
+        for each in follow
+        if each.reason in _UNREACHABLE and each.on and not _is_about_any_use(each, broken_uses)
+    ]
     sites = [each for each in sites if each not in named]
-    effects = list(describe_losses(lacks))
+    effects = list(describe_losses(broken_uses))
     effects += [f"{join_with_and(sites)} cannot be reached"] * bool(sites)
     effects += [
         f"{join_with_and(waiting)} {'is' if len(set(waiting)) == 1 else 'are'} waiting for it"
     ] * bool(waiting)
     effects += ["main is not deployed"] * any(each.reason is Reason.AWAITS_DEPLOY for each in follow)
-    affects = dict.fromkeys((*(each.consumer for each in lacks), *sites, *waiting))
+    affects = dict.fromkeys((*(each.consumer for each in broken_uses), *sites, *waiting))
     return Cause(root, tuple(follow), tuple(effects), tuple(affects))
 
 
-def _is_lost(use: Use) -> bool:
+def _breaks_remote_consumer(use: Use) -> bool:
     """Return whether losing the provider's node breaks a consumer on another node."""
     return (use.needed or use.route) and subject_node(use.consumer) != subject_node(use.provider)
 
 
-def _among(unreached: Condition, uses: Iterable[Use]) -> bool:
+def _is_about_any_use(unreached: Condition, uses: Iterable[Use]) -> bool:
     return any((each.consumer, each.provider) == (unreached.subject, unreached.on) for each in uses)

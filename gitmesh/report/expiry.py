@@ -26,7 +26,7 @@ class Expiry(Struct, frozen=True):
     stages: Sequence[int] = ()
     renewed: int = 0
 
-    def reached(self, now: int) -> tuple[int, ...]:
+    def reached_stages(self, now: int) -> tuple[int, ...]:
         """Return the warning stages that have started by `now`."""
         return tuple(each for each in self.stages if self.at - each <= now)
 
@@ -35,16 +35,16 @@ class Expiry(Struct, frozen=True):
         return f"{self.what}{since} expires on {day_of(self.at)}: {self.command}"
 
 
-def stages_within(life: int) -> tuple[int, ...]:
+def stages_within(lifetime: int) -> tuple[int, ...]:
     """Return the warning stages shorter than `lifetime` seconds, so that none starts at creation."""
-    return tuple(each for each in STAGES if each < life)
+    return tuple(each for each in STAGES if each < lifetime)
 
 
 def expiring_soon(expiries: Sequence[Expiry], now: int) -> Iterator[Expiry]:
     """Return the items that have reached a warning stage but not yet expired."""
-    return (each for each in expiries if each.at > now and each.reached(now))
+    return (each for each in expiries if each.at > now and each.reached_stages(now))
 
 
-def expired(expiries: Sequence[Expiry], now: int) -> Expiry | None:
+def first_expired(expiries: Sequence[Expiry], now: int) -> Expiry | None:
     """Return the expired item that must be renewed first, or None."""
     return next((each for each in expiries if each.at <= now), None)

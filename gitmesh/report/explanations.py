@@ -13,12 +13,12 @@ from gitmesh.report.safe import safe
 
 def as_text(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: str) -> str:
     """Render one block per requirement, then the refusals and the record that was used."""
-    blocks = ["\n".join(map(safe, _block(each))) for each in rows]
+    blocks = ["\n".join(map(safe, _requirement_lines(each))) for each in rows]
     refused = [safe(f"refused[{each.code.value}]: {each.subject}: {each.message}") for each in refusals]
     return "\n\n".join([*blocks, *refused, safe(f"record: {record}")]) + "\n"
 
 
-def _block(row: Explanation) -> Iterator[str]:
+def _requirement_lines(row: Explanation) -> Iterator[str]:
     yield f"{row.id}: {row.contract}"
     if not row.used:
         yield "  not used: the assignment does not list it under `uses`, `pins` or `place`"
@@ -31,10 +31,10 @@ def _block(row: Explanation) -> Iterator[str]:
     for other, why in row.others.items():
         yield f"  not {other}: it {why}"
     for part in row.parts:
-        yield f"  {part.name} = {_value(part)}"
+        yield f"  {part.name} = {_format_field_value(part)}"
 
 
-def _value(part: FieldExplanation) -> str:
+def _format_field_value(part: FieldExplanation) -> str:
     if part.hole is not None:
         return f"<{part.hole}: filled in on the node once {part.waits_on} provides it>"
     return part.value if isinstance(part.value, str) else json.dumps(part.value)
@@ -44,7 +44,7 @@ def as_json(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: st
     """Return the output of `gitmesh explain ASSIGNMENT` as version 1 of `schemas/explained.json`."""
     return {
         "v": 1,
-        "requirements": [_row(each) for each in rows],
+        "requirements": [_requirement_json(each) for each in rows],
         "refusals": [
             {"code": each.code.value, "subject": each.subject, "message": each.message} for each in refusals
         ],
@@ -52,7 +52,7 @@ def as_json(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: st
     }
 
 
-def _row(row: Explanation) -> dict[str, Json]:
+def _requirement_json(row: Explanation) -> dict[str, Json]:
     return {
         "id": row.id,
         "kind": row.kind,

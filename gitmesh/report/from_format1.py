@@ -19,19 +19,19 @@ from gitmesh.report.status import FAILED, HELD, PAUSED, ROLLED_BACK, STARTING, W
 from gitmesh.report.wording import in_utc
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, Report, ReportedWait, RunState
 
-_SHOWN = {RunState.STARTING: STARTING, RunState.HELD: HELD}
+_STATE_NAMES = {RunState.STARTING: STARTING, RunState.HELD: HELD}
 
 
 def conditions_of(report: Report, vault: str) -> Iterator[Condition]:
     """Yield the conditions in a report of any release. `vault` is the vault's assignment."""
-    yield from _of_lists(report, vault) if report.conditions is None else report.conditions
-    for each in _stands(report, RunState.HELD):
+    yield from _conditions_from_lists(report, vault) if report.conditions is None else report.conditions
+    for each in _notes_in_state(report, RunState.HELD):
         yield Condition(each.assignment, Reason.AWAITS_ROLLOUT, f"is held {each.why}")
 
 
-def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
+def _conditions_from_lists(report: Report, vault: str) -> Iterator[Condition]:
     """Yield conditions derived from format 1 lists, which carry no specific failure reasons."""
-    back = {each.assignment for each in _stands(report, RunState.ROLLED_BACK)}
+    rolled_back = {each.assignment for each in _notes_in_state(report, RunState.ROLLED_BACK)}
     for failed in report.failed:
         subject, _, requirement = failed.subject.partition(".")
         if subject == "vault" and vault.endswith(f"@{report.node}"):
@@ -43,34 +43,34 @@ def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
                 subject, Reason.PROVIDER_REFUSED, f"has a problem with {requirement}: {failed.message}"
             )
         else:
-            reason = Reason.ROLLED_BACK if subject in back else Reason.APPLY_FAILED
+            reason = Reason.ROLLED_BACK if subject in rolled_back else Reason.APPLY_FAILED
             yield Condition(subject, reason, f"has failed: {failed.message}")
     for wait in report.waiting:
         one = waiting_condition(wait.assignment, wait.on, wait.requirement)
         if "@" not in wait.on and one.reason is Reason.AWAITS_PROVIDER:
             one = Condition(wait.assignment, Reason.AWAITS_BACKEND, f"is waiting on {wait.on}")
         yield replace(one, since=wait.since or 0)
-    for each in _stands(report, RunState.STARTING):
+    for each in _notes_in_state(report, RunState.STARTING):
         yield Condition(each.assignment, Reason.STARTING, "is starting", since=each.since or 0)
 
 
 def states_of(
-    report: Report, assignments: Collection[str], vault: str, *, runs: bool
+    report: Report, assignments: Collection[str], vault: str, *, is_current: bool
 ) -> Iterator[tuple[str, str, str]]:
     """Yield (assignment, state, explanation), most significant state first.
 
     `is_current` is whether the node runs the approved declaration.
     """
-    yield from ((id_, PAUSED, why) for id_, why in _pauses(report))
-    back = {each.assignment for each in _stands(report, RunState.ROLLED_BACK)}
+    yield from ((id_, PAUSED, why) for id_, why in _paused_assignments(report))
+    rolled_back = {each.assignment for each in _notes_in_state(report, RunState.ROLLED_BACK)}
     for failed in report.failed:
-        id_ = _whose(failed, assignments, vault)
-        yield id_, ROLLED_BACK if id_ in back else FAILED, failed.message
+        id_ = _failed_assignment(failed, assignments, vault)
+        yield id_, ROLLED_BACK if id_ in rolled_back else FAILED, failed.message
     for wait in report.waiting:
         yield wait.assignment, WAITING, describe_reported_wait(wait)
-    for each in _stands(report, *_SHOWN) if runs else ():
+    for each in _notes_in_state(report, *_STATE_NAMES) if is_current else ():
         since = "" if each.since is None else f"since {in_utc(each.since)}"
-        yield each.assignment, _SHOWN[each.way], each.why or since
+        yield each.assignment, _STATE_NAMES[each.way], each.why or since
 
 
 def describe_reported_wait(wait: ReportedWait) -> str:
@@ -89,15 +89,15 @@ def failures_of(report: Report, assignments: Collection[str], vault: str) -> lis
     return [
         NodeFailure(each.subject, each.message, parse_failed_provider(each.message) in assignments)
         for each in dict.fromkeys(report.failed)
-        if _whose(each, assignments, vault) not in assignments
+        if _failed_assignment(each, assignments, vault) not in assignments
     ]
 
 
 def remarks_of(report: Report) -> Iterator[str]:
     """Yield the node's remarks, except those that repeat a pause, and then its repaired drift."""
-    pauses = {f"{id_}: {why}" for id_, why in _pauses(report)}
+    pauses = {f"{id_}: {why}" for id_, why in _paused_assignments(report)}
     yield from (each for each in report.remarks or () if each not in pauses)
-    drifted = _stands(report, RunState.DRIFTED)
+    drifted = _notes_in_state(report, RunState.DRIFTED)
     for each in drifted:
         when = "" if each.since is None else f" at {in_utc(each.since)}"
         yield f"{each.assignment}: drift repaired{when}: {each.why}"
@@ -105,16 +105,16 @@ def remarks_of(report: Report) -> Iterator[str]:
     yield from (f"drift repaired: {each}" for each in report.drift if each not in reasons)
 
 
-def _whose(failed: ApplyFailure, assignments: Collection[str], vault: str) -> str:
+def _failed_assignment(failed: ApplyFailure, assignments: Collection[str], vault: str) -> str:
     """Return the assignment that a failure belongs to, mapping the subject "vault" to `vault`."""
     return vault if failed.subject == "vault" and vault in assignments else assignment_of(failed.subject)
 
 
-def _pauses(report: Report) -> Iterator[tuple[str, str]]:
+def _paused_assignments(report: Report) -> Iterator[tuple[str, str]]:
     """Return (assignment, explanation) for each paused assignment."""
     paused = (each for each in report.conditions or () if each.reason is Reason.ASSIGNMENT_PAUSED)
     return ((each.subject, parse_pause(each.message)) for each in paused)
 
 
-def _stands(report: Report, *ways: RunState) -> Sequence[AssignmentNote]:
-    return [each for each in report.stands or () if each.way in ways]
+def _notes_in_state(report: Report, *states: RunState) -> Sequence[AssignmentNote]:
+    return [each for each in report.stands or () if each.way in states]

@@ -16,41 +16,41 @@ from gitmesh.report.hint import Hint
 
 Ssh = Callable[[str], str]
 """A function from a node to the prefix that runs one argument there as root: ssh, or a local shell."""
-_BY_NAME = re.compile(r"\bssh root@([a-z0-9-]+)(?= )")
+_SSH_TO_NODE = re.compile(r"\bssh root@([a-z0-9-]+)(?= )")
 # Extended attributes include ACLs with numeric user IDs, whereas --acls uses names.
-_KEEPING = '--numeric-owner --xattrs "--xattrs-include=*"'
+_TAR_PRESERVE_OPTIONS = '--numeric-owner --xattrs "--xattrs-include=*"'
 
 
 def with_ssh(text: str, node: str, ssh: Ssh | None) -> str:
     """Return a message from `node` with its guarded commands wrapped in `ssh`, if that is given."""
-    return text if ssh is None else GUARDED.sub(lambda found: _guarded(found, node, ssh), text)
+    return text if ssh is None else GUARDED.sub(lambda found: _wrap_guarded_command(found, node, ssh), text)
 
 
 def hint_with_ssh(hint: Hint, ssh: Ssh | None) -> str:
     """Render a hint, wrapped in ssh if it must run on another machine."""
-    if not hint.node or ssh is None or not (there := ssh(hint.node)).startswith("ssh "):
+    if not hint.node or ssh is None or not (ssh_prefix := ssh(hint.node)).startswith("ssh "):
         return str(hint)
     if hint.needs_key_file:
-        return f"{hint}, after copying the key file there; to connect: {there}"
-    return str(Hint(f"{there} {shlex.quote(hint.command)}", remark=hint.remark))
+        return f"{hint}, after copying the key file there; to connect: {ssh_prefix}"
+    return str(Hint(f"{ssh_prefix} {shlex.quote(hint.command)}", remark=hint.remark))
 
 
-def _guarded(found: re.Match[str], node: str, ssh: Ssh) -> str:
+def _wrap_guarded_command(found: re.Match[str], node: str, ssh: Ssh) -> str:
     """Return a guarded command wrapped in SSH. An rsync between nodes becomes a tar pipeline."""
-    whole = found[0]
-    if _BY_NAME.match(whole, len("if ")):
-        return _BY_NAME.sub(lambda each: ssh(each[1]), whole)
+    script = found[0]
+    if _SSH_TO_NODE.match(script, len("if ")):
+        return _SSH_TO_NODE.sub(lambda each: ssh(each[1]), script)
     # Double quotes are easier to read inside single quotes.
-    whole = whole.replace(f"'{NOT_DONE}'", f'"{NOT_DONE}"')
-    copy = _copy_in(found["command"])
+    script = script.replace(f"'{NOT_DONE}'", f'"{NOT_DONE}"')
+    copy = _parse_rsync(found["command"])
     if copy is None:
-        return f"{ssh(node)} {shlex.quote(whole)}"
+        return f"{ssh(node)} {shlex.quote(script)}"
     origin, source, location = copy
-    unpack = whole.replace(found["command"], _unpack(location), 1)
-    return f"{ssh(origin)} {shlex.quote(_pack(source))} | {ssh(node)} {shlex.quote(unpack)}"
+    unpack = script.replace(found["command"], _unpack_command(location), 1)
+    return f"{ssh(origin)} {shlex.quote(_pack_command(source))} | {ssh(node)} {shlex.quote(unpack)}"
 
 
-def _copy_in(command: str) -> tuple[str, str, str] | None:
+def _parse_rsync(command: str) -> tuple[str, str, str] | None:
     """Return (source node, source path, target path) of an rsync from another node, or None."""
     try:
         *_, source, location = shlex.split(command)
@@ -60,19 +60,19 @@ def _copy_in(command: str) -> tuple[str, str, str] | None:
     return (found[1], found[2], location.rstrip("/")) if found and command.startswith(RSYNC) else None
 
 
-def _pack(source: str) -> str:
+def _pack_command(source: str) -> str:
     """Return a shell command that streams the directory `source` as a gzipped tar.
 
     The local shell may lack pipefail, so the stream itself signals failure: gzip rejects trailing text and
     truncation, which tar would miss between two files. A source without files, such as an unmounted disk,
     fails because its copy would displace good data.
     """
-    folder, says = shlex.quote(source), 'echo "not done: the source has no files" >&2'
-    has_any = f"find {folder} ! -type d -print -quit | grep -q . || ! {says}"
-    return f"({has_any}) && tar -czS {_KEEPING} -C {folder} . || echo failed"
+    folder, complain = shlex.quote(source), 'echo "not done: the source has no files" >&2'
+    has_any = f"find {folder} ! -type d -print -quit | grep -q . || ! {complain}"
+    return f"({has_any}) && tar -czS {_TAR_PRESERVE_OPTIONS} -C {folder} . || echo failed"
 
 
-def _unpack(location: str) -> str:
+def _unpack_command(location: str) -> str:
     """Return a shell command that unpacks a tar stream next to `location` and moves it in once complete.
 
     Renaming works only onto a missing or empty directory. For an older copy or a mount point, rsync transfers
@@ -81,6 +81,6 @@ def _unpack(location: str) -> str:
     return (
         f'd={shlex.quote(location)} && mkdir -p "${{d%/*}}/" && t=$(mktemp -d "$d.coming-XXXXXX") && '
         f'trap "rm -rf \\"\\$t\\"" EXIT && trap "exit 1" HUP INT TERM && '
-        f'tar -xz {_KEEPING} -C "$t" && {{ mv -T "$t" "$d" 2>/dev/null || '
+        f'tar -xz {_TAR_PRESERVE_OPTIONS} -C "$t" && {{ mv -T "$t" "$d" 2>/dev/null || '
         f'{RSYNC} -S -@-1 --delete -b --backup-dir="$d{UNTIL}" "$t/" "$d/"; }}'
     )

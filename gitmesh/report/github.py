@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report.locations import LocatedRefusal, locate_refusals, plain_text
 
-MOST = 10
+MAX_ANNOTATIONS = 10
 """The runner's limit per level and step. It silently drops further annotations."""
-_THE_REST = {
+_OVERFLOW_HINTS = {
     "error": "refusals; see the job summary or run `gitmesh check`",
     "warning": "warnings; run `gitmesh catalogue lint` to see them",
 }
@@ -21,24 +21,24 @@ def render(refusals: Iterable[Refusal], files: Mapping[str, bytes], level: str =
     If the runner's limit is exceeded, the last line counts the omitted refusals.
     """
     found = locate_refusals(refusals, files)
-    kept = found if len(found) <= MOST else found[: MOST - 1]
-    lines = [_line(each, level) for each in kept]
+    kept = found if len(found) <= MAX_ANNOTATIONS else found[: MAX_ANNOTATIONS - 1]
+    lines = [_annotation(each, level) for each in kept]
     if len(found) > len(kept):
-        left = f"{len(found) - len(kept)} more {_THE_REST[level]}"
+        left = f"{len(found) - len(kept)} more {_OVERFLOW_HINTS[level]}"
         lines.append(f"::{level} title=gitmesh::{escape_message(left)}")
     return "".join(f"{line}\n" for line in lines)
 
 
-def _line(found: LocatedRefusal, level: str) -> str:
+def _annotation(found: LocatedRefusal, level: str) -> str:
     refusal = found.refusal
     properties = {"title": refusal.code.value}
     if found.place is not None:
-        properties = {"file": found.place.file, **_columns(found), **properties}
+        properties = {"file": found.place.file, **_position_properties(found), **properties}
     head = ",".join(f"{name}={escape_property(value)}" for name, value in properties.items())
     return f"::{level} {head}::{escape_message(plain_text(refusal))}"
 
 
-def _columns(found: LocatedRefusal) -> dict[str, str]:
+def _position_properties(found: LocatedRefusal) -> dict[str, str]:
     span = None if found.place is None else found.place.span
     if span is None:
         return {}

@@ -14,9 +14,9 @@ from gitmesh.core.model.mesh import Json, ProviderKind
 from gitmesh.core.resolve.bindings import waits_on_provider
 from gitmesh.core.resolve.resolver import Resolution
 
-MERMAID_DRAWS = 500
+MERMAID_MAX_EDGES = 500
 """Mermaid shows an error instead of a larger graph."""
-_READABLE = 100
+_MAX_READABLE_EDGES = 100
 
 
 class Edge(Struct, frozen=True):
@@ -39,7 +39,7 @@ class Graph(Struct, frozen=True):
     edges: tuple[Edge, ...]
 
 
-def graph(resolution: Resolution, focus: str | None = None) -> Graph:
+def build_graph(resolution: Resolution, focus: str | None = None) -> Graph:
     """Return the graph of the mesh, or of the assignment `focus` with its providers and consumers."""
     edges = tuple(
         Edge(
@@ -64,7 +64,7 @@ def graph(resolution: Resolution, focus: str | None = None) -> Graph:
 
 def simplify_graph(whole: Graph) -> Graph:
     """Return the graph, merging modules that run on many nodes if it is too large to read."""
-    if len(whole.edges) <= _READABLE:
+    if len(whole.edges) <= _MAX_READABLE_EDGES:
         return whole
     counts = Counter(module_of(each) for each in _assignments(whole) if each not in whole.seats)
     boxes, nodes = {}, dict[str, list[str]]()
@@ -84,7 +84,7 @@ def simplify_graph(whole: Graph) -> Graph:
 
 def as_mermaid(shown: Graph) -> str:
     """Render a Mermaid flowchart, which forges display in Markdown. Waiting edges are dashed."""
-    numbers = _numbers(shown)
+    numbers = _vertex_ids(shown)
     lines = ["flowchart LR"]
     for number, (node, assignments) in enumerate(sorted(shown.nodes.items())):
         lines.append(f"  subgraph n{number}[{_quoted(node)}]")
@@ -99,7 +99,7 @@ def as_mermaid(shown: Graph) -> str:
 
 def as_dot(shown: Graph) -> str:
     """Render a Graphviz digraph, for example for `dot -Tsvg`. Waiting edges are dashed."""
-    numbers = _numbers(shown)
+    numbers = _vertex_ids(shown)
     lines = ["digraph mesh {", "  rankdir=LR;", "  node [shape=box];"]
     for number, (node, assignments) in enumerate(sorted(shown.nodes.items())):
         lines += [f"  subgraph cluster_{number} {{", f"    label={_quoted(node)};"]
@@ -125,7 +125,7 @@ def as_json(shown: Graph) -> dict[str, Json]:
     }
 
 
-def _numbers(shown: Graph) -> dict[str, str]:
+def _vertex_ids(shown: Graph) -> dict[str, str]:
     """Return an ID for each assignment that is not a Mermaid or DOT keyword."""
     ids = sorted(_assignments(shown))
     return {each: f"a{number}" for number, each in enumerate(ids)}

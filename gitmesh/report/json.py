@@ -26,7 +26,7 @@ def refused(
 
     `files` is the checked content, and `record` describes the record used, if resolution ran.
     """
-    found = [_refusal(each, files) for each in locate_refusals(refusals, files)]
+    found = [_refusal_json(each, files) for each in locate_refusals(refusals, files)]
     result: dict[str, Json] = {"v": 1, "result": "refused", "commit": commit, "refusals": found}
     return result if record is None else {**result, "record": record}
 
@@ -47,7 +47,7 @@ def with_warnings(
     result: Mapping[str, Json], warnings: Iterable[Refusal], files: Mapping[str, bytes]
 ) -> dict[str, Json]:
     """Return `result` with `warnings` added in the format of refusals."""
-    return {**result, "warnings": [_refusal(each, files) for each in locate_refusals(warnings, files)]}
+    return {**result, "warnings": [_refusal_json(each, files) for each in locate_refusals(warnings, files)]}
 
 
 def failed(message: str, command: str | None = None) -> dict[str, Json]:
@@ -66,7 +66,7 @@ def dump(value: Mapping[str, Json]) -> str:
     return json.dumps(value, ensure_ascii=True, separators=(", ", ": "))
 
 
-def _refusal(found: LocatedRefusal, files: Mapping[str, bytes]) -> dict[str, Json]:
+def _refusal_json(found: LocatedRefusal, files: Mapping[str, bytes]) -> dict[str, Json]:
     from gitmesh.report.answers import fix_as_json  # lazy: it loads the slow YAML parser
 
     refusal = found.refusal
@@ -75,12 +75,12 @@ def _refusal(found: LocatedRefusal, files: Mapping[str, bytes]) -> dict[str, Jso
         "rule": explain.rule(refusal.code.value),
         "subject": refusal.subject,
         "message": refusal.message,
-        "at": None if found.place is None else _at(found.place),
+        "at": None if found.place is None else _location_json(found.place),
         "label": refusal.label,
-        "related": [{"at": _at(each), "label": each.label} for each in found.related],
+        "related": [{"at": _location_json(each), "label": each.label} for each in found.related],
         "answers": [fix_as_json(each, refusal.at, files) for each in refusal.answers],
     }
 
 
-def _at(place: SourceLocation) -> dict[str, Json]:
+def _location_json(place: SourceLocation) -> dict[str, Json]:
     return {"file": place.file, **({} if place.span is None else asdict(place.span))}

@@ -14,16 +14,16 @@ from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import DueNotices, NoticeHistory, NoticeTiming
 from gitmesh.report.causes import subject_node
-from gitmesh.report.overview import Overview, sentence
+from gitmesh.report.overview import Overview, describe_cause
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import in_utc
 
 _EXPIRES = "expires: "
-PACE = NoticeTiming(again=86400, over=600, once=_EXPIRES)
+NOTICE_TIMING = NoticeTiming(again=86400, over=600, once=_EXPIRES)
 """A problem counts as resolved only after ten minutes, so a flapping problem sends one message."""
-_MOST = 30
-_LONGEST = 300
-_CALL = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
+_MAX_LINES = 30
+_MAX_LINE_CHARS = 300
+_GROUP_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 
 
 class OpenProblems(Struct, frozen=True):
@@ -37,7 +37,7 @@ class OpenProblems(Struct, frozen=True):
     unknown: tuple[str, ...] = ()
 
 
-def unreadable(why: str) -> OpenProblems:
+def status_unavailable(why: str) -> OpenProblems:
     """Return the problem to report if the mesh's status cannot be read at all."""
     return OpenProblems({"status": why}, unknown=("",))
 
@@ -48,34 +48,34 @@ def problems_in(overview: Overview) -> OpenProblems:
     found = {
         f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
         for each in status.expiries
-        for stage in each.reached(status.now)
+        for stage in each.reached_stages(status.now)
     }
     for cause in overview.causes:
-        if cause.condition.severity.wrong and cause.condition.reason is not Reason.NODE_REVOKED:
-            key = _key(cause.condition)
-            found[key] = "; ".join(filter(None, (found.get(key), sentence(cause))))
+        if cause.condition.severity.needs_attention and cause.condition.reason is not Reason.NODE_REVOKED:
+            key = _problem_key(cause.condition)
+            found[key] = "; ".join(filter(None, (found.get(key), describe_cause(cause))))
     # A problem is not resolved if it became a wait, now has another cause, or its node is not reporting.
-    hidden = [_key(each) for cause in overview.causes for each in (cause.condition, *cause.follow)]
+    hidden = [_problem_key(each) for cause in overview.causes for each in (cause.condition, *cause.follow)]
     return OpenProblems(
         found, (*hidden, *(f"{node.node} " for node in status.nodes if node.note or node.silent))
     )
 
 
-def _key(condition: Condition) -> str:
+def _problem_key(condition: Condition) -> str:
     """Return a condition's key. An assignment has one key, as its reason may change during an outage."""
     subject = condition.subject
     if condition.reason is Reason.EXPIRED:
         return "expired: "
     if "@" in subject:
         return f"{subject_node(subject)} failed {subject}"
-    return f"{subject} {_WORDS.get(condition.reason, condition.reason)}"
+    return f"{subject} {_KEY_WORDS.get(condition.reason, condition.reason)}"
 
 
-_WORDS = {Reason.NODE_SILENT: "silent", Reason.AWAITS_PULL: "silent", Reason.DEPLOY_REFUSED: "alarm"}
+_KEY_WORDS = {Reason.NODE_SILENT: "silent", Reason.AWAITS_PULL: "silent", Reason.DEPLOY_REFUSED: "alarm"}
 """A node that has not pulled is later found silent. The shared key prevents a second notification."""
 
 
-def message(mesh: str, news: DueNotices) -> dict[str, Json]:
+def webhook_payload(mesh: str, news: DueNotices) -> dict[str, Json]:
     """Return the webhook body: `text` for chat tools, and the notices as structured data."""
     lines = [
         *(each.text for each in news.new.values()),
@@ -83,22 +83,22 @@ def message(mesh: str, news: DueNotices) -> dict[str, Json]:
         *(f"resolved: {each.text}" for each in news.over.values()),
     ]
     lines = list(dict.fromkeys(lines))  # all stages of one expiry have the same text
-    more = [f"and {len(lines) - _MOST} more: gitmesh status"] if len(lines) > _MOST else []
-    text = "\n".join([f"{mesh}:", *map(_quiet, lines[:_MOST]), *more])
+    more = [f"and {len(lines) - _MAX_LINES} more: gitmesh status"] if len(lines) > _MAX_LINES else []
+    text = "\n".join([f"{mesh}:", *map(_escape_for_chat, lines[:_MAX_LINES]), *more])
     return {
         "v": 1,
         "mesh": mesh,
         "text": text,
-        "new": _as_json(news.new),
-        "again": _as_json(news.again),
-        "over": _as_json(news.over),
+        "new": _histories_json(news.new),
+        "again": _histories_json(news.again),
+        "over": _histories_json(news.over),
     }
 
 
-def _quiet(line: str) -> str:
+def _escape_for_chat(line: str) -> str:
     """Truncate a line and disable mentions and links, because node output reaches a trusted chat."""
-    return _CALL.sub("@\u2060", safe(line[:_LONGEST]).replace("<", "‹").replace(">", "›"))
+    return _GROUP_MENTION.sub("@\u2060", safe(line[:_MAX_LINE_CHARS]).replace("<", "‹").replace(">", "›"))
 
 
-def _as_json(histories: Mapping[str, NoticeHistory]) -> list[Json]:
+def _histories_json(histories: Mapping[str, NoticeHistory]) -> list[Json]:
     return [{"cause": key, "text": safe(each.text), "since": each.since} for key, each in histories.items()]

@@ -30,7 +30,7 @@ from gitmesh.report.wording import join_with_and, pluralize, short_time
 _LOGS = Hint("gitmesh logs {subject}")
 _DOCTOR = Hint("gitmesh doctor", "{node}")
 _VAULT = Hint("gitmesh vault status", "{vault}")
-_HELPS: Mapping[Reason, Sequence[Hint]] = {
+_HINTS: Mapping[Reason, Sequence[Hint]] = {
     Reason.NODE_REVOKED: (Hint("gitmesh what-if {node}"),),
     Reason.CREDENTIAL_EXPOSED: (_VAULT,),
     Reason.NODE_SILENT: (_DOCTOR, Hint("gitmesh what-if {node}")),
@@ -74,7 +74,7 @@ _HELPS: Mapping[Reason, Sequence[Hint]] = {
     Reason.AWAITS_APPROVAL: (Hint("gitmesh approve"),),
 }
 """The suggested commands by reason. Other reasons have a command in their message, or need none."""
-_MISSING = {
+_OVERDUE_EXPLANATIONS = {
     Reason.AWAITS_TAKE_OVER: "the command has not been run on the node",
     Reason.AWAITS_IMAGE: "the connection to the registry is slow or stalled",
     Reason.AWAITS_JOB: "the job is slow or stuck, and will be stopped at its `within` timeout",
@@ -88,10 +88,10 @@ _MISSING = {
 }
 _AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
 _BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
-_NOTES = 20
+_MAX_NOTES = 20
 """The limit for a whole mesh. The status of a single node shows all its notes."""
 _INDENT = " " * 9
-_TO_TYPE = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
+_EMBEDDED_COMMAND = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
 
 
 class Overview(Struct, frozen=True):
@@ -108,7 +108,7 @@ class Overview(Struct, frozen=True):
 
     def about(self, names: Collection[str]) -> Overview:
         """Return an overview of only the named nodes, modules and assignments, and causes affecting them."""
-        nodes = [_only(node, names) for node in self.status.nodes]
+        nodes = [_filter_assignments(node, names) for node in self.status.nodes]
         nodes = [node for node in nodes if node.assignments or node.node in names]
         chosen = {name for node in nodes for name in (node.node, *node.assignments)}
         causes = [
@@ -125,18 +125,18 @@ class Overview(Struct, frozen=True):
         nodes = [replace(node, age=node.age and 0) for node in self.status.nodes]
         return replace(self, status=replace(self.status, nodes=nodes))
 
-    def _of(self, *severities: Severity) -> list[Cause]:
+    def _causes_with(self, *severities: Severity) -> list[Cause]:
         return [each for each in self.causes if each.condition.severity in severities]
 
     @property
     def wrong(self) -> bool:
         """Return whether any cause is failed or overdue, and so needs an operator."""
-        return bool(self._of(Severity.FAILED, Severity.OVERDUE))
+        return bool(self._causes_with(Severity.FAILED, Severity.OVERDUE))
 
     @property
     def under_way(self) -> bool:
         """Return whether any cause is a wait that should end automatically."""
-        return bool(self._of(Severity.WAITING))
+        return bool(self._causes_with(Severity.WAITING))
 
     @property
     def down(self) -> list[str]:
@@ -145,15 +145,19 @@ class Overview(Struct, frozen=True):
         for cause in self.causes:
             waiting = {each.subject for each in cause.follow if each.reason in _AWAITS_SECRET}
             found |= set(cause.affects) - waiting
-            found |= {each.subject for each in cause.follow if each.reason in _BROKEN and each.severity.wrong}
+            found |= {
+                each.subject
+                for each in cause.follow
+                if each.reason in _BROKEN and each.severity.needs_attention
+            }
         return sorted(found)
 
     @property
     def summary(self) -> str:
         """Return the one-sentence headline."""
-        wrong = [each.condition.subject for each in self._of(Severity.FAILED, Severity.OVERDUE)]
-        waiting = [each.condition.subject for each in self._of(Severity.WAITING)]
-        paused = [each.condition.subject for each in self._of(Severity.PAUSED)]
+        wrong = [each.condition.subject for each in self._causes_with(Severity.FAILED, Severity.OVERDUE)]
+        waiting = [each.condition.subject for each in self._causes_with(Severity.WAITING)]
+        paused = [each.condition.subject for each in self._causes_with(Severity.PAUSED)]
         if wrong:
             return f"something is wrong with {join_with_and(wrong)}"
         parts = []
@@ -166,7 +170,7 @@ class Overview(Struct, frozen=True):
         return "; ".join(parts) or "all services are healthy"
 
 
-def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
+def _filter_assignments(node: NodeStatus, names: Collection[str]) -> NodeStatus:
     if node.node in names:
         return node
     ids = [id_ for id_ in node.assignments if id_ in names or module_of(id_) in names]
@@ -176,7 +180,7 @@ def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
 # --- one cause -----------------------------------------------------------------------------------------
 
 
-def sentence(cause: Cause, then: str = "; ") -> str:
+def describe_cause(cause: Cause, separator: str = "; ") -> str:
     """Return a sentence that states a cause and its effects.
 
     `separator` precedes the effects if the message has several parts, as it may end in a command to copy.
@@ -185,19 +189,19 @@ def sentence(cause: Cause, then: str = "; ") -> str:
     text = f"{condition.subject} {condition.message}"
     if condition.reason is Reason.CONTAINER_ENDED and condition.lines:
         text += f": {condition.lines[-1]}"
-    if condition.severity is Severity.OVERDUE and condition.reason in _MISSING:
-        text += f", for longer than usual: {_MISSING[condition.reason]}"
+    if condition.severity is Severity.OVERDUE and condition.reason in _OVERDUE_EXPLANATIONS:
+        text += f", for longer than usual: {_OVERDUE_EXPLANATIONS[condition.reason]}"
     if cause.effects:
-        text += f"{f'{then}so' if ': ' in text else ':'} {'; '.join(cause.effects)}"
+        text += f"{f'{separator}so' if ': ' in text else ':'} {'; '.join(cause.effects)}"
     return text
 
 
-def commands(condition: Condition, status: MeshStatus) -> list[Hint]:
+def suggested_commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     """Return the commands that may fix a condition, likeliest first. Ordinary waits have none."""
     subject = condition.subject
     if condition.reason is Reason.ROTATING:
-        return [way for each in status.rotations if each.secret == subject for way in each.ways]
-    if not condition.severity.wrong and condition.reason is not Reason.AWAITS_APPROVAL:
+        return [way for each in status.rotations if each.secret == subject for way in each.hints]
+    if not condition.severity.needs_attention and condition.reason is not Reason.AWAITS_APPROVAL:
         return []
     names = {"node": subject_node(subject), "module": module_of(subject), "vault": subject_node(status.vault)}
     if condition.reason in (Reason.VAULT_FAILED, Reason.PULL_FAILED) and needs_vault_recovery(
@@ -210,19 +214,19 @@ def commands(condition: Condition, status: MeshStatus) -> list[Hint]:
         # Logs do not help with lost data, and not every server type has a restore command.
         restore = find_restore_command(condition.message, subject)
         return [Hint(restore)] if restore else []
-    return [each.fill(subject=subject, **names) for each in _HELPS.get(condition.reason, ())]
+    return [each.fill(subject=subject, **names) for each in _HINTS.get(condition.reason, ())]
 
 
-def _plain(condition: Condition) -> Condition:
+def _escape_condition(condition: Condition) -> Condition:
     """Return the condition with the line breaks and control characters that a node sent escaped."""
     subject, message, *lines = map(safe, (condition.subject, condition.message, *condition.lines))
     return replace(condition, subject=subject, message=message, lines=tuple(lines))
 
 
-def _commands_apart(text: str) -> Iterator[str]:
+def _split_out_commands(text: str) -> Iterator[str]:
     """Yield a message as lines, with each long command indented on its own line."""
     at = 0
-    for found in _TO_TYPE.finditer(text) if GUARDED.search(text) else ():
+    for found in _EMBEDDED_COMMAND.finditer(text) if GUARDED.search(text) else ():
         if words := text[at : found.start()].strip(";, "):
             yield words
         yield f"  {found[0]}"
@@ -233,8 +237,10 @@ def _commands_apart(text: str) -> Iterator[str]:
 
 def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[str]:
     condition = cause.condition
-    text, *effects = sentence(replace(cause, condition=_plain(condition)), "\n").split("\n")
-    first, *ways = (with_ssh(each, subject_node(condition.subject), ssh) for each in _commands_apart(text))
+    text, *effects = describe_cause(replace(cause, condition=_escape_condition(condition)), "\n").split("\n")
+    first, *ways = (
+        with_ssh(each, subject_node(condition.subject), ssh) for each in _split_out_commands(text)
+    )
     effects = ways + effects
     yield f"{condition.severity:<8} {first}"
     yield from (f"{_INDENT}{each}" for each in effects)
@@ -244,10 +250,12 @@ def _cause_lines(cause: Cause, status: MeshStatus, ssh: Ssh | None) -> Iterator[
     if len(condition.lines) > (condition.reason is Reason.CONTAINER_ENDED):
         yield from (f"{_INDENT}| {line}" for line in condition.lines)
     since = [f"since {short_time(condition.since, status.now)}"] if condition.since else []
-    page = [f"gitmesh explain {condition.reason}"] if condition.severity.wrong else []
+    page = [f"gitmesh explain {condition.reason}"] if condition.severity.needs_attention else []
     yield from [f"{_INDENT}{'; '.join(since + page)}"] * bool(since or page)
-    word = "or" if condition.reason is Reason.ROTATING and not condition.severity.wrong else "try"
-    yield from (f"{_INDENT}{word}: {hint_with_ssh(each, ssh)}" for each in commands(condition, status))
+    word = "or" if condition.reason is Reason.ROTATING and not condition.severity.needs_attention else "try"
+    yield from (
+        f"{_INDENT}{word}: {hint_with_ssh(each, ssh)}" for each in suggested_commands(condition, status)
+    )
 
 
 # --- the whole mesh ------------------------------------------------------------------------------------
@@ -258,13 +266,13 @@ def render(overview: Overview, ssh: Ssh | None = None) -> str:
     status = overview.status
     causes = [line for each in fold_causes(overview.causes) for line in _cause_lines(each, status, ssh)]
     notes = [f"warning  {each}" for each in status.warnings if each not in status.redundant_warnings]
-    notes += [] if overview.narrowed else _notes(status.nodes)
-    rest = list(by_node.lines(status, ssh)) if overview.narrowed else _well(overview)
-    parts = ([f"{status.mesh}: {overview.summary}"], causes, notes, [_change(overview), *rest])
+    notes += [] if overview.narrowed else _note_lines(status.nodes)
+    rest = list(by_node.node_lines(status, ssh)) if overview.narrowed else _healthy_lines(overview)
+    parts = ([f"{status.mesh}: {overview.summary}"], causes, notes, [_deploy_line(overview), *rest])
     return "\n\n".join("\n".join(map(safe, part)) for part in parts if part) + "\n"
 
 
-def _notes(nodes: Sequence[NodeStatus]) -> list[str]:
+def _note_lines(nodes: Sequence[NodeStatus]) -> list[str]:
     """Return the remarks of nodes and assignments, merging those that several nodes share."""
     alike: dict[str, list[tuple[str, str]]] = {}
     for node in nodes:
@@ -278,49 +286,56 @@ def _notes(nodes: Sequence[NodeStatus]) -> list[str]:
         f"note     {first}" + (f" (the same on {join_with_and(node for node, _ in rest)})" if rest else "")
         for (_, first), *rest in alike.values()
     ]
-    more = [f"note     and {len(lines) - _NOTES} more: gitmesh status NODE"] if len(lines) > _NOTES else []
-    return lines[:_NOTES] + more
+    more = (
+        [f"note     and {len(lines) - _MAX_NOTES} more: gitmesh status NODE"]
+        if len(lines) > _MAX_NOTES
+        else []
+    )
+    return lines[:_MAX_NOTES] + more
 
 
-def _troubled(overview: Overview) -> set[str]:
+def _affected_subjects(overview: Overview) -> set[str]:
     return {name for each in overview.causes for name in each.concerns}
 
 
-def progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:
+def deploy_progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:
     """Return the nodes that the deployment targets, that accepted it, and that run all of it."""
     nodes = [each for each in overview.status.nodes if each.approved]
-    taken, troubled = [each for each in nodes if each.has(overview.status.seq)], _troubled(overview)
+    accepted, troubled = (
+        [each for each in nodes if each.has_accepted(overview.status.seq)],
+        _affected_subjects(overview),
+    )
     running = [
         each
-        for each in taken
+        for each in accepted
         if set(each.assignments.values()) <= {APPLIED} and troubled.isdisjoint((each.node, *each.assignments))
     ]
-    return [each.node for each in nodes], [each.node for each in taken], [each.node for each in running]
+    return [each.node for each in nodes], [each.node for each in accepted], [each.node for each in running]
 
 
-def _change(overview: Overview) -> str:
+def _deploy_line(overview: Overview) -> str:
     """Return the line that shows when the deployment was approved and where it is accepted and running."""
     status = overview.status
-    nodes, taken, running = progress(overview)
+    nodes, accepted, running = deploy_progress(overview)
     return (
         f"deploy {status.seq} of commit {status.commit[:12]}: approved "
-        f"{short_time(status.approved, status.now)}, accepted by {_among(taken, nodes)}, running on "
-        f"{_among(running, nodes)}"
+        f"{short_time(status.approved, status.now)}, accepted by {_describe_subset(accepted, nodes)}, "
+        f"running on {_describe_subset(running, nodes)}"
     )
 
 
-def _among(some: Sequence[str], nodes: Sequence[str]) -> str:
+def _describe_subset(subset: Sequence[str], nodes: Sequence[str]) -> str:
     """Describe a subset of `nodes` by listing its members or the exceptions, whichever is shorter."""
-    others = [each for each in nodes if each not in set(some)]
-    if not some:
+    others = [each for each in nodes if each not in set(subset)]
+    if not subset:
         return "no node"
     if not others and len(nodes) > 1:
         return "all nodes"
-    return join_with_and(some) if len(some) <= max(len(others), 1) else f"all but {join_with_and(others)}"
+    return join_with_and(subset) if len(subset) <= max(len(others), 1) else f"all but {join_with_and(others)}"
 
 
-def _well(overview: Overview) -> list[str]:
-    troubled = _troubled(overview)
+def _healthy_lines(overview: Overview) -> list[str]:
+    troubled = _affected_subjects(overview)
     modules: dict[str, list[str]] = {}
     for node in overview.status.nodes:
         for id_, state in node.assignments.items():
@@ -335,27 +350,27 @@ def _well(overview: Overview) -> list[str]:
 def as_json(overview: Overview) -> Json:
     """Return the complete overview as version 1 of schemas/status.json."""
     status = overview.status
-    _, taken, running = progress(overview)
+    _, accepted, running = deploy_progress(overview)
     return by_node.as_json(status) | {
         "summary": overview.summary,
         "wrong": overview.wrong,
         "approved": status.approved,
-        "taken": taken,
+        "taken": accepted,
         "running": running,
         "causes": [
             {
-                **_as_json(each.condition),
-                "text": sentence(each),
-                "commands": list(map(str, commands(each.condition, status))),
+                **_condition_json(each.condition),
+                "text": describe_cause(each),
+                "commands": list(map(str, suggested_commands(each.condition, status))),
                 "affects": list(each.affects),
-                "follow": list(map(_as_json, each.follow)),
+                "follow": list(map(_condition_json, each.follow)),
             }
             for each in overview.causes
         ],
     }
 
 
-def _as_json(condition: Condition) -> dict[str, Json]:
+def _condition_json(condition: Condition) -> dict[str, Json]:
     return {
         "subject": condition.subject,
         "severity": str(condition.severity),

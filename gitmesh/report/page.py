@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import IO
 
-WIDEST = 100
+MAX_PAGE_COLUMNS = 100
 """Longer lines are hard to read."""
 
 
@@ -14,4 +14,4 @@ def show(page: str, stream: IO[str], columns: int | None = None) -> None:
     from rich.markdown import Markdown
 
     console = Console(file=stream, force_terminal=True, width=columns, highlight=False)
-    console.print(Markdown(page, code_theme="ansi_dark"), width=min(console.width, WIDEST))
+    console.print(Markdown(page, code_theme="ansi_dark"), width=min(console.width, MAX_PAGE_COLUMNS))

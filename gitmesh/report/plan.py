@@ -12,25 +12,25 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan
 from gitmesh.core.plan.review import ValueChange
-from gitmesh.report.markdown import LONGEST, code, fence_for
+from gitmesh.report.markdown import MAX_COMMENT_CHARS, code, fence_for
 from gitmesh.report.outline import OutlineItem, fold_across_nodes, fold_items
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import pluralize
 
-_MOST_ABOVE = 10
+_MAX_HIGHLIGHTS = 10
 
 _NO_CHANGES = (OutlineItem("nothing changes"),)
 
 
 def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
     """Return the plan as sections: nodes, secrets, data, causes, and dropped and tentative entries."""
-    found = fold_across_nodes([OutlineItem(node, tuple(_planned(plan, node))) for node in plan.nodes])
-    found += _section("every node", (OutlineItem(_step(each)) for each in plan.everywhere))
-    found += _section("secrets", (OutlineItem(_secret(each)) for each in plan.secrets))
-    found += _section("data", (OutlineItem(_step(each)) for each in plan.kept))
-    found += _section("values", (OutlineItem(_changed(each)) for each in plan.values))
+    found = fold_across_nodes([OutlineItem(node, tuple(_node_items(plan, node))) for node in plan.nodes])
+    found += _section("every node", (OutlineItem(_describe_step(each)) for each in plan.everywhere))
+    found += _section("secrets", (OutlineItem(_describe_secret(each)) for each in plan.secrets))
+    found += _section("data", (OutlineItem(_describe_step(each)) for each in plan.kept))
+    found += _section("values", (OutlineItem(_describe_value_change(each)) for each in plan.values))
     found += _section("held back until the rollout succeeds on the first nodes", map(OutlineItem, plan.held))
-    found += _section("because of", _causes(plan))
+    found += _section("because of", _cause_items(plan))
     moved = {old: new for old, new in plan.moved.items() if renamed_id(old, plan.renamed) != new}
     found += _section("moved", (OutlineItem(f"{old} to {new}") for old, new in moved.items()))
     found += _section("dropped from the record", (OutlineItem(each) for each in plan.dropped))
@@ -47,19 +47,20 @@ def _section(title: str, lines: Iterator[OutlineItem]) -> list[OutlineItem]:
     return [OutlineItem(title, below)] if below else []
 
 
-def _planned(plan: MeshPlan, node: str) -> Iterator[OutlineItem]:
+def _node_items(plan: MeshPlan, node: str) -> Iterator[OutlineItem]:
     for each in plan.nodes[node]:
         yield OutlineItem(
-            f"{each.assignment}: {each.change}", tuple(OutlineItem(_step(step)) for step in each.steps)
+            f"{each.assignment}: {each.change}",
+            tuple(OutlineItem(_describe_step(step)) for step in each.steps),
         )
 
 
-def _step(step: Step) -> str:
+def _describe_step(step: Step) -> str:
     why = f" ({', '.join(step.why)})" if step.why else ""
     return f"{step.verb.value} {step.subject}{why}"
 
 
-def _changed(value: ValueChange) -> str:
+def _describe_value_change(value: ValueChange) -> str:
     major = " (MAJOR version change)" if value.major else ""
     same = (
         f"; the digest is unchanged, so the old image still runs: gitmesh image pin {value.module}"
@@ -74,8 +75,8 @@ def _changed(value: ValueChange) -> str:
     return f"{value.subject}: {value.old} to {value.new}{major}{same}{earlier}"
 
 
-def _secret(secret: SecretPlan) -> str:
-    parts = [_step(secret.step)]
+def _describe_secret(secret: SecretPlan) -> str:
+    parts = [_describe_step(secret.step)]
     if secret.applier is not None:
         parts.append(f"set by {secret.applier}")
     if secret.readers:
@@ -85,7 +86,7 @@ def _secret(secret: SecretPlan) -> str:
     return "; ".join(parts)
 
 
-def _causes(plan: MeshPlan) -> Iterator[OutlineItem]:
+def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
     changed = plan.changed
     for cause in plan.causes:
         count = f"affects {pluralize(len(cause.touches), 'assignment')}"
@@ -103,7 +104,7 @@ def _causes(plan: MeshPlan) -> Iterator[OutlineItem]:
 
 def as_text(plan: MeshPlan, record: str) -> str:
     """Render the plan as indented lines, followed by the record that it is based on."""
-    lines = [line for each in outline(plan) for line in _indented(each, 0)]
+    lines = [line for each in outline(plan) for line in _indented_lines(each, 0)]
     return "\n".join([*lines, f"record: {safe(record)}"]) + "\n"
 
 
@@ -112,21 +113,21 @@ def as_summary(plan: MeshPlan) -> str:
     lines = []
     for each in (each for planned in plan.nodes.values() for each in planned):
         details = (
-            _IN_WORDS[step.verb].format(step.subject, why=", ".join(step.why))
-            if step.verb in _IN_WORDS
-            else _step(step)
+            _SUMMARY_TEMPLATES[step.verb].format(step.subject, why=", ".join(step.why))
+            if step.verb in _SUMMARY_TEMPLATES
+            else _describe_step(step)
             for step in each.steps
-            if each.change != "new" or step.verb not in _USUAL
+            if each.change != "new" or step.verb not in _ROUTINE_VERBS
         )
         lines += [f"{each.assignment}: {each.change}", *(f"  {line}" for line in details)]
-    lines += (f"every node: {_step(each)}" for each in plan.everywhere)
-    lines += (f"data: {_step(each)}" for each in plan.kept if each.verb is not Verb.BEGIN_EMPTY)
-    lines += _weighty(plan)
+    lines += (f"every node: {_describe_step(each)}" for each in plan.everywhere)
+    lines += (f"data: {_describe_step(each)}" for each in plan.kept if each.verb is not Verb.BEGIN_EMPTY)
+    lines += _highlights(plan)
     return "\n".join(["the plan:", *(f"  {safe(each)}" for each in lines or ["nothing changes"])])
 
 
-_USUAL = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB, Verb.WAIT)
-_IN_WORDS = {
+_ROUTINE_VERBS = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB, Verb.WAIT)
+_SUMMARY_TEMPLATES = {
     Verb.MAKE_DIRECTORY: "stores data in {why}",
     Verb.OPEN_PORT: "opens port {} ({why})",
     Verb.START: "starts {}",
@@ -135,10 +136,10 @@ _IN_WORDS = {
 }
 
 
-def _indented(branch: OutlineItem, depth: int) -> Iterator[str]:
+def _indented_lines(branch: OutlineItem, depth: int) -> Iterator[str]:
     yield f"{'  ' * depth}{safe(branch.line)}"
     for each in branch.below:
-        yield from _indented(each, depth + 1)
+        yield from _indented_lines(each, depth + 1)
 
 
 def as_tree(plan: MeshPlan, record: str, width: int) -> str:
@@ -151,17 +152,17 @@ def as_tree(plan: MeshPlan, record: str, width: int) -> str:
         """Add `branch` and its descendants to `tree`."""
         below = tree.add(Text(safe(branch.line), style))
         for each in branch.below:
-            grow(below, each, _style(each.line))
+            grow(below, each, _line_colour(each.line))
 
-    paper = StringIO()
-    console = Console(file=paper, force_terminal=True, color_system="standard", width=width)
+    buffer = StringIO()
+    console = Console(file=buffer, force_terminal=True, color_system="standard", width=width)
     for each in outline(plan):
         tree = Tree(Text(safe(each.line), "bold"), guide_style="dim")
         for branch in each.below:
-            grow(tree, branch, _style(branch.line))
+            grow(tree, branch, _line_colour(branch.line))
         console.print(tree)
     console.print(Text(f"record: {safe(record)}", "dim"))
-    return paper.getvalue()
+    return buffer.getvalue()
 
 
 _STYLES = {
@@ -172,7 +173,7 @@ _STYLES = {
 }
 
 
-def _style(line: str) -> str:
+def _line_colour(line: str) -> str:
     return next((style for style, verbs in _STYLES.items() if line.startswith(verbs)), "")
 
 
@@ -180,17 +181,17 @@ def as_markdown(plan: MeshPlan, record: str) -> str:
     """Render the plan in a code block that it cannot close (F6), truncated to GitHub's limit."""
     text = as_text(plan, record)
     kept = text
-    if len(text) > LONGEST:
-        kept = text[: text.rindex("\n", 0, LONGEST) + 1]
+    if len(text) > MAX_COMMENT_CHARS:
+        kept = text[: text.rindex("\n", 0, MAX_COMMENT_CHARS) + 1]
         kept += f"and {text.count(chr(10)) - kept.count(chr(10))} more lines: run gitmesh plan\n"
     fence = fence_for(kept)
-    lines = list(_weighty(plan))
-    lines[_MOST_ABOVE:] = [f"and {len(lines) - _MOST_ABOVE} more"] if lines[_MOST_ABOVE:] else []
+    lines = list(_highlights(plan))
+    lines[_MAX_HIGHLIGHTS:] = [f"and {len(lines) - _MAX_HIGHLIGHTS} more"] if lines[_MAX_HIGHLIGHTS:] else []
     above = "".join(f"- {each}\n" for each in lines) + ("\n" if lines else "")
     return f"**gitmesh plan:** {heading(plan)}\n\n{above}{fence}text\n{kept}{fence}\n"
 
 
-def _weighty(plan: MeshPlan) -> Iterator[str]:
+def _highlights(plan: MeshPlan) -> Iterator[str]:
     """Yield the risky changes that a reviewer must see even if the plan is truncated.
 
     New assignments always start empty, so that is not highlighted.
@@ -199,17 +200,21 @@ def _weighty(plan: MeshPlan) -> Iterator[str]:
     new -= set(plan.moved.values())
     for each in (each for planned in plan.nodes.values() for each in planned):
         for step in (step for step in each.steps if step.verb is Verb.BEGIN_EMPTY):
-            yield f"starts EMPTY: {_short(f'{each.assignment} {step.subject} ({step.why[0]})')}"
+            yield f"starts EMPTY: {_truncated_code(f'{each.assignment} {step.subject} ({step.why[0]})')}"
     for step in plan.kept:
         if step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) not in new:
-            yield f"starts EMPTY: {_short(_step(step).partition(' ')[2])}"
+            yield f"starts EMPTY: {_truncated_code(_describe_step(step).partition(' ')[2])}"
         elif step.verb is Verb.PURGE_DATA:
-            yield f"PURGED permanently: {_short(step.subject)}"
-    yield from (f"MAJOR version change: {_short(each.subject)}" for each in plan.values if each.major)
-    yield from (f"an EARLIER version: {_short(each.subject)}" for each in plan.values if each.downgrade)
+            yield f"PURGED permanently: {_truncated_code(step.subject)}"
+    yield from (
+        f"MAJOR version change: {_truncated_code(each.subject)}" for each in plan.values if each.major
+    )
+    yield from (
+        f"an EARLIER version: {_truncated_code(each.subject)}" for each in plan.values if each.downgrade
+    )
 
 
-def _short(text: str) -> str:
+def _truncated_code(text: str) -> str:
     return code(text[:200])
 
 

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
-from gitmesh.core.model.heartbeat import SILENT
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.ids import assignment_of, node_of
-from gitmesh.core.model.paths import holds_any
+from gitmesh.core.model.paths import contains_any_path
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.report.causes import silent_nodes
@@ -29,19 +29,20 @@ from gitmesh.report.status import (
     STARTING,
     WAITING,
     NodeStatus,
-    by_assignment,
+    group_remarks,
 )
 from gitmesh.report.wording import in_utc, short_time
 from gitmesh.trust.documents import NodeState, Report, ReportedPause, Slice, with_purge_command
 from gitmesh.trust.moved_away import may_run
 
-_APART = 86_400
+_MAX_CLOCK_SKEW_SECONDS = 86_400
 
 
 def read_report(
     report: Report,
     approved: Slice,
     assignments: Collection[str],
+    *,
     record: Record,
     now: int,
     notes: Iterable[str] = (),
@@ -50,40 +51,44 @@ def read_report(
 
     `notes` are additional remarks about the node from other sources.
     """
-    runs = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
+    is_current = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
     vault = record.holders.get("mesh-vault", "")
     states: dict[str, str] = {}
     why: dict[str, list[str]] = {}
-    for id_, state, text in states_of(report, assignments, vault, runs=runs):
+    for id_, state, text in states_of(report, assignments, vault, is_current=is_current):
         if id_ in assignments and states.setdefault(id_, state) == state:
             why.setdefault(id_, []).append(text)
-    remarks, notes = by_assignment([*_remarks(report, record, now), *notes], assignments)
-    conditions = _believed(conditions_of(report, vault), report.node, assignments, record, runs=runs)
+    remarks, notes = group_remarks([*_remarks(report, record, now), *notes], assignments)
+    conditions = _trusted_conditions(
+        conditions_of(report, vault), report.node, assignments, record, is_current=is_current
+    )
     node = NodeStatus(
         node=report.node,
         seq=report.deploy_seq,
         age=max(0, now - report.issued),
-        assignments={id_: states.get(id_, APPLIED if runs else BEHIND) for id_ in assignments},
+        assignments={id_: states.get(id_, APPLIED if is_current else BEHIND) for id_ in assignments},
         why=why,
         waits_on={describe_reported_wait(each): each.on for each in report.waiting},
         remarks=remarks,
         notes=notes,
         failures=failures_of(report, assignments, vault),
         # A wait becomes overdue by the local clock, but only the report's own time can make it a failure.
-        conditions=[_overdue(escalate_overdue(each, report.issued), now) for each in conditions],
+        conditions=[_mark_if_overdue(escalate_overdue(each, report.issued), now) for each in conditions],
     )
-    if pause := pause_of(report.paused, approved, now):
-        standing = [paused(node.node, pause), *_stranded(report, assignments, record)]
-        return replace(_all(node, PAUSED), paused=describe_pause(pause), conditions=standing)
-    if now - report.issued > SILENT:
+    if pause := active_pause(report.paused, approved, now):
+        ongoing = [pause_condition(node.node, pause), *_moves_blocked_by_pause(report, assignments, record)]
+        return replace(_with_uniform_state(node, PAUSED), paused=describe_pause(pause), conditions=ongoing)
+    if now - report.issued > SILENT_AFTER_SECONDS:
         message = f"has not reported since {short_time(report.issued, now)}"
         silent = Condition(node.node, Reason.NODE_SILENT, message, Severity.FAILED, report.issued)
         text = report.stale or f"its node has not reported since {in_utc(report.issued)}"
-        return replace(_all(node, STALE, text), conditions=[silent])
-    return _all(node, STALE, report.stale) if report.stale else node
+        return replace(_with_uniform_state(node, STALE, text), conditions=[silent])
+    return _with_uniform_state(node, STALE, report.stale) if report.stale else node
 
 
-def _stranded(report: Report, assignments: Collection[str], record: Record) -> Iterator[Condition]:
+def _moves_blocked_by_pause(
+    report: Report, assignments: Collection[str], record: Record
+) -> Iterator[Condition]:
     """Yield a failure for each assignment moved to this paused node, which is an unintended outage."""
     for id_ in assignments:
         entry = record.of(id_)
@@ -100,24 +105,29 @@ def _stranded(report: Report, assignments: Collection[str], record: Record) -> I
             yield Condition(id_, Reason.AWAITS_PULL, message, Severity.FAILED)
 
 
-def _all(node: NodeStatus, state: str, *why: str) -> NodeStatus:
+def _with_uniform_state(node: NodeStatus, state: str, *why: str) -> NodeStatus:
     """Return `node` with every assignment in `state`, regardless of its report."""
     ids = node.assignments
     return replace(node, assignments=dict.fromkeys(ids, state), why={id_: list(why) for id_ in ids})
 
 
-def _overdue(condition: Condition, now: int) -> Condition:
+def _mark_if_overdue(condition: Condition, now: int) -> Condition:
     later = escalate_overdue(condition, now)
     return later if later.severity is Severity.OVERDUE else condition
 
 
-def paused(node: str, pause: ReportedPause) -> Condition:
+def pause_condition(node: str, pause: ReportedPause) -> Condition:
     """Return the condition for a paused node, which replaces its earlier conditions."""
     return Condition(node, Reason.NODE_PAUSED, f"is {describe_pause(pause)}", Severity.PAUSED)
 
 
-def _believed(
-    conditions: Iterable[Condition], node: str, assignments: Collection[str], record: Record, *, runs: bool
+def _trusted_conditions(
+    conditions: Iterable[Condition],
+    node: str,
+    assignments: Collection[str],
+    record: Record,
+    *,
+    is_current: bool,
 ) -> Iterator[Condition]:
     """Yield the conditions that a node may report: about itself, its assignments and their consumers."""
     for each in conditions:
@@ -125,7 +135,7 @@ def _believed(
         serves = each.reason is Reason.PROVIDER_REFUSED and any(one in assignments for one in providers)
         if each.subject in assignments or each.subject == node or serves:
             yield each
-        elif each.severity is Severity.FAILED and runs:
+        elif each.severity is Severity.FAILED and is_current:
             # A node cannot blame others, so attribute this failure, such as a failed removal, to the node.
             # Ignore it if the node is behind, because it may concern an assignment that the deployment
             # removed.
@@ -139,15 +149,17 @@ def with_neighbour_reports(nodes: Sequence[NodeStatus], now: int) -> list[NodeSt
     return [
         node
         if (condition := silent.get(node.node)) is None
-        else replace(_all(node, STALE, f"its node {condition.message}"), conditions=[condition])
+        else replace(
+            _with_uniform_state(node, STALE, f"its node {condition.message}"), conditions=[condition]
+        )
         for node in nodes
     ]
 
 
-def pause_of(reported: ReportedPause | None, approved: Slice, now: int) -> ReportedPause | None:
+def active_pause(reported: ReportedPause | None, approved: Slice, now: int) -> ReportedPause | None:
     """Return the unexpired pause that the node reported, or else an approved pause, or None."""
-    said_ = approved.pause if approved.state is NodeState.PAUSED else None
-    return next((each for each in (reported, said_) if each is not None and each.until > now), None)
+    approved_pause = approved.pause if approved.state is NodeState.PAUSED else None
+    return next((each for each in (reported, approved_pause) if each is not None and each.until > now), None)
 
 
 def describe_pause(pause: ReportedPause) -> str:
@@ -173,20 +185,20 @@ def with_provider_reports(nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
                     assignments={**summary.assignments, id_: FAILED},
                     why={**summary.why, id_: [*before, failure.message]},
                 )
-                teller = found[node.node]
-                found[node.node] = replace(teller, failures=[e for e in teller.failures if e != failure])
+                reporter = found[node.node]
+                found[node.node] = replace(reporter, failures=[e for e in reporter.failures if e != failure])
     return list(found.values())
 
 
 def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
     """Yield a node's remarks, each prefixed with its assignment if it has one."""
     yield from map(with_purge_command, remarks_of(report))
-    if report.issued > now + _APART:
+    if report.issued > now + _MAX_CLOCK_SKEW_SECONDS:
         yield f"the report is dated {in_utc(report.issued)}, so the node's clock or the local clock is wrong"
-    yield from _orphans(report, record)
+    yield from _orphan_remarks(report, record)
 
 
-def _orphans(report: Report, record: Record) -> Iterator[str]:
+def _orphan_remarks(report: Report, record: Record) -> Iterator[str]:
     """Yield a remark for each directory or resource on the node that no assignment owns."""
     orphans = {id_: each for id_, each in record.orphans.items() if each.node == report.node}
     writes = {
@@ -214,5 +226,5 @@ def _orphans(report: Report, record: Record) -> Iterator[str]:
     yield from [
         f"kept, but not used by any assignment: {each}"
         for each in report.orphans
-        if each not in listed and not holds_any(each, in_use)
+        if each not in listed and not contains_any_path(each, in_use)
     ]

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.rotation import ASKED, Phase
+from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.report.status import NodeStatus, RotationProgress
 from gitmesh.report.wording import in_utc
 from gitmesh.trust.documents import SecretRole
@@ -25,7 +25,7 @@ def running_rotations(
     by_name = {each.node: each for each in nodes}
     for secret, entry in sorted(entries.items()):
         first = entry.phase == Phase.ENSURE and entry.next is None
-        if first or entry.phase not in ASKED:
+        if first or entry.phase not in AWAITED_ACTIONS:
             continue
         phase = Phase(entry.phase)
         reader = node_of(secret)
@@ -34,9 +34,9 @@ def running_rotations(
             for node, by_secret in roles.items()
             if by_secret.get(secret) in (SecretRole.APPLY, SecretRole.OWN)
         }
-        asked = {reader} if phase in (Phase.MOVE, Phase.BACK) else appliers
-        waits_on = {node: _why(by_name.get(node), secret, now) for node in sorted(asked)}
-        silent = any(each in by_name and by_name[each].silent for each in asked)
+        awaited = {reader} if phase in (Phase.MOVE, Phase.BACK) else appliers
+        waits_on = {node: _delay_reason(by_name.get(node), secret, now) for node in sorted(awaited)}
+        silent = any(each in by_name and by_name[each].silent for each in awaited)
         yield RotationProgress(secret, phase, entry.since or 0, waits_on, silent)
 
 
@@ -45,7 +45,7 @@ def rotation_condition(rotation: RotationProgress) -> Condition:
     return Condition(rotation.secret, Reason.ROTATING, f"is being rotated: {rotation}", since=rotation.since)
 
 
-def _why(node: NodeStatus | None, secret: str, now: int) -> str:
+def _delay_reason(node: NodeStatus | None, secret: str, now: int) -> str:
     """Return why a node is delaying the secret's rotation, or "" if that is unknown."""
     if node is None or node.age is None:
         return "it has not reported" if node is None else node.note or "it has not reported"

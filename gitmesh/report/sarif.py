@@ -18,24 +18,28 @@ SCHEMA = "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sar
 
 def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
     """Return a SARIF log as one line of ASCII. Its single run has no results if the commit resolves."""
-    return dump(log(refusals, files)) + "\n"
+    return dump(build_log(refusals, files)) + "\n"
 
 
-def log(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> dict[str, Json]:
+def build_log(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> dict[str, Json]:
     """Return the SARIF log as a JSON value. `files` is the checked content, which is never quoted."""
     found = locate_refusals(refusals, files)
     codes = sorted({each.refusal.code.value for each in found})
-    driver = {"name": "gitmesh", "semanticVersion": __version__, "rules": [_rule(code) for code in codes]}
+    driver = {
+        "name": "gitmesh",
+        "semanticVersion": __version__,
+        "rules": [_rule_json(code) for code in codes],
+    }
     run = {
         "tool": {"driver": driver},
         # Refusals count columns in characters, but SARIF defaults to UTF-16 units.
         "columnKind": "unicodeCodePoints",
-        "results": _results(found, codes),
+        "results": _results_json(found, codes),
     }
     return {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}
 
 
-def _rule(code: str) -> dict[str, Json]:
+def _rule_json(code: str) -> dict[str, Json]:
     page = explain.page(code)
     return {
         "id": code,
@@ -46,32 +50,32 @@ def _rule(code: str) -> dict[str, Json]:
     }
 
 
-def _results(found: Iterable[LocatedRefusal], codes: list[str]) -> list[Json]:
+def _results_json(found: Iterable[LocatedRefusal], codes: list[str]) -> list[Json]:
     """Return one result per refusal, numbering refusals that share a fingerprint."""
     seen: dict[str, int] = {}
     results = []
     for each in found:
-        print_ = _fingerprint(each)
-        seen[print_] = seen.get(print_, 0) + 1
-        results.append(_result(each, codes, f"{print_}:{seen[print_]}"))
+        fingerprint = _fingerprint(each)
+        seen[fingerprint] = seen.get(fingerprint, 0) + 1
+        results.append(_result_json(each, codes, f"{fingerprint}:{seen[fingerprint]}"))
     return results
 
 
-def _result(found: LocatedRefusal, codes: list[str], fingerprint: str) -> dict[str, Json]:
+def _result_json(found: LocatedRefusal, codes: list[str], fingerprint: str) -> dict[str, Json]:
     refusal = found.refusal
     code = refusal.code.value
     result: dict[str, Json] = {
         "ruleId": code,
         "ruleIndex": codes.index(code),
         "level": "error",
-        "message": {"text": _plain(plain_text(refusal))},
+        "message": {"text": _escape_message(plain_text(refusal))},
         "partialFingerprints": {"gitmesh/v1": fingerprint},
     }
     if found.place is not None:
-        result["locations"] = [_location(found.place)]
+        result["locations"] = [_location_json(found.place)]
     if found.related:
         result["relatedLocations"] = [
-            {"id": number, **_location(each)} for number, each in enumerate(found.related, 1)
+            {"id": number, **_location_json(each)} for number, each in enumerate(found.related, 1)
         ]
     return result
 
@@ -83,7 +87,7 @@ def _fingerprint(found: LocatedRefusal) -> str:
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:32]
 
 
-def _location(place: SourceLocation) -> dict[str, Json]:
+def _location_json(place: SourceLocation) -> dict[str, Json]:
     physical: dict[str, Json] = {"artifactLocation": {"uri": quote(place.file)}}
     if place.span is not None:
         physical["region"] = {
@@ -93,9 +97,9 @@ def _location(place: SourceLocation) -> dict[str, Json]:
             "endColumn": place.span.end_column,
         }
     location: dict[str, Json] = {"physicalLocation": physical}
-    return location | ({"message": {"text": _plain(place.label)}} if place.label else {})
+    return location | ({"message": {"text": _escape_message(place.label)}} if place.label else {})
 
 
-def _plain(text: str) -> str:
+def _escape_message(text: str) -> str:
     """Escape text that SARIF would read as a placeholder or link (sections 3.11.5 and 3.11.6)."""
     return text.replace("{", "{{").replace("}", "}}").replace("](", "\\](")

@@ -8,10 +8,10 @@ from msgspec import Struct, field
 
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.frozen_text import split_remark
-from gitmesh.core.model.heartbeat import SILENT
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.rotation import ASKED, Phase
-from gitmesh.report.expiry import DAY, Expiry, expired, expiring_soon
+from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
+from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
 from gitmesh.report.from_here import Ssh, with_ssh
 from gitmesh.report.hint import Hint
 from gitmesh.report.uses import Use
@@ -83,14 +83,16 @@ class NodeStatus(Struct, frozen=True):
     @property
     def silent(self) -> bool:
         """Return whether the node's last report is too old to rely on."""
-        return (self.age or 0) > SILENT or any(each.reason is Reason.NODE_SILENT for each in self.conditions)
+        return (self.age or 0) > SILENT_AFTER_SECONDS or any(
+            each.reason is Reason.NODE_SILENT for each in self.conditions
+        )
 
     @property
     def all_notes(self) -> list[str]:
         """Return the node's notes, followed by its failures as text."""
         return [*self.notes, *(f"{each.subject}: failed: {each.message}" for each in self.failures)]
 
-    def has(self, seq: int) -> bool:
+    def has_accepted(self, seq: int) -> bool:
         """Return whether the node has accepted deployment `seq` or is unaffected by it."""
         return self.seq == seq or self.unchanged
 
@@ -113,10 +115,12 @@ class RotationProgress(Struct, frozen=True):
 
     def __str__(self) -> str:
         nodes = [f"{node} ({why})" if why else node for node, why in self.waits_on.items()]
-        return f"{self.phase} phase, waiting for {', '.join(nodes) or 'the vault'} {ASKED[self.phase]}"
+        return (
+            f"{self.phase} phase, waiting for {', '.join(nodes) or 'the vault'} {AWAITED_ACTIONS[self.phase]}"
+        )
 
     @property
-    def ways(self) -> Sequence[Hint]:
+    def hints(self) -> Sequence[Hint]:
         """Return the commands with which an operator can force or cancel the rotation."""
         if self.exposed and not self.leaves:
             return []
@@ -168,36 +172,38 @@ class MeshStatus(Struct, frozen=True):
     @property
     def warnings(self) -> list[str]:
         """Return warnings about upcoming expiries, the local clock and undeployed changes."""
-        clock = "" if self.stale else self.clock
+        clock = "" if self.stale else self.clock_warning
         return list(
             filter(None, [*map(str, expiring_soon(self.expiries, self.now)), clock, *self.unpublished])
         )
 
     @property
-    def clock(self) -> str:
+    def clock_warning(self) -> str:
         """Return a warning if the local clock seems wrong, or "".
 
         It seems wrong if it precedes a signature, or is long after all signatures and makes something expire.
         """
-        heard = max([self.signed, *(self.now - each.age for each in self.nodes if each.age is not None)])
-        says = f"this machine's clock shows {in_utc(self.now)}"
+        latest_signature = max(
+            [self.signed, *(self.now - each.age for each in self.nodes if each.age is not None)]
+        )
+        local_time = f"this machine's clock shows {in_utc(self.now)}"
         if self.now < self.signed - DAY:
             ways = (
                 "set the clock; if it is correct, the signer's clock was ahead, and the next change clears "
                 "this warning"
             )
-            return f"{says}, but the mesh has a signature dated {in_utc(self.signed)}: {ways}"
-        if self.signed and self.stale and self.now > heard + DAY:
+            return f"{local_time}, but the mesh has a signature dated {in_utc(self.signed)}: {ways}"
+        if self.signed and self.stale and self.now > latest_signature + DAY:
             return (
-                f"{says}, but the mesh's latest signature is dated {in_utc(heard)}: set the clock if it is "
-                "wrong"
+                f"{local_time}, but the mesh's latest signature is dated {in_utc(latest_signature)}: "
+                "set the clock if it is wrong"
             )
         return ""
 
     @property
     def stale(self) -> str:
         """Return a message if an expiry keeps nodes from accepting deployments, or ""."""
-        found = expired(self.expiries, self.now)
+        found = first_expired(self.expiries, self.now)
         return (
             f"stale: {found.what} has expired; nodes keep running their last accepted deploy" if found else ""
         )
@@ -206,7 +212,7 @@ class MeshStatus(Struct, frozen=True):
     def settled(self) -> bool:
         """Return whether all nodes fully run this deployment, and revoked nodes have no assignments."""
         return all(
-            node.has(self.seq)
+            node.has_accepted(self.seq)
             and not node.note
             and not node.alarm
             and set(node.assignments.values()) <= {APPLIED}
@@ -215,7 +221,7 @@ class MeshStatus(Struct, frozen=True):
         )
 
 
-def by_assignment(
+def group_remarks(
     remarks: Sequence[str], assignments: Collection[str]
 ) -> tuple[dict[str, list[str]], list[str]]:
     """Return the distinct remarks by the assignment in their prefix, and the remaining remarks."""
@@ -227,10 +233,10 @@ def by_assignment(
             found.setdefault(subject, []).append(text)
         else:
             rest.append(remark)
-    return {subject: _once(texts) for subject, texts in found.items()}, rest
+    return {subject: _deduplicate_remarks(texts) for subject, texts in found.items()}, rest
 
 
-def _once(texts: Sequence[str]) -> list[str]:
+def _deduplicate_remarks(texts: Sequence[str]) -> list[str]:
     """Drop remarks that end another remark: `a job` duplicates `skipped: a job`."""
     return [
         text
@@ -239,26 +245,26 @@ def _once(texts: Sequence[str]) -> list[str]:
     ]
 
 
-def lines(status: MeshStatus, ssh: Ssh | None = None) -> Iterator[str]:
+def node_lines(status: MeshStatus, ssh: Ssh | None = None) -> Iterator[str]:
     """Yield a heading for each node, followed by its assignments' states and its notes."""
     for node in status.nodes:
-        yield f"{node.node}: {_heading(status, node)}"
+        yield f"{node.node}: {_node_heading(status, node)}"
         if node.alarm:
             yield f"  alarm: {node.alarm}"
-        yield from (with_ssh(each, node.node, ssh) for each in _assignments(node))
+        yield from (with_ssh(each, node.node, ssh) for each in _assignment_lines(node))
         yield from (f"  {note}" for note in collapse_remarks(node.all_notes))
 
 
-def _assignments(node: NodeStatus) -> Iterator[str]:
+def _assignment_lines(node: NodeStatus) -> Iterator[str]:
     width = max(map(len, node.assignments), default=0)
     for assignment, state in node.assignments.items():
-        first, *more = _together(node.why.get(assignment, ()), node.waits_on) or ("",)
+        first, *more = _collapse_waits(node.why.get(assignment, ()), node.waits_on) or ("",)
         yield f"  {assignment:<{width}}  {state} {first}".rstrip()
         yield from (f"  {assignment:<{width}}  {state} {why}" for why in more)
         yield from (f"      {remark}" for remark in collapse_remarks(node.remarks.get(assignment, ())))
 
 
-def _together(why: Sequence[str], waits_on: Mapping[str, str]) -> list[str]:
+def _collapse_waits(why: Sequence[str], waits_on: Mapping[str, str]) -> list[str]:
     """Merge the waits on each provider into one line. The JSON output lists all of them."""
     by: dict[str, list[str]] = {}
     for each in why:
@@ -277,15 +283,15 @@ def collapse_remarks(remarks: Sequence[str]) -> list[str]:
     return lines
 
 
-def _heading(status: MeshStatus, node: NodeStatus) -> str:
+def _node_heading(status: MeshStatus, node: NodeStatus) -> str:
     if node.note:
         return node.note
-    behind = "" if node.has(status.seq) else f", still at deploy {node.seq}"
+    behind = "" if node.has_accepted(status.seq) else f", still at deploy {node.seq}"
     paused = f"{node.paused}; " if node.paused else ""
-    return f"{paused}reported {_ago(node.age or 0)} ago{behind}"
+    return f"{paused}reported {_format_age(node.age or 0)} ago{behind}"
 
 
-def _ago(seconds: int) -> str:
+def _format_age(seconds: int) -> str:
     for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= size:
             return f"{seconds // size} {unit}"

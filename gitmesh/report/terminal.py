@@ -10,12 +10,12 @@ from gitmesh.report.safe import safe
 from gitmesh.report.wording import pluralize
 
 _ANSI_COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34}
-DEPLOYS = "nothing is deployed"
+DEFAULT_EFFECT = "nothing is deployed"
 """The consequence of a refused commit, shown in the summary line."""
 
 
 def render(
-    refusals: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool, effect: str = DEPLOYS
+    refusals: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool, effect: str = DEFAULT_EFFECT
 ) -> str:
     """Render each refusal with its locations and fixes, then a summary. Return "" if there are none.
 
@@ -25,19 +25,20 @@ def render(
     found = locate_refusals(refusals, files)
     if not found:
         return ""
-    blocks = ["\n".join(_block(each, colour)) for each in found]
+    blocks = ["\n".join(_refusal_lines(each, colour)) for each in found]
     return "\n\n".join([*blocks, summary(found, effect)]) + "\n"
 
 
 def render_warnings(warnings: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool) -> str:
     """Render warnings like refusals, each after a blank line and without a summary."""
     blocks = (
-        "\n".join(_block(each, colour, "warning", "yellow")) for each in locate_refusals(warnings, files)
+        "\n".join(_refusal_lines(each, colour, "warning", "yellow"))
+        for each in locate_refusals(warnings, files)
     )
     return "".join(f"\n{each}\n" for each in blocks)
 
 
-def summary(found: tuple[LocatedRefusal, ...], effect: str = DEPLOYS) -> str:
+def summary(found: tuple[LocatedRefusal, ...], effect: str = DEFAULT_EFFECT) -> str:
     """Return the line that counts the refusals and their files, and states their `effect`."""
     files = {each.place.file for each in found if each.place is not None}
     where = f" in {pluralize(len(files), 'file')}" if files else ""
@@ -45,38 +46,42 @@ def summary(found: tuple[LocatedRefusal, ...], effect: str = DEPLOYS) -> str:
     return f"{pluralize(len(found), 'refusal')}{where}; {effect} until {answered}"
 
 
-def _block(found: LocatedRefusal, colour: bool, word: str = "refused", tone: str = "red") -> Iterator[str]:
+def _refusal_lines(
+    found: LocatedRefusal, colour: bool, word: str = "refused", tone: str = "red"
+) -> Iterator[str]:
     refusal = found.refusal
-    head = _paint(f"{word}[{refusal.code.value}]", colour, fg=tone, bold=True)
-    yield f"{head}: {_paint(f'{safe(refusal.subject)}: {safe(refusal.message)}', colour, bold=True)}"
+    head = _colourise(f"{word}[{refusal.code.value}]", colour, fg=tone, bold=True)
+    yield f"{head}: {_colourise(f'{safe(refusal.subject)}: {safe(refusal.message)}', colour, bold=True)}"
     places = [each for each in (found.place, *found.related) if each is not None]
     numbers = [each.line.number for each in places if each.line is not None]
     gutter = len(str(max(numbers, default=1)))
     if found.place is not None:
-        yield from _shown(found.place, "-->", "^", gutter, colour)
+        yield from _location_lines(found.place, "-->", "^", gutter, colour)
     for each in found.related:
-        yield from _shown(each, ":::", "-", gutter, colour)
+        yield from _location_lines(each, ":::", "-", gutter, colour)
     for answer in refusal.answers:
-        way = safe(answer.text) if answer.command is None else f"{safe(answer.text)}: {safe(answer.command)}"
-        yield f"{' ' * gutter} = {_paint('fix', colour, fg='green')}: {way}"
+        fix_text = (
+            safe(answer.text) if answer.command is None else f"{safe(answer.text)}: {safe(answer.command)}"
+        )
+        yield f"{' ' * gutter} = {_colourise('fix', colour, fg='green')}: {fix_text}"
 
 
-def _shown(place: SourceLocation, arrow: str, mark: str, gutter: int, colour: bool) -> Iterator[str]:
+def _location_lines(place: SourceLocation, arrow: str, mark: str, gutter: int, colour: bool) -> Iterator[str]:
     pad = " " * gutter
-    head = f"{pad} {_paint(arrow, colour, fg='blue')} {place}"
+    head = f"{pad} {_colourise(arrow, colour, fg='blue')} {place}"
     if place.line is None:
         yield f"{head} ({place.label})" if place.label else head
         return
     yield head
-    bar = _paint("|", colour, fg="blue")
-    number = _paint(f"{place.line.number:>{gutter}}", colour, fg="blue")
+    bar = _colourise("|", colour, fg="blue")
+    number = _colourise(f"{place.line.number:>{gutter}}", colour, fg="blue")
     yield f"{number} {bar} {place.line.text}".rstrip()
     tone = "red" if mark == "^" else "blue"
-    marked = _paint(f"{mark * place.line.width} {place.label}".rstrip(), colour, fg=tone)
+    marked = _colourise(f"{mark * place.line.width} {place.label}".rstrip(), colour, fg=tone)
     yield f"{pad} {bar} {' ' * place.line.before}{marked}"
 
 
-def _paint(text: str, colour: bool, fg: str | None = None, bold: bool = False) -> str:
+def _colourise(text: str, colour: bool, fg: str | None = None, bold: bool = False) -> str:
     """Wrap `text` in ANSI codes if `colour`. The Python API loads this module, so it cannot use Click."""
     start = (f"\x1b[{_ANSI_COLOURS[fg]}m" if fg else "") + ("\x1b[1m" if bold else "")
     return f"{start}{text}\x1b[0m" if colour else text

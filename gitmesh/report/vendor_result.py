@@ -30,53 +30,57 @@ class VendorResult(Struct, frozen=True):
     record: str = ""
 
 
-def heading(moved: VendorResult) -> str:
+def heading(update: VendorResult) -> str:
     """Return a line with the catalogue's name, old and new commits, and remote."""
-    was = f"{moved.was[:12]} -> " if moved.was else ""
-    return f"catalogue {moved.name}: {was}{moved.commit[:12]} of {moved.remote}"
+    was = f"{update.was[:12]} -> " if update.was else ""
+    return f"catalogue {update.name}: {was}{update.commit[:12]} of {update.remote}"
 
 
-def as_text(moved: VendorResult) -> str:
+def as_text(update: VendorResult) -> str:
     """Render the diff, the heading and the plan."""
-    planned = "" if moved.planned is None else f"\n{plan.as_text(moved.planned, moved.record)}"
-    return "\n".join((*map(safe, moved.diff), *_left(moved), safe(heading(moved)))) + "\n" + planned
+    planned = "" if update.planned is None else f"\n{plan.as_text(update.planned, update.record)}"
+    return (
+        "\n".join((*map(safe, update.diff), *_omitted_lines_note(update), safe(heading(update))))
+        + "\n"
+        + planned
+    )
 
 
-def as_markdown(moved: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
+def as_markdown(update: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
     """Render a pull request description. `files` is the updated content to which `refusals` refer."""
-    body = "\n".join(map(safe, moved.diff))
+    body = "\n".join(map(safe, update.diff))
     fence = markdown.fence_for(body)
     lines = [
-        f"**gitmesh:** {markdown.code(heading(moved))}",
+        f"**gitmesh:** {markdown.code(heading(update))}",
         "",
-        *(f"- {action} {markdown.code(path)}" for path, action in moved.changes),
+        *(f"- {action} {markdown.code(path)}" for path, action in update.changes),
         "",
         f"{fence}diff\n{body}\n{fence}",
-        *_left(moved),
+        *_omitted_lines_note(update),
         "",
     ]
-    planned = "" if moved.planned is None else f"\n{plan.as_markdown(moved.planned, moved.record)}"
+    planned = "" if update.planned is None else f"\n{plan.as_markdown(update.planned, update.record)}"
     return "\n".join(lines) + planned + markdown.render(refusals, files)
 
 
-def _left(moved: VendorResult) -> list[str]:
-    return [f"{moved.left} more lines; run `git diff` to see them"] if moved.left else []
+def _omitted_lines_note(update: VendorResult) -> list[str]:
+    return [f"{update.left} more lines; run `git diff` to see them"] if update.left else []
 
 
-def as_json(moved: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
+def as_json(update: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
     """Return the update as one line of JSON, in version 1 of the schema."""
     result: dict[str, Json] = {
         "v": 1,
         "result": "refused" if refusals else "resolved",
-        "catalogue": moved.name,
-        "from": moved.remote,
-        "was": moved.was,
-        "commit": moved.commit,
-        "sha256": moved.sha256,
-        "changes": [{"file": path, "action": action} for path, action in moved.changes],
-        "diff": list(moved.diff),
-        "left": moved.left,
-        "plan": None if moved.planned is None else plan.as_json(moved.planned, None, None, moved.record),
+        "catalogue": update.name,
+        "from": update.remote,
+        "was": update.was,
+        "commit": update.commit,
+        "sha256": update.sha256,
+        "changes": [{"file": path, "action": action} for path, action in update.changes],
+        "diff": list(update.diff),
+        "left": update.left,
+        "plan": None if update.planned is None else plan.as_json(update.planned, None, None, update.record),
         "refusals": json.refused(refusals, files)["refusals"],
     }
     return json.dump(result) + "\n"

@@ -13,13 +13,13 @@ from gitmesh.report.safe import safe
 from gitmesh.report.uses import Use, describe_losses
 
 _VAULT, _GIT, _CONTROLLER = "mesh-vault", "mesh-git", "mesh-controller"
-_SEATS = {
+_SEAT_EFFECTS = {
     _VAULT: "new secrets, rotations and reveals need the vault; running services are not affected",
     _GIT: "deploys and reports need the git host; nodes keep running their last accepted deploy",
     _CONTROLLER: "renewals need the controller, as do deploys that no hook or workflow runs",
 }
 """The operations that are blocked without each seat's holder."""
-_FIRST = {
+_MANUAL_STEPS = {
     _GIT: "# first restore the repository from a backup: a clone lacks the vault's secrets",
     _CONTROLLER: "# the controller needs a new key: docs/how-to/lost-keys.md",
 }
@@ -53,19 +53,21 @@ class Loss(Struct, frozen=True):
 def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]) -> Loss:
     """Return the effects of losing `node`, which is one of `nodes`."""
     stop = sorted(id_ for id_ in record.assignments if node_of(id_) == node)
-    seats = {seat: holder for seat, holder in record.holders.items() if holder in stop and seat in _SEATS}
+    seats = {
+        seat: holder for seat, holder in record.holders.items() if holder in stop and seat in _SEAT_EFFECTS
+    }
     modules = {module_of(id_) for id_ in stop}
     # A node has at most one assignment per module.
     free = [each for each in nodes if not any(f"{module}@{each}" in record.assignments for module in modules)]
-    kept = [each for each in _kept(node, record) if each.assignment != seats.get(_VAULT)]
+    kept = [each for each in _data_on_node(node, record) if each.assignment != seats.get(_VAULT)]
     if _GIT in seats:
         where = "the bare repository, which has the vault's only backup"
         kept.append(UnreplicatedData(seats[_GIT], "repo", where, directory=False))
     to = min((each for each in free if each != node), default="NODE")
-    return Loss(node=node, stop=stop, lack=_lack(stop, uses), seats=seats, kept=kept, to=to)
+    return Loss(node=node, stop=stop, lack=_broken_uses(stop, uses), seats=seats, kept=kept, to=to)
 
 
-def _lack(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
+def _broken_uses(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
     """Return the uses that break, directly or transitively, if the assignments in `stop` are lost."""
     served: dict[str, list[Use]] = {}
     for each in uses:
@@ -81,7 +83,7 @@ def _lack(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
     return found
 
 
-def _kept(node: str, record: Record) -> Iterator[UnreplicatedData]:
+def _data_on_node(node: str, record: Record) -> Iterator[UnreplicatedData]:
     for id_, entry in sorted(record.assignments.items()):
         for name, location in sorted(entry.places.items()):
             # Data stays at its old location until a commit confirms the move.
@@ -99,12 +101,12 @@ def _kept(node: str, record: Record) -> Iterator[UnreplicatedData]:
             )
 
 
-def elsewhere(loss: Loss) -> list[str]:
+def move_steps(loss: Loss) -> list[str]:
     """Return the commands that move the lost node's assignments. `#` lines are manual steps."""
     moves = [each for each in loss.stop if each != loss.seats.get(_GIT)]
     if not moves:
         return []
-    steps = [_FIRST[each] for each in _FIRST if each in loss.seats]
+    steps = [_MANUAL_STEPS[each] for each in _MANUAL_STEPS if each in loss.seats]
     # A moved service starts only after its old node reports that it stopped, or is revoked.
     steps.append(f"gitmesh node revoke {loss.node}")
     steps += [f"gitmesh move {each} {loss.to}" for each in moves]
@@ -131,12 +133,12 @@ def elsewhere(loss: Loss) -> list[str]:
     return [*steps, f"# once all services are running: git rm nodes/{loss.node}.yaml"]
 
 
-def in_its_place(loss: Loss) -> list[str]:
+def replace_steps(loss: Loss) -> list[str]:
     """Return the commands that replace the lost node under the same name. `#` lines are manual steps."""
     page = "docs/how-to/disaster-recovery.md#replace-a-node"
     if _VAULT in loss.seats:
         page = "docs/how-to/disaster-recovery.md#replace-the-genesis-node"
-    first = [_FIRST[each] for each in _FIRST if each in loss.seats]
+    first = [_MANUAL_STEPS[each] for each in _MANUAL_STEPS if each in loss.seats]
     if _GIT in loss.seats:
         first.insert(
             0, "# after `gitmesh start`: docs/how-to/disaster-recovery.md#restore-the-first-node. Otherwise:"
@@ -153,14 +155,14 @@ def render(loss: Loss) -> str:
     parts = {
         "services that stop": list(loss.stop),
         "affected services on other nodes": list(describe_losses(loss.lack)),
-        "blocked operations": [_SEATS[each] for each in loss.seats],
+        "blocked operations": [_SEAT_EFFECTS[each] for each in loss.seats],
         "data stored only on this node (needs a backup)": [
             f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
         ],
-        "to restore the node on another machine": in_its_place(loss),
+        "to restore the node on another machine": replace_steps(loss),
         f"or to move its services to {loss.to}"
         if loss.to != "NODE"
-        else "or to move its services to a node of your choice": elsewhere(loss),
+        else "or to move its services to a node of your choice": move_steps(loss),
     }
     lines = [f"without {loss.node}:" if loss.stop else f"without {loss.node}, no services stop"]
     for title, entries in parts.items():
@@ -183,6 +185,6 @@ def as_json(loss: Loss) -> Json:
             {"assignment": each.assignment, "requirement": each.requirement, "where": each.where}
             for each in loss.kept
         ],
-        "replace": in_its_place(loss),
-        "move": elsewhere(loss),
+        "replace": replace_steps(loss),
+        "move": move_steps(loss),
     }

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-_LAST = 253402300799
+_MAX_TIMESTAMP = 253402300799
 """The last second that `datetime` can represent. A node may have signed any number."""
-_MOST = 5
+_MAX_LISTED_NAMES = 5
 
 
 def in_utc(seconds: int) -> str:
     """Format a Unix time as `YYYY-MM-DD HH:MM UTC`."""
-    return f"{datetime.fromtimestamp(min(max(seconds, 0), _LAST), UTC):%Y-%m-%d %H:%M} UTC"
+    return f"{datetime.fromtimestamp(min(max(seconds, 0), _MAX_TIMESTAMP), UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def day_of(seconds: int) -> str:
@@ -25,7 +25,7 @@ def short_time(seconds: int, now: int) -> str:
     return in_utc(seconds).removeprefix(day_of(now)).lstrip()
 
 
-def join_with_and(names: Iterable[str], most: int = _MOST) -> str:
+def join_with_and(names: Iterable[str], most: int = _MAX_LISTED_NAMES) -> str:
     """Join distinct names as `a, b and c`. A long list shows `most` names and counts the rest."""
     items = list(dict.fromkeys(names))
     if len(items) > most + 1:

@@ -17,7 +17,7 @@ from msgspec import Struct
 from gitmesh import fsops
 from gitmesh.trust import canonical
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.root import TrustedRoot, next_root, open_root, version_of
+from gitmesh.trust.root import TrustedRoot, next_root, open_root, root_version_of
 
 
 def root_chain(files: Mapping[str, bytes]) -> tuple[TrustedRoot, ...]:
@@ -25,7 +25,7 @@ def root_chain(files: Mapping[str, bytes]) -> tuple[TrustedRoot, ...]:
 
     The result is empty if root 1 is missing. Raises `VerificationError`.
     """
-    roots = {version: blob for path, blob in files.items() if (version := version_of(path))}
+    roots = {version: blob for path, blob in files.items() if (version := root_version_of(path))}
     chain: list[TrustedRoot] = []
     while (blob := roots.get(len(chain) + 1)) is not None:
         chain.append(next_root(chain[-1], blob) if chain else open_root(blob))
@@ -39,57 +39,57 @@ class Anchor(Struct, frozen=True):
 
     def check(self, chain: Sequence[TrustedRoot]) -> None:
         """Raise `VerificationError` if a root differs from its pin (root) or the file is malformed."""
-        for root, seen in zip(chain, self._seen(), strict=False):
+        for root, seen in zip(chain, self._load_digests(), strict=False):
             if root.digest == seen:
                 continue
             version = root.root.version
-            way_out = (
+            fix = (
                 "If the mesh was recreated, and the person who recreated it confirms that its new trust "
-                f"root is {root.digest}, run: rm {self._named}"
+                f"root is {root.digest}, run: rm {self._quoted_path}"
                 if version == 1
                 else "Nodes keep the deployed trust root: restore it on main, "
                 f"then repeat your change (git log -- trust/{version}.root.json). "
-                f"Only if the trust root seen earlier was never deployed, run: rm {self._named}"
+                f"Only if the trust root seen earlier was never deployed, run: rm {self._quoted_path}"
             )
             raise VerificationError(
                 VerificationReason.ROOT,
-                f"trust root {version} differs from the one seen earlier on this machine. {way_out}",
+                f"trust root {version} differs from the one seen earlier on this machine. {fix}",
             )
 
-    def hold(self, chain: Sequence[TrustedRoot], *, restored: bool) -> None:
+    def pin_chain(self, chain: Sequence[TrustedRoot], *, restored: bool) -> None:
         """Check `chain` and pin its new roots. A shortened chain is allowed only if origin was `restored`.
 
         Raises `VerificationError`: root, rollback, malformed.
         """
         self.check(chain)
-        seen = self._seen()
+        seen = self._load_digests()
         if len(chain) < len(seen) and not restored:
             raise VerificationError(
                 VerificationReason.ROLLBACK,
                 f"trust root {len(seen)} was seen earlier, but the repository's latest is {len(chain)}",
             )
         if len(chain) > len(seen):
-            self._keep(chain)
+            self._save_digests(chain)
 
-    def begin(self, chain: Sequence[TrustedRoot]) -> None:
+    def pin_first(self, chain: Sequence[TrustedRoot]) -> None:
         """Check `chain` and pin its first root if none is pinned. Later roots may not be pushed yet.
 
         Raises `VerificationError`: root, malformed.
         """
         self.check(chain)
-        if chain and not self._seen():
-            self._keep(chain[:1])
+        if chain and not self._load_digests():
+            self._save_digests(chain[:1])
 
     def count(self) -> int:
         """Return the number of pinned roots. Raises `VerificationError`: malformed."""
-        return len(self._seen())
+        return len(self._load_digests())
 
-    def _keep(self, chain: Sequence[TrustedRoot]) -> None:
+    def _save_digests(self, chain: Sequence[TrustedRoot]) -> None:
         if not self.file.parent.is_dir():  # an existing directory keeps its mode
             fsops.make_directory(self.file.parent)
         fsops.write(self.file, canonical.encode({"v": 1, "roots": [each.digest for each in chain]}), 0o600)
 
-    def _seen(self) -> tuple[str, ...]:
+    def _load_digests(self) -> tuple[str, ...]:
         try:
             value = json.loads(self.file.read_bytes())
             return tuple(str(each) for each in value["roots"])
@@ -99,9 +99,9 @@ class Anchor(Struct, frozen=True):
             raise VerificationError(
                 VerificationReason.MALFORMED,
                 f"{self.file}: the list of previously seen trust roots is damaged; reset it with: "
-                f"rm {self._named}",
+                f"rm {self._quoted_path}",
             ) from None
 
     @property
-    def _named(self) -> str:
+    def _quoted_path(self) -> str:
         return shlex.quote(str(self.file))

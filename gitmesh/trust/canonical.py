@@ -14,17 +14,17 @@ import unicodedata
 
 from gitmesh.core.model.mesh import Json
 
-LIMIT = 1 << 20
+DEFAULT_LIMIT = 1 << 20
 """The default maximum document size in bytes."""
 
-DEPTH = 64
+MAX_DEPTH = 64
 """The maximum nesting depth of lists and objects."""
 
-LARGEST = (1 << 53) - 1
+MAX_INTEGER = (1 << 53) - 1
 """The maximum magnitude of an integer. JSON parsers that use doubles round larger ones."""
 
 
-_TEXT_ALONE = {str}
+_ONLY_STRINGS = {str}
 """The usual set of key or value types. Comparing type sets is faster than checking each item."""
 
 
@@ -34,25 +34,25 @@ class NotCanonicalError(Exception):
 
 def encode(value: Json) -> bytes:
     """Encode a value as canonical JSON, with tuples as lists. Raises `NotCanonicalError`."""
-    _check(value)
+    _check_structure(value)
     text = json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
     if not text.isascii() and not unicodedata.is_normalized("NFC", text):
         # An escape such as `\n` before a combining mark only looks composable, so check the raw strings.
-        _check_strings(value)
+        _check_nfc(value)
     try:
         return text.encode("utf-8")
     except UnicodeEncodeError:
         raise NotCanonicalError("a string contains a lone surrogate") from None
 
 
-def decode(blob: bytes, limit: int = LIMIT) -> Json:
+def decode(blob: bytes, limit: int = DEFAULT_LIMIT) -> Json:
     """Decode canonical JSON. Any other input raises `NotCanonicalError` and no other error (S27)."""
     if len(blob) > limit:
         raise NotCanonicalError(f"{len(blob)} bytes exceed the limit of {limit}")
     try:
         value = json.loads(blob.decode("utf-8"))
     except RecursionError:
-        raise NotCanonicalError(f"nested deeper than {DEPTH} levels") from None
+        raise NotCanonicalError(f"nested deeper than {MAX_DEPTH} levels") from None
     except ValueError:  # not UTF-8, not JSON, or an integer of thousands of digits
         raise NotCanonicalError("not valid UTF-8 JSON") from None
     if encode(value) != blob:
@@ -83,23 +83,23 @@ def from_base64(text: Json) -> bytes:
     return blob
 
 
-def _check(value: Json) -> None:
+def _check_structure(value: Json) -> None:
     """Reject non-canonical types, numbers and depths. Iterative, so deep input cannot overflow the stack."""
     pending: list[tuple[Json, int]] = [(value, 0)]
     while pending:
         item, depth = pending.pop()
         kind = type(item)
         if kind is dict or kind is list or kind is tuple:
-            if depth == DEPTH:
-                raise NotCanonicalError(f"nested deeper than {DEPTH} levels")
+            if depth == MAX_DEPTH:
+                raise NotCanonicalError(f"nested deeper than {MAX_DEPTH} levels")
             if kind is dict:
-                if set(map(type, item)) - _TEXT_ALONE and not all(isinstance(key, str) for key in item):
+                if set(map(type, item)) - _ONLY_STRINGS and not all(isinstance(key, str) for key in item):
                     raise NotCanonicalError("a key is not a string")
                 item = item.values()
-            if set(map(type, item)) != _TEXT_ALONE:
+            if set(map(type, item)) != _ONLY_STRINGS:
                 pending += [(each, depth + 1) for each in item if type(each) is not str]
         elif kind is int:
-            if not -LARGEST <= item <= LARGEST:
+            if not -MAX_INTEGER <= item <= MAX_INTEGER:
                 raise NotCanonicalError("an integer is 2^53 or larger")
         elif not (item is None or isinstance(item, str | bool)):
             raise NotCanonicalError(
@@ -107,15 +107,15 @@ def _check(value: Json) -> None:
             )
 
 
-def _check_strings(value: Json) -> None:
+def _check_nfc(value: Json) -> None:
     """Reject strings that are not NFC. `value` must have passed `_check_structure`."""
     if isinstance(value, str):
         if not unicodedata.is_normalized("NFC", value):
             raise NotCanonicalError("a string is not in Unicode NFC form")
     elif isinstance(value, dict):
         for key, each in value.items():
-            _check_strings(key)
-            _check_strings(each)
+            _check_nfc(key)
+            _check_nfc(each)
     elif isinstance(value, list | tuple):
         for each in value:
-            _check_strings(each)
+            _check_nfc(each)

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import Number, Previous
 
-SKIPPED = 1000
+RESTORE_GAP = 1000
 """Sequence numbers skipped after a restore: more than were issued since the backup, seen here or not."""
 
 
 def follows_restore(seen: int, seq: int) -> bool:
     """Return whether origin was restored between the last deploy `seen` (0 for none) and deploy `seq`."""
-    return 0 < seen <= seq - SKIPPED
+    return 0 < seen <= seq - RESTORE_GAP
 
 
 class HighWaterMark(Struct, frozen=True):
@@ -48,8 +48,8 @@ class HighWaterMark(Struct, frozen=True):
         return new
 
 
-NEVER = HighWaterMark()
-FAR = 1 << 40
+NEVER_SEEN = HighWaterMark()
+IMPLAUSIBLE_SEQ = 1 << 40
 """No signer legitimately reaches this number, so it indicates inflation with a stolen key (S8).
 
 An inflated approval number is reset only by a trust root that keeps too few of the old approver keys to meet
@@ -65,15 +65,15 @@ class Counters(Struct, frozen=True):
     """
 
     root_version: Number
-    approval: HighWaterMark = NEVER
-    deploy: HighWaterMark = NEVER
-    vault: HighWaterMark = NEVER
+    approval: HighWaterMark = NEVER_SEEN
+    deploy: HighWaterMark = NEVER_SEEN
+    vault: HighWaterMark = NEVER_SEEN
     answers: Mapping[str, HighWaterMark] = field(default_factory=dict)
     secrets: Mapping[str, Number] = field(default_factory=dict)
     newest: Number = 0
 
-    def answered(self, node: str, mark: HighWaterMark) -> Counters:
+    def with_answers_mark(self, node: str, mark: HighWaterMark) -> Counters:
         """Return a copy with `mark` for the node's answers. Raises `VerificationError`: rollback,
         equivocation."""
-        seen = self.answers.get(node, NEVER).advance(mark, f"answers of {node}")
+        seen = self.answers.get(node, NEVER_SEEN).advance(mark, f"answers of {node}")
         return replace(self, answers={**self.answers, node: seen})

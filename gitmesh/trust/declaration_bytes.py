@@ -22,5 +22,5 @@ def read_declaration(blob: bytes) -> Declaration:
         value = canonical.decode(blob, size_limits.DECLARATION)
         check_version(value, "the declaration")
         return decode_document(Declaration, value, "declaration")
-    except (NotCanonicalError, DecodeError) as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"the declaration: {wrong}") from None
+    except (NotCanonicalError, DecodeError) as error:
+        raise VerificationError(VerificationReason.MALFORMED, f"the declaration: {error}") from None

@@ -52,15 +52,15 @@ def sign_document(document: SignedDocument, keys: Sequence[Signer]) -> bytes:
 
 def from_payload(kind: type[Document], payload: Mapping[str, Json]) -> Document:
     """Decode an envelope's payload as `kind`. Raises `VerificationError`: version, malformed."""
-    return _noun(kind, payload, kind.KIND)
+    return _decode_versioned(kind, payload, kind.KIND)
 
 
-def _noun(kind: type[Noun], payload: Json, name: str) -> Noun:
+def _decode_versioned(kind: type[Noun], payload: Json, name: str) -> Noun:
     check_version(payload, name)
     try:
         return decode_document(kind, payload, name, strict=True)
-    except DecodeError as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, str(wrong)) from None
+    except DecodeError as error:
+        raise VerificationError(VerificationReason.MALFORMED, str(error)) from None
 
 
 def check_version(payload: Json, name: str) -> None:
@@ -82,9 +82,10 @@ def read_signed(
     kind: type[Document],
     blob: bytes,
     mesh: str,
+    *,
     keys: Collection[VerifyingKey],
     threshold: int = 1,
-    limit: int = canonical.LIMIT,
+    limit: int = canonical.DEFAULT_LIMIT,
 ) -> tuple[Document, str]:
     """Verify that `threshold` of `keys` signed a document for `mesh`. Return it and its payload digest.
 
@@ -97,7 +98,7 @@ def read_signed(
     return document, opened.digest
 
 
-def unverified_document(kind: type[Document], blob: bytes, limit: int = canonical.LIMIT) -> Document:
+def unverified_document(kind: type[Document], blob: bytes, limit: int = canonical.DEFAULT_LIMIT) -> Document:
     """Decode a document without checking signatures. Raises `VerificationError`: malformed, kind, version."""
     return from_payload(kind, read_unverified(blob, kind.KIND, limit).payload)
 
@@ -109,17 +110,17 @@ def unsigned_bytes(document: Slice | Slices) -> bytes:
 
 def read_slice(blob: bytes) -> Slice:
     """Decode a slice without checking its digest. Raises `VerificationError`: malformed, version."""
-    return _read_plain(Slice, blob, "slice", size_limits.SLICE)
+    return _read_unsigned(Slice, blob, "slice", size_limits.SLICE)
 
 
-def read_shard(blob: bytes, limit: int = canonical.LIMIT) -> Mapping[str, str]:
+def read_shard(blob: bytes, limit: int = canonical.DEFAULT_LIMIT) -> Mapping[str, str]:
     """Decode a shard into slice digests by node. Raises `VerificationError`: malformed, version."""
-    return _read_plain(Slices, blob, "shard", limit).nodes
+    return _read_unsigned(Slices, blob, "shard", limit).nodes
 
 
-def _read_plain(kind: type[Noun], blob: bytes, name: str, limit: int) -> Noun:
+def _read_unsigned(kind: type[Noun], blob: bytes, name: str, limit: int) -> Noun:
     try:
         payload = canonical.decode(blob, limit)
-    except NotCanonicalError as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"{wrong}", document=name) from None
-    return _noun(kind, payload, name)
+    except NotCanonicalError as error:
+        raise VerificationError(VerificationReason.MALFORMED, f"{error}", document=name) from None
+    return _decode_versioned(kind, payload, name)

@@ -19,18 +19,18 @@ from gitmesh.trust.canonical import NotCanonicalError, from_base64, to_base64
 from gitmesh.trust.document_bytes import read_signed, sign_document, unverified_document
 from gitmesh.trust.documents import Enrol
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.keys import SIZE, InvalidKeyError, SigningKey, raw_sign
+from gitmesh.trust.keys import KEY_BYTES, InvalidKeyError, SigningKey, raw_signing_key
 from gitmesh.trust.secret import Secret
 
 FILE = "enrol.json"
 """The request's file name in its mailbox ref."""
 LIMIT = 16 << 10
 """The maximum size of an enrolment request in bytes."""
-_TOKEN = "gitmesh-enrol-1"  # noqa: S105 - a public prefix
-_LONGEST = 256
+_TOKEN_PREFIX = "gitmesh-enrol-1"  # noqa: S105 - a public prefix
+_MAX_TOKEN_CHARS = 256
 """Enough for the prefix, a 63-character node name and a base64 key."""
 _CONSONANTS, _VOWELS = "bdfghjklmnprstvz", "aiou"
-_QUINTS = 5
+_FINGERPRINT_WORDS = 5
 """The number of 16-bit words in a fingerprint."""
 
 
@@ -49,23 +49,29 @@ class Token(Struct, frozen=True):
     def parse(cls, given: Secret) -> Self:
         """Parse a token, ignoring outer whitespace. Raises `InvalidKeyError` without quoting the input."""
         try:
-            start, node, encoded = given.text().strip()[:_LONGEST].split(":")
+            start, node, encoded = given.text().strip()[:_MAX_TOKEN_CHARS].split(":")
             seed = from_base64(encoded)
         except (ValueError, NotCanonicalError):
             start, node, seed = "", "", b""
-        if start != _TOKEN or len(seed) != SIZE or not re.fullmatch(r"[a-z0-9-]{1,63}", node, re.ASCII):
-            raise InvalidKeyError(f"not an enrolment token: expected `{_TOKEN}:NODE:` followed by base64")
+        if (
+            start != _TOKEN_PREFIX
+            or len(seed) != KEY_BYTES
+            or not re.fullmatch(r"[a-z0-9-]{1,63}", node, re.ASCII)
+        ):
+            raise InvalidKeyError(
+                f"not an enrolment token: expected `{_TOKEN_PREFIX}:NODE:` followed by base64"
+            )
         return cls(node, SigningKey(seed))
 
     @property
     def text(self) -> Secret:
         """The token's text form, to be copied to the machine."""
         seed = self.key.to_file().decode("ascii").strip().partition(":")[2]
-        return Secret(f"{_TOKEN}:{self.node}:{seed}")
+        return Secret(f"{_TOKEN_PREFIX}:{self.node}:{seed}")
 
 
 def make_enrolment(
-    mesh: str, node: str, keys: Keys, sign: SigningKey, known: SigningKey, issued: int
+    mesh: str, node: str, keys: Keys, *, sign: SigningKey, known: SigningKey, issued: int
 ) -> bytes:
     """Return an enrolment request for `keys`, signed by the new key `sign` and by `known`.
 
@@ -90,13 +96,13 @@ def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) ->
     Raises `VerificationError`: malformed, kind, signature, threshold, version, mesh, not-in-mesh, epoch.
     """
     claimed = unverified_document(Enrol, blob, LIMIT)
-    if raw_sign(claimed.sign) == raw_sign(known):
+    if raw_signing_key(claimed.sign) == raw_signing_key(known):
         raise VerificationError(
             VerificationReason.SIGNATURE,
             "enrol: the new key is the same as the key that authorises the request",
         )
-    keys = (raw_sign(claimed.sign), raw_sign(known))
-    document, _ = read_signed(Enrol, blob, mesh, keys, threshold=2, limit=LIMIT)
+    keys = (raw_signing_key(claimed.sign), raw_signing_key(known))
+    document, _ = read_signed(Enrol, blob, mesh, keys=keys, threshold=2, limit=LIMIT)
     if document.node != node:
         raise VerificationError(VerificationReason.NOT_IN_MESH, "enrol: the request is for another node")
     if document.epoch != epoch:
@@ -106,12 +112,12 @@ def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) ->
     return Keys(document.sign, document.seal, document.epoch, document.git, document.wireguard)
 
 
-def one_line(blob: bytes) -> str:
+def enrolment_to_line(blob: bytes) -> str:
     """Encode a request as one line, for manual transfer when the mailbox is unreachable."""
     return to_base64(blob)
 
 
-def from_line(text: bytes) -> bytes:
+def enrolment_from_line(text: bytes) -> bytes:
     """Return the request in JSON or one-line `text`. Invalid input is left for `open_enrolment` to reject."""
     stripped = text.strip()
     try:
@@ -129,11 +135,11 @@ def fingerprint(mesh: str, node: str, keys: Keys) -> str:
     fields |= {} if keys.git is None else {"git": keys.git}
     fields |= {} if keys.wireguard is None else {"wireguard": keys.wireguard}
     digest = hashlib.sha256(canonical.encode(fields)).digest()
-    numbers = (int.from_bytes(digest[2 * each : 2 * each + 2], "big") for each in range(_QUINTS))
-    return "-".join(map(_quint, numbers))
+    numbers = (int.from_bytes(digest[2 * each : 2 * each + 2], "big") for each in range(_FINGERPRINT_WORDS))
+    return "-".join(map(_proquint, numbers))
 
 
-def _quint(number: int) -> str:
+def _proquint(number: int) -> str:
     return "".join((
         _CONSONANTS[number >> 12],
         _VOWELS[number >> 10 & 3],

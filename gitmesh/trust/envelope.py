@@ -21,7 +21,7 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
 from gitmesh.trust.sshsig import VerifyingKey, raw_key, raw_of
 
-SIGNATURES = 32
+MAX_SIGNATURES = 32
 """The maximum number of signatures in an envelope."""
 
 
@@ -66,8 +66,8 @@ def sign(kind: DocumentKind, payload: Mapping[str, Json], keys: Sequence[Signer]
     """
     body = canonical.encode(dict(payload))
     message = pae(kind.type, body)
-    entries = {_hint(key.public_text): key.sign(message) for key in keys}
-    return _written(kind, body, entries)
+    entries = {_key_id(key.public_text): key.sign(message) for key in keys}
+    return _encode_envelope(kind, body, entries)
 
 
 def add_signature(blob: bytes, kind: DocumentKind, key: Signer) -> bytes:
@@ -75,26 +75,32 @@ def add_signature(blob: bytes, kind: DocumentKind, key: Signer) -> bytes:
 
     Raises `VerificationError` (malformed, kind), and `InvalidKeyError` if signing fails.
     """
-    body, entries = _read(blob, kind, canonical.LIMIT)
-    signatures = {hint: signature for hint, signature in entries if hint != _hint(key.public_text)}
-    if len(signatures) >= SIGNATURES:
+    body, entries = _parse_envelope(blob, kind, canonical.DEFAULT_LIMIT)
+    signatures = {hint: signature for hint, signature in entries if hint != _key_id(key.public_text)}
+    if len(signatures) >= MAX_SIGNATURES:
         raise VerificationError(
-            VerificationReason.MALFORMED, f"already has the maximum of {SIGNATURES} signatures", document=kind
+            VerificationReason.MALFORMED,
+            f"already has the maximum of {MAX_SIGNATURES} signatures",
+            document=kind,
         )
-    return _written(kind, body, {**signatures, _hint(key.public_text): key.sign(pae(kind.type, body))})
+    return _encode_envelope(
+        kind, body, {**signatures, _key_id(key.public_text): key.sign(pae(kind.type, body))}
+    )
 
 
 def signed_by(blob: bytes, kind: DocumentKind, keys: Sequence[VerifyingKey]) -> tuple[VerifyingKey, ...]:
     """Return the `keys` that signed, one per raw key. Raises `VerificationError`: malformed, kind."""
-    body, entries = _read(blob, kind, canonical.LIMIT)
-    return tuple(_signers(pae(kind.type, body), [signature for _, signature in entries], keys).values())
+    body, entries = _parse_envelope(blob, kind, canonical.DEFAULT_LIMIT)
+    return tuple(
+        _verified_signers(pae(kind.type, body), [signature for _, signature in entries], keys).values()
+    )
 
 
-def _hint(public: str) -> str:
+def _key_id(public: str) -> str:
     return canonical.digest(raw_key(public))[:16]
 
 
-def _written(kind: DocumentKind, body: bytes, entries: Mapping[str, bytes]) -> bytes:
+def _encode_envelope(kind: DocumentKind, body: bytes, entries: Mapping[str, bytes]) -> bytes:
     signatures = [
         {"keyid": hint, "sig": canonical.to_base64(signature)} for hint, signature in sorted(entries.items())
     ]
@@ -107,14 +113,14 @@ def open_envelope(
     kind: DocumentKind,
     keys: Collection[VerifyingKey],
     threshold: int = 1,
-    limit: int = canonical.LIMIT,
+    limit: int = canonical.DEFAULT_LIMIT,
 ) -> Payload:
     """Return the payload if at least `threshold` distinct raw `keys` signed it (S13).
 
     `limit` is the maximum size in bytes. Raises `VerificationError`: malformed, kind, signature, threshold.
     """
-    body, entries = _read(blob, kind, limit)
-    signed = _signers(pae(kind.type, body), [signature for _, signature in entries], keys)
+    body, entries = _parse_envelope(blob, kind, limit)
+    signed = _verified_signers(pae(kind.type, body), [signature for _, signature in entries], keys)
     if not signed:
         raise VerificationError(
             VerificationReason.SIGNATURE, "not signed by an authorised key", document=kind
@@ -125,24 +131,24 @@ def open_envelope(
             f"signed by {len(signed)} of the {threshold} required keys",
             document=kind,
         )
-    return _payload(body, kind, limit)
+    return _decode_payload(body, kind, limit)
 
 
-def read_unverified(blob: bytes, kind: DocumentKind, limit: int = canonical.LIMIT) -> Payload:
+def read_unverified(blob: bytes, kind: DocumentKind, limit: int = canonical.DEFAULT_LIMIT) -> Payload:
     """Return the payload without checking signatures. Raises `VerificationError`: malformed, kind.
 
     Use this to find the keys to verify with, such as a root's own keys or those of an enrolment's node.
     """
-    body, _ = _read(blob, kind, limit)
-    return _payload(body, kind, limit)
+    body, _ = _parse_envelope(blob, kind, limit)
+    return _decode_payload(body, kind, limit)
 
 
-def _read(blob: bytes, kind: DocumentKind, limit: int) -> tuple[bytes, list[tuple[str, bytes]]]:
+def _parse_envelope(blob: bytes, kind: DocumentKind, limit: int) -> tuple[bytes, list[tuple[str, bytes]]]:
     """Return the payload bytes and the (key id, signature) pairs, all unverified."""
     try:
         match canonical.decode(blob, limit):
             case {"payload": str(payload), "payloadType": str(type_), "signatures": list(entries), **rest}:
-                if rest or len(entries) > SIGNATURES:
+                if rest or len(entries) > MAX_SIGNATURES:
                     raise NotCanonicalError("the envelope has an unknown field or too many signatures")
                 if type_ != kind.type:
                     raise VerificationError(
@@ -150,14 +156,14 @@ def _read(blob: bytes, kind: DocumentKind, limit: int) -> tuple[bytes, list[tupl
                         "the envelope contains another kind of document",
                         document=kind,
                     )
-                return canonical.from_base64(payload), [_signature(each) for each in entries]
+                return canonical.from_base64(payload), [_parse_signature(each) for each in entries]
             case _:
                 raise NotCanonicalError("not a signed envelope")
-    except NotCanonicalError as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"{wrong}", document=kind) from None
+    except NotCanonicalError as error:
+        raise VerificationError(VerificationReason.MALFORMED, f"{error}", document=kind) from None
 
 
-def _signature(entry: Json) -> tuple[str, bytes]:
+def _parse_signature(entry: Json) -> tuple[str, bytes]:
     match entry:
         case {"keyid": str(hint), "sig": str(text), **rest} if not rest:
             return hint, canonical.from_base64(text)
@@ -165,14 +171,18 @@ def _signature(entry: Json) -> tuple[str, bytes]:
             raise NotCanonicalError("a signature is malformed")
 
 
-def _signers(
+def _verified_signers(
     message: bytes, signatures: list[bytes], keys: Collection[VerifyingKey]
 ) -> dict[bytes, VerifyingKey]:
     """Return the `keys` with a valid signature, by raw key. The envelope's key ids are ignored."""
-    return {raw_of(key): key for key in keys if any(_verifies(key, message, each) for each in signatures)}
+    return {
+        raw_of(key): key
+        for key in keys
+        if any(_is_valid_signature(key, message, each) for each in signatures)
+    }
 
 
-def _verifies(key: VerifyingKey, message: bytes, signature: bytes) -> bool:
+def _is_valid_signature(key: VerifyingKey, message: bytes, signature: bytes) -> bool:
     if not isinstance(key, bytes):
         return key.verifies(message, signature)
     try:
@@ -182,12 +192,12 @@ def _verifies(key: VerifyingKey, message: bytes, signature: bytes) -> bool:
     return True
 
 
-def _payload(body: bytes, kind: DocumentKind, limit: int) -> Payload:
+def _decode_payload(body: bytes, kind: DocumentKind, limit: int) -> Payload:
     try:
         payload = canonical.decode(body, limit)
-    except NotCanonicalError as wrong:
+    except NotCanonicalError as error:
         raise VerificationError(
-            VerificationReason.MALFORMED, f"invalid payload: {wrong}", document=kind
+            VerificationReason.MALFORMED, f"invalid payload: {error}", document=kind
         ) from None
     if not isinstance(payload, dict):
         raise VerificationError(

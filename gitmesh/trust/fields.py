@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.wireguard import KEY
-from gitmesh.trust.canonical import LARGEST
+from gitmesh.trust.canonical import MAX_INTEGER
 from gitmesh.trust.keys import Algorithm, InvalidKeyError, PublicKey
 from gitmesh.trust.sshsig import SshKey, verifying_key
 
@@ -32,7 +32,7 @@ class AtLeast(Struct, frozen=True):
 
     def check(self, value: Json) -> str | None:
         """Return a description of the expected value, or None if `value` is valid."""
-        return None if self.least <= value <= LARGEST else f"a number of {self.least} or more"
+        return None if self.least <= value <= MAX_INTEGER else f"a number of {self.least} or more"
 
 
 class KeyOf(Struct, frozen=True):

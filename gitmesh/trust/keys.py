@@ -23,7 +23,7 @@ from msgspec import Struct
 from gitmesh import fsops
 from gitmesh.trust.canonical import NotCanonicalError, from_base64, to_base64
 
-SIZE = 32
+KEY_BYTES = 32
 """The size of a raw public or private key."""
 
 
@@ -55,34 +55,34 @@ class PublicKey(Struct, frozen=True):
     @classmethod
     def parse(cls, text: str, algorithm: Algorithm) -> Self:
         """Parse a key's document form. Raises `InvalidKeyError`."""
-        return cls(algorithm, _parse(text, algorithm, f"a public {algorithm} key"))
+        return cls(algorithm, _parse_raw_key(text, algorithm, f"a public {algorithm} key"))
 
 
-def raw_sign(text: str) -> bytes:
+def raw_signing_key(text: str) -> bytes:
     """Return the raw bytes of `ed25519:<base64>`. Raises `InvalidKeyError`."""
     return PublicKey.parse(text, Algorithm.ED25519).raw
 
 
-def raw_seal(text: str) -> bytes:
+def raw_sealing_key(text: str) -> bytes:
     """Return the raw bytes of `x25519:<base64>`. Raises `InvalidKeyError`."""
     return PublicKey.parse(text, Algorithm.X25519).raw
 
 
-def _parse(text: str, prefix: str, what: str) -> bytes:
+def _parse_raw_key(text: str, prefix: str, description: str) -> bytes:
     start, _, encoded = text.partition(":")
     try:
         raw = from_base64(encoded)
     except NotCanonicalError:
         raw = b""
-    if start != prefix or len(raw) != SIZE:
-        raise InvalidKeyError(f"not {what}: expected `{prefix}:` and the base64 of {SIZE} bytes")
+    if start != prefix or len(raw) != KEY_BYTES:
+        raise InvalidKeyError(f"not {description}: expected `{prefix}:` and the base64 of {KEY_BYTES} bytes")
     return raw
 
 
 # --- private keys --------------------------------------------------------------------------------------
 
 
-class _Private(ABC):
+class _PrivateKey(ABC):
     """The base of private keys, which show only the public key in a repr and cannot be pickled."""
 
     __slots__ = ()
@@ -112,7 +112,7 @@ class Signer(Protocol):
         ...
 
 
-class SigningKey(_Private):
+class SigningKey(_PrivateKey):
     """An Ed25519 private key."""
 
     PREFIX: ClassVar[str] = "ed25519-private"
@@ -124,7 +124,7 @@ class SigningKey(_Private):
     @classmethod
     def generate(cls) -> Self:
         """Generate a random key."""
-        return cls(nacl.utils.random(SIZE))
+        return cls(nacl.utils.random(KEY_BYTES))
 
     @property
     def public(self) -> bytes:
@@ -147,10 +147,10 @@ class SigningKey(_Private):
     @classmethod
     def from_file(cls, text: str) -> Self:
         """Parse a key file's content. Raises `InvalidKeyError`."""
-        return cls(_parse(text.removesuffix("\n"), cls.PREFIX, "a private ed25519 key"))
+        return cls(_parse_raw_key(text.removesuffix("\n"), cls.PREFIX, "a private ed25519 key"))
 
 
-class SealingKey(_Private):
+class SealingKey(_PrivateKey):
     """An X25519 private key."""
 
     PREFIX: ClassVar[str] = "x25519-private"
@@ -162,7 +162,7 @@ class SealingKey(_Private):
     @classmethod
     def generate(cls) -> Self:
         """Generate a random key."""
-        return cls(nacl.utils.random(SIZE))
+        return cls(nacl.utils.random(KEY_BYTES))
 
     @property
     def public(self) -> bytes:
@@ -188,10 +188,10 @@ class SealingKey(_Private):
     @classmethod
     def from_file(cls, text: str) -> Self:
         """Parse a key file's content. Raises `InvalidKeyError`."""
-        return cls(_parse(text.removesuffix("\n"), cls.PREFIX, "a private x25519 key"))
+        return cls(_parse_raw_key(text.removesuffix("\n"), cls.PREFIX, "a private x25519 key"))
 
 
-class AgeKey(_Private):
+class AgeKey(_PrivateKey):
     """An age X25519 identity: the vault's key for handed secrets, or a recovery key."""
 
     __slots__ = ("_identity", "_recipient")
@@ -266,38 +266,40 @@ def read_key(path: Path, kind: type[Key]) -> Key:
     """
     directory = path.parent.stat()
     if directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise _refused(path, "the key's directory is writable by other users", "chmod", "go-w", path.parent)
+        raise _key_file_error(
+            path, "the key's directory is writable by other users", "chmod", "go-w", path.parent
+        )
     if directory.st_uid not in (0, os.geteuid()):
-        raise _refused(
+        raise _key_file_error(
             path, "the key's directory belongs to another user", "chown", os.geteuid(), path.parent
         )
     try:
         blob = fsops.read_private(path)
     except fsops.ExposedFileError:
-        raise _exposed(path) from None
+        raise _exposed_key_error(path) from None
     except OSError as error:
         if error.errno == errno.ELOOP:
-            raise _refused(path, "a key file must not be a symbolic link", "ls", "-l", path) from None
+            raise _key_file_error(path, "a key file must not be a symbolic link", "ls", "-l", path) from None
         raise
     try:
         return kind.from_file(blob.decode("ascii"))
     except (UnicodeDecodeError, InvalidKeyError):
-        raise InvalidKeyError(f"{path}: the file contains no {_CONTENT[kind]}") from None
+        raise InvalidKeyError(f"{path}: the file contains no {_EXPECTED_CONTENT[kind]}") from None
 
 
-_CONTENT: dict[type, str] = {
+_EXPECTED_CONTENT: dict[type, str] = {
     SigningKey: f"`{SigningKey.PREFIX}:…` line",
     SealingKey: f"`{SealingKey.PREFIX}:…` line",
     AgeKey: "age identity",
 }
 
 
-def _exposed(path: Path) -> InvalidKeyError:
+def _exposed_key_error(path: Path) -> InvalidKeyError:
     """Return the error for a wrong owner or mode. Only the message depends on this second stat."""
     if path.lstat().st_uid != os.geteuid():
-        return _refused(path, "the key file belongs to another user", "chown", os.geteuid(), path)
-    return _refused(path, "the private key is accessible to other users", "chmod", "600", path)
+        return _key_file_error(path, "the key file belongs to another user", "chown", os.geteuid(), path)
+    return _key_file_error(path, "the private key is accessible to other users", "chmod", "600", path)
 
 
-def _refused(path: Path, what: str, *fix: object) -> InvalidKeyError:
-    return InvalidKeyError(f"{path}: {what}", shlex.join(str(each) for each in fix))
+def _key_file_error(path: Path, description: str, *fix: object) -> InvalidKeyError:
+    return InvalidKeyError(f"{path}: {description}", shlex.join(str(each) for each in fix))

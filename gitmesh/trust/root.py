@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from gitmesh import __version__
-from gitmesh.core.model.format_versions import FIRST, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, can_read
 from gitmesh.trust.document_bytes import unverified_document
 from gitmesh.trust.documents import Recovery, Roles, Root, ValidityLimits
 from gitmesh.trust.envelope import DocumentKind, open_envelope
@@ -21,12 +21,12 @@ from gitmesh.trust.sshsig import raw_key, verifying_keys
 DAY = 86400
 LIFETIME = 5 * 365 * DAY
 """A trust root's default lifetime in seconds."""
-LIMITS = ValidityLimits(approval_max_age=90 * DAY, deploy_max_age=14 * DAY)
+DEFAULT_LIMITS = ValidityLimits(approval_max_age=90 * DAY, deploy_max_age=14 * DAY)
 """The first root's default limits. They bound how long the git host can present old documents as current.
 `gitmesh deploy` must renew the documents sooner."""
-SIZE = 64 << 10
+MAX_ROOT_BYTES = 64 << 10
 """The maximum size of a trust root's envelope."""
-KEYS = 32
+MAX_ROLE_KEYS = 32
 """The maximum number of keys in a role."""
 
 
@@ -38,7 +38,7 @@ class TrustedRoot(Struct, frozen=True):
     blob: bytes
 
 
-def version_of(path: str) -> int:
+def root_version_of(path: str) -> int:
     """Return the version in `trust/<version>.root.json`, or 0 for any other path."""
     found = re.fullmatch(r"trust/([1-9][0-9]{0,8})\.root\.json", path, re.ASCII)
     return 0 if found is None else int(found[1])
@@ -56,8 +56,8 @@ def genesis_root(mesh: str, issued: int, roles: Roles, recovery: Sequence[str]) 
         expires=issued + LIFETIME,
         roles=roles,
         recovery=Recovery(tuple(recovery)),
-        limits=LIMITS,
-        min_client=FIRST,
+        limits=DEFAULT_LIMITS,
+        min_client=FIRST_RELEASE,
     )
     check_roles(root)
     return root
@@ -68,9 +68,9 @@ def open_root(blob: bytes) -> TrustedRoot:
 
     This proves that the root is intact, not that it belongs to this mesh.
     """
-    root = unverified_document(Root, blob, SIZE)
+    root = unverified_document(Root, blob, MAX_ROOT_BYTES)
     check_roles(root)
-    return TrustedRoot(root, _signed_by(root, blob), blob)
+    return TrustedRoot(root, _verify_root_signatures(root, blob), blob)
 
 
 def pinned_root(blob: bytes, sha256: str) -> TrustedRoot:
@@ -91,7 +91,7 @@ def next_root(current: TrustedRoot, blob: bytes) -> TrustedRoot:
 
     Raises `VerificationError`: malformed, kind, signature, threshold, version, mesh, root.
     """
-    _signed_by(current.root, blob)
+    _verify_root_signatures(current.root, blob)
     new = open_root(blob)
     check_follows(current, new.root)
     return new
@@ -124,10 +124,12 @@ def check_root(root: Root, now: int, client: str = __version__) -> None:
         )
 
 
-def _signed_by(root: Root, blob: bytes) -> str:
+def _verify_root_signatures(root: Root, blob: bytes) -> str:
     """Verify `blob` against the root role of `root` and return its payload digest."""
     role = root.roles.root
-    return open_envelope(blob, DocumentKind.ROOT, verifying_keys(role.keys), role.threshold, SIZE).digest
+    return open_envelope(
+        blob, DocumentKind.ROOT, verifying_keys(role.keys), role.threshold, MAX_ROOT_BYTES
+    ).digest
 
 
 def check_roles(root: Root) -> None:
@@ -140,10 +142,10 @@ def check_roles(root: Root) -> None:
     }
     for name, (keys, threshold) in needs.items():
         distinct = set(map(raw_key, keys))
-        if len(keys) > KEYS or len(distinct) != len(keys) or len(keys) < threshold:
+        if len(keys) > MAX_ROLE_KEYS or len(distinct) != len(keys) or len(keys) < threshold:
             raise VerificationError(
                 VerificationReason.MALFORMED,
-                f"the role {name} needs {threshold} to {KEYS} keys, without duplicates",
+                f"the role {name} needs {threshold} to {MAX_ROLE_KEYS} keys, without duplicates",
                 document=DocumentKind.ROOT,
             )
 

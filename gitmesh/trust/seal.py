@@ -28,17 +28,17 @@ from gitmesh.trust.documents import Confirm, Confirms, SealedHeader, Slice
 from gitmesh.trust.envelope import DocumentKind, open_envelope, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import SecretId
-from gitmesh.trust.keys import InvalidKeyError, SealingKey, SigningKey, raw_sign
+from gitmesh.trust.keys import InvalidKeyError, SealingKey, SigningKey, raw_signing_key
 from gitmesh.trust.secret import Secret
 
 ALGORITHM = "sealedbox-pad256"
 BLOCK = 256
 """The padding block size in bytes. Padding keeps a ciphertext in git from revealing a password's length."""
-LARGEST = 1 << 20
+MAX_VALUE_BYTES = 1 << 20
 """The maximum size of a secret value."""
-_INNER = 4 * LARGEST
+_MAX_INNER_BYTES = 4 * MAX_VALUE_BYTES
 """The maximum size of the JSON inside a ciphertext: enough for the largest value once encoded."""
-_FILE = 8 * LARGEST
+_MAX_FILE_BYTES = 8 * MAX_VALUE_BYTES
 """The maximum size of a sealed file: the inner JSON in base64 twice, as ciphertext and as payload."""
 
 
@@ -47,7 +47,7 @@ def seal(header: SealedHeader, value: Secret, recipient: bytes, vault: SigningKe
 
     Raises `ValueError` if the value exceeds `MAX_VALUE_BYTES` or the key is unusable.
     """
-    bound = _bound(header)
+    bound = _header_fields(header)
     ct = _encrypt_value(value, header.secret, bound, recipient)
     return sign(DocumentKind.SEALED, {**bound, "ct": ct}, [vault])
 
@@ -59,7 +59,7 @@ def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: byt
     S16–S18, S68).
     """
     try:
-        payload = open_envelope(blob, DocumentKind.SEALED, [vault], limit=_FILE).payload
+        payload = open_envelope(blob, DocumentKind.SEALED, [vault], limit=_MAX_FILE_BYTES).payload
     except VerificationError as refused:
         if refused.why is not VerificationReason.SIGNATURE:
             raise
@@ -67,7 +67,7 @@ def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: byt
     name = f"{expected.secret} for {expected.node}"
     check_version(payload, name)
     ct = payload.pop("ct", None)
-    bound = _bound(expected)
+    bound = _header_fields(expected)
     if payload != bound:
         wrong = sorted(key for key in bound if payload.get(key) != bound[key])
         raise VerificationError(
@@ -89,6 +89,7 @@ def seal_confirms(
     confirms: Mapping[str, Confirm],
     mesh: str,
     issued: int,
+    *,
     node: str,
     epoch: int,
     seq: int,
@@ -102,40 +103,42 @@ def seal_confirms(
     return sign(DocumentKind.CONFIRMS, {**bound, "ct": ct}, [key])
 
 
-def open_confirms(blob: bytes, of: Slice, mesh: str, key: SealingKey) -> OpenedConfirms:
+def open_confirms(blob: bytes, slice_: Slice, mesh: str, key: SealingKey) -> OpenedConfirms:
     """Verify a node's confirmations against its approved slice and decrypt them with the vault's `key`.
 
     The caller must check the document's (epoch, seq) for rollback. Raises `VerificationError`: malformed,
     kind, signature, version, mesh, epoch, unseal, context.
     """
-    document, digest = read_signed(Confirms, blob, mesh, [raw_sign(of.sign)], limit=_FILE)
-    name = f"confirmations from {of.node}"
-    if (document.node, document.epoch) != (of.node, of.epoch):
+    document, digest = read_signed(
+        Confirms, blob, mesh, keys=[raw_signing_key(slice_.sign)], limit=_MAX_FILE_BYTES
+    )
+    name = f"confirmations from {slice_.node}"
+    if (document.node, document.epoch) != (slice_.node, slice_.epoch):
         raise VerificationError(VerificationReason.EPOCH, f"{name}: signed for another node or epoch")
     inner = _decrypt(document.ct, key, binding_of(header_of(document)), "confirms", name)
     try:
         confirms = decode(dict[SecretId, Confirm], inner, name, strict=True)
-    except DecodeError as wrong:
-        raise VerificationError(VerificationReason.UNSEAL, str(wrong)) from None
+    except DecodeError as error:
+        raise VerificationError(VerificationReason.UNSEAL, str(error)) from None
     return OpenedConfirms(document, digest, confirms)
 
 
-def seal_issued(value: Secret, mesh: str, node: str, epoch: int, secret: str, vault: bytes) -> str:
+def seal_issued(value: Secret, mesh: str, node: str, *, epoch: int, secret: str, vault: bytes) -> str:
     """Seal a value issued by a backend on `node` to the vault's raw X25519 key, for `Confirm.issued`.
 
     Not deterministic. Raises `ValueError` like `seal`.
     """
-    return _encrypt_value(value, secret, _issued_bound(mesh, node, epoch, secret), vault)
+    return _encrypt_value(value, secret, _issued_header(mesh, node, epoch, secret), vault)
 
 
-def open_issued(text: str, mesh: str, node: str, epoch: int, secret: str, key: SealingKey) -> Secret:
+def open_issued(text: str, mesh: str, node: str, *, epoch: int, secret: str, key: SealingKey) -> Secret:
     """Decrypt a `Confirm.issued` that `node` sent in `epoch`. Raises `VerificationError`: unseal, context."""
-    where = f"{secret} as delivered by {node}"
-    binding = binding_of(_issued_bound(mesh, node, epoch, secret))
-    return value_from_json(_decrypt(text, key, binding, "value", where), where)
+    subject = f"{secret} as delivered by {node}"
+    binding = binding_of(_issued_header(mesh, node, epoch, secret))
+    return value_from_json(_decrypt(text, key, binding, "value", subject), subject)
 
 
-def _issued_bound(mesh: str, node: str, epoch: int, secret: str) -> dict[str, Json]:
+def _issued_header(mesh: str, node: str, epoch: int, secret: str) -> dict[str, Json]:
     return {
         "v": VERSION,
         "alg": ALGORITHM,
@@ -147,7 +150,7 @@ def _issued_bound(mesh: str, node: str, epoch: int, secret: str) -> dict[str, Js
     }
 
 
-def _bound(header: SealedHeader) -> dict[str, Json]:
+def _header_fields(header: SealedHeader) -> dict[str, Json]:
     return {**encode_document(header, strict=True), "alg": ALGORITHM}
 
 
@@ -162,8 +165,8 @@ def binding_of(bound: Mapping[str, Json]) -> str:
 
 
 def _encrypt_value(value: Secret, secret: str, bound: Mapping[str, Json], recipient: bytes) -> str:
-    if len(value.reveal()) > LARGEST:
-        raise ValueError(f"{secret}: longer than {LARGEST} bytes")
+    if len(value.reveal()) > MAX_VALUE_BYTES:
+        raise ValueError(f"{secret}: longer than {MAX_VALUE_BYTES} bytes")
     return _encrypt({"ctx": binding_of(bound), "value": _value_to_json(value)}, recipient)
 
 
@@ -176,25 +179,25 @@ def _encrypt(inner: Mapping[str, Json], recipient: bytes) -> str:
         raise ValueError("cannot seal a secret to this key") from None
 
 
-def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, where: str) -> Json:
+def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, subject: str) -> Json:
     """Decrypt `ct`, check that it is bound to the header digest `binding`, and return its field `name`."""
     try:
         padded = key.open(canonical.from_base64(ct))
-        inner = canonical.decode(_unpad(padded), _INNER)
+        inner = canonical.decode(_unpad(padded), _MAX_INNER_BYTES)
     except (NotCanonicalError, InvalidKeyError):
         raise VerificationError(
-            VerificationReason.UNSEAL, f"{where}: cannot be decrypted, or the content is malformed"
+            VerificationReason.UNSEAL, f"{subject}: cannot be decrypted, or the content is malformed"
         ) from None
-    return bound_content(inner, binding, name, where)
+    return bound_content(inner, binding, name, subject)
 
 
-def bound_content(inner: Json, binding: str, name: str, where: str) -> Json:
+def bound_content(inner: Json, binding: str, name: str, subject: str) -> Json:
     """Return field `name` of a plaintext bound to `binding`. Raises `VerificationError`: unseal, context."""
     if not isinstance(inner, dict) or inner.keys() != {"ctx", name}:
-        raise VerificationError(VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed")
+        raise VerificationError(VerificationReason.UNSEAL, f"{subject}: the decrypted content is malformed")
     if inner["ctx"] != binding:
         raise VerificationError(
-            VerificationReason.BINDING, f"{where}: the content was sealed under a different header"
+            VerificationReason.BINDING, f"{subject}: the content was sealed under a different header"
         )
     return inner[name]
 
@@ -220,7 +223,7 @@ def _value_to_json(value: Secret) -> Json:
     return text
 
 
-def value_from_json(value: Json, where: str) -> Secret:
+def value_from_json(value: Json, subject: str) -> Secret:
     """Decode a secret from a string or `{"b64": …}`. Raises `VerificationError`: unseal."""
     match value:
         case str(text):
@@ -230,10 +233,12 @@ def value_from_json(value: Json, where: str) -> Secret:
                 found = Secret(canonical.from_base64(encoded))
             except NotCanonicalError:
                 raise VerificationError(
-                    VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed"
+                    VerificationReason.UNSEAL, f"{subject}: the decrypted content is malformed"
                 ) from None
         case _:
-            raise VerificationError(VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed")
-    if len(found.reveal()) > LARGEST:
-        raise VerificationError(VerificationReason.UNSEAL, f"{where}: longer than {LARGEST} bytes")
+            raise VerificationError(
+                VerificationReason.UNSEAL, f"{subject}: the decrypted content is malformed"
+            )
+    if len(found.reveal()) > MAX_VALUE_BYTES:
+        raise VerificationError(VerificationReason.UNSEAL, f"{subject}: longer than {MAX_VALUE_BYTES} bytes")
     return found

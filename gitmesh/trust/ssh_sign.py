@@ -13,7 +13,7 @@ from msgspec import Struct
 from gitmesh.trust.keys import InvalidKeyError, Signer, SigningKey, read_key
 from gitmesh.trust.sshsig import NAMESPACE, SshKey, parse_armoured
 
-_PATIENCE = 120
+_UNLOCK_TIMEOUT = 120
 """Seconds allowed for entering a passphrase or touching a token."""
 
 
@@ -33,12 +33,12 @@ class SshSigner(Struct, frozen=True):
         command = ["ssh-keygen", "-Y", "sign", "-q", "-n", NAMESPACE, "-f", str(self.file)]
         try:
             # Leave stderr on the terminal, so the user sees touch prompts and passphrase errors.
-            done = subprocess.run(command, input=message, stdout=subprocess.PIPE, timeout=_PATIENCE)
+            done = subprocess.run(command, input=message, stdout=subprocess.PIPE, timeout=_UNLOCK_TIMEOUT)
         except FileNotFoundError:
             raise InvalidKeyError("ssh-keygen is not installed", "apt-get install openssh-client") from None
         except subprocess.TimeoutExpired:
             raise InvalidKeyError(
-                f"{self.file}: the key was not unlocked within {_PATIENCE} seconds"
+                f"{self.file}: the key was not unlocked within {_UNLOCK_TIMEOUT} seconds"
             ) from None
         if done.returncode:
             raise InvalidKeyError(
@@ -52,7 +52,7 @@ class SshSigner(Struct, frozen=True):
         return signature
 
 
-def ssh_signer(path: Path) -> SshSigner:
+def load_ssh_signer(path: Path) -> SshSigner:
     """Return the signer for a private key with its `.pub` beside it, or for the `.pub` of an agent's key.
 
     Raises `InvalidKeyError`, and `OSError` if `path` is missing.
@@ -72,12 +72,12 @@ def ssh_signer(path: Path) -> SshSigner:
         ) from None
     except UnicodeDecodeError:
         raise InvalidKeyError(f"{public}: not an OpenSSH public key") from None
-    except InvalidKeyError as wrong:
-        raise InvalidKeyError(f"{public}: {wrong.message}", wrong.fix) from None
+    except InvalidKeyError as error:
+        raise InvalidKeyError(f"{public}: {error.message}", error.fix) from None
 
 
-def any_signer(path: Path) -> Signer:
+def load_any_signer(path: Path) -> Signer:
     """Return the signer for a gitmesh or SSH key file. Raises `InvalidKeyError` and `OSError`."""
     with path.open("rb") as file:
         ours = file.read(len(SigningKey.PREFIX)) == SigningKey.PREFIX.encode()
-    return read_key(path, SigningKey) if ours else ssh_signer(path)
+    return read_key(path, SigningKey) if ours else load_ssh_signer(path)

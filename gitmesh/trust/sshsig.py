@@ -16,7 +16,7 @@ import nacl.exceptions
 import nacl.signing
 from msgspec import Struct
 
-from gitmesh.trust.keys import SIZE, InvalidKeyError, raw_sign
+from gitmesh.trust.keys import KEY_BYTES, InvalidKeyError, raw_signing_key
 
 NAMESPACE = "gitmesh"
 """The signature namespace. Signatures made for git, files or other programs are rejected."""
@@ -26,9 +26,9 @@ _MAGIC = b"SSHSIG"
 _VERSION = 1
 """The only accepted version of the SSHSIG format."""
 _HASHES = {"sha256": hashlib.sha256, "sha512": hashlib.sha512}
-_PRESENT = 0x01
+_USER_PRESENT = 0x01
 """The FIDO flag that is set when the user touched the token."""
-_LONGEST = 4096
+_MAX_SIGNATURE_BYTES = 4096
 """The maximum accepted size of a signature."""
 
 
@@ -53,7 +53,9 @@ class SshKey(Struct, frozen=True):
     def blob(self) -> bytes:
         """The key in OpenSSH's wire format."""
         parts = [self.type.encode(), self.raw]
-        return b"".join(_string(each) for each in [*parts, *([self.application.encode()] * self.token)])
+        return b"".join(
+            _encode_string(each) for each in [*parts, *([self.application.encode()] * self.token)]
+        )
 
     @property
     def token(self) -> bool:
@@ -78,7 +80,7 @@ class SshKey(Struct, frozen=True):
             )
         try:
             blob = base64.b64decode(words[1], validate=True)
-            key = cls._read(blob)
+            key = cls._from_wire(blob)
         except (ValueError, _WireFormatError):
             raise InvalidKeyError(f"the `{words[0]}` key is damaged: its base64 data is invalid") from None
         if key.type != words[0] or key.blob != blob:
@@ -88,16 +90,16 @@ class SshKey(Struct, frozen=True):
         return key
 
     @classmethod
-    def _read(cls, blob: bytes) -> Self:
+    def _from_wire(cls, blob: bytes) -> Self:
         """Parse a key in wire format. Raises `_WireFormatError`."""
-        type_, rest = _take(blob)
-        raw, rest = _take(rest)
+        type_, rest = _read_string(blob)
+        raw, rest = _read_string(rest)
         application = b""
         if type_ == TOKEN.encode():
-            application, rest = _take(rest)
-        if rest or len(raw) != SIZE or type_ not in (PLAIN.encode(), TOKEN.encode()):
+            application, rest = _read_string(rest)
+        if rest or len(raw) != KEY_BYTES or type_ not in (PLAIN.encode(), TOKEN.encode()):
             raise _WireFormatError
-        return cls(_text(type_), raw, _text(application))
+        return cls(_decode_ascii(type_), raw, _decode_ascii(application))
 
     def verifies(self, message: bytes, signature: bytes, namespace: str = NAMESPACE) -> bool:
         """Return whether the unarmoured `signature` is this key's signature of `message` in `namespace`.
@@ -105,33 +107,33 @@ class SshKey(Struct, frozen=True):
         A FIDO signature is valid only if the user touched the token (S66).
         """
         try:
-            return self._verifies(message, signature, namespace.encode())
+            return self._verify_or_raise(message, signature, namespace.encode())
         except (_WireFormatError, nacl.exceptions.CryptoError, nacl.exceptions.ValueError):
             return False
 
-    def _verifies(self, message: bytes, signature: bytes, namespace: bytes) -> bool:
-        if len(signature) > _LONGEST or not signature.startswith(_MAGIC):
+    def _verify_or_raise(self, message: bytes, signature: bytes, namespace: bytes) -> bool:
+        if len(signature) > _MAX_SIGNATURE_BYTES or not signature.startswith(_MAGIC):
             raise _WireFormatError
-        version, rest = _number(signature.removeprefix(_MAGIC))
-        blob, rest = _take(rest)
-        made_for, rest = _take(rest)
-        reserved, rest = _take(rest)
-        algorithm, rest = _take(rest)
-        inner, rest = _take(rest)
-        digest = _HASHES.get(_text(algorithm))
+        version, rest = _read_uint32(signature.removeprefix(_MAGIC))
+        blob, rest = _read_string(rest)
+        made_for, rest = _read_string(rest)
+        reserved, rest = _read_string(rest)
+        algorithm, rest = _read_string(rest)
+        inner, rest = _read_string(rest)
+        digest = _HASHES.get(_decode_ascii(algorithm))
         if rest or version != _VERSION or reserved or digest is None:
             raise _WireFormatError
         if blob != self.blob or made_for != namespace:
             return False
         signed = _MAGIC + b"".join(
-            _string(each) for each in (namespace, b"", algorithm, digest(message).digest())
+            _encode_string(each) for each in (namespace, b"", algorithm, digest(message).digest())
         )
         if self.token:
-            raw, counted = _of_token(inner)
+            raw, flags_and_counter = _parse_token_signature(inner)
             application, signed = self.application.encode(), hashlib.sha256(signed).digest()
-            signed = hashlib.sha256(application).digest() + counted + signed
+            signed = hashlib.sha256(application).digest() + flags_and_counter + signed
         else:
-            raw = _of_plain(inner)
+            raw = _parse_plain_signature(inner)
         nacl.signing.VerifyKey(self.raw).verify(signed, raw)
         return True
 
@@ -142,7 +144,7 @@ VerifyingKey = bytes | SshKey
 
 def verifying_key(text: str) -> VerifyingKey:
     """Parse `ed25519:<base64>` or an OpenSSH public key. Raises `InvalidKeyError`."""
-    return SshKey.parse(text) if text.startswith((f"{PLAIN} ", f"{TOKEN} ")) else raw_sign(text)
+    return SshKey.parse(text) if text.startswith((f"{PLAIN} ", f"{TOKEN} ")) else raw_signing_key(text)
 
 
 def verifying_keys(texts: Sequence[str]) -> tuple[VerifyingKey, ...]:
@@ -177,46 +179,46 @@ def parse_armoured(text: bytes) -> bytes:
     return found
 
 
-def _of_plain(inner: bytes) -> bytes:
+def _parse_plain_signature(inner: bytes) -> bytes:
     """Return the raw signature of a non-FIDO key. Raises `_WireFormatError`."""
-    named, rest = _take(inner)
-    signature, rest = _take(rest)
-    if rest or named != PLAIN.encode():
+    key_type, rest = _read_string(inner)
+    signature, rest = _read_string(rest)
+    if rest or key_type != PLAIN.encode():
         raise _WireFormatError
     return signature
 
 
-def _of_token(inner: bytes) -> tuple[bytes, bytes]:
+def _parse_token_signature(inner: bytes) -> tuple[bytes, bytes]:
     """Return a FIDO key's raw signature and its signed flags and counter.
 
     Raises `_WireFormatError`, including when the token was not touched.
     """
-    named, rest = _take(inner)
-    signature, counted = _take(rest)
-    if named != TOKEN.encode() or len(counted) != 5 or not counted[0] & _PRESENT:
+    key_type, rest = _read_string(inner)
+    signature, flags_and_counter = _read_string(rest)
+    if key_type != TOKEN.encode() or len(flags_and_counter) != 5 or not flags_and_counter[0] & _USER_PRESENT:
         raise _WireFormatError
-    return signature, counted
+    return signature, flags_and_counter
 
 
-def _string(value: bytes) -> bytes:
+def _encode_string(value: bytes) -> bytes:
     return struct.pack(">I", len(value)) + value
 
 
-def _number(blob: bytes) -> tuple[int, bytes]:
+def _read_uint32(blob: bytes) -> tuple[int, bytes]:
     if len(blob) < 4:
         raise _WireFormatError
     return struct.unpack(">I", blob[:4])[0], blob[4:]
 
 
-def _take(blob: bytes) -> tuple[bytes, bytes]:
+def _read_string(blob: bytes) -> tuple[bytes, bytes]:
     """Return the first length-prefixed string and the remaining bytes. Raises `_WireFormatError`."""
-    length, rest = _number(blob)
+    length, rest = _read_uint32(blob)
     if length > len(rest):
         raise _WireFormatError
     return rest[:length], rest[length:]
 
 
-def _text(value: bytes) -> str:
+def _decode_ascii(value: bytes) -> str:
     try:
         return value.decode("ascii")
     except UnicodeDecodeError:

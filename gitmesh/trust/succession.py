@@ -17,10 +17,10 @@ from gitmesh.trust.envelope import DocumentKind, add_signature, signed_by
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
 from gitmesh.trust.people import NOBODY, People, display_key
-from gitmesh.trust.root import LIFETIME, SIZE, TrustedRoot, check_follows, check_roles
+from gitmesh.trust.root import LIFETIME, MAX_ROOT_BYTES, TrustedRoot, check_follows, check_roles
 from gitmesh.trust.sshsig import raw_key, raw_of, verifying_keys
 
-NEXT = "trust/next.root.json"
+PENDING_ROOT_PATH = "trust/next.root.json"
 
 
 class MissingSignatures(Struct, frozen=True):
@@ -41,7 +41,7 @@ class PendingRoot(Struct, frozen=True):
     @property
     def path(self) -> str:
         """The root's repository path: the pending path until fully signed, then the versioned path."""
-        return NEXT if self.lacks else f"trust/{self.root.version}.root.json"
+        return PENDING_ROOT_PATH if self.lacks else f"trust/{self.root.version}.root.json"
 
 
 def successor_root(current: TrustedRoot, now: int) -> Root:
@@ -56,94 +56,98 @@ def propose(current: TrustedRoot | None, root: Root) -> PendingRoot:
     Raises `VerificationError` (malformed) if a role's threshold cannot be met.
     """
     check_roles(root)
-    return _pending(current, root, sign_document(root, []), NOBODY)
+    return _build_pending_root(current, root, sign_document(root, []), NOBODY)
 
 
 def read_pending_root(current: TrustedRoot | None, blob: bytes, people: People = NOBODY) -> PendingRoot:
     """Decode the pending successor of `current`. Raises `VerificationError`: malformed, kind, mesh, root."""
-    root = unverified_document(Root, blob, SIZE)
+    root = unverified_document(Root, blob, MAX_ROOT_BYTES)
     check_roles(root)
     check_follows(current, root)
-    return _pending(current, root, blob, people)
+    return _build_pending_root(current, root, blob, people)
 
 
 def with_signature(
-    current: TrustedRoot | None, waits: PendingRoot, key: Signer, people: People = NOBODY
+    current: TrustedRoot | None, pending: PendingRoot, key: Signer, people: People = NOBODY
 ) -> PendingRoot:
     """Return the pending root with a signature by `key` added.
 
     Raises `VerificationError` (signature) if neither root role has the key, and `InvalidKeyError` if signing
     fails.
     """
-    roots = [waits.root] if current is None else [current.root, waits.root]
+    roots = [pending.root] if current is None else [current.root, pending.root]
     if raw_key(key.public_text) not in {raw_key(each) for root in roots for each in root.roles.root.keys}:
         raise VerificationError(
             VerificationReason.SIGNATURE,
             f"{display_key(key.public_text)} is not a root key that may sign this trust root",
             document=DocumentKind.ROOT,
         )
-    return _pending(current, waits.root, add_signature(waits.blob, DocumentKind.ROOT, key), people)
+    return _build_pending_root(
+        current, pending.root, add_signature(pending.blob, DocumentKind.ROOT, key), people
+    )
 
 
-def _pending(current: TrustedRoot | None, root: Root, blob: bytes, people: People) -> PendingRoot:
+def _build_pending_root(current: TrustedRoot | None, root: Root, blob: bytes, people: People) -> PendingRoot:
     roots = [root] if current is None else [current.root, root]
-    found = (_lacking(each, blob, people) for each in roots)
+    found = (_missing_signatures(each, blob, people) for each in roots)
     return PendingRoot(root, blob, tuple(lack for lack in found if lack is not None))
 
 
-def _lacking(root: Root, blob: bytes, people: People) -> MissingSignatures | None:
+def _missing_signatures(root: Root, blob: bytes, people: People) -> MissingSignatures | None:
     """Return the signatures that `blob` still needs from the root role of `root`, or None.
 
     One person's keys count once, unless there are too few people for the threshold: nodes count only keys.
     """
     role = root.roles.root
-    did = {raw_of(each) for each in signed_by(blob, DocumentKind.ROOT, verifying_keys(role.keys))}
-    whose = {key: people.named(key) or key for key in role.keys}
-    signed = {who for key, who in whose.items() if raw_key(key) in did}
-    enough = min(role.threshold, len(set(whose.values())))
-    count = max(role.threshold - len(did), enough - len(signed))
+    signed_keys = {raw_of(each) for each in signed_by(blob, DocumentKind.ROOT, verifying_keys(role.keys))}
+    owners = {key: people.owner_of(key) or key for key in role.keys}
+    signed = {who for key, who in owners.items() if raw_key(key) in signed_keys}
+    enough = min(role.threshold, len(set(owners.values())))
+    count = max(role.threshold - len(signed_keys), enough - len(signed))
     if count <= 0:
         return None
-    others = tuple(key for key in role.keys if raw_key(key) not in did)
-    unheard = tuple(key for key in others if whose[key] not in signed)
+    others = tuple(key for key in role.keys if raw_key(key) not in signed_keys)
+    unheard = tuple(key for key in others if owners[key] not in signed)
     return MissingSignatures(root.version, count, unheard if len(signed) < enough else others)
 
 
-def signers(current: TrustedRoot | None, waits: PendingRoot) -> tuple[str, ...]:
+def pending_root_signers(current: TrustedRoot | None, pending: PendingRoot) -> tuple[str, ...]:
     """Return the current and proposed root keys that have signed the pending root."""
     before = () if current is None else current.root.roles.root.keys
-    keys = dict.fromkeys([*before, *waits.root.roles.root.keys])
-    did = {raw_of(each) for each in signed_by(waits.blob, DocumentKind.ROOT, verifying_keys(tuple(keys)))}
-    return tuple(key for key in keys if raw_key(key) in did)
+    keys = dict.fromkeys([*before, *pending.root.roles.root.keys])
+    signed_keys = {
+        raw_of(each) for each in signed_by(pending.blob, DocumentKind.ROOT, verifying_keys(tuple(keys)))
+    }
+    return tuple(key for key in keys if raw_key(key) in signed_keys)
 
 
-def describe_missing_signatures(waits: PendingRoot, people: People) -> str:
+def describe_missing_signatures(pending: PendingRoot, people: People) -> str:
     """Return a message listing who still has to sign the pending root."""
     # Omit a requirement that is implied by a stricter one.
     needed = [
         each
-        for each in waits.lacks
-        if not any(other.count >= each.count and set(other.keys) < set(each.keys) for other in waits.lacks)
+        for each in pending.lacks
+        if not any(other.count >= each.count and set(other.keys) < set(each.keys) for other in pending.lacks)
     ]
     lacks = (f"{each.count} of {', '.join(map(people.describe, each.keys))}" for each in needed)
-    return f"trust root {waits.root.version} needs signatures from {' and '.join(dict.fromkeys(lacks))}"
+    return f"trust root {pending.root.version} needs signatures from {' and '.join(dict.fromkeys(lacks))}"
 
 
-def differences(before: Root, after: Root, people: People = NOBODY) -> dict[str, tuple[str, str]]:
+def root_differences(before: Root, after: Root, people: People = NOBODY) -> dict[str, tuple[str, str]]:
     """Return (old, new) descriptions of each changed setting, for review before signing `after`.
 
     The version and timestamps always differ and are omitted.
     """
-    old, is_ = _describe_roles(before, people), _describe_roles(after, people)
-    return {name: (old[name], is_[name]) for name in old if old[name] != is_[name]}
+    old, new = _describe_roles(before, people), _describe_roles(after, people)
+    return {name: (old[name], new[name]) for name in old if old[name] != new[name]}
 
 
 def _describe_roles(root: Root, people: People) -> Mapping[str, str]:
     roles = root.roles
     return {
-        "root": _of(roles.root.threshold, roles.root.keys, people),
-        "approver": _of(roles.approver.threshold, roles.approver.keys, people),
-        "deployer": _of(1, roles.deployer.keys, people),
+        "root": _describe_role(roles.root.threshold, roles.root.keys, people),
+        "approver": _describe_role(roles.approver.threshold, roles.approver.keys, people),
+        "deployer": _describe_role(1, roles.deployer.keys, people),
         "vault": describe_vault(roles.vault),
         "recovery": ", ".join(map(people.describe, root.recovery.age)),
         "approvals live": f"{root.limits.approval_max_age} s",
@@ -152,7 +156,7 @@ def _describe_roles(root: Root, people: People) -> Mapping[str, str]:
     }
 
 
-def _of(threshold: int, keys: tuple[str, ...], people: People) -> str:
+def _describe_role(threshold: int, keys: tuple[str, ...], people: People) -> str:
     return f"{threshold} of {len(keys)}: {', '.join(map(people.describe, keys))}"
 
 

@@ -70,7 +70,7 @@ class VaultIndex(Struct, frozen=True):
     secrets: Mapping[SecretId, IndexSecret]
 
 
-def entry_of(
+def build_index_entry(
     state: RotationState, by: str | None, since: int | None, key: KeyOrigin | None = None
 ) -> IndexSecret:
     """Return the index entry for `state`, listing a pending first value as the current one.
@@ -100,15 +100,15 @@ def rotation_state_of(secret: str, entry: IndexSecret) -> RotationState:
             VerificationReason.VERSION,
             f"{secret}: this version of gitmesh does not know the secret's rotation phase",
         ) from None
-    value, following = value_of(entry), None if entry.next is None else value_of(entry.next)
+    value, following = decode_version(entry), None if entry.next is None else decode_version(entry.next)
     if phase is Phase.ENSURE and following is None:
         return RotationState(phase, None, value)
     return RotationState(phase, value, following)
 
 
-def value_of(noted: IndexSecret | NextValue) -> SecretVersion:
+def decode_version(entry: IndexSecret | NextValue) -> SecretVersion:
     """Return the slot and version in a document entry."""
-    return SecretVersion("b" if noted.slot == "b" else "a", noted.version)
+    return SecretVersion("b" if entry.slot == "b" else "a", entry.version)
 
 
 def encode_version(value: SecretVersion | None) -> NextValue | None:

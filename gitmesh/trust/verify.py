@@ -21,7 +21,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record, from_json
 from gitmesh.core.model.rotation import SecretVersion
 from gitmesh.trust import canonical
-from gitmesh.trust.counters import FAR, NEVER, Counters, HighWaterMark
+from gitmesh.trust.counters import IMPLAUSIBLE_SEQ, NEVER_SEEN, Counters, HighWaterMark
 from gitmesh.trust.document_bytes import read_shard, read_signed, read_slice
 from gitmesh.trust.documents import (
     Answers,
@@ -36,14 +36,14 @@ from gitmesh.trust.documents import (
     shard_of,
 )
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.keys import raw_sign
-from gitmesh.trust.root import TrustedRoot, check_root, next_root, version_of
+from gitmesh.trust.keys import raw_signing_key
+from gitmesh.trust.root import TrustedRoot, check_root, next_root, root_version_of
 from gitmesh.trust.sshsig import raw_key, verifying_keys
 from gitmesh.trust.vault_index import VaultIndex
 
-_APART = 86_400
+_MAX_CLOCK_SKEW = 86_400
 """Seconds by which two clocks may differ and still be considered in agreement."""
-MACHINE = 4 << 20
+MAX_MAILBOX_DOCUMENT = 4 << 20
 """The maximum size in bytes of a document from the vault or another node."""
 
 
@@ -66,7 +66,7 @@ class Bundle(Struct, frozen=True):
             shard=files.get("shard.json"),
             slice=files.get("slice.json"),
             declaration=files.get("declaration.json"),
-            roots={version: blob for path, blob in files.items() if (version := version_of(path))},
+            roots={version: blob for path, blob in files.items() if (version := root_version_of(path))},
         )
 
 
@@ -105,6 +105,7 @@ def verify(
     bundle: Bundle,
     trusted: TrustedRoot,
     counters: Counters,
+    *,
     node: str,
     keys: OwnKeys,
     now: int,
@@ -116,9 +117,9 @@ def verify(
     leaves its services running (exit code 75) and still stores the roots that `walk_roots` accepts.
     """
     head = verify_head(bundle, trusted, counters, now, client)
-    mine = open_slice(head.approval, node, bundle.shard, bundle.slice)
-    _check_own(mine, node, keys)
-    return VerifiedBundle(**asdict(head), slice=mine, declaration=_declaration(bundle, mine))
+    own_slice = open_slice(head.approval, node, bundle.shard, bundle.slice)
+    _check_own_slice(own_slice, node, keys)
+    return VerifiedBundle(**asdict(head), slice=own_slice, declaration=_verify_declaration(bundle, own_slice))
 
 
 def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
@@ -127,14 +128,14 @@ def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
     Sequence number and expiry are ignored, because the node only continues to run this declaration. Raises
     `VerificationError`.
     """
-    approval, _ = _signed_approval(bundle.approval, trusted.root)
-    mine = open_slice(approval, node, bundle.shard, bundle.slice)
-    return _declaration(bundle, mine)
+    approval, _ = _read_signed_approval(bundle.approval, trusted.root)
+    own_slice = open_slice(approval, node, bundle.shard, bundle.slice)
+    return _verify_declaration(bundle, own_slice)
 
 
-def _declaration(bundle: Bundle, mine: Slice) -> bytes:
-    declaration = _present(bundle.declaration, "the declaration", size_limits.DECLARATION)
-    if canonical.digest(declaration) != mine.declaration_sha256:
+def _verify_declaration(bundle: Bundle, own_slice: Slice) -> bytes:
+    declaration = _require_file(bundle.declaration, "the declaration", size_limits.DECLARATION)
+    if canonical.digest(declaration) != own_slice.declaration_sha256:
         raise VerificationError(
             VerificationReason.DIGEST, "the declaration does not match the approved digest"
         )
@@ -150,8 +151,8 @@ def verify_head(
     now = max(now, counters.newest)
     root = trusted.root
     check_root(root, now, client)
-    deploy, deploy_sha256 = _deploy(bundle.deploy, trusted, counters, now)
-    approval, approval_sha256 = _approval(bundle.approval, trusted, deploy, counters, now)
+    deploy, deploy_sha256 = _verify_deploy(bundle.deploy, trusted, counters, now)
+    approval, approval_sha256 = _verify_approval(bundle.approval, trusted, deploy, counters, now)
     kept = replace(
         counters,
         approval=HighWaterMark(approval.seq, approval_sha256),
@@ -180,10 +181,10 @@ def discard_future_times(blob: bytes | None, trusted: TrustedRoot, counters: Cou
     if blob is None or counters.newest <= now + root.limits.deploy_max_age:
         return counters
     try:
-        deploy, _ = _signed_deploy(blob, root)
+        deploy, _ = _read_signed_deploy(blob, root)
     except VerificationError:
         return counters
-    agrees = deploy.issued - _APART <= now < deploy.expires
+    agrees = deploy.issued - _MAX_CLOCK_SKEW <= now < deploy.expires
     return replace(counters, newest=0) if agrees and deploy.seq > counters.deploy.seq else counters
 
 
@@ -200,7 +201,7 @@ def walk_roots(
     while (blob := roots.get(trusted.root.version + 1)) is not None:
         new = next_root(trusted, blob)
         if new.root.version > counters.root_version:
-            counters = _after_root(counters, trusted, new)
+            counters = _reset_for_new_root(counters, trusted, new)
         trusted = new
         accepted.append(new)
     if trusted.root.version < counters.root_version:
@@ -210,31 +211,33 @@ def walk_roots(
     return trusted, replace(counters, root_version=trusted.root.version), tuple(accepted)
 
 
-def _after_root(counters: Counters, old: TrustedRoot, new: TrustedRoot) -> Counters:
+def _reset_for_new_root(counters: Counters, old: TrustedRoot, new: TrustedRoot) -> Counters:
     """Reset the numbers and time that a stolen key, replaced by `new`, could have inflated (S8)."""
     before, after = old.root.roles, new.root.roles
     newest = max(counters.newest, new.root.issued)
     if set(verifying_keys(before.deployer.keys)) != set(verifying_keys(after.deployer.keys)):
-        counters, newest = replace(counters, deploy=NEVER), new.root.issued
-    if counters.approval.seq >= FAR and _all_lapse(before.approver, after.approver):
-        counters = replace(counters, approval=NEVER)
+        counters, newest = replace(counters, deploy=NEVER_SEEN), new.root.issued
+    if counters.approval.seq >= IMPLAUSIBLE_SEQ and _voids_old_approvals(before.approver, after.approver):
+        counters = replace(counters, approval=NEVER_SEEN)
     if before.vault.sign != after.vault.sign:
-        counters = replace(counters, vault=NEVER)
+        counters = replace(counters, vault=NEVER_SEEN)
     return replace(counters, newest=newest)
 
 
-def _all_lapse(old: Role, new: Role) -> bool:
+def _voids_old_approvals(old: Role, new: Role) -> bool:
     """Return whether too few `old` keys remain to meet the `new` threshold, ruling out replays."""
     stay = set(map(raw_key, old.keys)) & set(map(raw_key, new.keys))
     return len(stay) < new.threshold
 
 
-def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: int) -> tuple[Deploy, str]:
+def _verify_deploy(
+    blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: int
+) -> tuple[Deploy, str]:
     """Check a deploy's signature, number, validity and root version. Return it with its digest."""
     root = trusted.root
-    deploy, digest = _signed_deploy(blob, root)
+    deploy, digest = _read_signed_deploy(blob, root)
     counters.deploy.advance(HighWaterMark(deploy.seq, digest), "deploy")
-    _check_age("deploy", deploy.issued, deploy.expires, root.limits.deploy_max_age, now)
+    _check_validity_period("deploy", deploy.issued, deploy.expires, root.limits.deploy_max_age, now)
     if deploy.root_version != root.version:
         message = (
             f"deploy: signed under trust root {deploy.root_version}, "
@@ -249,46 +252,57 @@ def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: i
     return deploy, digest
 
 
-def _approval(
+def _verify_approval(
     blob: bytes | None, trusted: TrustedRoot, deploy: Deploy, counters: Counters, now: int
 ) -> tuple[Approval, str]:
     """Check an approval's signatures, number, validity and match with `deploy`. Return it and its digest."""
     root = trusted.root
-    approval, digest = _signed_approval(blob, root)
+    approval, digest = _read_signed_approval(blob, root)
     if (approval.seq, digest) != (deploy.approval_seq, deploy.approval_sha256):
         raise VerificationError(
             VerificationReason.DIGEST, "the approval does not match the one that the deploy refers to"
         )
     counters.approval.advance(HighWaterMark(approval.seq, digest), "approval")
-    _check_age("approval", approval.issued, approval.expires, root.limits.approval_max_age, now)
+    _check_validity_period("approval", approval.issued, approval.expires, root.limits.approval_max_age, now)
     return approval, digest
 
 
-def _signed_deploy(blob: bytes | None, root: Root) -> tuple[Deploy, str]:
+def _read_signed_deploy(blob: bytes | None, root: Root) -> tuple[Deploy, str]:
     keys = verifying_keys(root.roles.deployer.keys)
     return read_signed(
-        Deploy, _present(blob, "deploy.json", size_limits.HEAD), root.mesh, keys, limit=size_limits.HEAD
+        Deploy,
+        _require_file(blob, "deploy.json", size_limits.HEAD),
+        root.mesh,
+        keys=keys,
+        limit=size_limits.HEAD,
     )
 
 
-def _signed_approval(blob: bytes | None, root: Root) -> tuple[Approval, str]:
-    role, blob = root.roles.approver, _present(blob, "approval.json", size_limits.HEAD)
-    return read_signed(Approval, blob, root.mesh, verifying_keys(role.keys), role.threshold, size_limits.HEAD)
+def _read_signed_approval(blob: bytes | None, root: Root) -> tuple[Approval, str]:
+    role, blob = root.roles.approver, _require_file(blob, "approval.json", size_limits.HEAD)
+    return read_signed(
+        Approval,
+        blob,
+        root.mesh,
+        keys=verifying_keys(role.keys),
+        threshold=role.threshold,
+        limit=size_limits.HEAD,
+    )
 
 
-def _check_age(name: str, issued: int, expires: int, most: int, now: int) -> None:
+def _check_validity_period(name: str, issued: int, expires: int, max_age: int, now: int) -> None:
     if expires <= now:
         raise VerificationError(
             VerificationReason.EXPIRED, f"{name}: expired; running services are not affected"
         )
-    if not issued <= expires <= issued + most:
+    if not issued <= expires <= issued + max_age:
         raise VerificationError(
             VerificationReason.LIFETIME,
-            f"{name}: valid for longer than the {most} seconds that the trust root allows",
+            f"{name}: valid for longer than the {max_age} seconds that the trust root allows",
         )
 
 
-def _present(blob: bytes | None, name: str, limit: int) -> bytes:
+def _require_file(blob: bytes | None, name: str, limit: int) -> bytes:
     """Return `blob`. Raise `VerificationError` if it is missing or exceeds `limit` bytes."""
     if blob is None:
         raise VerificationError(
@@ -311,7 +325,7 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
         raise VerificationError(
             VerificationReason.MALFORMED, "approval: its shards are not numbered from 0 up to a power of two"
         )
-    shard = _present(shard, "the shard", size_limits.HEAD)
+    shard = _require_file(shard, "the shard", size_limits.HEAD)
     if canonical.digest(shard) != approval.shards[shard_of(node, count)]:
         raise VerificationError(VerificationReason.DIGEST, "the shard does not match the approved digest")
     approved = read_shard(shard, size_limits.HEAD).get(node)
@@ -319,7 +333,7 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
         raise VerificationError(
             VerificationReason.NOT_IN_MESH, f"{node}: the approval does not include this node"
         )
-    slice_ = _present(slice_, "the slice", size_limits.SLICE)
+    slice_ = _require_file(slice_, "the slice", size_limits.SLICE)
     if canonical.digest(slice_) != approved:
         raise VerificationError(VerificationReason.DIGEST, "the slice does not match the approved digest")
     found = read_slice(slice_)
@@ -349,18 +363,21 @@ def open_record(approval: Approval, blob: bytes | None) -> Record:
         raise VerificationError(VerificationReason.DIGEST, "record.json does not match the approved digest")
     try:
         return from_json(canonical.decode(blob, size_limits.RECORD))
-    except (canonical.NotCanonicalError, DecodeError) as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"record.json: {wrong}") from None
+    except (canonical.NotCanonicalError, DecodeError) as error:
+        raise VerificationError(VerificationReason.MALFORMED, f"record.json: {error}") from None
 
 
-def _check_own(mine: Slice, node: str, keys: OwnKeys) -> None:
+def _check_own_slice(own_slice: Slice, node: str, keys: OwnKeys) -> None:
     """Raise `VerificationError` if the node is revoked or its keys differ from the approved ones.
 
     A paused node passes: its vault keeps running, and the host code checks the slice's state.
     """
-    if mine.state is NodeState.REVOKED:
+    if own_slice.state is NodeState.REVOKED:
         raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: revoked")
-    if (mine.sign, mine.seal) != (keys.sign, keys.seal) or keys.epoch not in (None, mine.epoch):
+    if (own_slice.sign, own_slice.seal) != (keys.sign, keys.seal) or keys.epoch not in (
+        None,
+        own_slice.epoch,
+    ):
         raise VerificationError(
             VerificationReason.NOT_MY_KEY,
             f"{node}: the approved keys or epoch do not match this node's",
@@ -377,7 +394,9 @@ def verify_index(blob: bytes, verified: VerifiedBundle, counters: Counters) -> t
     equivocation.
     """
     vault = verified.trusted.root.roles.vault
-    index, digest = read_signed(VaultIndex, blob, verified.mesh, [raw_sign(vault.sign)], limit=MACHINE)
+    index, digest = read_signed(
+        VaultIndex, blob, verified.mesh, keys=[raw_signing_key(vault.sign)], limit=MAX_MAILBOX_DOCUMENT
+    )
     if index.node != verified.slice.node:
         raise VerificationError(VerificationReason.NOT_IN_MESH, "vault-index: belongs to another node")
     if index.epoch != vault.epoch:
@@ -401,14 +420,14 @@ def expected_header(verified: VerifiedBundle, secret: str, value: SecretVersion)
 
     Raises `VerificationError` (recipient) if the approval does not give the secret to this node.
     """
-    mine = verified.slice
-    approved = mine.secrets.get(secret)
+    own_slice = verified.slice
+    approved = own_slice.secrets.get(secret)
     if approved is None or approved.role is None:
-        raise VerificationError(VerificationReason.RECIPIENT, f"{secret}: not approved for {mine.node}")
+        raise VerificationError(VerificationReason.RECIPIENT, f"{secret}: not approved for {own_slice.node}")
     return SealedHeader(
         mesh=verified.mesh,
-        node=mine.node,
-        node_epoch=mine.epoch,
+        node=own_slice.node,
+        node_epoch=own_slice.epoch,
         vault_epoch=verified.trusted.root.roles.vault.epoch,
         secret=secret,
         assignment=approved.assignment,
@@ -426,15 +445,17 @@ def verify_answers(
     Raises `VerificationError`: malformed, kind, signature, version, mesh, epoch, not-in-mesh, rollback,
     equivocation.
     """
-    mine = verified.slice
-    source = mine.answers_from.get(from_node)
+    own_slice = verified.slice
+    source = own_slice.answers_from.get(from_node)
     if source is None:
         raise VerificationError(
             VerificationReason.NOT_IN_MESH,
             f"answers of {from_node}: this node expects no answers from providers on that node",
         )
-    answers, digest = read_signed(Answers, blob, verified.mesh, [raw_sign(source.sign)], limit=MACHINE)
-    if answers.node != from_node or answers.for_ != mine.node:
+    answers, digest = read_signed(
+        Answers, blob, verified.mesh, keys=[raw_signing_key(source.sign)], limit=MAX_MAILBOX_DOCUMENT
+    )
+    if answers.node != from_node or answers.for_ != own_slice.node:
         raise VerificationError(
             VerificationReason.NOT_IN_MESH, f"answers of {from_node}: the sender or recipient is another node"
         )
@@ -442,7 +463,7 @@ def verify_answers(
         raise VerificationError(
             VerificationReason.EPOCH, f"answers of {from_node}: the epoch does not match the approved epoch"
         )
-    return answers, counters.answered(from_node, HighWaterMark(answers.seq, digest, answers.epoch))
+    return answers, counters.with_answers_mark(from_node, HighWaterMark(answers.seq, digest, answers.epoch))
 
 
 def accept_answers(
@@ -452,26 +473,26 @@ def accept_answers(
 
     Only requirements, such as `gitea@athens.stats`, that `declared` expects from the sender are read (S20).
     """
-    taken: dict[str, dict[str, Json]] = {}
+    accepted: dict[str, dict[str, Json]] = {}
     refusals: list[VerificationError] = []
     for to, spec in sorted(declared.items()):
         assignment, _, requirement = to.rpartition(".")
         fields = answers.assignments.get(assignment, {}).get(requirement)
         if spec.node != answers.node or fields is None:
             continue
-        wrong = list(_wrong_fields(spec, fields))
-        if wrong:
+        violations = list(_contract_violations(spec, fields))
+        if violations:
             refusals.append(
                 VerificationError(
-                    VerificationReason.FIELDS, f"{to}: the answer from {spec.by} has {'; '.join(wrong)}"
+                    VerificationReason.FIELDS, f"{to}: the answer from {spec.by} has {'; '.join(violations)}"
                 )
             )
         else:
-            taken[to] = dict(fields)
-    return taken, tuple(refusals)
+            accepted[to] = dict(fields)
+    return accepted, tuple(refusals)
 
 
-def _wrong_fields(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str]:
+def _contract_violations(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str]:
     """Yield each contract violation without quoting the provider, whose field names are untrusted too."""
     if fields.keys() - spec.fields.keys():
         yield "a field that the contract does not define"
@@ -482,14 +503,16 @@ def _wrong_fields(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str
             yield f"a value for {name} that the contract does not allow"
 
 
-def verify_report(blob: bytes, of: Slice, mesh: str) -> tuple[Report, str]:
+def verify_report(blob: bytes, slice_: Slice, mesh: str) -> tuple[Report, str]:
     """Verify a node's report against its approved slice. Return the report and its digest.
 
     Raises `VerificationError`: malformed, kind, signature, version, mesh, epoch.
     """
-    report, digest = read_signed(Report, blob, mesh, [raw_sign(of.sign)], limit=MACHINE)
-    if (report.node, report.epoch) != (of.node, of.epoch):
+    report, digest = read_signed(
+        Report, blob, mesh, keys=[raw_signing_key(slice_.sign)], limit=MAX_MAILBOX_DOCUMENT
+    )
+    if (report.node, report.epoch) != (slice_.node, slice_.epoch):
         raise VerificationError(
-            VerificationReason.EPOCH, f"report of {of.node}: signed for another node or epoch"
+            VerificationReason.EPOCH, f"report of {slice_.node}: signed for another node or epoch"
         )
     return report, digest

@@ -23,7 +23,7 @@ from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import WHOLE_REF, NodeState, SecretRole, Slice, SliceSecret, VaultRole
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.keys import raw_sign
+from gitmesh.trust.keys import raw_signing_key
 from gitmesh.trust.root import TrustedRoot, open_root
 from gitmesh.trust.verify import Bundle, Head, open_record, open_slices, verify_head, walk_roots
 
@@ -66,7 +66,7 @@ class ApprovedSecrets(Struct, frozen=True):
         return tuple(each.node for each in found if each.role is SecretRole.APPLY)
 
 
-def fetch_approved_secrets(cache: Path, origin: str, access: Access | None, listed: str | None) -> str:
+def fetch_deploy_commit(cache: Path, origin: str, access: Access | None, listed: str | None) -> str:
     """Return the deploy branch's commit, fetching unless `cache` has the commit that origin just `listed`.
 
     Raises `RepoError`, and `VerificationError` if origin has no deploy.
@@ -87,8 +87,8 @@ def read_approved_secrets(
     """
     files = read_files(cache, commit, size_limits.RECORD)
     slices = open_slices(files, head.approval)
-    mine = slices.get(head.trusted.root.roles.vault.node)
-    if mine is None:
+    own_slice = slices.get(head.trusted.root.roles.vault.node)
+    if own_slice is None:
         return None
     record = confirm_provider_moves(
         open_record(head.approval, files.get("record.json")), head.deploy.confirmed or ()
@@ -96,9 +96,9 @@ def read_approved_secrets(
     return ApprovedSecrets(
         head=head,
         slices=slices,
-        secrets=mine.secrets,
+        secrets=own_slice.secrets,
         record=record,
-        handed=_handed(files),
+        handed=_handed_files(files),
         signers=vault_signers(roots, head.trusted),
     )
 
@@ -113,7 +113,7 @@ def is_later_deploy(cache: Path, commit: str, head: Head, now: int) -> bool:
     return found.deploy.seq > head.deploy.seq
 
 
-def _handed(files: Mapping[str, bytes]) -> dict[str, bytes]:
+def _handed_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
     return {
         path.removeprefix("handed/").removesuffix(".yaml"): blob
         for path, blob in files.items()
@@ -134,15 +134,15 @@ def all_roots(roots: Mapping[int, bytes], newest: TrustedRoot) -> tuple[TrustedR
 def vault_signers(roots: Mapping[int, bytes], newest: TrustedRoot) -> tuple[bytes, ...]:
     """Return the raw signing keys of all the mesh's past and present vaults, newest first."""
     keys = dict.fromkeys(each.root.roles.vault.sign for each in all_roots(roots, newest))
-    return tuple(raw_sign(each) for each in keys)
+    return tuple(raw_signing_key(each) for each in keys)
 
 
 def store_location(root_folder: Path, files: Mapping[str, bytes]) -> Path | None:
     """Return the store's path from the node's declaration in `files`, or None if it declares no vault."""
-    return store_places(root_folder, files)[0]
+    return store_locations(root_folder, files)[0]
 
 
-def store_places(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | None, Path | None]:
+def store_locations(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | None, Path | None]:
     """Return the store's declared path and the local path it is moving from. Either may be None."""
     try:
         value = canonical.decode(files.get("declaration.json", b""), size_limits.DECLARATION)
@@ -154,8 +154,8 @@ def store_places(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | 
             if provision.adapter == "vault" and provision.location is not None:
                 origins = {each.location: each.moving for each in spec.directories.values()}
                 old, node = origins.get(provision.location), node_of(id_)
-                left = root_folder / old.location.lstrip("/") if old and old.node == node else None
-                return root_folder / provision.location.lstrip("/"), left
+                previous = root_folder / old.location.lstrip("/") if old and old.node == node else None
+                return root_folder / provision.location.lstrip("/"), previous
     return None, None
 
 

@@ -31,34 +31,37 @@ RECOVERED = "var/lib/gitmesh/recovered"
 """The staging directory for a recovered store. The next vault run knows the final location."""
 REPLACED = "var/lib/gitmesh/replaced-store"
 """The path prefix for a replaced store. A digest of its state is appended."""
-_TAKEN_UP = "run/gitmesh/vault-recovered"
+_RECOVERY_STAMP = "run/gitmesh/vault-recovered"
 """The file with the time, in seconds, at which a recovered store was last adopted."""
-_LISTENS = 86400
+_RECOVERY_WINDOW = 86400
 """Seconds after a recovery during which values held by nodes take precedence over the store's."""
-_LIST = "backup.json"
-_FILES = "store/"
-_LIST_LIMIT = 16 << 20
+_MANIFEST = "backup.json"
+_STORE_PREFIX = "store/"
+_MANIFEST_LIMIT = 16 << 20
 """The maximum size in bytes of `backup.json`, which has a digest for each store file."""
-_PASSED_OVER = 1 << 20
+_INDEX_SEQ_GAP = 1 << 20
 """Index numbers skipped after a recovery: more than a vault issues between two backups, since only the older
 backup may have survived (S3)."""
-BEHIND = f"the backup in the mailbox is newer than this store and was not overwritten; recover it: {RECOVER}"
+NEWER_BACKUP_MESSAGE = (
+    f"the backup in the mailbox is newer than this store and was not overwritten; recover it: {RECOVER}"
+)
 
 
 class NewerBackupError(Exception):
     """The mailbox has a backup that is newer than this store and must not be overwritten."""
 
 
-def backup_due(
+def prepare_backup(
     mailbox: Mailbox,
     store: Store,
     state: VaultState,
+    *,
     approved_secrets: ApprovedSecrets,
     sign: SigningKey,
     now: int,
 ) -> tuple[VaultState, dict[str, bytes] | None]:
     """Return the new state and the backup files to push (None if up to date). Raises `NewerBackupError`."""
-    files = _listed(store, state, approved_secrets, sign)
+    files = _backup_files(store, state, approved_secrets, sign)
     commit = mailbox.fetch([BACKUP]).get(BACKUP)
     if commit is not None:
         if mailbox.files(BACKUP, commit) == files:
@@ -66,27 +69,27 @@ def backup_due(
         if last_backup_number(mailbox, approved_secrets) > state.backup.seq:
             raise NewerBackupError
     following = replace(state, backup=BackupState(state.backup.seq + 1, now))
-    return following, _listed(store, following, approved_secrets, sign)
+    return following, _backup_files(store, following, approved_secrets, sign)
 
 
-def _listed(
+def _backup_files(
     store: Store, state: VaultState, approved_secrets: ApprovedSecrets, sign: SigningKey
 ) -> dict[str, bytes]:
     """Return the store's files and signed manifest. The same state always gives the same bytes."""
-    files = {f"{_FILES}{name}": blob for name, blob in store.files(state.to_json()).items()}
+    files = {f"{_STORE_PREFIX}{name}": blob for name, blob in store.backup_files(state.to_json()).items()}
     digests = {name: canonical.digest(blob) for name, blob in files.items()}
     issued, seq = state.backup.issued, max(1, state.backup.seq)
     backup = Backup(approved_secrets.mesh, issued, approved_secrets.vault.epoch, seq, digests)
-    return {**files, _LIST: sign_document(backup, [sign])}
+    return {**files, _MANIFEST: sign_document(backup, [sign])}
 
 
 def last_backup_number(mailbox: Mailbox, approved_secrets: ApprovedSecrets) -> int:
     """Return the number of the mailbox's backup, or 0 unless a vault of this mesh signed one."""
     commit = mailbox.fetch([BACKUP]).get(BACKUP)
-    blob = None if commit is None else mailbox.file(BACKUP, commit, _LIST, _LIST_LIMIT)
+    blob = None if commit is None else mailbox.file(BACKUP, commit, _MANIFEST, _MANIFEST_LIMIT)
     mesh, signers = approved_secrets.mesh, approved_secrets.signers
     try:
-        return read_signed(Backup, blob or b"", mesh, signers, limit=_LIST_LIMIT)[0].seq
+        return read_signed(Backup, blob or b"", mesh, keys=signers, limit=_MANIFEST_LIMIT)[0].seq
     except VerificationError:
         return 0
 
@@ -104,9 +107,9 @@ class RecoveryResult(Struct, frozen=True):
 
 def open_backup(files: Mapping[str, bytes], mesh: str, signers: Collection[bytes]) -> Backup:
     """Verify a backup's signature and file digests, and return its manifest. Raises `VerificationError`."""
-    if _LIST not in files:
-        raise VerificationError(VerificationReason.MISSING, f"{BACKUP}: {_LIST} is missing")
-    backup, _ = read_signed(Backup, files[_LIST], mesh, signers, limit=_LIST_LIMIT)
+    if _MANIFEST not in files:
+        raise VerificationError(VerificationReason.MISSING, f"{BACKUP}: {_MANIFEST} is missing")
+    backup, _ = read_signed(Backup, files[_MANIFEST], mesh, keys=signers, limit=_MANIFEST_LIMIT)
     for name, digest in backup.files.items():
         if name not in files or canonical.digest(files[name]) != digest:
             raise VerificationError(
@@ -119,6 +122,7 @@ def recover(
     files: Mapping[str, bytes],
     mesh: str,
     signers: Collection[bytes],
+    *,
     key_file: Path,
     own: Path,
     recipients: Collection[str],
@@ -131,33 +135,33 @@ def recover(
     """
     backup = open_backup(files, mesh, signers)
     folder = root_folder / RECOVERED
-    _clear(folder)
+    _remove_recovered_store(folder)
     source, target = Store(folder, key_file, ()), Store(folder, own, tuple(recipients))
     secrets: dict[str, int] = {}
     for name in sorted(backup.files):
-        node = name.removeprefix(_FILES).removesuffix(".json")
-        if name == f"{_FILES}{STATE}":
+        node = name.removeprefix(_STORE_PREFIX).removesuffix(".json")
+        if name == f"{_STORE_PREFIX}{STATE}":
             continue
         entries = source.open(node, files[name])
         try:
             target.write(node, entries)
-        except UnstorableValueError as wrong:
-            raise SopsReadError(str(wrong)) from None
+        except UnstorableValueError as error:
+            raise SopsReadError(str(error)) from None
         secrets[node] = len(entries)
     # Write the state last, because a directory without it is not adopted.
-    target.write_state(_state_of(files).to_json())
+    target.write_state(_read_backup_state(files).to_json())
     return RecoveryResult(backup.seq, backup.issued, secrets)
 
 
-def _state_of(files: Mapping[str, bytes]) -> VaultState:
+def _read_backup_state(files: Mapping[str, bytes]) -> VaultState:
     try:
-        value = canonical.decode(files[f"{_FILES}{STATE}"], 1 << 26)
+        value = canonical.decode(files[f"{_STORE_PREFIX}{STATE}"], 1 << 26)
     except (KeyError, NotCanonicalError):
         raise SopsReadError("the backup's state file is missing or damaged") from None
     return VaultState.from_json(value)
 
 
-def is_recovered(root_folder: Path) -> bool:
+def has_recovered_store(root_folder: Path) -> bool:
     """Return whether a recovered store is staged and awaits adoption."""
     return (root_folder / RECOVERED / STATE).exists()
 
@@ -169,10 +173,10 @@ def misplaced_store_warnings(root_folder: Path, vault: str) -> list[str]:
         f"{where} contains all secrets of the mesh, but the vault is on {vault}; remove it: sudo rm -r "
         f"{where}"
     )
-    return [warning] if is_recovered(root_folder) else []
+    return [warning] if has_recovered_store(root_folder) else []
 
 
-def number_of(store: Store) -> BackupState:
+def last_backup_of(store: Store) -> BackupState:
     """Return the store's last backup, numbered 0 if the state is missing or damaged. Raises `OSError`."""
     try:
         kept = store.read_state()
@@ -184,7 +188,7 @@ def number_of(store: Store) -> BackupState:
 def was_recently_recovered(root_folder: Path, now: int) -> bool:
     """Return whether the recovery window is open, the only time when a node may determine a value."""
     try:
-        return 0 <= now - int(fsops.read_private(root_folder / _TAKEN_UP, 64)) < _LISTENS
+        return 0 <= now - int(fsops.read_private(root_folder / _RECOVERY_STAMP, 64)) < _RECOVERY_WINDOW
     except (FileNotFoundError, ValueError):
         return False
 
@@ -198,47 +202,47 @@ def adopt_recovered_store(
     removed last, so an interrupted run starts again. Raises `SopsReadError` and `OSError`.
     """
     folder = root_folder / RECOVERED
-    found = Store(folder, Path(), ())
-    if not found.read_state():
+    recovered = Store(folder, Path(), ())
+    if not recovered.read_state():
         return ""
-    state = VaultState.from_json(found.read_state())
-    if number_of(store).seq > state.backup.seq:
+    state = VaultState.from_json(recovered.read_state())
+    if last_backup_of(store).seq > state.backup.seq:
         message = f"the vault kept its store, which is newer than recovered backup {state.backup.seq}"
         state = VaultState.from_json(store.read_state())
         if damaged := store.damaged():
-            aside = _set_aside(root_folder, store)
+            aside = _archive_store(root_folder, store)
             message += f", except for the damaged files for {', '.join(damaged)}, which were moved to {aside}"
         for node in damaged:
-            _take_file(found, store, node)
+            _copy_node_file(recovered, store, node)
     else:
         message = "the vault switched to the recovered store"
-        aside = _set_aside(root_folder, store)
+        aside = _archive_store(root_folder, store)
         message += f"; the previous store is in {aside}" if aside else ""
-        for node in sorted({*found.nodes(), *store.nodes()}):
-            _take_file(found, store, node)
+        for node in sorted({*recovered.nodes(), *store.nodes()}):
+            _copy_node_file(recovered, store, node)
     # In both cases, operators have declared this store authoritative. Index numbers also jump to the current
     # time, because the same backup may be recovered twice and may not list all `nodes`.
     known = {**dict.fromkeys(nodes, IndexState(epoch, 0, "")), **state.indexes}
-    indexes = {node: replace(each, seq=max(each.seq + _PASSED_OVER, now)) for node, each in known.items()}
-    fsops.make_directory((root_folder / _TAKEN_UP).parent)
-    fsops.write(root_folder / _TAKEN_UP, str(now).encode(), 0o600)
+    indexes = {node: replace(each, seq=max(each.seq + _INDEX_SEQ_GAP, now)) for node, each in known.items()}
+    fsops.make_directory((root_folder / _RECOVERY_STAMP).parent)
+    fsops.write(root_folder / _RECOVERY_STAMP, str(now).encode(), 0o600)
     store.write_state(replace(state, recovered=epoch, indexes=indexes).to_json())
-    _clear(folder)
+    _remove_recovered_store(folder)
     return message
 
 
-def _take_file(found: Store, store: Store, node: str) -> None:
+def _copy_node_file(recovered: Store, store: Store, node: str) -> None:
     """Replace the node's file in `store` with the recovered one, or delete it if there is none."""
-    blob = found.ciphertext(node)
+    blob = recovered.ciphertext(node)
     if blob is None:
         store.write(node, {})
     else:
         store.put(node, blob)
 
 
-def _set_aside(root_folder: Path, store: Store) -> Path | None:
+def _archive_store(root_folder: Path, store: Store) -> Path | None:
     """Copy a store before it is replaced. Return the copy's path, or None if there is no store."""
-    files = store.blobs()
+    files = store.raw_files()
     if STATE not in files:
         return None
     folder = root_folder / f"{REPLACED}-{canonical.digest(files[STATE])[:8]}"
@@ -249,7 +253,7 @@ def _set_aside(root_folder: Path, store: Store) -> Path | None:
     return folder
 
 
-def _clear(folder: Path) -> None:
+def _remove_recovered_store(folder: Path) -> None:
     """Delete a staged store, starting with its state so that a partial store is never adopted."""
     if folder.is_dir():
         fsops.remove(folder / STATE)

@@ -16,7 +16,7 @@ from msgspec import Struct, field
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.trust import canonical
-from gitmesh.trust.seal import LARGEST
+from gitmesh.trust.seal import MAX_VALUE_BYTES
 from gitmesh.trust.secret import Secret
 from gitmesh.vault import sops
 from gitmesh.vault.sops import SopsReadError
@@ -46,13 +46,13 @@ class HandedFiles(Struct, frozen=True):
             self._opened[name, digest] = open_handed(name, blob, self.key_file)
         return self._opened[name, digest]
 
-    def note(self, secret: str, digest: str) -> None:
+    def record_source(self, secret: str, digest: str) -> None:
         """Record that a value of `secret` came from the file with `digest`."""
         before = self.taken.get(secret, ())
         if digest not in before:
             self.taken[secret] = (*before, digest)
 
-    def compare(self, name: str, digest: str, value: Secret, last: Secret) -> None:
+    def detect_reuse(self, name: str, digest: str, value: Secret, last: Secret) -> None:
         """Remember the replaced value `last`, and flag the file `digest` if its `value` was used before."""
         # Use an HMAC with the vault's key, so that nobody can test guesses against the state.
         key = self.key_file.read_bytes()
@@ -63,7 +63,7 @@ class HandedFiles(Struct, frozen=True):
         if new in self.seen:
             self.again.add(digest)
 
-    def remarks(self) -> list[str]:
+    def reuse_warnings(self) -> list[str]:
         """Return a warning for each handed file that repeats an earlier value.
 
         A new file clears the status warning that a departed person knows the value, and only the vault can
@@ -76,7 +76,7 @@ class HandedFiles(Struct, frozen=True):
             if self.again and canonical.digest(blob) in self.again
         ]
 
-    def replayed(self, secret: str, name: str, digest: str, last: str | None) -> str | None:
+    def replay_problem(self, secret: str, name: str, digest: str, last: str | None) -> str | None:
         """Return a message if the file was already accepted before the `last` one, otherwise None.
 
         Reverting a commit must not restore an old value (G6, S51).
@@ -107,14 +107,14 @@ def open_handed(name: str, blob: bytes, key_file: Path) -> Secret:
     The caller must check `blob` against the approved digest, which exposes old or forged files (S51, S52).
     """
     try:
-        return _secret_in(name, sops.decrypt(blob, key_file, "yaml"))
-    except SopsReadError as wrong:
-        failure = str(wrong)
+        return _extract_secret(name, sops.decrypt(blob, key_file, "yaml"))
+    except SopsReadError as error:
+        failure = str(error)
     # A replacement vault inherits accepted values, but cannot decrypt files encrypted to its predecessor.
     raise SopsReadError(f"{failure}; {hand_again_hint(name)}")
 
 
-def _secret_in(name: str, found: Mapping[str, Json]) -> Secret:
+def _extract_secret(name: str, found: Mapping[str, Json]) -> Secret:
     """Return the value in a decrypted handed file. Raise `SopsReadError` unless its id is `name`."""
     match found:
         case {"id": str(id_), "value": str(value), **rest} if not rest and id_ == name:
@@ -142,9 +142,9 @@ def value_problem(schema: Schema, value: Secret) -> str | None:
     raw = value.reveal()
     if not raw:
         return "the value is empty"
-    if len(raw) > LARGEST:
-        return f"the value is longer than {LARGEST} bytes"
-    any_bytes = schema.get("lines") == "many" and not schema.keys() & _OF_CHARACTERS
+    if len(raw) > MAX_VALUE_BYTES:
+        return f"the value is longer than {MAX_VALUE_BYTES} bytes"
+    any_bytes = schema.get("lines") == "many" and not schema.keys() & _TEXT_KEYWORDS
     return None if any_bytes else text_problem(schema, value)
 
 
@@ -161,4 +161,4 @@ def text_problem(schema: Schema, value: Secret) -> str | None:
     return None if wrong is None else f"the value does not match its contract: {wrong}"
 
 
-_OF_CHARACTERS = frozenset({"pattern", "format", "enum", "const", "minLength", "maxLength"})
+_TEXT_KEYWORDS = frozenset({"pattern", "format", "enum", "const", "minLength", "maxLength"})

@@ -15,15 +15,17 @@ _CRYPT_ROUNDS = 5000
 """The number of rounds that sha512-crypt assumes if a hash specifies none."""
 
 
-def make_hash(by: str, value: Secret) -> Secret:
+def make_hash(algorithm: str, value: Secret) -> Secret:
     """Hash `value` with bcrypt, argon2id or sha512-crypt and a new salt. Raises `CannotMakeError`."""
-    if by not in _HASHES:
-        raise CannotMakeError(f"unknown hash algorithm `{by}`; the vault supports {', '.join(_HASHES)}")
+    if algorithm not in _HASHES:
+        raise CannotMakeError(
+            f"unknown hash algorithm `{algorithm}`; the vault supports {', '.join(_HASHES)}"
+        )
     try:
-        return Secret(_HASHES[by](value.reveal()))
+        return Secret(_HASHES[algorithm](value.reveal()))
     except ValueError:
         failure = CannotMakeError(
-            f"{by} cannot hash this value because it is too long or contains a NUL character"
+            f"{algorithm} cannot hash this value because it is too long or contains a NUL character"
         )
     raise failure  # outside the handler, to drop frames whose locals hold the value (S53)
 

@@ -17,39 +17,39 @@ from pathlib import Path
 from gitmesh import fsops
 from gitmesh.core.model.mesh import Json
 
-_NOTE = "run/gitmesh/vault.json"
+_IDLE_STAMP = "run/gitmesh/vault.json"
 """The record of the last idle run. A reboot clears it and so forces a full run."""
-LONGEST = 3600
+MAX_IDLE_SECONDS = 3600
 """The maximum time between full runs."""
 
 
 def inputs_digest(store: Path, others: Json) -> str:
     """Return a digest of the store's file metadata and the other inputs of a run. Raises `OSError`."""
-    return hashlib.sha256(json.dumps([sorted(_marks(store)), others]).encode()).hexdigest()
+    return hashlib.sha256(json.dumps([sorted(_file_stats(store)), others]).encode()).hexdigest()
 
 
-def _marks(folder: Path) -> Iterator[tuple[str, int, int]]:
+def _file_stats(folder: Path) -> Iterator[tuple[str, int, int]]:
     """Yield (path, inode, ctime) for every file below `folder`."""
     for entry in os.scandir(folder) if folder.is_dir() else ():
         found = entry.stat(follow_symlinks=False)
         if stat.S_ISDIR(found.st_mode):
-            yield from _marks(Path(entry.path))
+            yield from _file_stats(Path(entry.path))
         else:
             yield entry.path, found.st_ino, found.st_ctime_ns
 
 
-def idle_remarks(root_folder: Path, by: str, now: int) -> list[str] | None:
+def idle_remarks(root_folder: Path, digest: str, now: int) -> list[str] | None:
     """Return the remarks of a recent idle run with the same input `digest`, or None if a full run is due."""
     with suppress(OSError, ValueError, KeyError, TypeError):
-        noted = json.loads(fsops.read_private(root_folder / _NOTE, 1 << 24))
-        if noted["by"] == by and noted["at"] <= now < noted["at"] + LONGEST:
+        noted = json.loads(fsops.read_private(root_folder / _IDLE_STAMP, 1 << 24))
+        if noted["by"] == digest and noted["at"] <= now < noted["at"] + MAX_IDLE_SECONDS:
             return [str(each) for each in noted["remarks"]]
     return None
 
 
-def record_idle_run(root_folder: Path, by: str, now: int, remarks: Sequence[str]) -> None:
+def record_idle_run(root_folder: Path, digest: str, now: int, remarks: Sequence[str]) -> None:
     """Store the input digest and remarks of a run that had nothing to do."""
-    note = {"by": by, "at": now, "remarks": list(remarks)}
+    note = {"by": digest, "at": now, "remarks": list(remarks)}
     with suppress(OSError):  # a failure only causes a full run next time
-        fsops.make_directory((root_folder / _NOTE).parent)
-        fsops.write(root_folder / _NOTE, json.dumps(note).encode(), 0o600)
+        fsops.make_directory((root_folder / _IDLE_STAMP).parent)
+        fsops.write(root_folder / _IDLE_STAMP, json.dumps(note).encode(), 0o600)

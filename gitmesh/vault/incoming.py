@@ -11,22 +11,22 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 
 from gitmesh.core.model.rotation import Slot
-from gitmesh.trust.counters import NEVER, HighWaterMark
+from gitmesh.trust.counters import NEVER_SEEN, HighWaterMark
 from gitmesh.trust.document_bytes import read_signed
 from gitmesh.trust.documents import Confirm, SecretKind
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SealingKey
 from gitmesh.trust.seal import OpenedConfirms, open_confirms
 from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex
-from gitmesh.trust.verify import MACHINE
+from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT
 from gitmesh.trust.witness import is_held
 from gitmesh.vault.approved_secrets import ApprovedSecrets
 from gitmesh.vault.mailbox import BACKUP, CONFIRMS, REVEAL, SEALED, Mailbox
 from gitmesh.vault.state import VaultState
 
-_CONFIRMS_FILE = 8 << 20
+_MAX_CONFIRMS_BYTES = 8 << 20
 """The maximum size of a node's confirmations file, matching the limit in `trust.seal`."""
-_AHEAD = 1000
+_MAX_VERSION_LEAD = 1000
 """How far a claimed version may exceed the known one. A larger claim is false, and accepting it could exhaust
 the version numbers."""
 
@@ -60,16 +60,16 @@ class IncomingConfirms(Struct):
     remarks: list[str] = field(default_factory=list)
 
     @property
-    def began(self) -> bool:
+    def has_history(self) -> bool:
         """Whether any node has received a secret before."""
         return bool(self.signed or self.confirmed)
 
-    def claimed(self, secret: str, node: str) -> int:
+    def claimed_version(self, secret: str, node: str) -> int:
         """Return the version of `secret` that `node` claims to have, or 0."""
         confirm = self.confirmed.get(secret, {}).get(node)
         return 0 if confirm is None else confirm.version
 
-    def seen(self, secret: str) -> int:
+    def highest_version(self, secret: str) -> int:
         """Return the highest version of `secret` in any index or confirmation, or 0."""
         claims = (each.version for each in self.confirmed.get(secret, {}).values())
         return max(self.signed.get(secret, 0), *claims, 0)
@@ -86,18 +86,20 @@ def fetch_confirms(
     for node in nodes:
         commit = commits.get(f"{SEALED}{node}")
         if commit is not None:
-            _hear_published(mailbox.files(f"{SEALED}{node}", commit), node, approved_secrets, incoming)
+            _record_published(mailbox.files(f"{SEALED}{node}", commit), node, approved_secrets, incoming)
     for node in nodes:
         commit = commits.get(f"{CONFIRMS}{node}")
         if commit is None:
             continue
-        blob = mailbox.file(f"{CONFIRMS}{node}", commit, "confirms.json", _CONFIRMS_FILE)
+        blob = mailbox.file(f"{CONFIRMS}{node}", commit, "confirms.json", _MAX_CONFIRMS_BYTES)
         try:
             opened = open_confirms(blob or b"", nodes[node], approved_secrets.mesh, key)
             mark = HighWaterMark(opened.document.seq, opened.digest, opened.document.epoch)
-            incoming.marks[node] = incoming.marks.get(node, NEVER).advance(mark, f"confirmations from {node}")
-        except VerificationError as wrong:
-            again = {
+            incoming.marks[node] = incoming.marks.get(node, NEVER_SEEN).advance(
+                mark, f"confirmations from {node}"
+            )
+        except VerificationError as error:
+            hint = {
                 VerificationReason.ROLLBACK: (
                     f"; this clears when {node} resends its confirmations, within an hour if its clock is "
                     "correct, plus however far that clock was ahead before"
@@ -109,14 +111,14 @@ def fetch_confirms(
                     "; after the vault is replaced, these confirmations are for the old vault and need no "
                     "action"
                 ),
-            }.get(wrong.why, "")
-            incoming.remarks.append(f"{node}: {wrong.message}{again}")
+            }.get(error.why, "")
+            incoming.remarks.append(f"{node}: {error.message}{hint}")
             continue
-        _hear_confirms(opened, node, approved_secrets, state, incoming)
+        _record_confirms(opened, node, approved_secrets, state, incoming)
     return incoming
 
 
-def _hear_published(
+def _record_published(
     files: dict[str, bytes], node: str, approved_secrets: ApprovedSecrets, incoming: IncomingConfirms
 ) -> None:
     """Add a node's `sealed` files to `incoming`, with the versions that a vault of this mesh signed."""
@@ -125,7 +127,7 @@ def _hear_published(
         if index is None:
             continue
         for secret, entry in index.secrets.items():
-            incoming.signed[secret] = max(incoming.signed.get(secret, 0), _greatest(entry))
+            incoming.signed[secret] = max(incoming.signed.get(secret, 0), _highest_in_entry(entry))
         own = signer == approved_secrets.signers[0] and index.epoch == approved_secrets.vault.epoch
         incoming.published[node] = (files, index if own else None)
         return
@@ -135,17 +137,19 @@ def _hear_published(
 def signed_index(files: Mapping[str, bytes], signer: bytes, mesh: str, node: str) -> VaultIndex | None:
     """Return the index in `files` if the raw key `signer` signed it for `node`, otherwise None."""
     try:
-        index, _ = read_signed(VaultIndex, files.get(INDEX, b""), mesh, [signer], limit=MACHINE)
+        index, _ = read_signed(
+            VaultIndex, files.get(INDEX, b""), mesh, keys=[signer], limit=MAX_MAILBOX_DOCUMENT
+        )
     except VerificationError:
         return None
     return index if index.node == node else None
 
 
-def _greatest(entry: IndexSecret) -> int:
+def _highest_in_entry(entry: IndexSecret) -> int:
     return entry.version if entry.next is None else max(entry.version, entry.next.version)
 
 
-def _hear_confirms(
+def _record_confirms(
     opened: OpenedConfirms,
     node: str,
     approved_secrets: ApprovedSecrets,
@@ -163,7 +167,7 @@ def _hear_confirms(
         if confirm.applied or confirm.authenticated or confirm.wrong is not None:
             before = state.secrets.get(secret)
             known = max(0 if before is None else before.version, incoming.signed.get(secret, 0))
-            if confirm.version > known + _AHEAD:
+            if confirm.version > known + _MAX_VERSION_LEAD:
                 incoming.remarks.append(
                     f"{node} confirmed version {confirm.version} of {secret}, which the vault never issued"
                 )
@@ -172,13 +176,21 @@ def _hear_confirms(
         if is_held(confirm):
             incoming.held.setdefault(secret, {})[node] = confirm
         elif confirm.issued is not None:
-            _hear_issued(opened.document.epoch, secret, confirm, node, approved_secrets, incoming)
+            _record_issued(
+                opened.document.epoch,
+                secret,
+                confirm,
+                node=node,
+                approved_secrets=approved_secrets,
+                incoming=incoming,
+            )
 
 
-def _hear_issued(
+def _record_issued(
     epoch: int,
     secret: str,
     confirm: Confirm,
+    *,
     node: str,
     approved_secrets: ApprovedSecrets,
     incoming: IncomingConfirms,

@@ -11,7 +11,7 @@ from gitmesh.trust.keys import AgeKey, Key, SealingKey, SigningKey, read_key, wr
 from gitmesh.vault.run import KEYS
 
 
-class PublicHalves(Struct, frozen=True):
+class VaultPublicKeys(Struct, frozen=True):
     """The vault's public keys for the trust root. `new` means that a key was just generated."""
 
     sign: str
@@ -20,7 +20,7 @@ class PublicHalves(Struct, frozen=True):
     new: bool
 
 
-def make_keys(root_folder: Path) -> PublicHalves:
+def ensure_vault_keys(root_folder: Path) -> VaultPublicKeys:
     """Generate any missing vault keys below `root_folder` and return the public keys.
 
     Existing keys are never overwritten. Raises `InvalidKeyError` and `OSError`.
@@ -31,15 +31,15 @@ def make_keys(root_folder: Path) -> PublicHalves:
             fsops.make_directory(each, 0o700 if each == folder else 0o755)
     before = {each.name for each in folder.iterdir()}
     sign, seal, age = (
-        _key(folder / "sign", SigningKey),
-        _key(folder / "seal", SealingKey),
-        _key(folder / "age", AgeKey),
+        _load_or_generate(folder / "sign", SigningKey),
+        _load_or_generate(folder / "seal", SealingKey),
+        _load_or_generate(folder / "age", AgeKey),
     )
     new = not {"sign", "seal", "age"} <= before
-    return PublicHalves(sign.public_text, seal.public_text, age.public_text, new)
+    return VaultPublicKeys(sign.public_text, seal.public_text, age.public_text, new)
 
 
-def _key(path: Path, kind: type[Key]) -> Key:
+def _load_or_generate(path: Path, kind: type[Key]) -> Key:
     try:
         return read_key(path, kind)
     except FileNotFoundError:

@@ -36,7 +36,7 @@ def value_in_use(root: Path, accepted: Mapping[str, bytes], secret: str, back: i
     states = (VaultState.from_json(kept) if kept else VaultState()).secrets
     if secret not in states:
         raise UnknownSecretError(f"the vault has no secret `{secret}`", tuple(states))
-    value = reader_version(states[secret].stands)
+    value = reader_version(states[secret].rotation_state)
     slots = store.read(node_of(secret)).get(secret, {})
     if value is None or value.slot not in slots:
         raise UnknownSecretError(f"{secret} has no working value yet")

@@ -27,11 +27,11 @@ from gitmesh.repo.git.transport import (
 CONFIRMS, SEALED = (f"refs/gitmesh/{each}/" for each in ("confirms", "sealed"))
 BACKUP, REVEAL = "refs/gitmesh/backup", "refs/gitmesh/reveal"
 AUTHOR = "vault"
-_TOGETHER = 500
+_FETCH_BATCH = 500
 """The number of refs per fetch, limited by the maximum command length."""
-_FAILURES = 64
+_MAX_FAILED_REFS = 64
 """If more refs than this fail individually, the mailbox itself is considered to have failed."""
-_LIMITS = ResourceLimits(seconds=60, file=64 << 20)
+_FETCH_LIMITS = ResourceLimits(seconds=60, file=64 << 20)
 """Limits per fetch. Every node can write to the mailbox, and none may stall the vault or fill its disk."""
 
 
@@ -45,20 +45,20 @@ class Mailbox(Struct):
     cache: Path
     url: str
     access: Access | None
-    there: Mapping[str, str]
+    listed: Mapping[str, str]
     remarks: list[str] = field(default_factory=list)
     failed: bool = False
-    _had: dict[str, str] = field(default_factory=dict)
+    _fetched: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def look(cls, cache: Path, url: str, access: Access | None, also: Sequence[str] = ()) -> Mailbox:
+    def connect(cls, cache: Path, url: str, access: Access | None, also: Sequence[str] = ()) -> Mailbox:
         """List the vault's mailbox refs and those in `also`. Raises `RepoError`."""
         patterns = [*(f"{each}*" for each in (CONFIRMS, SEALED)), BACKUP, REVEAL, *also]
         return cls(cache, url, access, remote_refs(url, patterns, access=access))
 
     def names(self, prefix: str) -> tuple[str, ...]:
         """Return the sorted names of the refs directly below `prefix`."""
-        found = (ref.removeprefix(prefix) for ref in sorted(self.there) if ref.startswith(prefix))
+        found = (ref.removeprefix(prefix) for ref in sorted(self.listed) if ref.startswith(prefix))
         return tuple(each for each in found if "/" not in each)
 
     def fetch(self, refs: Sequence[str]) -> dict[str, str]:
@@ -66,30 +66,30 @@ class Mailbox(Struct):
 
         Raises `RepoError` if the whole mailbox fails, and `DamagedRepoError` for the cache.
         """
-        asked = [ref for ref in refs if ref in self.there and ref not in self._had]
-        self._had |= up_to_date_refs(self.cache, {ref: self.there[ref] for ref in asked})
-        asked = [ref for ref in asked if ref not in self._had]
+        wanted = [ref for ref in refs if ref in self.listed and ref not in self._fetched]
+        self._fetched |= up_to_date_refs(self.cache, {ref: self.listed[ref] for ref in wanted})
+        wanted = [ref for ref in wanted if ref not in self._fetched]
         failed: list[str] = []
-        for start in range(0, len(asked), _TOGETHER):
-            self._had |= self._fetch(asked[start : start + _TOGETHER], failed)
+        for start in range(0, len(wanted), _FETCH_BATCH):
+            self._fetched |= self._fetch_bisecting(wanted[start : start + _FETCH_BATCH], failed)
         self.remarks += failed
         self.failed = self.failed or bool(failed)
-        return {ref: self._had[ref] for ref in refs if ref in self._had}
+        return {ref: self._fetched[ref] for ref in refs if ref in self._fetched}
 
-    def _fetch(self, refs: Sequence[str], failed: list[str]) -> dict[str, str]:
+    def _fetch_bisecting(self, refs: Sequence[str], failed: list[str]) -> dict[str, str]:
         """Fetch `refs` together. On failure, bisect to isolate bad refs and add their errors to `failed`."""
         try:
-            return fetch(self.cache, self.url, refs, _LIMITS, self.access)
+            return fetch(self.cache, self.url, refs, _FETCH_LIMITS, self.access)
         except DamagedRepoError:
             raise
-        except RepoError as wrong:
+        except RepoError as error:
             if len(refs) == 1:
-                failed.append(f"{refs[0]}: {wrong.message}")
-                if len(failed) > _FAILURES:
+                failed.append(f"{refs[0]}: {error.message}")
+                if len(failed) > _MAX_FAILED_REFS:
                     raise
                 return {}
         half = len(refs) // 2
-        return self._fetch(refs[:half], failed) | self._fetch(refs[half:], failed)
+        return self._fetch_bisecting(refs[:half], failed) | self._fetch_bisecting(refs[half:], failed)
 
     def file(self, ref: str, commit: str, name: str, limit: int) -> bytes | None:
         """Return a file of a fetched ref, or None if it is missing, not regular or over `limit` bytes.
@@ -98,24 +98,28 @@ class Mailbox(Struct):
         """
         try:
             return read_file(self.cache, commit, name, limit)
-        except MalformedCommitError as wrong:
-            self.remarks.append(f"{ref}: {wrong.message}")
+        except MalformedCommitError as error:
+            self.remarks.append(f"{ref}: {error.message}")
             return None
 
     def files(self, ref: str, commit: str) -> dict[str, bytes]:
         """Return a fetched ref's files, or none if any is not a regular file. Raises `DamagedRepoError`."""
         try:
             return read_files(self.cache, commit)
-        except MalformedCommitError as wrong:
-            self.remarks.append(f"{ref}: {wrong.message}")
+        except MalformedCommitError as error:
+            self.remarks.append(f"{ref}: {error.message}")
             return {}
 
     def put(self, refs: Mapping[str, Mapping[str, bytes] | None], now: int) -> None:
         """Force-push each ref as a single commit of its files, or delete it for None. Raises `RepoError`."""
         updates = []
         for ref, files in sorted(refs.items()):
-            what = ref.removeprefix("refs/gitmesh/").partition("/")[0]
-            commit = None if files is None else write_commit(self.cache, files, (), what, now, AUTHOR)
+            kind = ref.removeprefix("refs/gitmesh/").partition("/")[0]
+            commit = (
+                None
+                if files is None
+                else write_commit(self.cache, files, (), message=kind, when=now, author=AUTHOR)
+            )
             updates.append(Update(ref, commit, None, force=True))
         if updates:
             try:

@@ -12,11 +12,11 @@ import string
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Callable
 
-from gitmesh.core.contract.values import ALPHABETS, MADE_LENGTH, check_value, generated_length
+from gitmesh.core.contract.values import ALPHABETS, DEFAULT_SECRET_LENGTH, check_value, generated_length
 from gitmesh.core.model.mesh import Schema
 from gitmesh.trust.secret import Secret
 
-_TRIES = 10_000
+_MAX_ATTEMPTS = 10_000
 """If one value in a hundred matches a pattern, generation fails about once in 10^43 times."""
 
 
@@ -24,28 +24,28 @@ class CannotMakeError(Exception):
     """No value of this form fits. The message quotes no value. `gitmesh check` refuses such commits."""
 
 
-def make(form: str, length: int | None, schema: Schema) -> Secret:
+def generate_secret(form: str, length: int | None, schema: Schema) -> Secret:
     """Generate a random value of `form` that matches `schema`. Raises `CannotMakeError`.
 
     The `length` (default: 43) is clamped to the schema's minLength and maxLength.
     """
     if form not in ALPHABETS:
         raise CannotMakeError(f"unknown secret form `{form}`; the vault can generate {', '.join(ALPHABETS)}")
-    characters = generated_length(schema, MADE_LENGTH if length is None else length)
+    characters = generated_length(schema, DEFAULT_SECRET_LENGTH if length is None else length)
     if characters < 1:
         raise CannotMakeError("a generated value must have at least one character")
-    if form == "mixed" and characters < len(_CLASSES):
-        raise CannotMakeError(f"a mixed value must have at least {len(_CLASSES)} characters")
-    wrong: str | None = None
-    for _ in range(_TRIES):
-        value = Secret(_MAKERS[form](characters))
-        wrong = check_value(schema, value.text())
-        if wrong is None:
+    if form == "mixed" and characters < len(_CHARACTER_CLASSES):
+        raise CannotMakeError(f"a mixed value must have at least {len(_CHARACTER_CLASSES)} characters")
+    problem: str | None = None
+    for _ in range(_MAX_ATTEMPTS):
+        value = Secret(_GENERATORS[form](characters))
+        problem = check_value(schema, value.text())
+        if problem is None:
             return value
-    raise CannotMakeError(f"no generated value of form `{form}` matches the schema: {wrong}")
+    raise CannotMakeError(f"no generated value of form `{form}` matches the schema: {problem}")
 
 
-_CLASSES = (
+_CHARACTER_CLASSES = (
     frozenset(string.ascii_lowercase),
     frozenset(string.ascii_uppercase),
     frozenset(string.digits),
@@ -54,32 +54,32 @@ _CLASSES = (
 """A `mixed` value has at least one character from each class."""
 
 
-def _characters_of(form: str) -> Callable[[int], str]:
+def _alphabet_generator(form: str) -> Callable[[int], str]:
     return lambda characters: "".join(secrets.choice(ALPHABETS[form]) for _ in range(characters))
 
 
-def _mixed(characters: int) -> str:
+def _generate_mixed(characters: int) -> str:
     """Draw random values until one has every character class, so that no position is biased."""
     while True:
-        value = _characters_of("mixed")(characters)
-        if all(each & set(value) for each in _CLASSES):
+        value = _alphabet_generator("mixed")(characters)
+        if all(each & set(value) for each in _CHARACTER_CLASSES):
             return value
 
 
-def _encoded(form: str, encode: Callable[[bytes], bytes]) -> Callable[[int], str]:
+def _base64_generator(form: str, encode: Callable[[bytes], bytes]) -> Callable[[int], str]:
     """Return a generator that encodes random bytes, because strict decoders reject non-zero spare bits."""
 
     def maker(characters: int) -> str:
         value = encode(secrets.token_bytes(characters * 6 // 8)).decode().rstrip("=")
-        return value + _characters_of(form)(characters - len(value))
+        return value + _alphabet_generator(form)(characters - len(value))
 
     return maker
 
 
-_MAKERS: dict[str, Callable[[int], str]] = {
-    "alnum": _characters_of("alnum"),
-    "hex": _characters_of("hex"),
-    "base64": _encoded("base64", b64encode),
-    "base64url": _encoded("base64url", urlsafe_b64encode),
-    "mixed": _mixed,
+_GENERATORS: dict[str, Callable[[int], str]] = {
+    "alnum": _alphabet_generator("alnum"),
+    "hex": _alphabet_generator("hex"),
+    "base64": _base64_generator("base64", b64encode),
+    "base64url": _base64_generator("base64url", urlsafe_b64encode),
+    "mixed": _generate_mixed,
 }

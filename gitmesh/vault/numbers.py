@@ -21,20 +21,24 @@ class VersionCounters(Struct, frozen=True):
     """
 
     state: VaultState
-    heard: IncomingConfirms
+    incoming: IncomingConfirms
     epoch: int
     newest: Counter[str] = field(default_factory=Counter)
 
-    def given_out(self, secret: str, node: str) -> int:
+    def minimum_for(self, secret: str, node: str) -> int:
         """Return the lowest version of `secret` that may be sent to `node`."""
-        return max(self.heard.signed.get(secret, 0), self.heard.claimed(secret, node))
+        return max(self.incoming.signed.get(secret, 0), self.incoming.claimed_version(secret, node))
 
-    def seen(self, secret: str) -> int:
+    def highest_issued(self, secret: str) -> int:
         """Return the highest version of `secret` ever issued, according to any source."""
         before = self.state.secrets.get(secret)
-        return max(0 if before is None else before.version, self.left(secret), self.heard.seen(secret))
+        return max(
+            0 if before is None else before.version,
+            self.highest_retired(secret),
+            self.incoming.highest_version(secret),
+        )
 
-    def left(self, secret: str) -> int:
+    def highest_retired(self, secret: str) -> int:
         """Return the highest version of a removed or renamed secret that used this id before, or 0.
 
         A version above both this and the store's must come from a newer store.
@@ -42,13 +46,13 @@ class VersionCounters(Struct, frozen=True):
         before = self.state.left.get(secret)
         return 0 if before is None else before.version
 
-    def fresh(self, secret: str) -> int:
+    def next_version(self, secret: str) -> int:
         """Return the next unused version of `secret`."""
-        return max(self.seen(secret), self.newest[secret]) + 1
+        return max(self.highest_issued(secret), self.newest[secret]) + 1
 
-    def counts(self, secret: str) -> bool:
+    def is_store_current(self, secret: str) -> bool:
         """Return whether no signed index lists a newer version of `secret` than the store has."""
-        return self.newest[secret] >= self.heard.signed.get(secret, 0)
+        return self.newest[secret] >= self.incoming.signed.get(secret, 0)
 
     def may_raise(self, secret: str) -> bool:
         """Return whether a recovery allows raising the secret's version past those that nodes have seen.

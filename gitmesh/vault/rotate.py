@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import MESH
+from gitmesh.core.model.declaration import MESH_MODULE
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import (
     MAX_AGE_SPREAD,
@@ -33,9 +33,9 @@ from gitmesh.vault.incoming import IncomingConfirms
 from gitmesh.vault.state import SecretState
 from gitmesh.vault.store import StoredValue
 
-_PATIENCE = 600
+_RETRY_AFTER_SECONDS = 600
 """How long a provider may reject a value before the vault tries another."""
-_TRIES = 3
+_MAX_VALUES_TRIED = 3
 """The total number of values to try. A provider that rejects these is assumed to reject any."""
 
 
@@ -45,52 +45,52 @@ class RotationDriver(Struct, frozen=True):
     `states` are from before this run. `requested` has the secrets whose value predates a requested rotation.
     """
 
-    orders: ApprovedSecrets
+    approved: ApprovedSecrets
     identities: Mapping[str, str]
     states: Mapping[str, SecretState]
-    heard: IncomingConfirms
+    incoming: IncomingConfirms
     now: int
-    asked: set[str] = field(default_factory=set)
+    requested: set[str] = field(default_factory=set)
 
     def is_forced(self, secret: str) -> bool:
         """Return whether the current value is revoked, so that no reader may keep it alive (D3).
 
         Any node under `cut-off` counts, because the reader may have moved since the entry was written.
         """
-        return bool(self.orders.secrets[secret].cut_off) and secret in self.asked
+        return bool(self.approved.secrets[secret].cut_off) and secret in self.requested
 
     def is_abandoned(self, secret: str) -> bool:
         """Return whether the rotation is abandoned. A forced rotation cannot be."""
-        return bool(self.orders.secrets[secret].abandon) and not self.is_forced(secret)
+        return bool(self.approved.secrets[secret].abandon) and not self.is_forced(secret)
 
     def parties(self, secret: str) -> Parties:
         """Return the nodes that a rotation awaits, excluding revoked, unenrolled and cut-off readers."""
-        spec = self.orders.secrets[secret]
+        spec = self.approved.secrets[secret]
         # A cut-off applies to one rotation. The next automatic rotation awaits all nodes again.
-        gone = frozenset(spec.cut_off or () if secret in self.asked else ())
+        gone = frozenset(spec.cut_off or () if secret in self.requested else ())
         node = node_of(spec.assignment)
         if spec.applier is not None:
             gone -= {node}  # a provider on the reader's node still has to remove the old login
         roles = {each.node: each.role for each in spec.recipients or () if each.node not in gone}
         if spec.applier is None:
             # A registry credential has no server in the mesh at which a node could change it.
-            changes = spec.takes == "apply" and node in roles and spec.assignment != f"{MESH}@{node}"
+            changes = spec.takes == "apply" and node in roles and spec.assignment != f"{MESH_MODULE}@{node}"
             return Parties(frozenset({node} if changes else ()), in_place=True)
         appliers = frozenset(each for each, role in roles.items() if role is SecretRole.APPLY)
         # A node that is both reader and applier is listed with the role `apply`.
-        readers = frozenset({node} & roles.keys() & self.orders.readers().keys())
+        readers = frozenset({node} & roles.keys() & self.approved.readers().keys())
         # After a change of provider, the reader's confirmation proves that its data has arrived (D9).
-        changes_provider = secret.rpartition(".")[2] in self.orders.record.of(spec.assignment).leaving
+        changes_provider = secret.rpartition(".")[2] in self.approved.record.of(spec.assignment).leaving
         if self.is_forced(secret) and not changes_provider:
             readers = frozenset()
         return Parties(appliers, readers, in_place=spec.rotation == "in-place")
 
-    def due(self, secret: str, stored_value: StoredValue) -> str:
+    def rotation_reason(self, secret: str, stored_value: StoredValue) -> str:
         """Return why a secret that is not rotating needs a new value now, or "" if it does not."""
-        spec, before = self.orders.secrets[secret], self.states.get(secret)
-        if self._begun(secret) > (0 if before is None else before.begun or 0) and not self._taken_back(
-            secret
-        ):
+        spec, before = self.approved.secrets[secret], self.states.get(secret)
+        if self._fresh_start_count(secret) > (
+            0 if before is None else before.begun or 0
+        ) and not self._is_fresh_withdrawn(secret):
             return "a fresh start was requested"
         if spec.rotation == "never":
             return ""
@@ -100,39 +100,41 @@ class RotationDriver(Struct, frozen=True):
             return ""
         if spec.generation > stored_value.generation:
             return f"rotation {spec.generation} was requested"
-        if spec.max_age is not None and self.now - stored_value.made_at >= _spread(secret, spec.max_age):
+        if spec.max_age is not None and self.now - stored_value.made_at >= _staggered_max_age(
+            secret, spec.max_age
+        ):
             return "its value reached the maximum age"
         return ""
 
-    def _begun(self, secret: str) -> int:
+    def _fresh_start_count(self, secret: str) -> int:
         """Return how often a fresh start was requested for a fixed secret or for a login's resource.
 
         A new login restarts the application once the empty resource exists, so that it creates its tables and
         first administrator.
         """
-        spec, name = self.orders.secrets[secret], secret.rpartition(".")[2]
-        entry = self.orders.record.assignments.get(spec.assignment)
+        spec, name = self.approved.secrets[secret], secret.rpartition(".")[2]
+        entry = self.approved.record.assignments.get(spec.assignment)
         if entry is None:
             return 0
         counts = name in entry.secrets or (name in entry.resources and spec.rotation != "never")
         return entry.begun.get(name, 0) if counts else 0
 
-    def _taken_back(self, secret: str) -> bool:
+    def _is_fresh_withdrawn(self, secret: str) -> bool:
         """Return whether a data-bound secret is no longer listed under `fresh`.
 
         In a replayed record (`deploy.replay`), its count may come from a commit that was never deployed.
         """
-        kept = self.orders.record.of(self.orders.secrets[secret].assignment)
+        entry = self.approved.record.of(self.approved.secrets[secret].assignment)
         name = secret.rpartition(".")[2]
-        return name in kept.secrets and name not in kept.fresh
+        return name in entry.secrets and name not in entry.fresh
 
-    def again(self, secret: str) -> str:
+    def restart_reason(self, secret: str) -> str:
         """Return why an ongoing rotation needs a different next value, or "" if it does not.
 
         The consumer may have changed provider, or the provider may have rejected the value. A value that is
         changed in place is never discarded, because it may already be in effect.
         """
-        spec, before = self.orders.secrets[secret], self.states.get(secret)
+        spec, before = self.approved.secrets[secret], self.states.get(secret)
         if before is None or before.current is None:
             return ""
         if before.next is None:
@@ -142,33 +144,33 @@ class RotationDriver(Struct, frozen=True):
         if before.next_by != spec.applier:
             return f"its provider is now {spec.applier}"
         refused = before.phase is Phase.ENSURE and any((before.waits_on or {}).values())
-        waited = self.now - (before.since or 0) >= _PATIENCE
-        if refused and waited and (before.tries or 0) + 1 < _TRIES:
+        waited = self.now - (before.since or 0) >= _RETRY_AFTER_SECONDS
+        if refused and waited and (before.tries or 0) + 1 < _MAX_VALUES_TRIED:
             return "its provider rejected the last value"
         return ""
 
     def step(self, secret: str, state: RotationState, version: int) -> RotationState:
         """Return the next rotation state. If readers roll back, the current value is renumbered `version`."""
-        spec, before = self.orders.secrets[secret], self.states.get(secret)
+        spec, before = self.approved.secrets[secret], self.states.get(secret)
         if self.is_abandoned(secret) and before is not None and before.by == spec.applier:
             state = abandon(state, version)
         moves = before is not None and before.by not in (None, spec.applier)
         if moves and spec.rotation == "never" and spec.applier is not None and state.current is not None:
             # Keep the value, but have the new provider set it before any consumer logs in.
             state = initial_state(state.current, applied=True)
-        return advance(state, self.parties(secret), self.heard.confirmed.get(secret, {}))
+        return advance(state, self.parties(secret), self.incoming.confirmed.get(secret, {}))
 
     @staticmethod
-    def _wrong(confirm: Confirm | None, version: int) -> str:
+    def _reported_error(confirm: Confirm | None, version: int) -> str:
         """Return the error that a node reported for `version`, or an empty string."""
         return "" if confirm is None or confirm.version != version else confirm.wrong or ""
 
-    def state(self, secret: str, state: RotationState, version: int, raised: int) -> SecretState:
+    def state_to_store(self, secret: str, state: RotationState, version: int, raised: int) -> SecretState:
         """Return the secret's persistent state after this run. `version` is its highest version so far."""
-        spec, before = self.orders.secrets[secret], self.states.get(secret)
-        confirmed, asked = self.heard.confirmed.get(secret, {}), provider_versions(state)[0].version
+        spec, before = self.approved.secrets[secret], self.states.get(secret)
+        confirmed, asked = self.incoming.confirmed.get(secret, {}), provider_versions(state)[0].version
         waiting = {
-            node: self._wrong(confirmed.get(node), asked)
+            node: self._reported_error(confirmed.get(node), asked)
             for node in waits_on(state, self.parties(secret), confirmed)
         }
         found = SecretState(
@@ -183,7 +185,7 @@ class RotationDriver(Struct, frozen=True):
             waits_on=waiting or None,
             identity=self.identities[secret],
             fixed=spec.takes in ("first-start", "never") or None,
-            begun=self._begun(secret) or None,
+            begun=self._fresh_start_count(secret) or None,
         )
         if before is None:
             return found
@@ -193,18 +195,22 @@ class RotationDriver(Struct, frozen=True):
         if before.phase in (Phase.MOVE, Phase.BACK, Phase.RETIRE):
             # Readers may already have this login, so a fresh start requested now needs the next one.
             found = replace(found, begun=before.begun)
-        stays = state.current == before.stands.current and spec.rotation != "never" and before.by is not None
+        stays = (
+            state.current == before.rotation_state.current
+            and spec.rotation != "never"
+            and before.by is not None
+        )
         if state.current is not None and (state.next is not None or stays):
             # The old value stays with its provider until readers have switched. Nodes treat `by` as proof
             # that their consumer has used that provider and so has its data there.
             found = replace(found, by=before.by)
-        if state.phase is before.phase and state.next == before.stands.next:
+        if state.phase is before.phase and state.next == before.rotation_state.next:
             return replace(found, since=before.since, tries=before.tries)
         again = state.phase is before.phase and spec.applier == before.next_by
         return replace(found, tries=(before.tries or 0) + 1) if again else found
 
 
-def _spread(secret: str, max_age: int) -> int:
+def _staggered_max_age(secret: str, max_age: int) -> int:
     """Return a stable age within 90–100% of `max_age`, so secrets created together rotate apart."""
     part = int.from_bytes(hashlib.sha256(secret.encode()).digest()[:2], "big") / 65536
     return int(max_age * (1 - part * MAX_AGE_SPREAD))

@@ -25,24 +25,24 @@ from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.verify import Bundle, verify_head
 from gitmesh.vault.approved_secrets import (
     ApprovedSecrets,
-    fetch_approved_secrets,
+    fetch_deploy_commit,
     is_later_deploy,
     read_approved_secrets,
-    store_places,
+    store_locations,
 )
 from gitmesh.vault.backup import (
-    BEHIND,
+    NEWER_BACKUP_MESSAGE,
     NewerBackupError,
     adopt_recovered_store,
-    backup_due,
-    is_recovered,
+    has_recovered_store,
     last_backup_number,
+    prepare_backup,
     was_recently_recovered,
 )
 from gitmesh.vault.idle import idle_remarks, inputs_digest, record_idle_run
 from gitmesh.vault.incoming import IncomingConfirms, fetch_confirms
 from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
-from gitmesh.vault.reveal import reveal
+from gitmesh.vault.reveal import prepare_reveals
 from gitmesh.vault.seal_for_nodes import Sealer, load_sealed
 from gitmesh.vault.secret_renames import follow_secret_renames
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
@@ -51,13 +51,13 @@ from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
 from gitmesh.vault.store_update import StoreUpdate
 
 KEYS = "etc/gitmesh/vault"
-_LOST = "see docs/how-to/recover-vault.md"
+_RECOVERY_HINT = "see docs/how-to/recover-vault.md"
 _OVERTAKEN = "a newer deploy was published during this pull; the vault will process it in the next pull"
 
 
-def with_way_back(wrong: SopsReadError) -> str:
+def with_recovery_hint(error: SopsReadError) -> str:
     """Return a store error's message, ensuring that it includes the recovery command."""
-    return str(wrong) if needs_vault_recovery(str(wrong)) else f"{wrong}; recover the store: {RECOVER}"
+    return str(error) if needs_vault_recovery(str(error)) else f"{error}; recover the store: {RECOVER}"
 
 
 class VaultResult(Struct):
@@ -84,7 +84,7 @@ class Vault(Struct, frozen=True):
     machine: tuple[str, ...]
 
     @classmethod
-    def of(cls, root_folder: Path, root: Root, machine: tuple[str, ...] = ()) -> Vault:
+    def load(cls, root_folder: Path, root: Root, machine: tuple[str, ...] = ()) -> Vault:
         """Load the vault's keys from below `root_folder`.
 
         Raises `InvalidKeyError`, and `VerificationError` if the keys do not match the trust root.
@@ -95,19 +95,19 @@ class Vault(Struct, frozen=True):
             age = read_key(keys / "age", AgeKey)
         except FileNotFoundError as gone:
             raise InvalidKeyError(f"{gone.filename} does not exist", RECOVER) from None
-        except OSError as wrong:
-            raise InvalidKeyError(f"{wrong.filename or keys}: {wrong.strerror}") from None
-        except InvalidKeyError as wrong:
-            if wrong.fix is not None:
+        except OSError as error:
+            raise InvalidKeyError(f"{error.filename or keys}: {error.strerror}") from None
+        except InvalidKeyError as error:
+            if error.fix is not None:
                 raise
             raise InvalidKeyError(
-                f"{wrong.message}; if you have no copy of the key, remove the file and {_LOST}"
+                f"{error.message}; if you have no copy of the key, remove the file and {_RECOVERY_HINT}"
             ) from None
         role = root.roles.vault
         if (sign.public_text, seal.public_text, age.public_text) != (role.sign, role.seal, role.age):
             raise VerificationError(
                 VerificationReason.NOT_MY_KEY,
-                f"the vault keys on this node do not match the trust root; {_LOST}",
+                f"the vault keys on this node do not match the trust root; {_RECOVERY_HINT}",
             )
         return cls(sign, seal, keys / "age", root_folder, machine)
 
@@ -116,6 +116,7 @@ class Vault(Struct, frozen=True):
         cache: Path,
         origin: str,
         mailbox: str,
+        *,
         files: Mapping[str, bytes],
         trusted: TrustedRoot,
         counters: Counters,
@@ -129,24 +130,34 @@ class Vault(Struct, frozen=True):
         node's pull always continues (G9).
         """
         try:
-            return self._run(cache, origin, mailbox, files, trusted, counters, now, access)
+            return self._run_unless_idle(
+                cache,
+                origin,
+                mailbox,
+                files=files,
+                trusted=trusted,
+                counters=counters,
+                now=now,
+                access=access,
+            )
         except (VerificationError, RepoError, InvalidKeyError, SopsEncryptError):
             raise
-        except SopsReadError as wrong:
-            why = with_way_back(wrong)
-        except OSError as wrong:
-            why = f"{wrong.filename or 'its store'}: {wrong.strerror or type(wrong).__name__}"
-        except Exception as wrong:
+        except SopsReadError as error:
+            why = with_recovery_hint(error)
+        except OSError as error:
+            why = f"{error.filename or 'its store'}: {error.strerror or type(error).__name__}"
+        except Exception as error:
             # Omit the exception's text: it may quote a secret, and the node's report is published.
-            at = traceback.extract_tb(wrong.__traceback__)[-1]
-            why = f"{type(wrong).__name__} in {Path(at.filename).name}:{at.lineno} (a bug in gitmesh)"
+            at = traceback.extract_tb(error.__traceback__)[-1]
+            why = f"{type(error).__name__} in {Path(at.filename).name}:{at.lineno} (a bug in gitmesh)"
         raise SopsReadError(why)  # outside the handler, to drop frames whose locals hold secrets (S53)
 
-    def _run(
+    def _run_unless_idle(
         self,
         cache: Path,
         origin: str,
         mailbox: str,
+        *,
         files: Mapping[str, bytes],
         trusted: TrustedRoot,
         counters: Counters,
@@ -156,15 +167,18 @@ class Vault(Struct, frozen=True):
         """Verify the head and run the vault, unless the inputs match those of a recent idle run."""
         bundle = Bundle.from_files(files)
         head = verify_head(bundle, trusted, counters, now)
-        (place, left), node = store_places(self.root_folder, files), head.trusted.root.roles.vault.node
-        if left is not None and (left / STATE).exists():
+        (place, old_location), node = (
+            store_locations(self.root_folder, files),
+            head.trusted.root.roles.vault.node,
+        )
+        if old_location is not None and (old_location / STATE).exists():
             # The store is not lost. A store recovered here would later be overwritten by the older one.
             raise FileNotFoundError(
-                errno.ENOENT, f"the vault's store must be moved here from {left}", str(place)
+                errno.ENOENT, f"the vault's store must be moved here from {old_location}", str(place)
             )
-        box = Mailbox.look(cache, mailbox, access, [WHOLE_REF] if mailbox == origin else [])
-        whole = fetch_approved_secrets(
-            cache, origin, access, box.there.get(WHOLE_REF) if mailbox == origin else None
+        box = Mailbox.connect(cache, mailbox, access, [WHOLE_REF] if mailbox == origin else [])
+        whole = fetch_deploy_commit(
+            cache, origin, access, box.listed.get(WHOLE_REF) if mailbox == origin else None
         )
 
         def work() -> VaultResult:
@@ -178,28 +192,28 @@ class Vault(Struct, frozen=True):
                     {node: load_sealed(place, node)} if place else {}, [], [_OVERTAKEN], overtaken=True
                 )
             restored = follows_restore(counters.deploy.seq, head.deploy.seq)
-            return self._work(approved, place, box, now, restored=restored)
+            return self._run_if_authorised(approved, place, box, now, restored=restored)
 
-        if place is None or is_recovered(self.root_folder):
+        if place is None or has_recovered_store(self.root_folder):
             return work()
-        others = [head.deploy_sha256, head.trusted.digest, whole, box.url, sorted(box.there.items())]
-        by = inputs_digest(place, [__version__, str(place), *others])
-        remarks = idle_remarks(self.root_folder, by, now)
+        others = [head.deploy_sha256, head.trusted.digest, whole, box.url, sorted(box.listed.items())]
+        digest = inputs_digest(place, [__version__, str(place), *others])
+        remarks = idle_remarks(self.root_folder, digest, now)
         if remarks is not None:
             return VaultResult({node: load_sealed(place, node)}, [], remarks)
         vault_result = work()
-        moving = (
+        has_work = (
             vault_result.did
             or vault_result.refused
             or vault_result.overtaken
             or box.failed
             or vault_result.sealed.get(node, {}) != load_sealed(place, node)
         )
-        if not moving and by == inputs_digest(place, [__version__, str(place), *others]):
-            record_idle_run(self.root_folder, by, now, vault_result.remarks)
+        if not has_work and digest == inputs_digest(place, [__version__, str(place), *others]):
+            record_idle_run(self.root_folder, digest, now, vault_result.remarks)
         return vault_result
 
-    def _work(
+    def _run_if_authorised(
         self,
         approved_secrets: ApprovedSecrets | None,
         place: Path | None,
@@ -211,8 +225,8 @@ class Vault(Struct, frozen=True):
         """Adopt any recovered store and do a full run, if the approval makes this machine the vault."""
         if approved_secrets is None:
             return VaultResult(remarks=["the vault's own node is not in the approval"])
-        mine = approved_secrets.readers().get(approved_secrets.vault.node)
-        if mine is None or mine.sign not in self.machine:
+        own_slice = approved_secrets.readers().get(approved_secrets.vault.node)
+        if own_slice is None or own_slice.sign not in self.machine:
             # A stolen machine must not generate the values that are meant to lock the thief out (G14).
             return VaultResult(remarks=["the vault is inactive because this machine was revoked or replaced"])
         if place is None:
@@ -256,7 +270,7 @@ class _VaultRun(Struct, frozen=True):
         state = VaultState.from_json(before) if before else VaultState()
         incoming = fetch_confirms(self.mailbox, self.approved_secrets, state, self.vault.seal)
         if not before:
-            self._refuse_to_begin_anew(incoming)
+            self._check_store_not_lost(incoming)
         renames = follow_secret_renames(self.approved_secrets, self.store, state)
         update = StoreUpdate(
             approved_secrets=self.approved_secrets,
@@ -268,7 +282,7 @@ class _VaultRun(Struct, frozen=True):
             now=self.now,
         )
         contents = update.update_all(
-            listens=was_recently_recovered(self.vault.root_folder, self.now),
+            recovering=was_recently_recovered(self.vault.root_folder, self.now),
             behind=last_backup_number(self.mailbox, self.approved_secrets) > state.backup.seq,
             restored=restored,
         )
@@ -284,7 +298,7 @@ class _VaultRun(Struct, frozen=True):
             taken=update.handed.taken,
             seen=tuple(sorted(update.handed.seen)) or None,
             again=tuple(sorted(update.handed.again)) or None,
-        ).forgetting(keys)
+        ).without_stale_seal_keys(keys)
         self.store.write_state(state.to_json())
         sealed = Sealer(
             approved_secrets=self.approved_secrets,
@@ -295,27 +309,27 @@ class _VaultRun(Struct, frozen=True):
             location=self.place,
             now=self.now,
         ).seal_all()
-        self.result.did += [*contents.did, *sealed.did]
+        self.result.did += [*contents.actions, *sealed.actions]
         self.result.remarks += [
             *incoming.remarks,
             *contents.all_remarks(),
-            *update.handed.remarks(),
+            *update.handed.reuse_warnings(),
             *sealed.remarks,
         ]
-        state = self._save(replace(state, indexes=sealed.indexes))
-        self._publish(sealed.files, incoming)
-        self._reveal(state, update.made.kept)
+        state = self._save_and_back_up(replace(state, indexes=sealed.indexes))
+        self._publish_sealed(sealed.files, incoming)
+        self._publish_reveals(state, update.contents.current)
         self.result.sealed = sealed.files
         self.result.refused = any(any((each.waits_on or {}).values()) for each in secrets.values())
         self.result.remarks += self.mailbox.remarks
 
-    def _refuse_to_begin_anew(self, incoming: IncomingConfirms) -> None:
+    def _check_store_not_lost(self, incoming: IncomingConfirms) -> None:
         """Raise `SopsReadError` for a missing store if a vault has run in this mesh before.
 
         A new store would give every secret a different value under a version that nodes have seen (S49).
         """
         if (
-            incoming.began
+            incoming.has_history
             or last_backup_number(self.mailbox, self.approved_secrets)
             or self.approved_secrets.vault.epoch > 1
         ):
@@ -323,40 +337,47 @@ class _VaultRun(Struct, frozen=True):
                 f"the vault's existing store is missing from {self.place}; recover the store: {RECOVER}"
             )
 
-    def _save(self, state: VaultState) -> VaultState:
+    def _save_and_back_up(self, state: VaultState) -> VaultState:
         """Write the state and back up the store to the mailbox if it changed. Return the written state."""
         try:
-            state, files = backup_due(
-                self.mailbox, self.store, state, self.approved_secrets, self.vault.sign, self.now
+            state, files = prepare_backup(
+                self.mailbox,
+                self.store,
+                state,
+                approved_secrets=self.approved_secrets,
+                sign=self.vault.sign,
+                now=self.now,
             )
         except NewerBackupError:
             files = None
-            self.result.remarks.append(BEHIND)
+            self.result.remarks.append(NEWER_BACKUP_MESSAGE)
         self.store.write_state(state.to_json())
         if files is None:
             return state
         try:
             self.mailbox.put({BACKUP: files}, state.backup.issued)
-        except RepoError as wrong:
-            self.result.remarks.append(f"the store could not be backed up to the mailbox: {wrong.message}")
+        except RepoError as error:
+            self.result.remarks.append(f"the store could not be backed up to the mailbox: {error.message}")
         return state
 
-    def _reveal(self, state: VaultState, kept: Mapping[str, StoredValue]) -> None:
+    def _publish_reveals(self, state: VaultState, kept: Mapping[str, StoredValue]) -> None:
         """Publish reveals, then record them. If interrupted in between, the next run finds the files."""
         sign = self.vault.sign
         try:
-            found = reveal(self.mailbox, self.approved_secrets, kept, state.revealed, sign, self.now)
-            if found.files != found.standing:
+            found = prepare_reveals(
+                self.mailbox, self.approved_secrets, kept, before=state.revealed, sign=sign, now=self.now
+            )
+            if found.files != found.published:
                 self.mailbox.put({REVEAL: found.files or None}, self.now)
-        except RepoError as wrong:
-            self.result.remarks.append(f"revealed secrets could not be published: {wrong.message}")
+        except RepoError as error:
+            self.result.remarks.append(f"revealed secrets could not be published: {error.message}")
             return
-        self.result.did += found.did
+        self.result.did += found.actions
         self.result.remarks += found.remarks
         if found.revealed != state.revealed:
             self.store.write_state(replace(state, revealed=found.revealed).to_json())
 
-    def _publish(self, sealed: Mapping[str, Mapping[str, bytes]], incoming: IncomingConfirms) -> None:
+    def _publish_sealed(self, sealed: Mapping[str, Mapping[str, bytes]], incoming: IncomingConfirms) -> None:
         """Push changed `sealed` refs, and delete those of revoked or removed nodes.
 
         Comparing with the mailbox lets the next run complete an interrupted one.
@@ -371,7 +392,7 @@ class _VaultRun(Struct, frozen=True):
         gone = {f"{SEALED}{node}": None for node in self.mailbox.names(SEALED) if node not in readers}
         try:
             self.mailbox.put(gone, self.now)
-        except RepoError as wrong:
+        except RepoError as error:
             self.result.remarks.append(
-                f"the sealed secrets of removed nodes could not be deleted: {wrong.message}"
+                f"the sealed secrets of removed nodes could not be deleted: {error.message}"
             )

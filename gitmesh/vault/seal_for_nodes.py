@@ -18,16 +18,16 @@ from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import SealedHeader, SecretRole, Slice, sealed_name
 from gitmesh.trust.envelope import DocumentKind, open_envelope
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import SigningKey, raw_seal
+from gitmesh.trust.keys import SigningKey, raw_sealing_key
 from gitmesh.trust.seal import seal
-from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex, entry_of, rotation_state_of
+from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex, build_index_entry, rotation_state_of
 from gitmesh.vault.approved_secrets import ApprovedSecrets
 from gitmesh.vault.incoming import IncomingConfirms, signed_index
 from gitmesh.vault.state import IndexState, VaultState
 from gitmesh.vault.store_update import StoreUpdate
 
 _FOLDER = "sealed"
-_SEALED_FILE = 8 << 20
+_MAX_SEALED_BYTES = 8 << 20
 """The maximum size of a sealed value's file."""
 
 
@@ -36,7 +36,7 @@ class SealedFiles(Struct):
 
     files: dict[str, dict[str, bytes]] = field(default_factory=dict)
     indexes: dict[str, IndexState] = field(default_factory=dict)
-    did: list[str] = field(default_factory=list)
+    actions: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
 
@@ -63,9 +63,9 @@ class Sealer(Struct, frozen=True):
         """Seal for every node. The caller must save the index states before publishing. Raises `OSError`."""
         sealed = SealedFiles(indexes=dict(self.state.indexes))
         readers = self.approved_secrets.readers()
-        for node, of in readers.items():
-            last = self._last(node, of)
-            files = self._node(node, of, last)
+        for node, slice_ in readers.items():
+            last = self._last_sealed(node, slice_)
+            files = self._seal_for_node(node, slice_, last)
             if files is None:
                 sealed.remarks.append(
                     f"no secrets were sealed for {node}: the node has newer values than the store, and "
@@ -74,81 +74,83 @@ class Sealer(Struct, frozen=True):
                 continue
             local = load_sealed(self.location, node)
             if files != last.files:
-                sealed.did.append(f"the vault sealed secrets for {node}")
+                sealed.actions.append(f"the vault sealed secrets for {node}")
             if files != local:
-                self._write(node, files, local)
+                self._sync_local_files(node, files, local)
             if files:
                 index = self._own_index(files, node)
                 assert index is not None
-                sealed.indexes[node] = IndexState(index.epoch, index.seq, of.seal)
+                sealed.indexes[node] = IndexState(index.epoch, index.seq, slice_.seal)
                 sealed.files[node] = files
-        self._sweep(readers)
+        self._remove_departed(readers)
         return sealed
 
     # --- one node --------------------------------------------------------------------------------------
 
-    def _last(self, node: str, of: Slice) -> _LastSealedFiles:
+    def _last_sealed(self, node: str, slice_: Slice) -> _LastSealedFiles:
         """Return the node's last sealed files: the newer of the local copy and the mailbox's copy."""
         local = load_sealed(self.location, node)
-        here = self._own_index(local, node)
-        there, index = self.incoming.published.get(node, ({}, None))
-        reusable = self.state.sealed_to(node, of.seal)
-        if index is not None and (here is None or index.seq > here.seq):
-            return _LastSealedFiles({**local, **there}, index, reusable)
-        return _LastSealedFiles(local, here, reusable)
+        local_index = self._own_index(local, node)
+        published, index = self.incoming.published.get(node, ({}, None))
+        reusable = self.state.sealed_to(node, slice_.seal)
+        if index is not None and (local_index is None or index.seq > local_index.seq):
+            return _LastSealedFiles({**local, **published}, index, reusable)
+        return _LastSealedFiles(local, local_index, reusable)
 
     def _own_index(self, files: Mapping[str, bytes], node: str) -> VaultIndex | None:
         """Return the index in `files` if this vault signed it for `node` in this epoch, otherwise None."""
         index = signed_index(files, self.sign.public, self.approved_secrets.mesh, node)
         return index if index is not None and index.epoch == self.approved_secrets.vault.epoch else None
 
-    def _node(self, node: str, of: Slice, last: _LastSealedFiles) -> dict[str, bytes] | None:
+    def _seal_for_node(self, node: str, slice_: Slice, last: _LastSealedFiles) -> dict[str, bytes] | None:
         """Return a node's sealed values and index, reusing unchanged files.
 
         Returns None if the node has a newer value than the store and no sealed copy of it survives.
         """
         files: dict[str, bytes] = {}
         index: dict[str, IndexSecret] = {}
-        numbers = self.update.numbers
+        numbers = self.update.versions
         for secret in sorted(self.approved_secrets.secrets):
             roles = self.approved_secrets.roles(secret, node)
             if not roles:
                 continue
             state = self.state.secrets.get(secret)
-            given_out = max(numbers.given_out(secret, node), 0 if state is None else state.version)
+            given_out = max(numbers.minimum_for(secret, node), 0 if state is None else state.version)
             if numbers.newest[secret] < given_out:
-                carried = self._carried(secret, of, last)
-                if carried is None and self.incoming.claimed(secret, node):
+                carried = self._carry_over(secret, slice_, last)
+                if carried is None and self.incoming.claimed_version(secret, node):
                     return None
                 if carried is not None:
                     index[secret] = carried[0]
                     files |= carried[1]
                 continue
-            values = self.update.made.values.get(secret)
+            values = self.update.contents.values.get(secret)
             if state is None or values is None:
                 continue
             elsewhere = state.by != self.approved_secrets.secrets[secret].applier
-            wanted = self._wanted(secret, roles, state.stands, elsewhere)
+            wanted = self._versions_for_roles(secret, roles, state.rotation_state, elsewhere)
             for value in wanted:
                 if value.slot not in values:
                     continue  # the backend has not issued this value yet
-                header, name = self._header(secret, of, value), sealed_name(secret, value.slot)
-                reusable = last.reusable and secret not in self.update.made.doubted
+                header, name = self._header(secret, slice_, value), sealed_name(secret, value.slot)
+                reusable = last.reusable and secret not in self.update.contents.doubted
                 before = last.files.get(name) if reusable else None
-                if before is not None and _stands(before, header, self.sign.public):
+                if before is not None and _has_signed_header(before, header, self.sign.public):
                     files[name] = before
                 else:
-                    files[name] = seal(header, values[value.slot].value, raw_seal(of.seal), self.sign)
+                    files[name] = seal(
+                        header, values[value.slot].value, raw_sealing_key(slice_.seal), self.sign
+                    )
             if wanted:
                 since = None if state.phase is Phase.CURRENT else state.since
                 own = self.approved_secrets.secrets[secret].assignment.endswith(f"@{node}")
-                key = self.update.made.keys.get(secret) if own else None
-                index[secret] = entry_of(state.stands, state.by, since, key)
+                key = self.update.contents.keys.get(secret) if own else None
+                index[secret] = build_index_entry(state.rotation_state, state.by, since, key)
         if files or last.index is not None:
             files[INDEX] = self._next_index(node, index, last)
         return files
 
-    def _wanted(
+    def _versions_for_roles(
         self, secret: str, roles: tuple[SecretRole, ...], state: RotationState, elsewhere: bool
     ) -> tuple[SecretVersion, ...]:
         """Return the versions that a node with `roles` receives.
@@ -163,8 +165,8 @@ class Sealer(Struct, frozen=True):
         value = reader_version(state)
         return () if value is None else (value,)
 
-    def _carried(
-        self, secret: str, of: Slice, last: _LastSealedFiles
+    def _carry_over(
+        self, secret: str, slice_: Slice, last: _LastSealedFiles
     ) -> tuple[IndexSecret, dict[str, bytes]] | None:
         """Return the existing index entry and sealed files for values newer than the store's, or None."""
         entry = None if last.index is None else last.index.secrets.get(secret)
@@ -172,22 +174,24 @@ class Sealer(Struct, frozen=True):
             return None
         state = rotation_state_of(secret, entry)
         values = [each for each in (state.current, state.next) if each is not None]
-        if max(each.version for each in values) < self.update.numbers.given_out(secret, of.node):
+        if max(each.version for each in values) < self.update.versions.minimum_for(secret, slice_.node):
             return None
         files = {}
         for value in values:
             name = sealed_name(secret, value.slot)
             blob = last.files.get(name)
-            if blob is not None and _stands(blob, self._header(secret, of, value), self.sign.public):
+            if blob is not None and _has_signed_header(
+                blob, self._header(secret, slice_, value), self.sign.public
+            ):
                 files[name] = blob
         return (entry, files) if files else None
 
-    def _header(self, secret: str, of: Slice, value: SecretVersion) -> SealedHeader:
+    def _header(self, secret: str, slice_: Slice, value: SecretVersion) -> SealedHeader:
         approved = self.approved_secrets.secrets[secret]
         return SealedHeader(
             mesh=self.approved_secrets.mesh,
-            node=of.node,
-            node_epoch=of.epoch,
+            node=slice_.node,
+            node_epoch=slice_.epoch,
             vault_epoch=self.approved_secrets.vault.epoch,
             secret=secret,
             assignment=approved.assignment,
@@ -217,7 +221,7 @@ class Sealer(Struct, frozen=True):
 
     # --- the folder ------------------------------------------------------------------------------------
 
-    def _write(self, node: str, files: Mapping[str, bytes], local: Mapping[str, bytes]) -> None:
+    def _sync_local_files(self, node: str, files: Mapping[str, bytes], local: Mapping[str, bytes]) -> None:
         folder = self.location / _FOLDER / node
         for name, blob in files.items():
             if local.get(name) != blob:
@@ -227,7 +231,7 @@ class Sealer(Struct, frozen=True):
         for name in local.keys() - files.keys():
             fsops.remove(folder / name)
 
-    def _sweep(self, readers: Mapping[str, Slice]) -> None:
+    def _remove_departed(self, readers: Mapping[str, Slice]) -> None:
         """Delete the local sealed files of revoked or removed nodes. Their index numbers are kept."""
         folder = self.location / _FOLDER
         for each in sorted(folder.iterdir()) if folder.is_dir() else ():
@@ -236,10 +240,10 @@ class Sealer(Struct, frozen=True):
                     fsops.remove(each / name)
 
 
-def _stands(blob: bytes, header: SealedHeader, vault: bytes) -> bool:
+def _has_signed_header(blob: bytes, header: SealedHeader, vault: bytes) -> bool:
     """Return whether the vault signed `blob` with exactly `header`. Only the node can decrypt it."""
     try:
-        payload = open_envelope(blob, DocumentKind.SEALED, [vault], limit=_SEALED_FILE).payload
+        payload = open_envelope(blob, DocumentKind.SEALED, [vault], limit=_MAX_SEALED_BYTES).payload
     except VerificationError:
         return False
     fields = {key: value for key, value in payload.items() if key not in ("ct", "v", "alg")}

@@ -14,7 +14,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.record import Orphan, Record
@@ -36,7 +36,7 @@ class SecretRenames(Struct, frozen=True):
     state: VaultState
     identities: Mapping[str, str]
     renamed: Mapping[str, str]
-    did: tuple[str, ...]
+    actions: tuple[str, ...]
 
 
 def follow_secret_renames(
@@ -48,18 +48,20 @@ def follow_secret_renames(
     loses nothing and the next run repeats the move. Raises `SopsReadError`, `SopsEncryptError`,
     `UnstorableValueError` and `OSError`.
     """
-    secrets = _identified(approved_secrets, state.secrets)
-    identities = _identities(approved_secrets, {id_: str(each.identity) for id_, each in secrets.items()})
+    secrets = _backfill_identities(approved_secrets, state.secrets)
+    identities = _approved_identities(
+        approved_secrets, {id_: str(each.identity) for id_, each in secrets.items()}
+    )
     leaving = {id_: each for id_, each in secrets.items() if identities.get(id_) != each.identity}
-    state = _leave(
+    state = _orphan_secrets(
         approved_secrets, store, replace(state, secrets=secrets), leaving, set(identities.values())
     )
     coming = {id_: each for id_, each in identities.items() if id_ not in state.secrets}
-    state, came = _come(approved_secrets, store, state, coming, leaving)
+    state, old_ids = _adopt_orphans(approved_secrets, store, state, coming, leaving)
     orphaned = store.read(ORPHANED)
     if orphaned.keys() - state.orphans.keys():
         store.write(ORPHANED, {each: slots for each, slots in orphaned.items() if each in state.orphans})
-    renamed = {old: new for new, old in came.items() if old != new}
+    renamed = {old: new for new, old in old_ids.items() if old != new}
     did = tuple(f"the vault renamed {old} to {new}" for old, new in sorted(renamed.items()))
     return SecretRenames(state, identities, renamed, did)
 
@@ -67,7 +69,7 @@ def follow_secret_renames(
 # --- from one id to another ----------------------------------------------------------------------------
 
 
-def _leave(
+def _orphan_secrets(
     approved_secrets: ApprovedSecrets,
     store: Store,
     state: VaultState,
@@ -80,13 +82,13 @@ def _leave(
     """
     orphans, left = dict(state.orphans), dict(state.left)
     for id_, each in leaving.items():
-        last = each.stands.current or each.stands.next
+        last = each.rotation_state.current or each.rotation_state.next
         assert last is not None
         left[id_] = NextValue(last.slot, each.version)
         before = (was for was in each.was or () if was != id_)
         orphans[str(each.identity)] = replace(each, was=(*before, id_))
-    orphans = _going(approved_secrets.record, orphans)
-    purged = set(_purged(approved_secrets.record, orphans))
+    orphans = _mark_purging(approved_secrets.record, orphans)
+    purged = set(_purged_identities(approved_secrets.record, orphans))
     orphans = {
         identity: each
         for identity, each in orphans.items()
@@ -94,7 +96,7 @@ def _leave(
     }
     if leaving or orphans != state.orphans:
         orphaned = store.read(ORPHANED)
-        for node, ids in _by_node(leaving).items():
+        for node, ids in _group_by_node(leaving).items():
             entries = store.read(node)
             orphaned |= {str(leaving[id_].identity): entries[id_] for id_ in ids if id_ in entries}
         store.write(ORPHANED, {each: slots for each, slots in orphaned.items() if each in orphans})
@@ -114,51 +116,53 @@ def _is_retired(secret: SecretState) -> bool:
     return hashed or (not secret.fixed and (secret.by or secret.login) is not None)
 
 
-def _going(record: Record, orphans: Mapping[str, SecretState]) -> dict[str, SecretState]:
+def _mark_purging(record: Record, orphans: Mapping[str, SecretState]) -> dict[str, SecretState]:
     """Return `orphans` with `going` set if their data is being purged, so they are dropped after the data.
 
     Older record formats forget an orphan whose purge was withdrawn, so a mere request proves nothing there.
     """
-    kept = _owners(record.orphans.values())
-    tells = can_read(record.formats or FIRST, V0_2)
-    going = _owners(each for each in record.purging.values() if tells or each.gone)
+    kept = _orphan_owners(record.orphans.values())
+    tracks_purges = can_read(record.formats or FIRST_RELEASE, V0_2)
+    going = _orphan_owners(each for each in record.purging.values() if tracks_purges or each.gone)
     return {
         identity: replace(each, going=True)
-        if _had(each) & going
+        if _past_owners(each) & going
         else replace(each, going=None)
-        if _had(each) & kept
+        if _past_owners(each) & kept
         else each
         for identity, each in orphans.items()
     }
 
 
-def _purged(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]:
+def _purged_identities(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]:
     """Yield the identities of orphaned secrets whose data has been completely purged.
 
     A purge can be withdrawn until nodes confirm it, so the key is deleted last.
     """
-    standing = {each.as_ for each in record.assignments.values()}
+    assigned = {each.as_ for each in record.assignments.values()}
     left = (*record.orphans.values(), *record.purging.values())
-    there = _owners(each for each in left if not each.gone)
+    owners = _orphan_owners(each for each in left if not each.gone)
     # 0.1.0 recorded no identity for a directory, so it may belong to any assignment of its module.
     unknown = tuple(f"{each.assignment.partition('@')[0]}@" for each in left if not (each.gone or each.as_))
     for identity, each in orphans.items():
-        needed = any(name in standing or name in there or name.startswith(unknown) for name in _had(each))
+        needed = any(
+            name in assigned or name in owners or name.startswith(unknown) for name in _past_owners(each)
+        )
         if each.going and not needed:
             yield identity
 
 
-def _owners(orphans: Iterable[Orphan]) -> set[str]:
+def _orphan_owners(orphans: Iterable[Orphan]) -> set[str]:
     """Return the orphans' assignment ids and identities. Only the latter survive a node rename."""
     return {name for each in orphans for name in (each.assignment, each.as_)}
 
 
-def _had(secret: SecretState) -> set[str]:
+def _past_owners(secret: SecretState) -> set[str]:
     """Return the secret's former assignments and its application's identity."""
     return {name.partition(".")[0] for name in (*(secret.was or ()), str(secret.identity))}
 
 
-def _come(
+def _adopt_orphans(
     approved_secrets: ApprovedSecrets,
     store: Store,
     state: VaultState,
@@ -166,20 +170,20 @@ def _come(
     leaving: Collection[str],
 ) -> tuple[VaultState, dict[str, str]]:
     """Give orphaned values to the new ids in `coming`. Return the saved state and each id's previous id."""
-    found = _sources(approved_secrets, state, coming)
+    found = _match_orphans(approved_secrets, state, coming)
     if not found:
         return state, {}
-    orphaned, secrets, came = store.read(ORPHANED), dict(state.secrets), {}
-    for node, ids in _by_node(found).items():
+    orphaned, secrets, old_ids = store.read(ORPHANED), dict(state.secrets), {}
+    for node, ids in _group_by_node(found).items():
         entries = store.read(node)
         for id_ in ids:
             each = state.orphans[found[id_]]
-            came[id_] = (each.was or (id_,))[-1]
-            if each.by is not None and came[id_] not in leaving:
+            old_ids[id_] = (each.was or (id_,))[-1]
+            if each.by is not None and old_ids[id_] not in leaving:
                 # The provider has removed this login and must set it again before consumers use it.
-                value = encode_version(each.stands.current or each.stands.next)
+                value = encode_version(each.rotation_state.current or each.rotation_state.next)
                 each = replace(each, phase=Phase.ENSURE, current=None, next=value)
-            each, entries[id_] = _above(each, orphaned.get(found[id_], {}), state.left.get(id_))
+            each, entries[id_] = _renumber_above(each, orphaned.get(found[id_], {}), state.left.get(id_))
             secrets[id_] = replace(each, identity=coming[id_], going=None)
         store.write(node, {id_: slots for id_, slots in entries.items() if slots})
     taken_up = set(coming.values())
@@ -188,14 +192,14 @@ def _come(
         secrets=secrets,
         orphans={identity: each for identity, each in state.orphans.items() if identity not in taken_up},
         left={id_: each for id_, each in state.left.items() if id_ not in secrets},
-        taken={**state.taken, **_renamed(state.taken, came)},
-        revealed={**state.revealed, **_renamed(state.revealed, came)},
+        taken={**state.taken, **_rekey_entries(state.taken, old_ids)},
+        revealed={**state.revealed, **_rekey_entries(state.revealed, old_ids)},
     )
     store.write_state(state.to_json())
-    return state, came
+    return state, old_ids
 
 
-def _sources(
+def _match_orphans(
     approved_secrets: ApprovedSecrets, state: VaultState, coming: Mapping[str, str]
 ) -> dict[str, str]:
     """Map each id in `coming` to the orphaned identity whose values it inherits, if any.
@@ -203,10 +207,10 @@ def _sources(
     That is its own identity or, if an application returns under a new identity and adopts old data, the
     orphan that previously had the same id.
     """
-    standing = {each.as_ for each in approved_secrets.record.assignments.values()}
+    assigned = {each.as_ for each in approved_secrets.record.assignments.values()}
     mine, data = set(coming.values()), dict[str, str]()
     for identity, each in state.orphans.items():
-        if identity not in mine and each.by is None and identity.partition(".")[0] not in standing:
+        if identity not in mine and each.by is None and identity.partition(".")[0] not in assigned:
             data |= dict.fromkeys(each.was or (), identity)
     went = [*state.secrets.values(), *(state.orphans[each] for each in mine & state.orphans.keys())]
     for each in went:  # these secrets moved on together with all their data
@@ -217,61 +221,61 @@ def _sources(
     return found | {id_: data[id_] for id_ in own & data.keys()}
 
 
-def _above(
+def _renumber_above(
     secret: SecretState, slots: Mapping[Slot, StoredValue], left: NextValue | None
 ) -> tuple[SecretState, dict[Slot, StoredValue]]:
     """Shift a secret's versions above those its id used before: to a node, a version identifies a value."""
-    state = secret.stands
+    state = secret.rotation_state
     least = min(each.version for each in (state.current, state.next) if each is not None)
-    more = 0 if left is None else max(0, left.version + 1 - least)
-    if not more:
+    offset = 0 if left is None else max(0, left.version + 1 - least)
+    if not offset:
         return secret, dict(slots)
     current, following = (
-        None if each is None else NextValue(each.slot, each.version + more)
+        None if each is None else NextValue(each.slot, each.version + offset)
         for each in (state.current, state.next)
     )
-    secret = replace(secret, version=secret.version + more, current=current, next=following)
+    secret = replace(secret, version=secret.version + offset, current=current, next=following)
     return secret, {
-        slot: replace(stored_value, version=stored_value.version + more)
+        slot: replace(stored_value, version=stored_value.version + offset)
         for slot, stored_value in slots.items()
     }
 
 
-def _by_node(ids: Iterable[str]) -> dict[str, list[str]]:
+def _group_by_node(ids: Iterable[str]) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for id_ in sorted(ids):
         found.setdefault(node_of(id_), []).append(id_)
     return found
 
 
-def _renamed(entries: Mapping[str, T], came: Mapping[str, str]) -> dict[str, T]:
-    return {new: entries[old] for new, old in came.items() if old in entries}
+def _rekey_entries(entries: Mapping[str, T], old_ids: Mapping[str, str]) -> dict[str, T]:
+    return {new: entries[old] for new, old in old_ids.items() if old in entries}
 
 
 # --- secret identities ---------------------------------------------------------------------------------
 
 
-def _identities(approved_secrets: ApprovedSecrets, stand: Mapping[str, str]) -> dict[str, str]:
+def _approved_identities(approved_secrets: ApprovedSecrets, stored: Mapping[str, str]) -> dict[str, str]:
     """Return each approved secret's identity by id, given the identities of the `stored` secrets."""
-    mine = {_requirement(id_): _requirement(each) for id_, each in stand.items()}
+    mine = {_without_hash_field(id_): _without_hash_field(each) for id_, each in stored.items()}
     taken, found = set(mine.values()), {}
     for id_, approved in approved_secrets.secrets.items():
-        asked = _requirement(id_)
-        known, before = approved_secrets.record.known_as(asked), mine.get(asked, "")
-        renamed = asked.rpartition(".")[2] in approved_secrets.record.of(approved.assignment).was
+        requirement = _without_hash_field(id_)
+        known, before = approved_secrets.record.known_as(requirement), mine.get(requirement, "")
+        renamed = requirement.rpartition(".")[2] in approved_secrets.record.of(approved.assignment).was
         if renamed and known not in taken and before.partition(".")[0] == known.partition(".")[0]:
             # The renamed requirement already has its own value, which the application now uses.
             known = before
-        found[id_] = known + id_.removeprefix(asked)
+        found[id_] = known + id_.removeprefix(requirement)
     return found
 
 
-def _requirement(name: str) -> str:
+def _without_hash_field(name: str) -> str:
     """Return a secret id or identity without the trailing field that marks a hash."""
     return ".".join(name.split(".")[:2])
 
 
-def _identified(
+def _backfill_identities(
     approved_secrets: ApprovedSecrets, secrets: Mapping[str, SecretState]
 ) -> dict[str, SecretState]:
     """Return `secrets` with identities added to the entries that gitmesh 0.1.0 stored without one.
@@ -282,10 +286,10 @@ def _identified(
     found = {id_: each for id_, each in secrets.items() if each.identity is not None}
     if len(found) == len(secrets):
         return found
-    current = _identities(approved_secrets, {id_: str(each.identity) for id_, each in found.items()})
-    given, applications = {str(each.identity) for each in found.values()}, _applications(secrets)
-    unsaid = [(id_, each) for id_, each in secrets.items() if each.identity is None]
-    for id_, each in sorted(unsaid, key=lambda item: (item[0] not in current, -(item[1].since or 0))):
+    current = _approved_identities(approved_secrets, {id_: str(each.identity) for id_, each in found.items()})
+    given, applications = {str(each.identity) for each in found.values()}, _infer_app_identities(secrets)
+    unidentified = [(id_, each) for id_, each in secrets.items() if each.identity is None]
+    for id_, each in sorted(unidentified, key=lambda item: (item[0] not in current, -(item[1].since or 0))):
         assignment, _, rest = id_.partition(".")
         identity = current.get(id_, f"{applications[assignment]}.{rest}")
         found[id_] = replace(each, identity=id_ if identity in given else identity)
@@ -293,7 +297,7 @@ def _identified(
     return found
 
 
-def _applications(secrets: Mapping[str, SecretState]) -> dict[str, str]:
+def _infer_app_identities(secrets: Mapping[str, SecretState]) -> dict[str, str]:
     """Infer each assignment's identity from its login names, which start with the identity."""
     logins: dict[str, set[str]] = {assignment_of(id_): set() for id_ in secrets}
     for id_, each in secrets.items():

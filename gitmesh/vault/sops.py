@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Literal, NoReturn
 
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.sops_file import fault_of, is_comment
+from gitmesh.core.model.sops_file import find_sops_fault, is_comment
 from gitmesh.repo.yaml.document import read as read_yaml
 from gitmesh.trust.secret import Secret
 
@@ -31,7 +31,7 @@ _RECIPIENT = re.compile(r"age1[0-9a-z]+", re.ASCII)
 _VALUE = re.compile(r"ENC\[AES256_GCM,data:(.+),iv:(.+),tag:(.+),type:(.+)\]")
 _ARMOUR = ("-----BEGIN AGE ENCRYPTED FILE-----\n", "-----END AGE ENCRYPTED FILE-----\n")
 _CHANGED = "the file was modified after it was encrypted"
-_NONCE = 32
+_NONCE_BYTES = 32
 """The nonce size that sops uses, which is larger than AES-GCM requires."""
 
 
@@ -67,14 +67,14 @@ def encrypt(plain: Secret, recipients: Sequence[str], form: Form = "json") -> by
             "a SOPS file needs age recipients, `age1…`, but one recipient is invalid"
         ) from None
     file_key = Secret(secrets.token_bytes(32))
-    document = _sealed(plain, file_key)
+    document = _encrypt_document(plain, file_key)
     document["sops"] |= {
         "age": [
             {"recipient": each, "enc": _armoured(pyrage.encrypt(file_key.reveal(), [reader]))}
             for each, reader in readers.items()
         ]
     }
-    fault = fault_of(document)
+    fault = find_sops_fault(document)
     if fault is not None:
         raise SopsEncryptError(f"the SOPS file would contain an unencrypted value: {fault.message}")
     return _as_yaml(document) if form == "yaml" else f"{json.dumps(document, indent=1)}\n".encode()
@@ -86,19 +86,19 @@ def decrypt(blob: bytes, key_file: Path, form: Form = "json") -> dict[str, Json]
     Anyone can encrypt to a public key, so the caller must validate the structure and any known digest (S52).
     Raises `SopsReadError`, and `OSError` for the key file.
     """
-    document = _sealed_document(blob, form)
-    file_key = _file_key(document["sops"], _identities(key_file))
+    document = _parse_encrypted(blob, form)
+    file_key = _decrypt_file_key(document["sops"], _read_age_identities(key_file))
     if file_key is None:
         raise SopsReadError("the file is not encrypted to this key")
-    found, wrong = _opened(document, file_key)
-    if wrong:
-        raise SopsReadError(wrong)  # raised here to exclude frames that hold a value (S53)
+    found, problem = _decrypt_document(document, file_key)
+    if problem:
+        raise SopsReadError(problem)  # raised here to exclude frames that hold a value (S53)
     return found
 
 
 def recipients_of(blob: bytes) -> frozenset[str]:
     """Return the age recipients of a JSON SOPS file. Raises `SopsReadError`."""
-    match _sealed_document(blob, "json"):
+    match _parse_encrypted(blob, "json"):
         case {"sops": {"age": [*entries]}}:
             return frozenset(str(each.get("recipient")) for each in entries if isinstance(each, dict))
         case _:
@@ -108,13 +108,13 @@ def recipients_of(blob: bytes) -> frozenset[str]:
 # --- the file key --------------------------------------------------------------------------------------
 
 
-def _identities(key_file: Path) -> tuple[Secret, ...]:
+def _read_age_identities(key_file: Path) -> tuple[Secret, ...]:
     """Return the private keys in an age key file."""
     lines = Secret(key_file.read_bytes()).reveal().split()
     return tuple(Secret(each) for each in lines if each.startswith(b"AGE-SECRET-KEY-1"))
 
 
-def _file_key(about: Json, identities: Sequence[Secret]) -> Secret | None:
+def _decrypt_file_key(metadata: Json, identities: Sequence[Secret]) -> Secret | None:
     """Return the key that encrypts the file's values, or None if no identity can decrypt it."""
     import pyrage
 
@@ -122,7 +122,7 @@ def _file_key(about: Json, identities: Sequence[Secret]) -> Secret | None:
         keys = [pyrage.x25519.Identity.from_str(each.text()) for each in identities]
     except (ValueError, pyrage.IdentityError):
         return None
-    entries = about.get("age") if isinstance(about, dict) else None
+    entries = metadata.get("age") if isinstance(metadata, dict) else None
     for entry in entries if isinstance(entries, list) else ():
         sealed = _without_armour(entry.get("enc")) if isinstance(entry, dict) else None
         if sealed is not None:
@@ -171,7 +171,7 @@ class _Cipher:
     def seal(self, plain: bytes, kind: str, bound: str) -> str:
         """Encrypt a value as `ENC[…]`, with its location `bound` as associated data."""
         self._sum.update(plain)
-        nonce = secrets.token_bytes(_NONCE)
+        nonce = secrets.token_bytes(_NONCE_BYTES)
         sealed = self._aes.encrypt(nonce, plain, bound.encode())
         data, iv, tag = (base64.b64encode(each).decode() for each in (sealed[:-16], nonce, sealed[-16:]))
         return f"ENC[AES256_GCM,data:{data},iv:{iv},tag:{tag},type:{kind}]"
@@ -192,7 +192,7 @@ class _Cipher:
         return plain, found[4]
 
 
-def _sealed(plain: Secret, key: Secret) -> dict[str, Json]:
+def _encrypt_document(plain: Secret, key: Secret) -> dict[str, Json]:
     """Return the document with encrypted values and a MAC. Empty values stay unencrypted."""
     cipher = _Cipher(key)
 
@@ -206,7 +206,7 @@ def _sealed(plain: Secret, key: Secret) -> dict[str, Json]:
         kind = {str: "str", bool: "bool", int: "int"}[type(value)]
         return cipher.seal(str(value).encode(), kind, bound)
 
-    found: dict[str, Json] = seal(_json(plain), "")
+    found: dict[str, Json] = seal(_parse_json(plain), "")
     modified = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     checksum = cipher.checksum
     found["sops"] = {
@@ -219,7 +219,7 @@ def _sealed(plain: Secret, key: Secret) -> dict[str, Json]:
     return found
 
 
-def _opened(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json], str]:
+def _decrypt_document(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json], str]:
     """Decrypt all values and check the MAC. Return (values, "") or, on failure, ({}, reason)."""
     cipher = _Cipher(key)
 
@@ -228,25 +228,25 @@ def _opened(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json],
             return {name: opened(each, f"{bound}{name}:") for name, each in value.items()}
         if isinstance(value, list):
             return [opened(each, bound) for each in value if not is_comment(each)]
-        return _typed(*cipher.open(value, bound))
+        return _parse_typed_value(*cipher.open(value, bound))
 
     try:
         found = {name: opened(each, f"{name}:") for name, each in document.items() if name != "sops"}
         checksum = cipher.checksum.encode()
-        about = document["sops"]
-        mac, _ = cipher.open(about["mac"], str(about.get("lastmodified", "")))
-    except _OtherTypeError:
+        metadata = document["sops"]
+        mac, _ = cipher.open(metadata["mac"], str(metadata.get("lastmodified", "")))
+    except _UnsupportedTypeError:
         return {}, "the file contains a value that is not a string, integer or boolean"
     except ValueError:
         return {}, _CHANGED
     return (found, "") if secrets.compare_digest(mac, checksum) else ({}, _CHANGED)
 
 
-class _OtherTypeError(Exception):
+class _UnsupportedTypeError(Exception):
     """A SOPS value is not a string, integer or boolean."""
 
 
-def _typed(plain: bytes, kind: str) -> Json:
+def _parse_typed_value(plain: bytes, kind: str) -> Json:
     text = plain.decode()
     match kind, text:
         case "str", _:
@@ -257,7 +257,7 @@ def _typed(plain: bytes, kind: str) -> Json:
         case "int" | "float", _ if re.fullmatch(r"-?[0-9]{1,30}", text, re.ASCII):
             return int(text)
         case _:
-            raise _OtherTypeError
+            raise _UnsupportedTypeError
 
 
 # --- parsing and formatting ----------------------------------------------------------------------------
@@ -277,16 +277,16 @@ def _as_yaml(document: Mapping[str, Json]) -> bytes:
     return text.getvalue().encode()
 
 
-def _sealed_document(blob: bytes, form: Form) -> dict[str, Json]:
+def _parse_encrypted(blob: bytes, form: Form) -> dict[str, Json]:
     """Parse a SOPS file. Raise `SopsReadError` unless every value outside `sops` is encrypted."""
-    document = _json(Secret(blob)) if form == "json" else _yaml(blob)
-    fault = fault_of(document)
+    document = _parse_json(Secret(blob)) if form == "json" else _parse_yaml(blob)
+    fault = find_sops_fault(document)
     if fault is not None:
         raise SopsReadError(fault.message)
     return document
 
 
-def _yaml(blob: bytes) -> dict[str, Json]:
+def _parse_yaml(blob: bytes) -> dict[str, Json]:
     value, refusals = read_yaml("", blob)
     if refusals or not isinstance(value, dict):
         raise SopsReadError(
@@ -297,11 +297,14 @@ def _yaml(blob: bytes) -> dict[str, Json]:
     return value
 
 
-def _json(blob: Secret) -> dict[str, Json]:
+def _parse_json(blob: Secret) -> dict[str, Json]:
     failure = "the file is not valid JSON"
     try:
         value = json.loads(
-            blob.reveal(), object_pairs_hook=_once, parse_float=_no_number, parse_constant=_no_number
+            blob.reveal(),
+            object_pairs_hook=_reject_duplicate_keys,
+            parse_float=_reject_float,
+            parse_constant=_reject_float,
         )
     except _DuplicateKeyError:
         failure = "the file contains a duplicate key"
@@ -318,12 +321,12 @@ class _DuplicateKeyError(ValueError):
     """A JSON object has a duplicate key."""
 
 
-def _once(pairs: list[tuple[str, Json]]) -> dict[str, Json]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Json]]) -> dict[str, Json]:
     names = dict(pairs)
     if len(names) != len(pairs):
         raise _DuplicateKeyError
     return names
 
 
-def _no_number(text: str) -> NoReturn:
+def _reject_float(text: str) -> NoReturn:
     raise ValueError

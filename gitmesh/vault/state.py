@@ -28,7 +28,7 @@ from gitmesh.trust.fields import (
     Time,
     Word,
 )
-from gitmesh.trust.vault_index import KeyOrigin, NextValue, value_of
+from gitmesh.trust.vault_index import KeyOrigin, NextValue, decode_version
 from gitmesh.vault.sops import SopsReadError
 
 _ADDED_LATER: Mapping[str, Json] = {"orphans": {}, "left": {}, "keys": {}}
@@ -73,10 +73,10 @@ class SecretState(Struct, frozen=True):
         return bool(self.fixed) and self.by is None
 
     @property
-    def stands(self) -> RotationState:
+    def rotation_state(self) -> RotationState:
         """The phase with the current and next versions."""
-        current = None if self.current is None else value_of(self.current)
-        following = None if self.next is None else value_of(self.next)
+        current = None if self.current is None else decode_version(self.current)
+        following = None if self.next is None else decode_version(self.next)
         if current is None and following is None:
             only = SecretVersion("a", self.version)
             return (
@@ -144,15 +144,15 @@ class VaultState(Struct, frozen=True):
         fields = {**_ADDED_LATER, **value} if isinstance(value, dict) else value
         try:
             return decode_document(cls, fields, "the vault's state", strict=True)
-        except DecodeError as wrong:
-            raise SopsReadError(str(wrong)) from None
+        except DecodeError as error:
+            raise SopsReadError(str(error)) from None
 
     def sealed_to(self, node: str, key: str) -> bool:
         """Return whether the node's last values were sealed to `key`."""
         last = self.indexes.get(node)
         return last is not None and last.to == key
 
-    def forgetting(self, keys: Mapping[str, str]) -> VaultState:
+    def without_stale_seal_keys(self, keys: Mapping[str, str]) -> VaultState:
         """Return the state with each node's recorded sealing key cleared if it differs from `keys`.
 
         If resealing is interrupted, the leftover files then cannot be mistaken for correctly sealed ones.

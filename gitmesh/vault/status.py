@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from gitmesh.core.model.rotation import ASKED, Phase
+from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.trust.documents import SliceSecret
 from gitmesh.vault.state import VaultState
 
@@ -33,10 +33,10 @@ class SecretStatus(Struct, frozen=True):
 
 def secret_statuses(secrets: Mapping[str, SliceSecret], state: VaultState) -> tuple[SecretStatus, ...]:
     """Return the status of each secret in the vault's slice, sorted by id."""
-    return tuple(_standing(secret, approved, state) for secret, approved in sorted(secrets.items()))
+    return tuple(_secret_status(secret, approved, state) for secret, approved in sorted(secrets.items()))
 
 
-def _standing(secret: str, approved: SliceSecret, state: VaultState) -> SecretStatus:
+def _secret_status(secret: str, approved: SliceSecret, state: VaultState) -> SecretStatus:
     known = state.secrets.get(secret)
     waits = state.waits.get(secret, "")
     if known is None:
@@ -63,5 +63,5 @@ def _standing(secret: str, approved: SliceSecret, state: VaultState) -> SecretSt
 _WINDOW = "from the provider's next pull until the consumer's next pull"
 
 
-def _describe_wait(phase: Phase, node: str, wrong: str) -> str:
-    return f"{node}, {ASKED[phase]}" + (f" ({wrong})" if wrong else "")
+def _describe_wait(phase: Phase, node: str, error: str) -> str:
+    return f"{node}, {AWAITED_ACTIONS[phase]}" + (f" ({error})" if error else "")

@@ -87,7 +87,7 @@ class Store:
     def ciphertext(self, node: str) -> bytes | None:
         """Return the node's encrypted file, or None if it has none."""
         try:
-            return fsops.read_private(self._file(node), limit=1 << 26)
+            return fsops.read_private(self._node_path(node), limit=1 << 26)
         except FileNotFoundError:
             return None
 
@@ -102,8 +102,8 @@ class Store:
         for node in self.nodes():
             try:
                 self.read(node)
-            except SopsReadError as wrong:
-                found[node] = str(wrong)
+            except SopsReadError as error:
+                found[node] = str(error)
         return found
 
     def open(self, node: str, blob: bytes) -> dict[str, dict[Slot, StoredValue]]:
@@ -112,10 +112,10 @@ class Store:
             raise SopsReadError("a store file is not named after a node")
         try:
             if node not in self._opened or self._opened[node][0] != blob:  # a run reads files twice
-                self._opened[node] = (blob, _entries(node, sops.decrypt(blob, self._key_file)))
+                self._opened[node] = (blob, _decode_entries(node, sops.decrypt(blob, self._key_file)))
             return {secret: dict(slots) for secret, slots in self._opened[node][1].items()}
-        except SopsReadError as wrong:
-            failure = SopsReadError(f"the vault's file for {node}: {wrong}")
+        except SopsReadError as error:
+            failure = SopsReadError(f"the vault's file for {node}: {error}")
         raise failure  # outside the handler, to drop frames whose locals hold secrets (S53)
 
     def write(self, node: str, entries: Entries) -> bool:
@@ -126,18 +126,18 @@ class Store:
         """
         blob = self.ciphertext(node)
         if not entries:
-            return blob is not None and fsops.remove(self._file(node))
+            return blob is not None and fsops.remove(self._node_path(node))
         if (
             blob is not None
             and sops.recipients_of(blob) == frozenset(self._recipients)
             and self.open(node, blob) == entries
         ):
             return False
-        sealed = sops.encrypt(_plain(node, entries), self._recipients)
+        sealed = sops.encrypt(_encode_entries(node, entries), self._recipients)
         self.put(node, sealed)
         return True
 
-    def readdress(self, node: str) -> bool:
+    def update_recipients(self, node: str) -> bool:
         """Re-encrypt the node's file if its recipients are outdated, and return whether they were.
 
         A removed key must not decrypt later copies. Raises like `write`.
@@ -150,18 +150,18 @@ class Store:
     def put(self, node: str, ciphertext: bytes) -> None:
         """Write an already encrypted file for `node`, such as one from a backup. Raises `OSError`."""
         fsops.make_directory(self._location, 0o700)
-        fsops.write(self._file(node), ciphertext, 0o600)
+        fsops.write(self._node_path(node), ciphertext, 0o600)
 
-    def files(self, state: Mapping[str, Json]) -> dict[str, bytes]:
+    def backup_files(self, state: Mapping[str, Json]) -> dict[str, bytes]:
         """Return a backup's content by file name: the encrypted files and the given `state`."""
         files = {f"{node}.json": self.ciphertext(node) or b"" for node in self.nodes()}
         return {**files, STATE: canonical.encode(state)}
 
-    def blobs(self) -> dict[str, bytes]:
+    def raw_files(self) -> dict[str, bytes]:
         """Return all store files by name as they are on disk, even if damaged. Raises `OSError`."""
         names = [*(f"{node}.json" for node in self.nodes()), STATE]
-        there = (self._location / name for name in names)
-        return {each.name: fsops.read_private(each, 1 << 26) for each in there if each.exists()}
+        paths = (self._location / name for name in names)
+        return {each.name: fsops.read_private(each, 1 << 26) for each in paths if each.exists()}
 
     def read_state(self) -> dict[str, Json]:
         """Return the saved state, or an empty dict if there is none. Raises `SopsReadError`, `OSError`."""
@@ -169,8 +169,8 @@ class Store:
             state = canonical.decode(fsops.read_private(self._location / STATE, 1 << 26), 1 << 26)
         except FileNotFoundError:
             return {}
-        except canonical.NotCanonicalError as wrong:
-            raise SopsReadError(f"the vault's state: {wrong}") from None
+        except canonical.NotCanonicalError as error:
+            raise SopsReadError(f"the vault's state: {error}") from None
         if not isinstance(state, dict):
             raise SopsReadError("the vault's state is not a mapping")
         return state
@@ -188,35 +188,35 @@ class Store:
         fsops.write(self._location / STATE, content, 0o600)
         return True
 
-    def _file(self, node: str) -> Path:
+    def _node_path(self, node: str) -> Path:
         if not _NODE.fullmatch(node):
             raise ValueError("invalid node name")
         return self._location / f"{node}.json"
 
 
-def _plain(node: str, entries: Entries) -> Secret:
+def _encode_entries(node: str, entries: Entries) -> Secret:
     """Return the plaintext JSON of a node's file."""
     for secret, slots in entries.items():
         if not slots:
             raise UnstorableValueError(f"{secret} has no value to store")
     secrets = {
-        secret: {slot: _to_json(secret, stored_value) for slot, stored_value in sorted(slots.items())}
+        secret: {slot: _encode_value(secret, stored_value) for slot, stored_value in sorted(slots.items())}
         for secret, slots in sorted(entries.items())
     }
     return Secret(json.dumps({"node": node, "secrets": secrets}))
 
 
-def _entries(node: str, document: dict[str, Json]) -> dict[str, dict[Slot, StoredValue]]:
+def _decode_entries(node: str, document: dict[str, Json]) -> dict[str, dict[Slot, StoredValue]]:
     match document:
         case {"node": str(name), "secrets": dict(secrets), **rest} if not rest:
             if name != node:
                 raise SopsReadError("the file belongs to another node")
-            return {secret: _slots(secret, slots) for secret, slots in secrets.items()}
+            return {secret: _decode_slots(secret, slots) for secret, slots in secrets.items()}
         case _:
             raise SopsReadError("the file has an unexpected structure")
 
 
-def _to_json(secret: str, stored_value: StoredValue) -> dict[str, Json]:
+def _encode_value(secret: str, stored_value: StoredValue) -> dict[str, Json]:
     if not stored_value.value.reveal():
         raise UnstorableValueError(f"{secret}: an empty value cannot be encrypted")
     hashed = {} if stored_value.hashed is None else {"hashed": asdict(stored_value.hashed)}
@@ -244,20 +244,20 @@ def _from_base64(secret: str, encoded: str) -> Secret:
     )  # outside the handler, to drop frames that hold the value (S53)
 
 
-def _slots(secret: str, slots: Json) -> dict[Slot, StoredValue]:
-    kept: dict[Slot, StoredValue] = {}
+def _decode_slots(secret: str, slots: Json) -> dict[Slot, StoredValue]:
+    values: dict[Slot, StoredValue] = {}
     for slot, value in slots.items() if isinstance(slots, dict) else ():
         match slot:
             case "a" | "b":
-                kept[slot] = _kept(secret, value)
+                values[slot] = _decode_value(secret, value)
             case _:
                 raise SopsReadError(f"{secret} has a slot that is neither a nor b")
-    if not kept:
+    if not values:
         raise SopsReadError(f"{secret} has no value")
-    return kept
+    return values
 
 
-def _kept(secret: str, value: Json) -> StoredValue:
+def _decode_value(secret: str, value: Json) -> StoredValue:
     match value:
         case {
             "value": str(text),
@@ -271,13 +271,15 @@ def _kept(secret: str, value: Json) -> StoredValue:
         case {"hashed": {"of": str(of), "version": int(version), "by": str(by), **rest}, **others} if (
             not rest
         ):
-            return replace(_kept(secret, others), hashed=HashOrigin(of, version, by))
+            return replace(_decode_value(secret, others), hashed=HashOrigin(of, version, by))
         case {"source": str(source), **others}:
-            return replace(_kept(secret, others), source=source)
+            return replace(_decode_value(secret, others), source=source)
         case {"replaced": list(replaced), **others}:
             values = tuple(_from_base64(secret, str(each)) for each in replaced)
-            return replace(_kept(secret, others), replaced=values)
+            return replace(_decode_value(secret, others), replaced=values)
         case {"value": {"b64": str(encoded)}, **others} if value["value"].keys() == {"b64"}:
-            return replace(_kept(secret, {**others, "value": "-"}), value=_from_base64(secret, encoded))
+            return replace(
+                _decode_value(secret, {**others, "value": "-"}), value=_from_base64(secret, encoded)
+            )
         case _:
             raise SopsReadError(f"{secret} is stored in a format that this version does not support")

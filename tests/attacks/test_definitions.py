@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.contract.patterns import pattern_problem
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
-from gitmesh.core.plan.node_plan import plan
+from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.load.commit import load
@@ -34,18 +34,18 @@ PATTERNS = [
 
 @pytest.mark.rule("S22")
 @pytest.mark.parametrize(("pattern", "value"), PATTERNS)
-def test_row_22_a_pattern_holds_for_the_whole_value_in_ascii(pattern: str, value: str) -> None:
+def test_row_22_pattern_matches_the_whole_value_in_ascii_mode(pattern: str, value: str) -> None:
     assert pattern_problem(pattern) is None
     assert check_value({"type": "string", "pattern": pattern}, value) is not None
 
 
 @pytest.mark.rule("S22")
 @pytest.mark.parametrize("pattern", ["a$b", "a^", "(?m)^a$", r"\Aa\Z", r"a\b"])
-def test_row_22_an_anchor_that_would_mean_something_else_is_refused(pattern: str) -> None:
+def test_row_22_ambiguous_anchor_is_refused(pattern: str) -> None:
     assert pattern_problem(pattern) is not None
 
 
-TWO_HOLD_ONE = {
+CONFLICTS = {
     "place-held--in-another-directory": ("app@sparta.data", "postgres@sparta.data"),
     "port-held--by-a-placed-one": ("edge@delphi.https", "app@delphi.http"),
     "name-held--by-another-app": ("app@sparta.web.name", "app@athens"),
@@ -53,10 +53,10 @@ TWO_HOLD_ONE = {
 
 
 @pytest.mark.rule("S37")
-@pytest.mark.parametrize("case", TWO_HOLD_ONE)
-def test_row_37_two_that_would_hold_one_thing_are_both_named(case: str) -> None:
+@pytest.mark.parametrize("case", CONFLICTS)
+def test_row_37_conflict_names_both_assignments(case: str) -> None:
     _, refusals = refusals_of(HERE / "refused" / case)
-    mine, other = TWO_HOLD_ONE[case]
+    mine, other = CONFLICTS[case]
     assert len(refusals) == 1
     assert refusals[0].subject == mine and other in refusals[0].message
     assert refusals[0].related and refusals[0].at.file != refusals[0].related[-1].at.file
@@ -68,7 +68,7 @@ def refused(files: dict[str, bytes]) -> tuple[Refusal, ...]:
 
 
 @pytest.mark.rule("S37")
-def test_row_37_the_very_same_directory_is_held_too() -> None:
+def test_row_37_identical_directories_conflict() -> None:
     files = mesh_files(HERE / "refused/place-held--in-another-directory")
     place = b"/var/lib/mesh/postgres/data/app"
     assert place in files["assignments/sparta/app.yaml"]
@@ -87,7 +87,9 @@ def test_row_37_the_very_same_directory_is_held_too() -> None:
         (2_800, "host: port, listens: 80", Code.PORTS_EXHAUSTED),
     ],
 )
-def test_row_62_a_module_with_very_many_requirements_ends(number: int, requirement: str, code: Code) -> None:
+def test_row_62_module_with_too_many_requirements_is_refused(
+    number: int, requirement: str, code: Code
+) -> None:
     """Each count is near or above the file size limit."""
     files = mesh_files(HERE / "refused/name-held--by-another-app")
     many = "".join(f"  r{each}: {{{requirement}}}\n" for each in range(number))
@@ -97,7 +99,7 @@ def test_row_62_a_module_with_very_many_requirements_ends(number: int, requireme
 
 @pytest.mark.rule("S63", "G15")
 @pytest.mark.parametrize("change", ["edited", "added", "removed", "renamed"])
-def test_row_63_a_vendored_module_that_changed_under_its_name_is_refused(change: str) -> None:
+def test_row_63_modified_vendored_module_is_refused(change: str) -> None:
     files = mesh_files(HERE / "refused/catalogue-changed--a-vendored-file-edited")
     top = "catalogue/shop/"
     other = f"{top}contracts/other.yaml"
@@ -117,7 +119,7 @@ def test_row_63_a_vendored_module_that_changed_under_its_name_is_refused(change:
 
 
 @pytest.mark.rule("S63", "S64")
-def test_row_63_what_a_changed_module_may_do_more_is_refused_until_granted_and_planned() -> None:
+def test_row_63_new_capability_needs_a_grant_and_is_planned() -> None:
     files = mesh_files(HERE / "refused/grant-missing--a-capability")
     wanting = files["modules/app/module.yaml"]
     plain = wanting.replace(b"    capabilities: [NET_ADMIN]\n", b"")
@@ -126,7 +128,7 @@ def test_row_63_what_a_changed_module_may_do_more_is_refused_until_granted_and_p
     (assignment,) = [path for path in files if path.startswith("assignments/") and path.endswith("/app.yaml")]
     granted = resolved({**files, assignment: files[assignment] + b"grants: [cap:NET_ADMIN]\n"})
     node = assignment.split("/")[1]
-    (planned,) = plan(compose(before)[node], compose(granted)[node])
+    (planned,) = plan_node(build_declarations(before)[node], build_declarations(granted)[node])
     assert [(step.verb, step.why) for step in planned.steps] == [(Verb.RECREATE, ("capabilities",))]
 
 
@@ -138,7 +140,7 @@ def resolved(files: dict[str, bytes]) -> Resolution:
 
 
 @pytest.mark.rule("S50", "C9")
-def test_row_50_a_vault_that_a_commit_moves_is_refused_with_what_moves_it() -> None:
+def test_row_50_moving_the_vault_is_refused_with_instructions() -> None:
     _, refusals = refusals_of(HERE / "refused/seat-break-glass--the-vault-to-another-node")
     (refusal,) = refusals
     assert refusal.code is Code.SEAT_BREAK_GLASS

@@ -16,7 +16,7 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.codec import decode_document
 from gitmesh.host.node.home import HOME
 from gitmesh.trust.counters import Counters
-from tests.host.settled import counting, running, settled_mesh
+from tests.host.settled import deployed_files, recording_operations, settled_mesh
 from tests.world import World
 
 pytestmark = pytest.mark.integration
@@ -32,13 +32,13 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         yield world
 
 
-def athens(world: World, folder: Path) -> Path:
+def copy_athens(world: World, folder: Path) -> Path:
     folder.mkdir()
     subprocess.run(["cp", "-a", f"{world.root('athens')}/.", str(folder)], check=True)
     return folder
 
 
-def pulled(world: World, root: Path) -> Result:
+def run_pull(world: World, root: Path) -> Result:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.time", lambda: float(world.now))
         return CliRunner().invoke(cli, ["pull", "--root", str(root)])
@@ -50,7 +50,7 @@ def counters(root: Path) -> Counters:
     )
 
 
-class Fails:
+class FailingSync:
     """A replacement for `fsops.fault` that fails only sync number `at`."""
 
     def __init__(self, at: int) -> None:
@@ -64,34 +64,34 @@ class Fails:
 
 
 @pytest.mark.rule("S40", "E2")
-def test_row_40_a_sync_that_fails_is_said_and_what_it_was_of_is_written_again(
+def test_row_40_failed_sync_is_reported_and_the_write_is_retried(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    whole = athens(world, tmp_path / "whole")
-    with counting() as seen:
-        assert pulled(world, whole).exit_code == 0
+    whole = copy_athens(world, tmp_path / "whole")
+    with recording_operations() as seen:
+        assert run_pull(world, whole).exit_code == 0
     syncs = [each for each in seen if each.startswith("fsync")]
     assert len(syncs) > 8
     for at in range(1, len(syncs) + 1, len(syncs) // 8):
-        root = athens(world, tmp_path / str(at))
+        root = copy_athens(world, tmp_path / str(at))
         before = counters(root)
-        monkeypatch.setattr(fsops, "fault", Fails(at))
-        done = pulled(world, root)
+        monkeypatch.setattr(fsops, "fault", FailingSync(at))
+        result = run_pull(world, root)
         monkeypatch.undo()
-        assert done.exit_code == 1 and "Input/output error" in done.output, syncs[at - 1]
+        assert result.exit_code == 1 and "Input/output error" in result.output, syncs[at - 1]
         assert counters(root).deploy.seq >= before.deploy.seq
-        assert pulled(world, root).exit_code == 0
-        assert (running(root), counters(root)) == (running(whole), counters(whole))
+        assert run_pull(world, root).exit_code == 0
+        assert (deployed_files(root), counters(root)) == (deployed_files(whole), counters(whole))
         assert list(root.rglob(f"{fsops.STAGED}*")) == []
 
 
 @pytest.mark.rule("S40")
 @pytest.mark.parametrize("name", ["state.json", "root.json", "applied.json", "declaration.json"])
-def test_row_40_state_that_can_not_be_read_is_not_guessed(
+def test_row_40_unreadable_state_fails_the_pull_without_changes(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    root = athens(world, tmp_path / "athens")
-    before, seen = running(root), counters(root).deploy.seq
+    root = copy_athens(world, tmp_path / "athens")
+    before, seen = deployed_files(root), counters(root).deploy.seq
     read = fsops.RootDir.read
 
     def fails(self: fsops.RootDir, relative: str, limit: int = fsops.LIMIT) -> bytes:
@@ -100,9 +100,9 @@ def test_row_40_state_that_can_not_be_read_is_not_guessed(
         return read(self, relative, limit)
 
     monkeypatch.setattr(fsops.RootDir, "read", fails)
-    done = pulled(world, root)
+    result = run_pull(world, root)
     monkeypatch.undo()
-    assert done.exit_code == 1 and "Input/output error" in done.output and name in done.output
-    assert running(root) == before and counters(root).deploy.seq >= seen
-    assert pulled(world, root).exit_code == 0
+    assert result.exit_code == 1 and "Input/output error" in result.output and name in result.output
+    assert deployed_files(root) == before and counters(root).deploy.seq >= seen
+    assert run_pull(world, root).exit_code == 0
     assert "forge.example.org" in (root / HOME / "files/gitea@athens/gitea.environment").read_text()

@@ -35,7 +35,7 @@ from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.document_bytes import from_payload, read_shard, read_signed, read_slice
 from gitmesh.trust.documents import Answers, Approval, Backup, Confirms, Deploy, Enrol, Report, Root
-from gitmesh.trust.enrolment import Token, from_line, open_enrolment
+from gitmesh.trust.enrolment import Token, enrolment_from_line, open_enrolment
 from gitmesh.trust.envelope import (
     DocumentKind,
     add_signature,
@@ -72,7 +72,7 @@ KINDS = (Root, Approval, Deploy, VaultIndex, Answers, Confirms, Report, Enrol, B
 REFUSALS = (VerificationError, InvalidKeyError, NotCanonicalError, DecodeError, SopsReadError)
 
 ROOT = world.trusted().blob
-HONEST: tuple[bytes, ...] = tuple(blob for blob, _ in DOCUMENTS.values())
+VALID_DOCUMENTS: tuple[bytes, ...] = tuple(blob for blob, _ in DOCUMENTS.values())
 """One document of each kind, as input for mutation."""
 
 READERS: dict[str, Callable[[bytes], object]] = {
@@ -86,10 +86,10 @@ READERS: dict[str, Callable[[bytes], object]] = {
     "sealed": lambda blob: open_sealed(blob, world.header(), world.SEAL["athens"], world.VAULT.public),
     "confirms": lambda blob: open_confirms(blob, world.slice_of("athens"), world.MESH, world.VAULT_SEAL),
     "issued": lambda blob: open_issued(
-        blob.decode("latin-1"), world.MESH, "athens", 1, world.PASSWORD, world.VAULT_SEAL
+        blob.decode("latin-1"), world.MESH, "athens", epoch=1, secret=world.PASSWORD, key=world.VAULT_SEAL
     ),
     "enrolment": lambda blob: open_enrolment(
-        from_line(blob), world.MESH, "athens", world.STRANGER.public_text, 1
+        enrolment_from_line(blob), world.MESH, "athens", world.STRANGER.public_text, 1
     ),
     "token": lambda blob: Token.parse(Secret(blob)),
     "approval that waits": lambda blob: open_pending(blob, world.trusted().root.roles.approver),
@@ -111,7 +111,7 @@ READERS: dict[str, Callable[[bytes], object]] = {
 
 
 @st.composite
-def changed(draw: st.DrawFn, of: tuple[bytes, ...] = HONEST) -> bytes:
+def mutated(draw: st.DrawFn, of: tuple[bytes, ...] = VALID_DOCUMENTS) -> bytes:
     """Draw a document with a range of bytes replaced, duplicated or removed."""
     blob = draw(st.sampled_from(of))
     start = draw(st.integers(0, len(blob)))
@@ -136,34 +136,34 @@ def test_row_27_any_bytes_are_read_or_refused(name: str) -> None:
     reader = READERS[name]
 
     @MANY
-    @given(st.binary(max_size=400) | changed() | st.text(max_size=200).map(lambda text: text.encode("utf-8")))
+    @given(st.binary(max_size=400) | mutated() | st.text(max_size=200).map(lambda text: text.encode("utf-8")))
     def run(blob: bytes) -> None:
         try:
             reader(blob)
-        except REFUSALS as wrong:
-            assert "GMCANARY" not in str(wrong)
+        except REFUSALS as error:
+            assert "GMCANARY" not in str(error)
 
     run()
 
 
 @pytest.mark.rule("S27", "S28")
 @pytest.mark.parametrize("name", DOCUMENTS)
-def test_row_28_a_document_with_a_stretch_changed_is_refused_or_the_same(name: str) -> None:
+def test_row_28_mutated_document_is_rejected_or_equivalent(name: str) -> None:
     blob, opens = DOCUMENTS[name]
 
     @MANY
-    @given(changed((blob,)))
+    @given(mutated((blob,)))
     def run(other: bytes) -> None:
         try:
             opens(other)
         except VerificationError:
             return
-        assert other == blob or _still_says(json.loads(other), json.loads(blob))
+        assert other == blob or _is_equivalent(json.loads(other), json.loads(blob))
 
     run()
 
 
-def _still_says(other: dict[str, Any], honest: dict[str, Any]) -> bool:
+def _is_equivalent(other: dict[str, Any], honest: dict[str, Any]) -> bool:
     """Return whether the payload and all signatures are intact. Extra entries and key ids are ignored."""
     signatures = [{entry["sig"] for entry in each.pop("signatures")} for each in (other, honest)]
     return other == honest and signatures[0] >= signatures[1]
@@ -171,7 +171,7 @@ def _still_says(other: dict[str, Any], honest: dict[str, Any]) -> bool:
 
 @pytest.mark.rule("S27")
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: str(kind.KIND))
-def test_row_27_any_payload_that_its_signer_signed_is_a_document_or_refused(kind: type[Root]) -> None:
+def test_row_27_any_signed_payload_is_decoded_or_rejected(kind: type[Root]) -> None:
     fields = list(kind.__struct_fields__)
 
     @MANY
@@ -182,7 +182,7 @@ def test_row_27_any_payload_that_its_signer_signed_is_a_document_or_refused(kind
         try:
             blob = sign(kind.KIND, payload, [KEY])
             from_payload(kind, read_unverified(blob, kind.KIND).payload)
-            read_signed(kind, blob, world.MESH, [KEY.public])
+            read_signed(kind, blob, world.MESH, keys=[KEY.public])
         except REFUSALS:
             pass
 
@@ -191,8 +191,8 @@ def test_row_27_any_payload_that_its_signer_signed_is_a_document_or_refused(kind
 
 @pytest.mark.rule("S13")
 @MANY
-@given(changed())
-def test_row_13_a_signature_added_to_anything_is_added_or_refused(blob: bytes) -> None:
+@given(mutated())
+def test_row_13_adding_a_signature_succeeds_or_is_rejected(blob: bytes) -> None:
     for kind in (DocumentKind.ROOT, DocumentKind.REPORT):
         try:
             more = add_signature(blob, kind, KEY)
@@ -209,7 +209,7 @@ TEXT = st.text(st.characters(codec="utf-8"), max_size=120) | st.lists(
 @pytest.mark.rule("S25", "S26")
 @MANY
 @given(TEXT.map(lambda text: text.encode("utf-8")) | st.binary(max_size=200))
-def test_row_25_any_yaml_is_a_value_or_refused_with_its_place(blob: bytes) -> None:
+def test_row_25_any_yaml_is_parsed_or_refused_with_a_location(blob: bytes) -> None:
     _, refused = document.read("mesh.yaml", blob)
     assert all(each.at.file == "mesh.yaml" for each in refused)
 
@@ -236,7 +236,7 @@ def test_row_25_any_file_of_a_mesh_is_loaded_or_refused(path: str, blob: bytes) 
     | st.text(max_size=60),
     st.sampled_from(list(Shape)),
 )  # fmt: skip
-def test_row_29_any_path_has_its_place_or_is_refused(path: str, shape: Shape) -> None:
+def test_row_29_any_path_is_classified_or_refused(path: str, shape: Shape) -> None:
     classify_path(path, shape)
 
 
@@ -252,17 +252,17 @@ LOCAL: dict[str, tuple[str, Callable[[Path], object]]] = {
 
 @pytest.mark.rule("S42")
 @pytest.mark.parametrize("name", LOCAL)
-def test_row_42_any_file_of_a_nodes_own_is_read_or_named_as_damaged(name: str, tmp_path: Path) -> None:
+def test_row_42_any_local_file_is_read_or_reported_as_damaged(name: str, tmp_path: Path) -> None:
     path, read = LOCAL[name]
     (tmp_path / path).parent.mkdir(parents=True)
 
     @MANY
-    @given(st.binary(max_size=200) | TEXT.map(lambda text: text.encode()) | changed() | JSON.map(json_bytes))
+    @given(st.binary(max_size=200) | TEXT.map(lambda text: text.encode()) | mutated() | JSON.map(json_bytes))
     def run(blob: bytes) -> None:
         (tmp_path / path).write_bytes(blob)
         try:
             read(tmp_path)
-        except (DamagedStateError, NotEnrolledError) as wrong:
-            assert str(tmp_path / path) in str(wrong)
+        except (DamagedStateError, NotEnrolledError) as error:
+            assert str(tmp_path / path) in str(error)
 
     run()

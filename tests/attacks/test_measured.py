@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from gitmesh.assets import asset
 from gitmesh.core.model.declaration import SecretHole, TextWithHoles
 from gitmesh.core.model.plan_steps import Verb
-from gitmesh.core.plan.node_plan import plan
+from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.host.fill.holes import SecretValue, fill
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError, SealingKey, SigningKey
-from gitmesh.trust.seal import LARGEST, open_sealed, seal
+from gitmesh.trust.seal import MAX_VALUE_BYTES, open_sealed, seal
 from gitmesh.trust.secret import Secret
-from gitmesh.vault.make import make
+from gitmesh.vault.make import generate_secret
 from tests.host.declared import DATABASE, DECLARATION, PASSWORD, VALUES, rotated, secret_file, with_container
 from tests.host.node import PASSWORD_FILE, Node
 from tests.trust import world as small
@@ -29,13 +29,15 @@ SHIPPED = asset("mesh-repo-template") / "contracts/secret.yaml"
 EVERY_BYTE = bytes(range(256))
 
 
-@pytest.mark.parametrize("value", [EVERY_BYTE, EVERY_BYTE * (LARGEST // 256), b"\0", b"\xff\xfe", b"a\r\n"])
-def test_c49_every_byte_of_a_value_comes_back(value: bytes) -> None:
+@pytest.mark.parametrize(
+    "value", [EVERY_BYTE, EVERY_BYTE * (MAX_VALUE_BYTES // 256), b"\0", b"\xff\xfe", b"a\r\n"]
+)
+def test_c49_binary_value_round_trips(value: bytes) -> None:
     blob = seal(small.header(), Secret(value), ATHENS.public, small.VAULT)
     assert open_sealed(blob, small.header(), ATHENS, small.VAULT.public).reveal() == value
 
 
-def test_c52_a_value_that_does_not_open_is_named_without_itself() -> None:
+def test_c52_unsealing_error_names_the_secret_but_not_its_value() -> None:
     blob = seal(small.header(), Secret("GMCANARY-closed"), small.SEAL["sparta"].public, small.VAULT)
     with pytest.raises(VerificationError) as refused:
         open_sealed(blob, small.header(), ATHENS, small.VAULT.public)
@@ -48,7 +50,7 @@ def test_c52_a_value_that_does_not_open_is_named_without_itself() -> None:
 
 
 @pytest.mark.parametrize("kind", [SigningKey, SealingKey])
-def test_c35_a_key_file_may_end_in_one_newline_and_in_nothing_else(kind: type[SigningKey]) -> None:
+def test_c35_key_file_allows_only_one_trailing_newline(kind: type[SigningKey]) -> None:
     key = kind.generate()
     text = key.to_file().decode()
     assert text.endswith("\n")
@@ -69,7 +71,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
     made.root.close()
 
 
-def test_c34_a_secrets_file_is_its_value_and_not_a_byte_more(node: Node) -> None:
+def test_c34_secret_file_contains_exactly_the_value(node: Node) -> None:
     for value in (PASSWORD, f" {PASSWORD} "):
         node.apply(values=rotated(DATABASE, value))
         assert (node.path / PASSWORD_FILE).read_bytes() == value.encode()
@@ -81,7 +83,7 @@ def test_c34_a_secrets_file_is_its_value_and_not_a_byte_more(node: Node) -> None
 ODD = f"""{PASSWORD} #x 'a' "b" [[X]] ${{app:secret}} $HOME $$ {{{{x}}}} %h \\ """
 
 
-def test_c28_c31_a_secret_is_never_read_for_quotes_comments_or_placeholders(node: Node) -> None:
+def test_c28_c31_special_characters_in_a_secret_are_literal(node: Node) -> None:
     node.apply(values=rotated(DATABASE, ODD))
     assert (node.path / PASSWORD_FILE).read_text() == ODD
     structured = node.path / PASSWORD_FILE.replace("run/secrets/password", "etc/app.json")
@@ -93,20 +95,20 @@ def test_c28_c31_a_secret_is_never_read_for_quotes_comments_or_placeholders(node
     assert withheld.assignment == "app@athens" and "file" in withheld.why and PASSWORD not in withheld.why
 
 
-def test_c32_a_made_secret_has_letters_and_digits_alone_unless_its_contract_says_otherwise() -> None:
+def test_c32_generated_secret_is_alphanumeric_by_default() -> None:
     assert SHIPPED.read_text().count("default: alnum") == 1
     for _ in range(100):
-        assert make("alnum", None, {"type": "string"}).text().isalnum()
-    narrowed = make("alnum", 12, {"type": "string", "pattern": "[a-z].*"}).text()
+        assert generate_secret("alnum", None, {"type": "string"}).text().isalnum()
+    narrowed = generate_secret("alnum", 12, {"type": "string", "pattern": "[a-z].*"}).text()
     assert len(narrowed) == 12 and narrowed[0].islower()
 
 
-def test_c50_an_empty_secret_is_withheld_where_its_contract_wants_more(node: Node) -> None:
+def test_c50_empty_secret_is_withheld(node: Node) -> None:
     assert "app@athens" not in node.apply(values=rotated(DATABASE, ""))
     assert not (node.path / PASSWORD_FILE).exists()
 
 
-def test_c41_a_secrets_file_with_another_owner_is_given_it_and_its_reader_started_anew(node: Node) -> None:
+def test_c41_changed_file_mode_restarts_the_container(node: Node) -> None:
     files = DECLARATION.assignments["app@athens"].containers["web"].files
     others = {**files, "/run/secrets/password": replace(files["/run/secrets/password"], mode="0440")}
     after = with_container(DECLARATION, "app@athens", "web", files=others)
@@ -115,11 +117,11 @@ def test_c41_a_secrets_file_with_another_owner_is_given_it_and_its_reader_starte
     node.apply(after)
     assert stat.S_IMODE((node.path / PASSWORD_FILE).stat().st_mode) == 0o440
     assert node.runtime.take() == ["stop web", "start web"]
-    (planned,) = plan(DECLARATION, after)
+    (planned,) = plan_node(DECLARATION, after)
     assert [step.verb for step in planned.steps] == [Verb.RECREATE]
 
 
-def test_c43_several_secrets_at_once_start_their_reader_once(node: Node) -> None:
+def test_c43_several_changed_secrets_cause_one_restart(node: Node) -> None:
     more = {f"app@athens.{name}": f"/run/secrets/{name}" for name in ("first", "second")}
     spec = replace(DECLARATION.secrets[DATABASE], by="", logins=None, role="present")
     files = DECLARATION.assignments["app@athens"].containers["web"].files
@@ -136,7 +138,7 @@ def test_c43_several_secrets_at_once_start_their_reader_once(node: Node) -> None
     assert node.runtime.take() == ["stop web", "start web"]
 
 
-def test_c44_a_secret_that_is_no_longer_declared_loses_its_file_and_no_data(node: Node) -> None:
+def test_c44_undeclared_secret_is_removed_but_data_stays(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data/precious").write_text("data")
     files = dict(DECLARATION.assignments["app@athens"].containers["web"].files)

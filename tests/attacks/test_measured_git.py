@@ -10,18 +10,18 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.deploy.remote_state import SKIPPED
+from gitmesh.deploy.remote_state import RESTORE_GAP
 from gitmesh.repo.git.transport import rebuild
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from tests.host.settled import command, copy_of, running
+from tests.host.settled import copy_of, deployed_files, run_pull
 from tests.real import require
 from tests.world import DAY, World, git
 
 pytestmark = pytest.mark.integration
 
 CLONE = "var/lib/gitmesh/git"
-LONG = 300_000
+LONG_HISTORY_COMMITS = 300_000
 
 
 @pytest.fixture
@@ -34,12 +34,12 @@ def published(mesh: World) -> dict[str, str]:
     return {ref: commit for ref, commit in mesh.refs().items() if ref != "refs/heads/main"}
 
 
-def put(mesh: World, refs: dict[str, str]) -> None:
+def set_refs(mesh: World, refs: dict[str, str]) -> None:
     for ref, commit in refs.items():
         git(mesh.bare, "update-ref", ref, commit)
 
 
-def rename(mesh: World, name: str) -> None:
+def deploy_web_name(mesh: World, name: str) -> None:
     mesh.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
     mesh.commit_push()
     mesh.pass_time(60)
@@ -50,7 +50,7 @@ def environment(root: Path) -> str:
     return (root / "var/lib/gitmesh/files/gitea@athens/gitea.environment").read_text()
 
 
-def made(root: Path) -> int:
+def clone_inode(root: Path) -> int:
     """Return an inode number that changes if the clone is recreated."""
     return (root / CLONE / "HEAD").stat().st_ino
 
@@ -58,36 +58,36 @@ def made(root: Path) -> int:
 # --- Rolled-back refs ---
 
 
-def test_c67_a_branch_pushed_back_is_refused_and_what_comes_next_needs_no_new_clone(mesh: World) -> None:
+def test_c67_rollback_is_rejected_without_recreating_the_clone(mesh: World) -> None:
     athens = mesh.root("athens")
     old = published(mesh)
-    rename(mesh, "forge.example.org")
+    deploy_web_name(mesh, "forge.example.org")
     assert mesh.pull("athens").stale == ""
-    before, clone, new = running(athens), made(athens), published(mesh)
-    put(mesh, old)
-    done = command(mesh, "athens")
-    assert done.exit_code == 75 and "rollback" in done.output and running(athens) == before
-    put(mesh, new)
-    rename(mesh, "code.example.org")
+    before, clone, new = deployed_files(athens), clone_inode(athens), published(mesh)
+    set_refs(mesh, old)
+    result = run_pull(mesh, "athens")
+    assert result.exit_code == 75 and "rollback" in result.output and deployed_files(athens) == before
+    set_refs(mesh, new)
+    deploy_web_name(mesh, "code.example.org")
     assert mesh.pull("athens").stale == ""
-    assert "code.example.org" in environment(athens) and made(athens) == clone
+    assert "code.example.org" in environment(athens) and clone_inode(athens) == clone
 
 
 @pytest.mark.rule("F1")
-def test_c68_an_older_deploy_branch_is_built_upon_once_where_an_operator_says_so(mesh: World) -> None:
+def test_c68_restored_accepts_an_older_branch_only_once(mesh: World) -> None:
     old = published(mesh)
-    rename(mesh, "forge.example.org")
+    deploy_web_name(mesh, "forge.example.org")
     assert mesh.pull("athens").stale == ""
-    put(mesh, old)
+    set_refs(mesh, old)
     restored = replace(mesh.controller(), restored=True)
     for _ in range(2):
         with pytest.raises(VerificationError) as refused:
             mesh.deploy()
         assert refused.value.why is VerificationReason.ROLLBACK
     rebuild(restored.cache)
-    assert restored.deploy().seq > SKIPPED
+    assert restored.deploy().seq > RESTORE_GAP
     assert mesh.pull("athens").stale == "" and "forge.example.org" in environment(mesh.root("athens"))
-    put(mesh, old)
+    set_refs(mesh, old)
     with pytest.raises(VerificationError):
         mesh.deploy()
 
@@ -96,17 +96,17 @@ def test_c68_an_older_deploy_branch_is_built_upon_once_where_an_operator_says_so
 
 
 @pytest.mark.rule("S6", "S7")
-def test_c70_a_clock_that_is_off_is_said_and_nothing_else_depends_on_it(
+def test_c70_wrong_clock_is_reported_and_affects_only_expiry(
     mesh: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     athens = mesh.root("athens")
-    before, years = running(athens), 3650 * DAY
+    before, years = deployed_files(athens), 3650 * DAY
     # The accepted deploy expires even if origin and the clone are unchanged.
     ahead = mesh.pull("athens", mesh.now + years)
     assert "expired" in ahead.stale and any("clock shows 2037-" in each for each in ahead.remarks)
     behind = mesh.pull("athens", mesh.now - years)
     assert behind.stale == "" and any("clock shows 2017-" in each for each in behind.remarks)
-    assert running(athens) == before
+    assert deployed_files(athens) == before
     assert not any("clock" in each for each in mesh.pull("athens").remarks)
     # Commit dates and clock changes during a pull have no effect.
     for when in ("1980-01-01T00:00:00Z", "2090-01-01T00:00:00Z"):
@@ -116,7 +116,7 @@ def test_c70_a_clock_that_is_off_is_said_and_nothing_else_depends_on_it(
             git(mesh.bare, "update-ref", ref, git(mesh.bare, "commit-tree", "-m", "x", tree))
         monkeypatch.setattr("time.time", lambda: float(mesh.now + years))
         pulled = mesh.pull("athens")
-        assert (pulled.stale, pulled.failed) == ("", []) and running(athens) == before
+        assert (pulled.stale, pulled.failed) == ("", []) and deployed_files(athens) == before
 
 
 # --- Clones ---
@@ -127,23 +127,27 @@ def test_c76_a_long_history_costs_a_node_nothing(mesh: World) -> None:
     athens = mesh.root("athens")
     commit = "commit refs/heads/long\ncommitter x <x@example.org> 1 +0000\ndata 1\nx\n"
     subprocess.run(
-        ["git", "fast-import", "--quiet"], cwd=mesh.bare, input=commit * LONG, text=True, check=True
+        ["git", "fast-import", "--quiet"],
+        cwd=mesh.bare,
+        input=commit * LONG_HISTORY_COMMITS,
+        text=True,
+        check=True,
     )
     for ref in ("refs/heads/main", "refs/heads/deploy", "refs/gitmesh/whole"):
         git(mesh.bare, "update-ref", ref, "refs/heads/long")
-    before = running(athens)
+    before = deployed_files(athens)
     shutil.rmtree(athens / CLONE)
     pulled = mesh.pull("athens")
-    assert (pulled.stale, pulled.failed) == ("", []) and running(athens) == before
+    assert (pulled.stale, pulled.failed) == ("", []) and deployed_files(athens) == before
     objects = git(athens / CLONE, "cat-file", "--batch-all-objects", "--batch-check")
     assert len(objects.splitlines()) < 100
 
 
 @pytest.mark.rule("E2", "S32")
 @pytest.mark.parametrize("harm", ["a corrupt object", "a fetch that was killed"])
-def test_c86_a_clone_that_is_damaged_is_made_anew_and_what_runs_runs_on(mesh: World, harm: str) -> None:
+def test_c86_damaged_clone_is_rebuilt_without_affecting_services(mesh: World, harm: str) -> None:
     athens = mesh.root("athens")
-    before, clone = running(athens), athens / CLONE
+    before, clone = deployed_files(athens), athens / CLONE
     for pack in clone.glob("objects/pack/*.pack"):
         blob = pack.read_bytes()
         pack.unlink()  # do not overwrite a pack that may still be mapped
@@ -153,16 +157,16 @@ def test_c86_a_clone_that_is_damaged_is_made_anew_and_what_runs_runs_on(mesh: Wo
             pack.with_name("tmp_pack_killed").write_bytes(blob[: len(blob) // 2])
             (clone / "packed-refs.lock").touch()
     pulled = mesh.pull("athens")
-    assert (pulled.stale, pulled.failed) == ("", []) and running(athens) == before
+    assert (pulled.stale, pulled.failed) == ("", []) and deployed_files(athens) == before
     assert not list(clone.rglob("tmp_pack*")) and not list(clone.rglob("*.lock"))
     git(clone, "fsck", "--full")
 
 
 @pytest.mark.rule("E2", "S32", "S39")
 @pytest.mark.real
-def test_c86_a_full_disk_under_the_clone_stops_nothing_and_is_over_once_there_is_space(mesh: World) -> None:
+def test_c86_services_survive_a_full_disk_under_the_clone(mesh: World) -> None:
     athens = mesh.root("athens")
-    before, clone = running(athens), athens / CLONE
+    before, clone = deployed_files(athens), athens / CLONE
     shutil.rmtree(clone)
     clone.mkdir()
     small = ["mount", "-t", "tmpfs", "-o", "size=1m", "none", str(clone)]
@@ -170,22 +174,22 @@ def test_c86_a_full_disk_under_the_clone_stops_nothing_and_is_over_once_there_is
     require(mounted, "no small disk can be mounted here: that needs root, and most containers forbid it")
     try:
         for name in ("forge.example.org", "code.example.org"):  # without a clone, and with one
-            fill(clone / "ballast")
-            rename(mesh, name)
-            done = command(mesh, "athens")
+            fill_disk(clone / "ballast")
+            deploy_web_name(mesh, name)
+            result = run_pull(mesh, "athens")
             full = f"{clone.parent}, on this machine: No space left on device"
-            assert done.exit_code == 75 and f": {full}" in done.output, done.output
-            assert running(athens) == before
+            assert result.exit_code == 75 and f": {full}" in result.output, result.output
+            assert deployed_files(athens) == before
             report = mesh.files("refs/gitmesh/report/athens")["report.json"]
             assert read_unverified(report, DocumentKind.REPORT).payload["stale"] == full, "status says it too"
             (clone / "ballast").unlink()
             assert mesh.pull("athens").stale == "" and name in environment(athens)
-            before = running(athens)
+            before = deployed_files(athens)
     finally:
         subprocess.run(["umount", "--lazy", str(clone)], check=True)  # a pack may still be mapped
 
 
-def fill(file: Path) -> None:
+def fill_disk(file: Path) -> None:
     with contextlib.suppress(OSError), file.open("wb", buffering=0) as ballast:
         while ballast.write(b"x" * 4096):
             pass

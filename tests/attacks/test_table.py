@@ -11,7 +11,7 @@ ROWS = sorted(int(each.removeprefix("S")) for each in rules() if each.startswith
 TESTS = row_tests()
 
 
-def test_the_rows_are_those_of_the_table() -> None:
+def test_rows_are_numbered_1_to_70() -> None:
     assert list(range(1, 71)) == ROWS
 
 
@@ -20,9 +20,9 @@ def test_a_row_has_a_test_with_its_number(row: int) -> None:
     assert [each.place for each in TESTS if each.row == row], f"no test is called test_row_{row:02d}_…"
 
 
-def test_a_test_with_a_number_is_marked_with_it() -> None:
+def test_numbered_tests_have_the_matching_marker() -> None:
     assert [each.place for each in TESTS if f"S{each.row}" not in each.marks] == []
 
 
-def test_a_number_is_one_of_the_table() -> None:
+def test_numbered_tests_refer_to_existing_rows() -> None:
     assert {each.row for each in TESTS} <= set(ROWS)

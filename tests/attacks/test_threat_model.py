@@ -24,7 +24,7 @@ ACTORS = [
     "One of two required operators",
     "The vault's node",
 ]
-NAMED = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./tests/([\w/]+\.py)\)")
+TEST_LINK = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./tests/([\w/]+\.py)\)")
 PLACES = {each.place for each in row_tests()}
 
 
@@ -41,7 +41,7 @@ def cells(text: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[2:]]
 
 
-def numbers(title: str, level: str = "##") -> set[int]:
+def row_numbers(title: str, level: str = "##") -> set[int]:
     (said,) = re.findall(r"^\*Rows\* ([0-9, ]+)\.$", section(title, level), re.M)
     return {int(each) for each in said.split(", ")}
 
@@ -54,24 +54,24 @@ def test_each_actor_has_a_claim_in_both_columns() -> None:
 
 @pytest.mark.parametrize("actor", ACTORS)
 def test_each_actor_names_known_rows(actor: str) -> None:
-    assert numbers(actor, "###") <= set(ROWS)
+    assert row_numbers(actor, "###") <= set(ROWS)
 
 
 def test_there_is_no_other_actor() -> None:
     assert re.findall(r"^### (.+)$", DOC, re.M) == ACTORS
 
 
-def test_each_row_is_somebodys_or_a_fault() -> None:
-    whose = [numbers(actor, "###") for actor in ACTORS]
-    assert set.union(*whose, numbers("Accidental failures")) == set(ROWS)
+def test_each_row_belongs_to_an_actor_or_is_accidental() -> None:
+    whose = [row_numbers(actor, "###") for actor in ACTORS]
+    assert set.union(*whose, row_numbers("Accidental failures")) == set(ROWS)
 
 
-def test_the_rows_stand_in_order_and_once() -> None:
+def test_rows_are_listed_once_in_order() -> None:
     assert [int(row[0]) for row in cells(section("Scenarios"))] == ROWS
 
 
 @pytest.mark.parametrize("row", cells(section("Scenarios")), ids=lambda row: row[0])
-def test_a_row_names_a_test_that_is_there(row: list[str]) -> None:
+def test_each_row_links_to_its_test(row: list[str]) -> None:
     number, said = int(row[0]), row[2]
     named = re.fullmatch(r"\[`(test_row_(\d\d)_\w+)`\]\(\.\./\.\./tests/([\w/]+\.py)\)", said)
     assert named, said
@@ -79,11 +79,11 @@ def test_a_row_names_a_test_that_is_there(row: list[str]) -> None:
     assert f"{named[3]}::{named[1]}" in PLACES
 
 
-def test_each_role_is_trusted_with_something_and_names_the_test_of_where_that_ends() -> None:
+def test_each_role_is_described_and_links_to_a_test() -> None:
     roles = cells(section("Trusted roles"))
-    assert roles and all(len(row) == 4 and all(row) and NAMED.fullmatch(row[3]) for row in roles)
+    assert roles and all(len(row) == 4 and all(row) and TEST_LINK.fullmatch(row[3]) for row in roles)
 
 
-@pytest.mark.parametrize(("name", "file"), NAMED.findall(DOC))
-def test_a_test_that_is_named_is_there(name: str, file: str) -> None:
+@pytest.mark.parametrize(("name", "file"), TEST_LINK.findall(DOC))
+def test_linked_test_exists(name: str, file: str) -> None:
     assert re.search(rf"^def {name}\(", (TESTS / file).read_text(), re.M)

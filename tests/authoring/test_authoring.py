@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.catalogue.lint import lint
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
@@ -43,23 +43,23 @@ def mesh_of(application: str) -> dict[str, bytes]:
     return template() | own
 
 
-def test_there_are_five() -> None:
+def test_all_five_applications_are_found() -> None:
     assert APPLICATIONS == ["grafana", "hedgedoc", "outline", "rabbitmq", "zammad"]
 
 
 @pytest.mark.parametrize("application", APPLICATIONS)
-def test_it_resolves_and_composes(application: str) -> None:
+def test_application_resolves_and_is_declared(application: str) -> None:
     mesh, refusals = load(mesh_of(application))
     resolution = resolve(mesh, Record())
     assert [*refusals, *resolution.refusals] == []
-    declared = {node: encode(each) for node, each in compose(resolution).items()}
+    declared = {node: encode(each) for node, each in build_declarations(resolution).items()}
     (node,) = [each.node for each in mesh.assignments.values() if each.module == application]
     assert f"{application}@{node}" in str(declared[node])
 
 
 @pytest.mark.rule("A2", "A5")
 @pytest.mark.parametrize("application", APPLICATIONS)
-def test_it_is_linted(application: str) -> None:
+def test_application_passes_lint(application: str) -> None:
     """An application adds an env file only if it cannot read secrets from files."""
     found = lint(mesh_of(application))
     assert found.refusals == found.warnings == ()

@@ -3,7 +3,7 @@
 import pytest
 
 from gitmesh.catalogue.lint import lint
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
@@ -19,7 +19,7 @@ H2C = ROUTE.replace("route,", "route, scheme: h2c,")
 
 def declared(files):
     assert not refusals_of(files | NAMED)
-    return compose(resolve(load(files | NAMED)[0], Record()))
+    return build_declarations(resolve(load(files | NAMED)[0], Record()))
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ def declared(files):
         ("http: 8080, health: image", H2C, "image"),
     ],
 )
-def test_one_line_declares_what_four_do(short, own, health):
+def test_http_shorthand_equals_long_form(short, own, health):
     long = mesh(f"publish: [http], health: {health}", f"requires: {{{PORT}, {own or ROUTE}}}")
     assert declared(mesh(short, f"requires: {{{own}}}")) == declared(long)
 
@@ -47,7 +47,7 @@ def test_one_line_declares_what_four_do(short, own, health):
         ("http: 0", "", "schema"),
     ],
 )
-def test_a_wrong_one_is_refused_at_its_line(keys, more, code):
+def test_invalid_http_shorthand_is_refused_at_its_line(keys, more, code):
     (refusal,) = refusals_of(mesh(keys, more))
     assert (refusal.code.value, refusal.at.keys) == (code, ("containers", "app", "http"))
 
@@ -63,43 +63,43 @@ def lay(tmp_path, monkeypatch):
     return lay
 
 
-def test_the_public_name_is_the_modules_and_a_second_one_has_its_node_in_it(lay):
+def test_default_public_name_uses_module_then_adds_node(lay):
     lay(mesh("http: 8080"))
     assert "the public host name is app.example.org;" in gitmesh("assign", "app", "athens").output
     assert "the public host name is app-sparta.example.org;" in gitmesh("assign", "app", "sparta").output
     assert gitmesh("check").exit_code == 0
 
 
-def test_a_name_that_is_said_afterwards_replaces_the_default_and_stays(lay, tmp_path):
+def test_explicit_public_name_replaces_default_and_persists(lay, tmp_path):
     lay(mesh("http: 8080"))
     for more in ((), ("--set", "web.name=mine.example.org"), ()):
         assert gitmesh("assign", "app", "athens", *more).exit_code == 0
     assert "mine.example.org" in (tmp_path / ASSIGNED).read_text()
 
 
-def warned(files):
+def lint_warnings(files):
     return [each.message for each in lint(files).warnings if each.message.startswith("`app`")]
 
 
-def test_lint_and_assign_warn_of_data_that_is_not_kept(lay):
+def test_lint_and_assign_warn_about_unmounted_data(lay):
     files = mesh("http: 80", image="nextcloud:31")
-    (warning,) = warned(files)
+    (warning,) = lint_warnings(files)
     assert "/var/www/html" in warning
     lay(files)
     assert warning in gitmesh("assign", "app", "athens").output
 
 
 @pytest.mark.parametrize("path", ["/var/www", "/var/www/html", "/var/www/html/data"])
-def test_whoever_mounts_it_or_a_part_is_not_warned(path):
-    assert not warned(
+def test_mounting_data_path_parent_or_child_avoids_warning(path):
+    assert not lint_warnings(
         mesh(f"mounts: {{{path}: data}}", "requires: {data: {host: directory}}", "nextcloud:31")
     )
 
 
-def test_a_secret_that_the_image_reads_from_a_file_is_named():
+def test_lint_suggests_file_variable_for_secret():
     keys = "env-file: {reason: 'It reads no file.', env: {MYSQL_PASSWORD: '${key:value}'}}"
     more = "requires: {key: {module: secret}}\nexceptions: {/var/www/html: 'It is a showcase.'}"
-    (warning,) = warned(mesh(keys, more, "nextcloud:31"))
+    (warning,) = lint_warnings(mesh(keys, more, "nextcloud:31"))
     assert "can read `MYSQL_PASSWORD` from a file" in warning
 
 

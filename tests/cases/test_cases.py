@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.record import Record, from_json
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
@@ -70,7 +70,7 @@ def test_refused(name: str) -> None:
     assert refusals, "the case is refused"
     code = name.partition("--")[0]
     assert {each.code.value for each in refusals} == {code}, "one mistake, one code"
-    _compare(case / "expected.txt", render(refusals, files, colour=False))
+    _assert_golden(case / "expected.txt", render(refusals, files, colour=False))
 
 
 @pytest.mark.parametrize("name", RESOLVED)
@@ -83,11 +83,11 @@ def test_resolved(name: str) -> None:
     resolution = resolve(mesh, record_of(case))
     again = resolve(mesh, resolution.record)
     assert again.record == resolution.record, "the record is a fixed point"
-    declarations = {node: encode(each) for node, each in compose(resolution).items()}
-    _compare(case / "expected.json", json.dumps(declarations, indent=1, sort_keys=True) + "\n")
+    declarations = {node: encode(each) for node, each in build_declarations(resolution).items()}
+    _assert_golden(case / "expected.json", json.dumps(declarations, indent=1, sort_keys=True) + "\n")
 
 
-def test_every_resolved_case_says_what_it_proves() -> None:
+def test_every_resolved_case_lists_its_rules() -> None:
     said = tomllib.loads((HERE / "proves.toml").read_text())
     assert sorted(said["resolved"]) == RESOLVED
     assert set(said["refused"]) <= set(REFUSED)
@@ -112,7 +112,7 @@ def test_every_code_has_a_case() -> None:
     assert covered <= {code.value for code in Code}
 
 
-def _compare(expected: Path, found: str) -> None:
+def _assert_golden(expected: Path, found: str) -> None:
     if os.environ.get("GITMESH_BLESS") == "1":
         expected.write_text(found)
     assert expected.exists(), f"no {expected.name}: run with GITMESH_BLESS=1 and read what it writes"

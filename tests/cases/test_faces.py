@@ -29,7 +29,7 @@ def found(request: pytest.FixtureRequest) -> Found:
 
 
 @pytest.mark.rule("B10")
-def test_every_face_says_each_refusal_at_its_place(found: Found) -> None:
+def test_every_format_reports_each_refusal_with_its_location(found: Found) -> None:
     files, refusals = found
     rows = as_json.refused(refusals, files)
     SCHEMA.validate(json.loads(as_json.dump({**rows, "commit": None})))
@@ -52,11 +52,11 @@ def test_every_face_says_each_refusal_at_its_place(found: Found) -> None:
 
 
 @pytest.mark.rule("B10")
-def test_every_refusal_says_a_way_out(found: Found) -> None:
+def test_every_refusal_suggests_a_fix(found: Found) -> None:
     # A type error states the expected type in its message instead.
     assert all(each.answers or "expected" in each.message for each in found[1])
 
 
-def test_a_comment_has_the_terminals_text(found: Found) -> None:
+def test_markdown_contains_terminal_output(found: Found) -> None:
     files, refusals = found
     assert render(refusals, files, colour=False).rpartition("\n\n")[0] in markdown.render(refusals, files)

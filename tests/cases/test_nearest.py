@@ -19,7 +19,7 @@ APP, POSTGRES = "modules/app/module.yaml", "modules/postgres/module.yaml"
 
 
 @dataclass(frozen=True)
-class Slip:
+class Typo:
     """A typo that replaces `right` with `wrong` in `file`, and the expected suggestion `meant`."""
 
     file: str
@@ -28,58 +28,58 @@ class Slip:
     meant: str
 
 
-SLIPS = {
-    "requirement": Slip(APP, "${database:user}", "${databse:user}", "database"),
-    "field": Slip(APP, "${database:user}", "${database:usr}", "user"),
-    "contract": Slip(APP, "{module: postgres-database}", "{module: postgres-databse}", "postgres-database"),
-    "provision": Slip(POSTGRES, "  postgres-database:", "  postgres-databse:", "postgres-database"),
-    "served field": Slip(POSTGRES, "database: '${", "databse: '${", "database"),
-    "ask": Slip(APP, "upstream:", "upstrem:", "upstream"),
-    "accepted ask": Slip(POSTGRES, "accepts: {extensions:", "accepts: {extension:", "extensions"),
-    "port": Slip(APP, "publish: [http]", "publish: [htp]", "http"),
-    "mount": Slip(APP, "{/data: data}", "{/data: dat}", "data"),
-    "seat of a module": Slip(POSTGRES, "seats: [mesh-store]", "seats: [mesh-stor]", "mesh-store"),
-    "seat held": Slip("assignments/sparta/postgres.yaml", "mesh-store", "mesh-stor", "mesh-store"),
-    "key": Slip(APP, "containers:", "contaners:", "containers"),
-    "key below": Slip(APP, "    publish:", "    publsh:", "publish"),
-    "adapter": Slip(POSTGRES, "adapter: postgres", "adapter: postgre", "postgres"),
-    "value key": Slip(ASSIGNMENT, "web.name", "web.nam", "web.name"),
-    "shared value": Slip("values/app.yaml", "", "mesh: {worker: 3}\n", "workers"),
-    "pin": Slip(ASSIGNMENT, "values:", "pins: {databse: postgres@sparta}\nvalues:", "database"),
-    "pinned to": Slip(
+TYPOS = {
+    "requirement": Typo(APP, "${database:user}", "${databse:user}", "database"),
+    "field": Typo(APP, "${database:user}", "${database:usr}", "user"),
+    "contract": Typo(APP, "{module: postgres-database}", "{module: postgres-databse}", "postgres-database"),
+    "provision": Typo(POSTGRES, "  postgres-database:", "  postgres-databse:", "postgres-database"),
+    "served field": Typo(POSTGRES, "database: '${", "databse: '${", "database"),
+    "ask": Typo(APP, "upstream:", "upstrem:", "upstream"),
+    "accepted ask": Typo(POSTGRES, "accepts: {extensions:", "accepts: {extension:", "extensions"),
+    "port": Typo(APP, "publish: [http]", "publish: [htp]", "http"),
+    "mount": Typo(APP, "{/data: data}", "{/data: dat}", "data"),
+    "seat of a module": Typo(POSTGRES, "seats: [mesh-store]", "seats: [mesh-stor]", "mesh-store"),
+    "seat held": Typo("assignments/sparta/postgres.yaml", "mesh-store", "mesh-stor", "mesh-store"),
+    "key": Typo(APP, "containers:", "contaners:", "containers"),
+    "key below": Typo(APP, "    publish:", "    publsh:", "publish"),
+    "adapter": Typo(POSTGRES, "adapter: postgres", "adapter: postgre", "postgres"),
+    "value key": Typo(ASSIGNMENT, "web.name", "web.nam", "web.name"),
+    "shared value": Typo("values/app.yaml", "", "mesh: {worker: 3}\n", "workers"),
+    "pin": Typo(ASSIGNMENT, "values:", "pins: {databse: postgres@sparta}\nvalues:", "database"),
+    "pinned to": Typo(
         ASSIGNMENT, "values:", "pins: {database: postgres@sprta}\nvalues:", "postgres@sparta"
     ),
-    "place": Slip(ASSIGNMENT, "values:", "place: {dat: /srv}\nvalues:", "data"),
-    "module of a spread": Slip("spreads/all.yaml", "", "module: ap\nlabel: edge\n", "app"),
-    "module assigned": Slip("assignments/delphi/postgre.yaml", "", "uses: []\n", "postgres"),
-    "node": Slip("assignments/delpi/postgres.yaml", "", "uses: []\n", "delphi"),
-    "module of values": Slip("values/ap.yaml", "", "mesh: {workers: 3}\n", "app"),
-    "assignment chosen": Slip(
+    "place": Typo(ASSIGNMENT, "values:", "place: {dat: /srv}\nvalues:", "data"),
+    "module of a spread": Typo("spreads/all.yaml", "", "module: ap\nlabel: edge\n", "app"),
+    "module assigned": Typo("assignments/delphi/postgre.yaml", "", "uses: []\n", "postgres"),
+    "node": Typo("assignments/delpi/postgres.yaml", "", "uses: []\n", "delphi"),
+    "module of values": Typo("values/ap.yaml", "", "mesh: {workers: 3}\n", "app"),
+    "assignment chosen": Typo(
         "mesh.yaml", "domain:", "choose: {postgres-database: postgres@sprta}\ndomain:", "postgres@sparta"
     ),
-    "contract chosen": Slip(
+    "contract chosen": Typo(
         "mesh.yaml", "domain:", "choose: {postgres-databse: postgres@sparta}\ndomain:", "postgres-database"
     ),
-    "contract of a seat": Slip("mesh.yaml", "domain:", "seats: {mine: rout}\ndomain:", "route"),
-    "label of a rollout": Slip("mesh.yaml", "domain:", "rollout: {first: edg}\ndomain:", "edge"),
-    "handed name": Slip(
+    "contract of a seat": Typo("mesh.yaml", "domain:", "seats: {mine: rout}\ndomain:", "route"),
+    "label of a rollout": Typo("mesh.yaml", "domain:", "rollout: {first: edg}\ndomain:", "edge"),
+    "handed name": Typo(
         "mesh.yaml", "domain:", "registries: {docker.io: {credential: rely}}\ndomain:", "relay"
     ),
-    "secret rotated": Slip("rotations.yaml", "", "app@athens.databse: 1\n", "database"),
-    "secret revealed": Slip("reveals.yaml", "", f"app@athens.ky: {ADA}\n", "key"),
-    "format": Slip(
+    "secret rotated": Typo("rotations.yaml", "", "app@athens.databse: 1\n", "database"),
+    "secret revealed": Typo("reveals.yaml", "", f"app@athens.ky: {ADA}\n", "key"),
+    "format": Typo(
         APP, "    publish:", "    files: {/etc/a.conf: {yml: {a: 1}}}\n    publish:", "yaml"
     ),
-    "kind": Slip(APP, "{module: postgres-database}", "{modul: postgres-database}", "module"),
-    "type": Slip("contracts/route.yaml", "upstream: {type: string", "upstream: {typ: string", "type"),
-    "container": Slip(APP, "    publish:", "    after: [ap]\n    publish:", "app"),
+    "kind": Typo(APP, "{module: postgres-database}", "{modul: postgres-database}", "module"),
+    "type": Typo("contracts/route.yaml", "upstream: {type: string", "upstream: {typ: string", "type"),
+    "container": Typo(APP, "    publish:", "    after: [ap]\n    publish:", "app"),
 }  # fmt: skip
 
 
 @pytest.mark.rule("B10")
-@pytest.mark.parametrize("what", SLIPS)
-def test_the_nearest_is_suggested(what: str) -> None:
-    slip = SLIPS[what]
+@pytest.mark.parametrize("what", TYPOS)
+def test_closest_match_is_suggested(what: str) -> None:
+    slip = TYPOS[what]
     before = BASE.get(slip.file, b"").decode()
     assert slip.right in before
     files = {

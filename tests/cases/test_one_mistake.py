@@ -15,7 +15,7 @@ from tests.real import PROJECT
 
 BASE = mesh_files(HERE / "resolved" / "the-base")
 TEMPLATE = dict(open_tree(PROJECT / "mesh-repo-template").files)
-EVERY = 30
+SAMPLE_INTERVAL = 30
 """Sampling interval for template mutations, which each resolve nine modules on three nodes."""
 
 
@@ -24,7 +24,7 @@ def refused(files: dict[str, bytes]) -> tuple[Refusal, ...]:
     return sort_refusals([*refusals, *resolve(mesh, Record()).refusals])
 
 
-def several(files: dict[str, bytes], file: str, every: int = 1) -> dict[str, list[str]]:
+def cascading_mistakes(files: dict[str, bytes], file: str, every: int = 1) -> dict[str, list[str]]:
     """Return the mutations of `file` that cause more than one refusal."""
     found = {}
     for said, text in list(mistakes(files[file].decode()))[::every]:
@@ -35,30 +35,30 @@ def several(files: dict[str, bytes], file: str, every: int = 1) -> dict[str, lis
 
 
 @pytest.mark.parametrize("files", [BASE, TEMPLATE], ids=["base", "template"])
-def test_neither_has_a_mistake(files: dict[str, bytes]) -> None:
+def test_base_and_template_resolve(files: dict[str, bytes]) -> None:
     assert refused(files) == ()
 
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("file", BASE)
-def test_a_file_that_is_gone(file: str) -> None:
+def test_missing_file_causes_at_most_one_refusal(file: str) -> None:
     assert len(refused({name: blob for name, blob in BASE.items() if name != file})) <= 1
 
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("file", BASE)
-def test_every_mistake_in_the_base(file: str) -> None:
-    assert several(BASE, file) == {}
+def test_base_mutation_causes_at_most_one_refusal(file: str) -> None:
+    assert cascading_mistakes(BASE, file) == {}
 
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("file", [each for each in TEMPLATE if each.endswith(".yaml")])
-def test_some_mistakes_in_the_template(file: str) -> None:
-    assert several(TEMPLATE, file, EVERY) == {}
+def test_template_mutation_causes_at_most_one_refusal(file: str) -> None:
+    assert cascading_mistakes(TEMPLATE, file, SAMPLE_INTERVAL) == {}
 
 
 @pytest.mark.rule("B10")
-def test_a_requirement_that_is_gone_is_one_refusal_with_every_place() -> None:
+def test_missing_requirement_is_one_refusal_listing_all_uses() -> None:
     module = BASE["modules/postgres/module.yaml"].decode()
     gone = "".join(line for line in module.splitlines(keepends=True) if not line.startswith("  sql:"))
     (refusal,) = refused({**BASE, "modules/postgres/module.yaml": gone.encode()})

@@ -42,7 +42,7 @@ def refused(folder: Path, record: Record) -> tuple[Refusal, ...]:
     return sort_refusals([*tree.refusals, *refusals, *resolve(mesh, record).refusals])
 
 
-def lay(folder: Path, files: dict[str, str]) -> None:
+def write_page_mesh(folder: Path, files: dict[str, str]) -> None:
     base = {
         str(each.relative_to(HERE / "pages")): each.read_text()
         for each in sorted((HERE / "pages").rglob("*"))
@@ -53,17 +53,17 @@ def lay(folder: Path, files: dict[str, str]) -> None:
         (folder / path).write_text(text)
 
 
-def test_the_mesh_below_the_pages_resolves(tmp_path: Path) -> None:
-    lay(tmp_path, {})
+def test_base_mesh_of_examples_resolves(tmp_path: Path) -> None:
+    write_page_mesh(tmp_path, {})
     assert refused(tmp_path, Record()) == ()
 
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("code", [each for each in Code if each not in NOT_RUN])
-def test_a_pages_mesh_is_refused_with_its_code_alone(code: Code, tmp_path: Path) -> None:
+def test_example_is_refused_with_only_its_code(code: Code, tmp_path: Path) -> None:
     files = blocks(explain.page(code.value))
     assert len(files) == len(re.findall(r"^```\w", explain.page(code.value), re.MULTILINE))
     kept = files.pop("record.json", None)
-    lay(tmp_path, files)
+    write_page_mesh(tmp_path, files)
     refusals = refused(tmp_path, Record() if kept is None else from_json(json.loads(kept)))
     assert [each.code for each in refusals] == [code], [each.message for each in refusals]

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from gitmesh.catalogue.lint import lint
-from tests.catalogue.test_lint import SCHEMA, make, module, run
-from tests.cli.begun import Begun, gitmesh
+from tests.catalogue.test_lint import SCHEMA, module, run, write_files
+from tests.cli.begun import MeshSetup, gitmesh
 from tests.cli.small_mesh import commit, git
 from tests.test_template import refusals_of, template
 
@@ -29,8 +29,8 @@ URL = "env: {URL: {file: '${keys:url}'}}"
 
 def mesh(keys: str, more: str = "", image: str = "app:1", script: bytes = b"") -> dict[str, bytes]:
     """Return the template plus an assigned module whose container `app` has `keys`."""
-    said = f"image: 'docker.io/library/{image}@sha256:{'0' * 64}'"
-    text = f"module: app\n{more}\ncontainers:\n  app: {{{said}, {keys}}}\n  cache: {{{said}}}\n"
+    source = f"image: 'docker.io/library/{image}@sha256:{'0' * 64}'"
+    text = f"module: app\n{more}\ncontainers:\n  app: {{{source}, {keys}}}\n  cache: {{{source}}}\n"
     return template() | {"modules/app/module.yaml": text.encode(), "modules/app/begin": script, ASSIGNED: b""}
 
 
@@ -49,9 +49,7 @@ def job(command: str) -> str:
         ("script-crlf", mesh(f"{SCRIPT}, entrypoint: [/begin]", script=PYTHON)),
     ],
 )
-def test_what_cannot_run_is_refused_by_a_check_once_it_is_assigned(
-    code: str, files: dict[str, bytes]
-) -> None:
+def test_check_refuses_broken_module_only_if_assigned(code: str, files: dict[str, bytes]) -> None:
     assert [each.code for each in refusals_of(files)] == [code]
     unassigned = {path: blob for path, blob in files.items() if path != ASSIGNED}
     assert refusals_of(unassigned) == ()
@@ -67,7 +65,7 @@ def test_what_cannot_run_is_refused_by_a_check_once_it_is_assigned(
         mesh(f"{OLD_DATA}, command: [pg_upgrade]", DATA, "postgres:18.1"),
     ],
 )
-def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes], tmp_path: Path) -> None:
+def test_doubtful_image_warns_in_check_and_fails_lint(files: dict[str, bytes], tmp_path: Path) -> None:
     assert warned_by_check(tmp_path, files) == ["image-differs"]
     assert [each.code for each in lint(files).refusals] == ["image-differs"]
 
@@ -97,7 +95,7 @@ def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes], tm
         ("field-unread", mesh(URL, f"{REDIS}\nunused: {{keys: {{prefix: it has none}}}}")),
     ],
 )
-def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes], tmp_path: Path) -> None:
+def test_suspicious_module_only_warns(code: str, files: dict[str, bytes], tmp_path: Path) -> None:
     found = lint(files)
     assert refusals_of(files) == found.refusals == ()
     assert [each.code for each in found.warnings] == [code]
@@ -107,7 +105,7 @@ def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes], tmp_path
 
 def warned_by_check(folder: Path, files: dict[str, bytes]) -> list[str]:
     """Return the warning codes from `check`, asserting that text and JSON output agree."""
-    make(folder, {path: blob.decode() for path, blob in files.items()})
+    write_files(folder, {path: blob.decode() for path, blob in files.items()})
     text, said = (gitmesh("check", "--repo", folder, "--format", form) for form in ("text", "json"))
     codes = [each["code"] for each in json.loads(said.stdout)["warnings"]]
     assert text.exit_code == 0 and re.findall(r"warning\[(.*?)\]", text.stderr) == codes
@@ -133,7 +131,7 @@ def test_a_check_warns_once_of_a_name_that_the_lint_refuses(tmp_path: Path) -> N
         mesh("env: {NAS: 'nas:445'}", "exceptions: {nas: the search domain has it}"),
     ],
 )
-def test_of_what_only_looks_like_it_nothing_is_said(files: dict[str, bytes]) -> None:
+def test_similar_valid_modules_have_no_findings(files: dict[str, bytes]) -> None:
     found = lint(files)
     assert refusals_of(files) == found.refusals == found.warnings == ()
 
@@ -145,29 +143,29 @@ def test_a_prefix_that_redis_enforces_is_not_offered_as_unused() -> None:
     assert "a dedicated server" in answers and "unused" not in answers
 
 
-def test_the_answer_to_crlf_mends_the_script(tmp_path: Path) -> None:
+def test_suggested_command_fixes_crlf_script(tmp_path: Path) -> None:
     (refusal,) = refusals_of(mesh(f"{SCRIPT}, command: [/begin]", script=CRLF))
-    make(tmp_path, {refusal.at.file: CRLF.decode()})
+    write_files(tmp_path, {refusal.at.file: CRLF.decode()})
     subprocess.run(["sh", "-c", str(refusal.answers[0].command)], cwd=tmp_path, check=True)
     assert (tmp_path / refusal.at.file).read_bytes() == b"#!/bin/sh\nexec serve\n"
 
 
 def test_a_warning_is_shown_in_each_format_and_the_exit_code_is_0(tmp_path: Path) -> None:
-    make(tmp_path, module(env="{SELF: 'http://ap:80'}"))
+    write_files(tmp_path, module(env="{SELF: 'http://ap:80'}"))
     text = run(tmp_path).output
     assert "warning[container-unknown]" in text and "did you mean `app`?" in text
     assert run(tmp_path, "--format", "github").output.startswith("::warning file=modules/app/module.yaml,")
-    said = json.loads(run(tmp_path, "--format", "json").output)
-    SCHEMA.validate(said)
-    assert (said["result"], len(said["warnings"])) == ("clean", 1)
+    output = json.loads(run(tmp_path, "--format", "json").output)
+    SCHEMA.validate(output)
+    assert (output["result"], len(output["warnings"])) == ("clean", 1)
 
 
 @pytest.mark.integration
-def test_what_an_earlier_release_deployed_is_still_audited_and_planned_over(
+def test_deploy_by_earlier_release_can_be_audited_and_planned(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun, path = Begun.enrolled(tmp_path), "modules/app/module.yaml"
-    make(begun.mesh, {path: mesh(SHELL, job("[sh, -c, migrate]"))[path].decode(), ASSIGNED: ""})
+    begun, path = MeshSetup.enrolled(tmp_path), "modules/app/module.yaml"
+    write_files(begun.mesh, {path: mesh(SHELL, job("[sh, -c, migrate]"))[path].decode(), ASSIGNED: ""})
     commit(begun.mesh)
     git(begun.mesh, "push", "-q", begun.url, "HEAD:main")
     with monkeypatch.context() as earlier:
@@ -175,5 +173,5 @@ def test_what_an_earlier_release_deployed_is_still_audited_and_planned_over(
         assert begun.deploy().exit_code == 0
     assert gitmesh("check", "--repo", begun.mesh).exit_code == 3
     assert gitmesh("audit", "--repo", begun.mesh).exit_code == 0
-    make(begun.mesh, {path: mesh(SHELL, job("[migrate]"))[path].decode()})
+    write_files(begun.mesh, {path: mesh(SHELL, job("[migrate]"))[path].decode()})
     assert "change-job first" in gitmesh("plan", "HEAD", "--repo", begun.mesh).output

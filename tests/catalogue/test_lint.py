@@ -18,7 +18,7 @@ from gitmesh.catalogue.lint import lint
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.document import read
-from tests.cases.test_pages import blocks, lay
+from tests.cases.test_pages import blocks, write_page_mesh
 from tests.cli.small_mesh import commit, git
 from tests.real import PROJECT
 
@@ -43,7 +43,7 @@ ENV_FILE = {
 }
 
 
-def make(folder: Path, files: dict[str, str]) -> Path:
+def write_files(folder: Path, files: dict[str, str]) -> Path:
     for path, text in files.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text)
@@ -56,36 +56,36 @@ def run(folder: Path, *arguments: str, code: int = 0) -> Result:
     return done
 
 
-def found(folder: Path, *arguments: str, code: int = 3) -> list[tuple[str, str, int, int]]:
+def lint_refusals(folder: Path, *arguments: str, code: int = 3) -> list[tuple[str, str, int, int]]:
     """Return (code, file, line, column) for each refusal."""
-    said = json.loads(run(folder, *arguments, "--format", "json", code=code).output)
-    SCHEMA.validate(said)
-    assert said["result"] == ("refused" if code else "clean")
-    places = [(each["code"], each["at"]) for each in said["refusals"]]
+    output = json.loads(run(folder, *arguments, "--format", "json", code=code).output)
+    SCHEMA.validate(output)
+    assert output["result"] == ("refused" if code else "clean")
+    places = [(each["code"], each["at"]) for each in output["refusals"]]
     return [(code, at["file"], at.get("line", 0), at.get("column", 0)) for code, at in places]
 
 
 @pytest.mark.rule("A2")
-def test_a_name_written_out_is_refused_where_it_stands(tmp_path: Path) -> None:
-    make(tmp_path, module(env="{API: 'https://api.example.org/'}"))
-    assert found(tmp_path) == [("name-written-out", "modules/app/module.yaml", 6, 11)]
+def test_hard_coded_domain_is_refused_at_its_location(tmp_path: Path) -> None:
+    write_files(tmp_path, module(env="{API: 'https://api.example.org/'}"))
+    assert lint_refusals(tmp_path) == [("name-written-out", "modules/app/module.yaml", 6, 11)]
 
 
 @pytest.mark.rule("A2")
-def test_a_nodes_name_is_refused_in_the_meshs_own_modules_only(tmp_path: Path) -> None:
+def test_hard_coded_node_name_is_refused_unless_vendored(tmp_path: Path) -> None:
     own = module(env="{PEER: athens}") | {"nodes/athens.yaml": "address: 10.7.0.11\n"}
-    make(tmp_path / "own", own)
-    assert [each[0] for each in found(tmp_path / "own")] == ["name-written-out"]
+    write_files(tmp_path / "own", own)
+    assert [each[0] for each in lint_refusals(tmp_path / "own")] == ["name-written-out"]
     vendored = {f"catalogue/shop/{path}" if path[0] in "mc" else path: text for path, text in own.items()}
-    make(tmp_path / "vendored", vendored)
-    assert found(tmp_path / "vendored", code=0) == []
+    write_files(tmp_path / "vendored", vendored)
+    assert lint_refusals(tmp_path / "vendored", code=0) == []
 
 
 @pytest.mark.rule("A3")
-def test_a_path_in_a_modules_code_is_refused_where_it_stands(tmp_path: Path) -> None:
-    make(tmp_path, module(files="{/begin: {from: begin.sh}}"))
-    make(tmp_path, {"modules/app/begin.sh": '#!/bin/sh\ncd "${DATA:-/srv/app}"\n'})
-    assert found(tmp_path) == [("path-written-out", "modules/app/begin.sh", 2, 13)]
+def test_hard_coded_script_path_is_refused_at_its_location(tmp_path: Path) -> None:
+    write_files(tmp_path, module(files="{/begin: {from: begin.sh}}"))
+    write_files(tmp_path, {"modules/app/begin.sh": '#!/bin/sh\ncd "${DATA:-/srv/app}"\n'})
+    assert lint_refusals(tmp_path) == [("path-written-out", "modules/app/begin.sh", 2, 13)]
 
 
 @pytest.mark.rule("A10")
@@ -96,21 +96,23 @@ def test_an_unread_field_is_refused_across_the_catalogue(tmp_path: Path) -> None
         "provides: {store: {serves: {host: '${api:host}', name: '${consumer:as}'}}}\n"
     )
     files = module("requires: {files: {module: store}}", env="{HOST: '${files:host}', NAME: app}")
-    make(
+    write_files(
         tmp_path,
         files | {"contracts/store.yaml": contract, "catalogue/shop/modules/store/module.yaml": provider},
     )
-    assert found(tmp_path) == [("field-unread", "modules/app/module.yaml", 2, 12)]
+    assert lint_refusals(tmp_path) == [("field-unread", "modules/app/module.yaml", 2, 12)]
 
 
-def test_c37_a_variable_that_its_image_does_not_read_any_more_is_refused(tmp_path: Path) -> None:
-    said = "requires: {key: {module: secret, takes: start}}"
-    files = module(said, env="{RABBITMQ_DEFAULT_PASS_FILE: {file: '${key:value}'}}")
-    make(tmp_path, files)
-    assert found(tmp_path, code=0) == [], "of another image it may be one"
+def test_c37_obsolete_image_variable_is_refused(tmp_path: Path) -> None:
+    source = "requires: {key: {module: secret, takes: start}}"
+    files = module(source, env="{RABBITMQ_DEFAULT_PASS_FILE: {file: '${key:value}'}}")
+    write_files(tmp_path, files)
+    assert lint_refusals(tmp_path, code=0) == [], "of another image it may be one"
     path = "modules/app/module.yaml"
-    make(tmp_path, {path: files[path].replace("registry.example.org/app:1", "rabbitmq:4.1-management")})
-    assert found(tmp_path) == [("image-differs", path, 6, 11)]
+    write_files(
+        tmp_path, {path: files[path].replace("registry.example.org/app:1", "rabbitmq:4.1-management")}
+    )
+    assert lint_refusals(tmp_path) == [("image-differs", path, 6, 11)]
 
 
 @pytest.mark.parametrize(
@@ -123,26 +125,24 @@ def test_c37_a_variable_that_its_image_does_not_read_any_more_is_refused(tmp_pat
         ("registry.example.org/postgres:18.1", "", False),
     ],
 )
-def test_c110_a_major_version_that_has_its_data_elsewhere_is_refused(
-    tmp_path: Path, image: str, env: str, refused: bool
-) -> None:
-    said = "requires: {data: {host: directory, owner: '999:999', mode: '0700'}}"
-    files = module(said, env=f"{{{env}}}", mounts="{/var/lib/postgresql/data: data}")
+def test_c110_outdated_data_path_is_refused(tmp_path: Path, image: str, env: str, refused: bool) -> None:
+    source = "requires: {data: {host: directory, owner: '999:999', mode: '0700'}}"
+    files = module(source, env=f"{{{env}}}", mounts="{/var/lib/postgresql/data: data}")
     path = "modules/app/module.yaml"
-    make(tmp_path, {**files, path: files[path].replace("registry.example.org/app:1", image)})
-    codes = [each[0] for each in found(tmp_path, code=3 if refused else 0)]
+    write_files(tmp_path, {**files, path: files[path].replace("registry.example.org/app:1", image)})
+    codes = [each[0] for each in lint_refusals(tmp_path, code=3 if refused else 0)]
     assert codes == ["image-differs"] * refused
 
 
-def test_what_does_not_load_is_refused_and_what_else_a_mesh_says_is_not(tmp_path: Path) -> None:
+def test_lint_checks_definitions_and_ignores_other_mesh_files(tmp_path: Path) -> None:
     files = module(env="{A: '${nowhere:field}'}") | {"mesh.yaml": "mesh: [\n", "nodes/a.yaml": "b: c\n"}
-    assert [each[0] for each in found(make(tmp_path, files))] == ["reference-unknown"]
+    assert [each[0] for each in lint_refusals(write_files(tmp_path, files))] == ["reference-unknown"]
 
 
 def test_a_link_among_the_definitions_is_refused(tmp_path: Path) -> None:
-    make(tmp_path, module())
+    write_files(tmp_path, module())
     (tmp_path / "contracts/other.yaml").symlink_to("secret.yaml")
-    assert [each[0] for each in found(tmp_path)] == ["file-kind"]
+    assert [each[0] for each in lint_refusals(tmp_path)] == ["file-kind"]
 
 
 # --- counted findings ----------------------------------------------------------------------------------
@@ -151,38 +151,38 @@ def test_a_link_among_the_definitions_is_refused(tmp_path: Path) -> None:
 @pytest.mark.rule("A2", "A3")
 def test_a_listed_exception_is_counted_with_its_reason(tmp_path: Path) -> None:
     files = module(LISTED, env="{API: 'https://api.example.org/'}", files="{/begin: {from: begin.sh}}")
-    make(tmp_path, files | {"modules/app/begin.sh": 'cd "${DATA:-/srv/app}"\n'})
-    said = run(tmp_path).output
-    assert "modules/app/module.yaml:2:14: exceptions: api.example.org: the only one there is\n" in said
-    assert "exceptions: 2\n" in said
-    assert said.endswith("clean\n")
+    write_files(tmp_path, files | {"modules/app/begin.sh": 'cd "${DATA:-/srv/app}"\n'})
+    output = run(tmp_path).output
+    assert "modules/app/module.yaml:2:14: exceptions: api.example.org: the only one there is\n" in output
+    assert "exceptions: 2\n" in output
+    assert output.endswith("clean\n")
 
 
 @pytest.mark.rule("A5")
 def test_an_env_file_is_listed_with_its_reason_and_counted(tmp_path: Path) -> None:
-    make(tmp_path, module(**ENV_FILE))
-    said = run(tmp_path).output
-    assert "modules/app/module.yaml:6:5: env-files: app: it reads nothing else\n" in said
+    write_files(tmp_path, module(**ENV_FILE))
+    output = run(tmp_path).output
+    assert "modules/app/module.yaml:6:5: env-files: app: it reads nothing else\n" in output
 
 
 @pytest.mark.rule("A5")
-def test_an_env_file_under_when_is_counted_once_whoever_takes_it_over(tmp_path: Path) -> None:
-    said = "requires: {key: {module: secret, takes: start, optional: true}}\n"
-    said += "jobs: {first: {at: init, like: app, command: [migrate]}}"
-    make(tmp_path, module(said, when=f"{{key: {{env-file: {ENV_FILE['env_file']}}}}}"))
+def test_inherited_conditional_env_file_is_counted_once(tmp_path: Path) -> None:
+    source = "requires: {key: {module: secret, takes: start, optional: true}}\n"
+    source += "jobs: {first: {at: init, like: app, command: [migrate]}}"
+    write_files(tmp_path, module(source, when=f"{{key: {{env-file: {ENV_FILE['env_file']}}}}}"))
     listed = run(tmp_path).output
     assert "modules/app/module.yaml:7:18: env-files: app: it reads nothing else\n" in listed
     assert "env-files: 1\n" in listed
 
 
 def test_a_ratchet_and_its_flag_are_accepted_and_have_no_effect(tmp_path: Path) -> None:
-    make(tmp_path, module(LISTED) | {RATCHET: "exceptions: 1\n"})
-    assert found(tmp_path, "--update-ratchet", code=0) == []
+    write_files(tmp_path, module(LISTED) | {RATCHET: "exceptions: 1\n"})
+    assert lint_refusals(tmp_path, "--update-ratchet", code=0) == []
     assert (tmp_path / RATCHET).read_text() == "exceptions: 1\n"
 
 
 def test_a_folder_without_definitions_is_not_called_clean(tmp_path: Path) -> None:
-    assert "has no modules/" in run(make(tmp_path, {"README.md": ""}), code=2).output
+    assert "has no modules/" in run(write_files(tmp_path, {"README.md": ""}), code=2).output
 
 
 # --- retired forms -------------------------------------------------------------------------------------
@@ -207,52 +207,52 @@ PLACES = [(2, 1), (9, 12), (9, 35), (10, 20), (12, 21), (12, 45), (13, 15)]
 
 @pytest.mark.rule("A16")
 def test_retired_forms_are_found_in_a_file_that_does_not_load(tmp_path: Path) -> None:
-    make(tmp_path, {"modules/app/module.yaml": OLD})
-    said = run(tmp_path, "--retired", "--format", "json").output
-    assert "GMCANARY" not in said
-    counted = json.loads(said)["counted"]
+    write_files(tmp_path, {"modules/app/module.yaml": OLD})
+    output = run(tmp_path, "--retired", "--format", "json").output
+    assert "GMCANARY" not in output
+    counted = json.loads(output)["counted"]
     assert [(each["at"]["line"], each["at"]["column"]) for each in counted] == PLACES
     assert all(each["reason"] for each in counted)
 
 
-def test_what_is_no_yaml_has_its_references_found_still(tmp_path: Path) -> None:
-    make(tmp_path, {"modules/app/module.yaml": "a: [\n  '${seat:mesh-vault}\n"})
+def test_retired_references_are_found_in_invalid_yaml(tmp_path: Path) -> None:
+    write_files(tmp_path, {"modules/app/module.yaml": "a: [\n  '${seat:mesh-vault}\n"})
     assert "2:4: retired: ${seat:…}" in run(tmp_path, "--retired").output
 
 
 # --- output formats and shipped definitions ------------------------------------------------------------
 
 
-def test_annotations_of_a_workflow(tmp_path: Path) -> None:
-    make(tmp_path, module(env="{API: 'https://api.example.org/'}"))
-    said = run(tmp_path, "--format", "github", code=3).output
-    assert said.startswith("::error file=modules/app/module.yaml,line=6,endLine=6,col=11,")
+def test_github_format_prints_annotations(tmp_path: Path) -> None:
+    write_files(tmp_path, module(env="{API: 'https://api.example.org/'}"))
+    output = run(tmp_path, "--format", "github", code=3).output
+    assert output.startswith("::error file=modules/app/module.yaml,line=6,endLine=6,col=11,")
 
 
-def test_what_git_would_commit_is_what_a_hook_lints(tmp_path: Path) -> None:
-    commit(make(tmp_path, module(env="{API: x}")))
-    make(tmp_path, module(env="{API: 'https://api.example.org/'}"))
-    assert found(tmp_path, "--staged", code=0) == []
+def test_staged_option_lints_the_index(tmp_path: Path) -> None:
+    commit(write_files(tmp_path, module(env="{API: x}")))
+    write_files(tmp_path, module(env="{API: 'https://api.example.org/'}"))
+    assert lint_refusals(tmp_path, "--staged", code=0) == []
     git(tmp_path, "add", "-A")
-    assert [each[0] for each in found(tmp_path, "--staged")] == ["name-written-out"]
+    assert [each[0] for each in lint_refusals(tmp_path, "--staged")] == ["name-written-out"]
 
 
-def test_the_hook_of_pre_commit_is_that_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pre_commit_hook_runs_lint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hooks, refused = read("hooks.yaml", b"hooks:\n" + (PROJECT / ".pre-commit-hooks.yaml").read_bytes())
     assert refused == []
     (hook,) = [each for each in hooks["hooks"] if each["id"] == "gitmesh-catalogue-lint"]
-    commit(make(tmp_path, module(env="{API: 'https://api.example.org/'}")))
+    commit(write_files(tmp_path, module(env="{API: 'https://api.example.org/'}")))
     monkeypatch.chdir(tmp_path)
     done = CliRunner().invoke(cli, shlex.split(hook["entry"])[1:])
     assert done.exit_code == 3 and "refused[name-written-out]" in done.output
 
 
 @pytest.mark.parametrize("code", [Code.NAME_WRITTEN_OUT, Code.PATH_WRITTEN_OUT, Code.IMAGE_DIFFERS])
-def test_a_pages_mesh_is_linted_with_its_code_alone(code: Code, tmp_path: Path) -> None:
+def test_explain_example_fails_lint_with_only_its_code(code: Code, tmp_path: Path) -> None:
     page = explain.page(code.value)
     assert len(blocks(page)) == len(re.findall(r"^```\w", page, re.MULTILINE))
-    lay(tmp_path, blocks(page))
-    assert {each[0] for each in found(tmp_path)} == {code.value}
+    write_page_mesh(tmp_path, blocks(page))
+    assert {each[0] for each in lint_refusals(tmp_path)} == {code.value}
 
 
 def test_the_template_is_clean() -> None:
@@ -270,7 +270,7 @@ def test_the_example_mesh_is_clean(example_mesh: Path) -> None:
     assert {each.kind for each in said.counted} == {"env-files"}
 
 
-def test_it_finds_the_mesh_around_the_folder_that_one_is_in(tmp_path: Path, monkeypatch) -> None:
+def test_lint_finds_mesh_from_subdirectory(tmp_path: Path, monkeypatch) -> None:
     (tmp_path / "modules/app").mkdir(parents=True)
     (tmp_path / "mesh.yaml").write_text("")
     (tmp_path / "modules/app/module.yaml").write_text("module: another\n")
@@ -280,7 +280,7 @@ def test_it_finds_the_mesh_around_the_folder_that_one_is_in(tmp_path: Path, monk
 
 
 @pytest.mark.parametrize("server", ["postgres", "mariadb"])
-def test_a_database_that_is_served_under_another_name_is_warned_of(tmp_path: Path, server: str) -> None:
+def test_mismatched_database_name_warns(tmp_path: Path, server: str) -> None:
     folder = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
     assert "serves a different name" not in run(folder).output
     file = folder / f"modules/{server}/module.yaml"

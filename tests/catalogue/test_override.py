@@ -12,8 +12,8 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from tests.catalogue.test_vendor import SCHEMA, change, refused, run, vendor
-from tests.cli.small_mesh import commit, make
-from tests.cli.test_plan import touched
+from tests.cli.small_mesh import commit, write_mesh
+from tests.cli.test_plan import affected_by_file
 
 WIKI = f"""\
 module: wiki
@@ -30,7 +30,7 @@ PATCH = "containers: {wiki: {env: {LEVEL: debug, TELEMETRY: null}}}\n"
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Path:
-    folder = make(tmp_path / "shop", {"modules/wiki/module.yaml": WIKI, "modules/wiki/motd": "theirs"})
+    folder = write_mesh(tmp_path / "shop", {"modules/wiki/module.yaml": WIKI, "modules/wiki/motd": "theirs"})
     commit(folder)
     return folder
 
@@ -39,7 +39,7 @@ def shop(tmp_path: Path) -> Path:
 def mesh(tmp_path: Path, shop: Path) -> Path:
     folder = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
     vendor(folder, shop)
-    return make(folder, {ASSIGNED: "", OVERRIDE: PATCH, "modules/wiki/motd": "ours"})
+    return write_mesh(folder, {ASSIGNED: "", OVERRIDE: PATCH, "modules/wiki/motd": "ours"})
 
 
 def test_an_override_survives_an_update(mesh: Path, shop: Path) -> None:
@@ -65,7 +65,7 @@ def test_an_override_survives_an_update(mesh: Path, shop: Path) -> None:
     ],
 )
 def test_a_mistake_is_shown_in_the_override(mesh: Path, patch: str) -> None:
-    make(mesh, {OVERRIDE: patch})
+    write_mesh(mesh, {OVERRIDE: patch})
     assert [each.at.file for each in open_mesh(mesh).resolve()[1]] == [OVERRIDE]
     assert len(refused(mesh)) == 1
 
@@ -73,14 +73,14 @@ def test_a_mistake_is_shown_in_the_override(mesh: Path, patch: str) -> None:
 def test_an_update_shows_its_plan_before_it_asks(mesh: Path, shop: Path) -> None:
     change(shop, modules__wiki__module=WIKI.replace("light", "dark"))
     assert "wiki@athens" in run(mesh, "update", code=2).output
-    said = json.loads(run(mesh, "update", "--yes", "--format", "json").output)
-    SCHEMA.validate(said)
-    assert [each["assignment"] for each in said["plan"]["nodes"]["athens"]] == ["wiki@athens"]
+    output = json.loads(run(mesh, "update", "--yes", "--format", "json").output)
+    SCHEMA.validate(output)
+    assert [each["assignment"] for each in output["plan"]["nodes"]["athens"]] == ["wiki@athens"]
     change(shop, modules__wiki__module=WIKI)
     assert "1 change on 1 node" in run(mesh, "update", "--yes", "--format", "markdown").output
 
 
-def test_an_update_that_breaks_the_mesh_says_so_before_it_asks(mesh: Path, shop: Path) -> None:
+def test_breaking_update_warns_before_confirmation(mesh: Path, shop: Path) -> None:
     change(shop, modules__wiki__module=WIKI.replace("TELEMETRY", "TRACKING"))
     assert f"{OVERRIDE}: the override removes `TELEMETRY`" in run(mesh, "update", code=2).output
 
@@ -95,14 +95,14 @@ def test_a_catalogue_is_removed_once_nothing_uses_it(mesh: Path) -> None:
     assert refused(mesh) == [] and not list(mesh.glob("catalogue*"))
 
 
-def test_a_module_that_becomes_the_mesh_s_own_keeps_its_override(mesh: Path) -> None:
-    make(mesh, {"modules/wiki/module.yaml": WIKI})
+def test_override_applies_after_module_becomes_local(mesh: Path) -> None:
+    write_mesh(mesh, {"modules/wiki/module.yaml": WIKI})
     run(mesh, "remove", "shop")
     assert open_mesh(mesh).mesh.modules["wiki"].containers["wiki"].env["LEVEL"] == ("debug",)
 
 
 @pytest.mark.parametrize("name", ["module.override.yml", "override.yaml"])
-def test_an_override_under_another_name_is_not_passed_over(mesh: Path, name: str) -> None:
+def test_misnamed_override_is_refused_with_fix(mesh: Path, name: str) -> None:
     (mesh / OVERRIDE).rename(mesh / "modules/wiki" / name)
     (refusal,) = open_mesh(mesh).refused
     subprocess.run(str(refusal.answers[0].command).split(), cwd=mesh, check=True)
@@ -111,5 +111,5 @@ def test_an_override_under_another_name_is_not_passed_over(mesh: Path, name: str
 
 def test_a_plan_names_the_override_and_not_its_catalogue(mesh: Path) -> None:
     commit(mesh)
-    make(mesh, {OVERRIDE: PATCH.replace("debug", "warn")})
-    assert list(touched(mesh)) == [OVERRIDE]
+    write_mesh(mesh, {OVERRIDE: PATCH.replace("debug", "warn")})
+    assert list(affected_by_file(mesh)) == [OVERRIDE]

@@ -13,14 +13,14 @@ from click.testing import CliRunner, Result
 
 from gitmesh import fsops
 from gitmesh.assets import asset
-from gitmesh.catalogue.vendor import MOST_LINES, Pin, diff, split_remote, with_pin
+from gitmesh.catalogue.vendor import MAX_DIFF_LINES, Pin, diff, split_remote, with_pin
 from gitmesh.cli.main import cli
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.catalogues import digest, vendored
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
-from tests.cli.small_mesh import commit, git, make
-from tests.cli.test_edit_terminal import at_terminal
+from tests.cli.small_mesh import commit, git, write_mesh
+from tests.cli.test_edit_terminal import run_on_terminal
 from tests.real import PROJECT
 
 SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "vendored.json").read_text()))
@@ -39,14 +39,14 @@ SHOP = {
 @pytest.fixture
 def shop(tmp_path: Path) -> Path:
     """Create a catalogue repository with one commit."""
-    folder = make(tmp_path / "shop", SHOP)
+    folder = write_mesh(tmp_path / "shop", SHOP)
     commit(folder)
     return folder
 
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
-    return make(tmp_path / "mesh")
+    return write_mesh(tmp_path / "mesh")
 
 
 def run(mesh: Path, *arguments: str, code: int = 0) -> Result:
@@ -59,7 +59,7 @@ def vendor(mesh: Path, source: object, *arguments: str, code: int = 0) -> Result
     return run(mesh, "vendor", "shop", str(source), "--yes", *arguments, code=code)
 
 
-def held(mesh: Path) -> dict[str, str]:
+def vendored_files(mesh: Path) -> dict[str, str]:
     """Return the mesh's vendored files by path."""
     folder = mesh / "catalogue/shop"
     return {
@@ -77,14 +77,14 @@ def refused(mesh: Path) -> list[str]:
 
 def change(shop: Path, **texts: str) -> str:
     """Commit new file contents to the catalogue. The keyword `a__b` means a/b.yaml."""
-    return commit(make(shop, {f"{name.replace('__', '/')}.yaml": text for name, text in texts.items()}))
+    return commit(write_mesh(shop, {f"{name.replace('__', '/')}.yaml": text for name, text in texts.items()}))
 
 
 @pytest.mark.rule("G15")
-def test_it_takes_definitions_and_pins_them_by_commit_and_digest(mesh: Path, shop: Path) -> None:
+def test_vendor_copies_definitions_and_pins_commit_and_digest(mesh: Path, shop: Path) -> None:
     before = refused(mesh)
     vendor(mesh, shop)
-    assert held(mesh) == {path: text for path, text in SHOP.items() if "README" not in path}
+    assert vendored_files(mesh) == {path: text for path, text in SHOP.items() if "README" not in path}
     pin = (mesh / "catalogue.yaml").read_text()
     assert f"from: {shop}" in pin and git(shop, "rev-parse", "HEAD") in pin
     assert refused(mesh) == before
@@ -95,7 +95,7 @@ def test_it_takes_definitions_and_pins_them_by_commit_and_digest(mesh: Path, sho
 
 
 @pytest.mark.rule("G15")
-def test_the_digest_is_what_a_line_of_shell_says(mesh: Path, shop: Path) -> None:
+def test_digest_matches_documented_shell_command(mesh: Path, shop: Path) -> None:
     text = (PROJECT / "docs/how-to/catalogues.md").read_text()
     _, _, line = text.partition("```sh\n# the digest\n")
     line, _, _ = line.partition("```")
@@ -105,45 +105,49 @@ def test_the_digest_is_what_a_line_of_shell_says(mesh: Path, shop: Path) -> None
 
 
 @pytest.mark.rule("G15")
-def test_an_update_shows_what_differs_and_moves_the_pin(mesh: Path, shop: Path) -> None:
+def test_update_shows_diff_and_moves_pin(mesh: Path, shop: Path) -> None:
     vendor(mesh, shop)
     (shop / "seats.yaml").unlink()
     (shop / "modules/tool/notes.txt").unlink()
     tip = change(shop, contracts__ticket=TICKET.replace("A ticket", "A \x1b[31mticket"), contracts__seat="")
-    make(shop, {"contracts/seat.yaml": "contract: seat\nfields: {}\n"})
+    write_mesh(shop, {"contracts/seat.yaml": "contract: seat\nfields: {}\n"})
     tip = commit(shop)
     git(shop, "checkout", "-q", tip)
-    said = json.loads(run(mesh, "update", "--yes", "--format", "json", code=0).output)
-    SCHEMA.validate(said)
-    assert said["commit"] == tip and said["was"] == git(shop, "rev-list", "--max-parents=0", "HEAD")
-    assert [(each["file"].removeprefix("catalogue/shop/"), each["action"]) for each in said["changes"]] == [
+    output = json.loads(run(mesh, "update", "--yes", "--format", "json", code=0).output)
+    SCHEMA.validate(output)
+    assert output["commit"] == tip and output["was"] == git(shop, "rev-list", "--max-parents=0", "HEAD")
+    assert [(each["file"].removeprefix("catalogue/shop/"), each["action"]) for each in output["changes"]] == [
         ("contracts/seat.yaml", "added"),
         ("contracts/ticket.yaml", "changed"),
         ("modules/tool/notes.txt", "removed"),
         ("seats.yaml", "removed"),
     ]
-    assert "-about: A ticket." in said["diff"]
-    assert set(held(mesh)) == {"contracts/seat.yaml", "contracts/ticket.yaml", "modules/tool/module.yaml"}
+    assert "-about: A ticket." in output["diff"]
+    assert set(vendored_files(mesh)) == {
+        "contracts/seat.yaml",
+        "contracts/ticket.yaml",
+        "modules/tool/module.yaml",
+    }
     assert "is already at" in run(mesh, "update", "shop", "--yes").output
 
 
-def test_nothing_of_a_difference_is_obeyed_by_a_terminal(mesh: Path, shop: Path) -> None:
+def test_diff_escapes_control_characters(mesh: Path, shop: Path) -> None:
     change(shop, contracts__ticket=TICKET.replace("A ticket", "A \x1b[31mticket ```"))
     for form in ("text", "markdown"):
-        said = vendor(make(mesh / form), shop, "--format", form).output
-        assert "\x1b" not in said and "\\x1b[31mticket" in said
-    assert "\n````diff\n" in said
+        output = vendor(write_mesh(mesh / form), shop, "--format", form).output
+        assert "\x1b" not in output and "\\x1b[31mticket" in output
+    assert "\n````diff\n" in output
 
 
-def test_without_a_terminal_it_writes_nothing_unless_told(mesh: Path, shop: Path) -> None:
+def test_vendor_requires_yes_without_terminal(mesh: Path, shop: Path) -> None:
     said = run(mesh, "vendor", "shop", str(shop), code=2)
     assert "+contract: ticket" in said.output and "--yes" in said.output
     assert not (mesh / "catalogue").exists() and not (mesh / "catalogue.yaml").exists()
 
 
 @pytest.mark.parametrize(("given", "written"), [(b"y\n", True), (b"n\n", False)])
-def test_a_terminal_is_asked(mesh: Path, shop: Path, given: bytes, written: bool) -> None:
-    code, said = at_terminal(
+def test_vendor_prompts_in_terminal(mesh: Path, shop: Path, given: bytes, written: bool) -> None:
+    code, said = run_on_terminal(
         mesh, "catalogue", "vendor", "shop", str(shop), question=b"Write this", given=given
     )
     assert said.index("+contract: ticket") < said.index("Write this to catalogue/shop?")
@@ -151,22 +155,22 @@ def test_a_terminal_is_asked(mesh: Path, shop: Path, given: bytes, written: bool
     assert (mesh / "catalogue.yaml").exists() is written
 
 
-def test_a_commit_a_tag_and_a_branch(mesh: Path, shop: Path) -> None:
+def test_vendor_accepts_commit_tag_or_branch(mesh: Path, shop: Path) -> None:
     first = git(shop, "rev-parse", "HEAD")
     git(shop, "tag", "v1")
     change(shop, contracts__ticket=TICKET.replace("A ticket", "Another"))
     for source in (f"{shop}@{first}", f"{shop}@v1"):
-        make(mesh, {"catalogue.yaml": ""})
+        write_mesh(mesh, {"catalogue.yaml": ""})
         vendor(mesh, source)
         assert first in (mesh / "catalogue.yaml").read_text()
     run(mesh, "update", "--commit", "main", "--yes")
-    assert "Another" in held(mesh)["contracts/ticket.yaml"]
+    assert "Another" in vendored_files(mesh)["contracts/ticket.yaml"]
     run(mesh, "update", "--commit", first, "--yes")
-    assert held(mesh)["contracts/ticket.yaml"] == TICKET
+    assert vendored_files(mesh)["contracts/ticket.yaml"] == TICKET
 
 
 @pytest.mark.parametrize("given", ["9" * 40, "v9", "..", "-x"])
-def test_a_commit_that_the_remote_lacks(mesh: Path, shop: Path, given: str) -> None:
+def test_unknown_commit_fails(mesh: Path, shop: Path, given: str) -> None:
     vendor(mesh, f"{shop}@{given}", code=1)
     assert not (mesh / "catalogue").exists()
 
@@ -180,14 +184,14 @@ def test_a_commit_that_the_remote_lacks(mesh: Path, shop: Path, given: str) -> N
         ("git@git.example.org:shop.git@v1.2", ("git@git.example.org:shop.git", "v1.2")),
     ],
 )
-def test_a_remote_and_its_commit(given: str, parts: tuple[str, str | None]) -> None:
+def test_split_remote_separates_url_and_revision(given: str, parts: tuple[str, str | None]) -> None:
     assert split_remote(given) == parts
 
 
 @pytest.mark.parametrize(
     "remote", ["ext::sh -c id", "--upload-pack=id", "https://me:GMCANARY@example.org/x.git"]
 )
-def test_a_remote_that_is_none(mesh: Path, remote: str) -> None:
+def test_unsafe_remote_is_rejected(mesh: Path, remote: str) -> None:
     done = CliRunner().invoke(
         cli, ["catalogue", "vendor", "shop", "--repo", str(mesh), "--yes", "--", remote]
     )
@@ -199,28 +203,28 @@ def test_a_remote_that_is_none(mesh: Path, remote: str) -> None:
 @pytest.mark.rule("G15", "S29")
 def test_row_29_a_link_a_long_file_and_a_bad_name_are_refused(mesh: Path, shop: Path) -> None:
     (shop / "modules/tool/link").symlink_to("/etc/passwd")
-    make(shop, {"contracts/Large.yaml": "", "contracts/long.yaml": "#" * (300 << 10)})
+    write_mesh(shop, {"contracts/Large.yaml": "", "contracts/long.yaml": "#" * (300 << 10)})
     commit(shop)
-    said = json.loads(vendor(mesh, shop, "--format", "json", code=3).output)
-    REFUSED.validate(said)
-    assert {each["code"] for each in said["refusals"]} == {"file-kind", "file-name", "file-too-large"}
+    output = json.loads(vendor(mesh, shop, "--format", "json", code=3).output)
+    REFUSED.validate(output)
+    assert {each["code"] for each in output["refusals"]} == {"file-kind", "file-name", "file-too-large"}
     assert "nothing is vendored" in vendor(mesh, shop, code=3).output
     assert not (mesh / "catalogue").exists()
 
 
-def test_what_holds_no_definition_is_said(mesh: Path, tmp_path: Path) -> None:
-    commit(make(tmp_path / "other", {"README.md": "x"}))
+def test_repository_without_definitions_fails(mesh: Path, tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path / "other", {"README.md": "x"}))
     assert "has no modules/" in vendor(mesh, tmp_path / "other", code=1).output
 
 
-def test_what_is_refused_in_the_mesh_is_said_at_once(mesh: Path, shop: Path) -> None:
+def test_vendor_reports_resulting_refusals(mesh: Path, shop: Path) -> None:
     change(shop, contracts__route=(mesh / "contracts/route.yaml").read_text())
-    said = vendor(mesh, shop).output
-    assert "still to fix" in said and "refused[defined-twice]" in said
+    output = vendor(mesh, shop).output
+    assert "still to fix" in output and "refused[defined-twice]" in output
 
 
 @pytest.mark.rule("G15")
-def test_an_edit_by_hand_is_refused_and_undone(mesh: Path, shop: Path) -> None:
+def test_manual_edit_is_refused_and_restorable(mesh: Path, shop: Path) -> None:
     vendor(mesh, shop)
     change(shop, contracts__ticket=TICKET.replace("A ticket", "Another"))
     (mesh / "catalogue/shop/seats.yaml").write_text("mesh-tickets: ticket # mine\n")
@@ -228,7 +232,9 @@ def test_an_edit_by_hand_is_refused_and_undone(mesh: Path, shop: Path) -> None:
     assert "catalogue-changed" in refused(mesh)
     run(mesh, "update", "--pinned", "--yes")
     assert "catalogue-changed" not in refused(mesh)
-    assert held(mesh)["contracts/ticket.yaml"] == TICKET and "contracts/mine.yaml" not in held(mesh)
+    assert vendored_files(mesh)[
+        "contracts/ticket.yaml"
+    ] == TICKET and "contracts/mine.yaml" not in vendored_files(mesh)
 
 
 @pytest.mark.rule("G15")
@@ -255,7 +261,7 @@ def test_an_interrupted_update_is_refused_and_done_again(
         done = CliRunner().invoke(cli, ["catalogue", "update", "--yes", "--repo", str(mesh)])
         assert isinstance(done.exception, OSError)
     assert "catalogue-changed" in refused(mesh)
-    assert held(mesh)["contracts/ticket.yaml"] == TICKET
+    assert vendored_files(mesh)["contracts/ticket.yaml"] == TICKET
     run(mesh, "update", "--yes")
     assert "catalogue-changed" not in refused(mesh)
 
@@ -264,7 +270,9 @@ def test_an_interrupted_update_is_refused_and_done_again(
 def test_a_password_in_a_pin_is_refused_and_not_shown(mesh: Path, shop: Path) -> None:
     vendor(mesh, shop)
     pin = (mesh / "catalogue.yaml").read_text()
-    make(mesh, {"catalogue.yaml": pin.replace(str(shop), "'https://me:GMCANARY@git.example.org/shop.git'")})
+    write_mesh(
+        mesh, {"catalogue.yaml": pin.replace(str(shop), "'https://me:GMCANARY@git.example.org/shop.git'")}
+    )
     assert "secret-exposed" in refused(mesh)
     assert "GMCANARY" not in CliRunner().invoke(cli, ["check", "--repo", str(mesh)]).output
 
@@ -277,22 +285,22 @@ def test_a_pin_of_digits_is_text(digits: str) -> None:
     assert blob.startswith(b"# mine\n")
 
 
-def test_pins_that_are_not_there(mesh: Path, shop: Path) -> None:
+def test_missing_duplicate_or_invalid_pin_fails(mesh: Path, shop: Path) -> None:
     assert "catalogues: none" in run(mesh, "update", code=2).output
     vendor(mesh, shop)
     assert "gitmesh catalogue update shop" in vendor(mesh, shop, code=2).output
     assert "did you mean `shop`" in run(mesh, "update", "shpo", code=2).output
-    make(mesh, {"catalogue.yaml": "shop: 3\n"})
+    write_mesh(mesh, {"catalogue.yaml": "shop: 3\n"})
     assert "gitmesh check" in run(mesh, "update", code=1).output
 
 
-def test_a_difference_is_bounded() -> None:
+def test_diff_length_is_limited() -> None:
     lines, left = diff({}, {"contracts/a.yaml": b"a\n" * 1000 + b"b" * 999, "modules/x/y": b"\xff"}, "shop")
-    assert len(lines) == MOST_LINES
-    assert left == 3 + 1001 + 1 - MOST_LINES
+    assert len(lines) == MAX_DIFF_LINES
+    assert left == 3 + 1001 + 1 - MAX_DIFF_LINES
 
 
-def test_failure_is_what_a_program_reads(mesh: Path, tmp_path: Path) -> None:
-    said = json.loads(vendor(mesh, tmp_path / "nowhere", "--format", "json", code=1).stdout)
-    REFUSED.validate(said)
-    assert said["result"] == "failed"
+def test_failure_is_reported_as_json(mesh: Path, tmp_path: Path) -> None:
+    output = json.loads(vendor(mesh, tmp_path / "nowhere", "--format", "json", code=1).stdout)
+    REFUSED.validate(output)
+    assert output["result"] == "failed"

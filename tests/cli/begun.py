@@ -8,7 +8,7 @@ from pathlib import Path
 from click.testing import CliRunner, Result
 
 from gitmesh.cli.main import cli
-from tests.cli.small_mesh import FILES, commit, git, make
+from tests.cli.small_mesh import FILES, commit, git, write_mesh
 
 NODES = ("delphi", "sparta", "athens")
 
@@ -19,17 +19,17 @@ def gitmesh(*arguments: str | Path) -> Result:
 
 
 @dataclass(frozen=True, slots=True)
-class Begun:
+class MeshSetup:
     """A mesh in `folder`: `origin.git` (also the mailbox), the clone `mesh`, and `nodes/<name>`."""
 
     folder: Path
 
     @classmethod
-    def make(cls, folder: Path, files: dict[str, str] = FILES) -> Begun:
+    def make(cls, folder: Path, files: dict[str, str] = FILES) -> MeshSetup:
         """Create, commit and push a mesh without running genesis."""
         begun = cls(folder)
         git(folder, "init", "-q", "--bare", "-b", "main", "origin.git")
-        make(begun.mesh, files)
+        write_mesh(begun.mesh, files)
         text = (
             (begun.mesh / "mesh.yaml").read_text().replace("ssh://git@git.example.org/hellas.git", begun.url)
         )
@@ -41,7 +41,7 @@ class Begun:
         return begun
 
     @classmethod
-    def enrolled(cls, folder: Path, nodes: tuple[str, ...] = NODES) -> Begun:
+    def enrolled(cls, folder: Path, nodes: tuple[str, ...] = NODES) -> MeshSetup:
         """Create a mesh, run genesis on delphi, enrol `nodes` and push, without deploying."""
         begun = cls.make(folder)
         done = begun.genesis()
@@ -94,18 +94,18 @@ class Begun:
         return gitmesh("status", "--repo", self.mesh, *options)
 
 
-def modes(folder: Path) -> dict[str, int]:
+def file_modes(folder: Path) -> dict[str, int]:
     """Return the mode of every file and directory below `folder`."""
     return {str(each.relative_to(folder)): each.lstat().st_mode & 0o7777 for each in folder.rglob("*")}
 
 
-def contents(folder: Path) -> dict[str, bytes]:
+def file_contents(folder: Path) -> dict[str, bytes]:
     """Return the content of every file below `folder`, excluding `.git`."""
     found = (each for each in folder.rglob("*") if each.is_file() and ".git" not in each.parts)
     return {str(each.relative_to(folder)): each.read_bytes() for each in found}
 
 
-def edited(blob, edit):
+def apply_edit(blob, edit):
     """Return `blob` after applying one of the `edits` of a suggested fix."""
     lines = blob.decode("utf-8-sig").split("\n")
     before = [*lines[: edit["line"] - 1], lines[edit["line"] - 1][: edit["column"] - 1]]

@@ -104,11 +104,11 @@ provides:
 }
 """A mesh that resolves."""
 
-SECOND = {"assignments/delphi/postgres.yaml": ""}
+SECOND_POSTGRES = {"assignments/delphi/postgres.yaml": ""}
 """A second PostgreSQL server, which makes Gitea's database provider ambiguous."""
 
 
-def make(folder: Path, files: dict[str, str] = FILES, **more: str) -> Path:
+def write_mesh(folder: Path, files: dict[str, str] = FILES, **more: str) -> Path:
     """Write `files` and `more` below `folder`. The keyword `a__b` means `a/b.yaml`."""
     for path, text in {
         **files,
@@ -139,7 +139,7 @@ def commit(folder: Path) -> str:
     return git(folder, "rev-parse", "HEAD")
 
 
-def deployed(folder: Path, record: object, ref: str = "refs/remotes/origin/deploy") -> str:
+def fake_deploy_record(folder: Path, record: object, ref: str = "refs/remotes/origin/deploy") -> str:
     """Point `ref` at a new commit that contains `record`, and return the commit ID."""
     text = record if isinstance(record, str) else json.dumps(record)
     blob = subprocess.run(

@@ -24,7 +24,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from tests.cli.begun import gitmesh
-from tests.deploy.operators import appoint
+from tests.deploy.operators import appoint_approvers
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
@@ -41,10 +41,10 @@ containers:
     env: {PASSWORD_FILE: {file: '${admin:value}'}}
     publish: [http]
 """.replace("DIGEST", "a" * 64)
-HERE = ("notes", "--node", "delphi", "--yes")
+ADD_NOTES = ("notes", "--node", "delphi", "--yes")
 
 
-class Page(BaseHTTPRequestHandler):
+class PageHandler(BaseHTTPRequestHandler):
     code = 200
 
     def do_GET(self) -> None:
@@ -71,7 +71,7 @@ def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pat
             raise socket.gaierror if address[1] == 443 else ConnectionRefusedError
         return connect(("127.0.0.1", server.server_port), *more, **options)
 
-    with HTTPServer(("127.0.0.1", 0), Page) as server:
+    with HTTPServer(("127.0.0.1", 0), PageHandler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         monkeypatch.setattr(socket, "create_connection", led)
@@ -102,12 +102,12 @@ def mesh(world: World, certificate: Path, monkeypatch: pytest.MonkeyPatch) -> Wo
         "id": "echo 0",
     }
     for name, text in programs.items():
-        program(world.folder / "bin" / name, text)
+        write_script(world.folder / "bin" / name, text)
     monkeypatch.setenv("PATH", f"{world.folder / 'bin'}:{os.environ['PATH']}")
     return world
 
 
-def program(file: Path, text: str) -> None:
+def write_script(file: Path, text: str) -> None:
     file.parent.mkdir(exist_ok=True)
     file.write_text(f"#!/bin/sh\n{text}\n")
     file.chmod(0o755)
@@ -119,85 +119,83 @@ def add(world: World, *words: str, code: int = 0) -> Result:
     return done
 
 
-def added(world: World, *words: str, code: int = 0) -> Any:
-    said = json.loads(add(world, *words, "--format", "json", code=code).stdout)
+def add_json(world: World, *words: str, code: int = 0) -> Any:
+    parsed = json.loads(add(world, *words, "--format", "json", code=code).stdout)
     schema = json.loads((asset("schemas") / "added.json").read_text())
-    jsonschema.validate(said, schema | {"additionalProperties": code != 0})
-    return said
+    jsonschema.validate(parsed, schema | {"additionalProperties": code != 0})
+    return parsed
 
 
-def pushed(world: World, branch: str = "main") -> list[str]:
+def last_pushed_commit(world: World, branch: str = "main") -> list[str]:
     return git(world.bare, "show", "--name-only", "--format=%s", branch).split()
 
 
-def test_it_ends_with_address_user_and_password_once(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     mesh.edit("mesh.yaml", ["timezone"], "UTC")
     git(mesh.mesh, "add", "mesh.yaml")
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
     git(mesh.mesh, "config", "user.useConfigOnly", "true")
-    said = add(mesh, *HERE).stdout
-    assert pushed(mesh) == [
+    output = add(mesh, *ADD_NOTES).stdout
+    assert last_pushed_commit(mesh) == [
         "Add",
         "notes@delphi",
         "assignments/delphi/notes.yaml",
         "modules/notes/module.yaml",
     ]
-    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in said
-    assert "waiting: main is" in said
+    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in output
+    assert "waiting: main is" in output
     assert (mesh.folder / "bin/ssh.log").read_text().count("systemctl start gitmesh.service") == 1
     assert (
-        "  notes@delphi: new\n    opens port" in said and "make-secret" not in said and "record" not in said
+        "  notes@delphi: new\n    opens port" in output
+        and "make-secret" not in output
+        and "record" not in output
     )
-    *_, address, user, password = (each.split() for each in said.splitlines())
+    *_, address, user, password = (each.split() for each in output.splitlines())
     assert (address, user) == (["address", "https://notes.example.org"], ["user", "admin"])
     given = [
         each.read_text() for each in mesh.root("delphi").glob("run/gitmesh/secrets/**/*") if each.is_file()
     ]
     assert password[1][::-1] in given
-    again = added(mesh, "notes")
+    again = add_json(mesh, "notes")
     assert (again["result"], again["password"]) == ("running", None)
     assert again["next"][0].startswith("gitmesh reveal notes@delphi.admin --now")
 
 
-def test_interrupted_it_goes_on_and_without_ssh_names_the_way(mesh: World) -> None:
+def test_resumes_after_interrupt_and_suggests_ssh_host(mesh: World) -> None:
     def interrupt(_: float) -> None:
         raise KeyboardInterrupt
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(arrival, "sleep", interrupt)
-        assert "to resume waiting: gitmesh add notes" in add(mesh, *HERE, code=1).stderr
+        assert "to resume waiting: gitmesh add notes" in add(mesh, *ADD_NOTES, code=1).stderr
     commit = git(mesh.bare, "rev-parse", "main")
-    said = added(mesh, "notes", "--on", "nowhere")
-    assert said["password"] is None and "--on root@ADDRESS" in said["next"][0]
-    assert added(mesh, "notes", "--no-password")["password"] is None
-    assert added(mesh, "notes")["password"]
+    parsed = add_json(mesh, "notes", "--on", "nowhere")
+    assert parsed["password"] is None and "--on root@ADDRESS" in parsed["next"][0]
+    assert add_json(mesh, "notes", "--no-password")["password"] is None
+    assert add_json(mesh, "notes")["password"]
     assert git(mesh.bare, "rev-parse", "main") == commit
 
 
-def test_a_failure_ends_the_wait_with_its_cause_and_the_way_back(
-    mesh: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert "is not ready after 0 min" in add(mesh, *HERE, "--wait", "0", code=1).stderr
+def test_failure_ends_wait_with_cause_and_rollback(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "is not ready after 0 min" in add(mesh, *ADD_NOTES, "--wait", "0", code=1).stderr
     files = iter(["assignments/sparta/nothing.yaml"])
     monkeypatch.setattr(arrival, "sleep", lambda _: (mesh.write(next(files), "{}\n"), mesh.commit_push()))
-    said = add(mesh, "notes", code=1).stderr
+    output = add(mesh, "notes", code=1).stderr
     assert (
-        "cannot become ready" in said
-        and "does not resolve" in said
-        and "gitmesh unassign notes delphi" in said
+        "cannot become ready" in output
+        and "does not resolve" in output
+        and "gitmesh unassign notes delphi" in output
     )
 
 
-def test_where_operators_approve_it_stops_after_the_push(mesh: World) -> None:
-    appoint(mesh)
-    said = added(mesh, *HERE)
-    assert (said["result"], said["next"][0]) == ("awaits-approval", "gitmesh approve")
-    assert pushed(mesh)[:2] == ["Add", "notes@delphi"]
+def test_stops_after_push_if_approval_is_required(mesh: World) -> None:
+    appoint_approvers(mesh)
+    parsed = add_json(mesh, *ADD_NOTES)
+    assert (parsed["result"], parsed["next"][0]) == ("awaits-approval", "gitmesh approve")
+    assert last_pushed_commit(mesh)[:2] == ["Add", "notes@delphi"]
 
 
-def test_a_terminal_is_asked_for_node_and_value_and_may_decline(
-    mesh: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_prompts_for_node_and_value_and_can_be_declined(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
     asks = NOTES.replace("requires:", "requires:\n  title: {operator: {type: string}}")
     mesh.write("modules/notes/module.yaml", asks.replace("env: {", "env: {TITLE: '${title:value}', "))
@@ -206,64 +204,64 @@ def test_a_terminal_is_asked_for_node_and_value_and_may_decline(
     assert done.exit_code == 1 and git(mesh.mesh, "status", "--short") == "?? modules/notes/"
 
 
-def test_what_it_lacks_is_said_before_anything_is_written(mesh: World) -> None:
+def test_missing_input_is_reported_before_writing(mesh: World) -> None:
     mesh.write("modules/notes/module.yaml", NOTES.replace("listens: 80", "number: 80, reach: public"))
-    said = add(mesh, "notes", code=2).stderr
-    assert "athens  suitable" in said and "delphi  unsuitable: " in said and "--node athens" in said
+    output = add(mesh, "notes", code=2).stderr
+    assert "athens  suitable" in output and "delphi  unsuitable: " in output and "--node athens" in output
     assert "pass --yes" in add(mesh, "notes", "--node", "athens", code=2).stderr
     assert "--set acme=VALUE" in add(mesh, "caddy", "--node", "sparta", "--yes", code=3).stderr
     assert "available modules: caddy, gitea" in add(mesh, "gitae", code=2).stderr
     assert git(mesh.mesh, "status", "--short") == "?? modules/notes/"
 
 
-def test_a_shipped_module_is_brought_into_a_clone_that_is_behind(mesh: World) -> None:
+def test_adds_shipped_module_to_outdated_clone(mesh: World) -> None:
     git(mesh.mesh, "rm", "-qr", "modules/redis", "contracts/redis.yaml")
     mesh.commit_push()
     git(mesh.mesh, "reset", "-q", "--hard", "HEAD^")
     assert "fast-forwarded" in add(mesh, "redis", "--node", "sparta", "--yes", "--wait", "0", code=1).stdout
-    assert {"contracts/redis.yaml", "modules/redis/module.yaml"} < set(pushed(mesh))
+    assert {"contracts/redis.yaml", "modules/redis/module.yaml"} < set(last_pushed_commit(mesh))
 
 
 def test_other_commits_are_not_pushed_and_a_branch_waits_for_its_merge(mesh: World) -> None:
     git(mesh.mesh, "commit", "-q", "--allow-empty", "-m", "Mine")
-    assert "not pushed yet:\n  Mine" in add(mesh, *HERE, code=1).stderr
+    assert "not pushed yet:\n  Mine" in add(mesh, *ADD_NOTES, code=1).stderr
     git(mesh.mesh, "switch", "-qc", "mine")
-    assert added(mesh, *HERE)["next"][0] == "git push -u origin mine"
-    assert pushed(mesh)[0] == "Follow"
+    assert add_json(mesh, *ADD_NOTES)["next"][0] == "git push -u origin mine"
+    assert last_pushed_commit(mesh)[0] == "Follow"
 
 
 def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: World) -> None:
     hook = mesh.bare / "hooks/update"
-    program(hook, "echo not today; exit 1")
-    assert "remote: not today" in add(mesh, *HERE, code=1).stderr
-    program(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
+    write_script(hook, "echo not today; exit 1")
+    assert "remote: not today" in add(mesh, *ADD_NOTES, code=1).stderr
+    write_script(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
     for _ in range(2):
-        assert added(mesh, "notes")["result"] == "awaits-merge"
-    assert pushed(mesh, "add-notes")[:2] == ["Add", "notes@delphi"]
+        assert add_json(mesh, "notes")["result"] == "awaits-merge"
+    assert last_pushed_commit(mesh, "add-notes")[:2] == ["Add", "notes@delphi"]
     assert git(mesh.mesh, "rev-parse", "HEAD") == git(mesh.bare, "rev-parse", "main")
     git(mesh.bare, "update-ref", "refs/heads/main", "add-notes")
-    assert added(mesh, "notes")["password"]
+    assert add_json(mesh, "notes")["password"]
 
 
-def test_only_a_local_name_may_have_an_untrusted_certificate(
+def test_only_local_names_may_have_untrusted_certificates(
     certificate: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     public, local = (
         Site(f"notes.{each}", "caddy@delphi", "10.7.0.13") for each in ("example.org", "internal")
     )
-    assert "no valid certificate" in public.visit().lacks
+    assert "no valid certificate" in public.visit().problem
     found = local.visit()
-    assert (found.lacks, found.untrusted, found.unnamed) == ("", True, True)
-    assert "does not resolve" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().lacks
+    assert (found.problem, found.untrusted, found.unresolved) == ("", True, True)
+    assert "does not resolve" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().problem
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-    monkeypatch.setattr(Page, "code", 502)
-    assert public.visit().lacks.endswith("HTTP 502")
+    monkeypatch.setattr(PageHandler, "code", 502)
+    assert public.visit().problem.endswith("HTTP 502")
 
 
 @pytest.mark.parametrize(
     ("module", "user"), [("gitea", "admin"), ("miniflux", "admin"), ("umami", "admin"), ("vaultwarden", None)]
 )
-def test_the_shipped_modules_say_their_first_user(settled: World, module: str, user: str | None) -> None:
+def test_shipped_modules_declare_first_user(settled: World, module: str, user: str | None) -> None:
     file = {f"assignments/delphi/{module}.yaml": b"values: {web.name: new.example.org}\n"}
     resolution, _ = open_mesh(settled.mesh).with_files(file).resolve()
     assert first_login(resolution, f"{module}@delphi") == (user, f"{module}@delphi.admin")

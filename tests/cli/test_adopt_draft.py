@@ -10,8 +10,8 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
-from tests.cli.begun import contents
-from tests.cli.test_node_adopt import PASSWORD, adopt, written
+from tests.cli.begun import file_contents
+from tests.cli.test_node_adopt import PASSWORD, adopt, written_assignments
 from tests.images.served import serving
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("E6", "G13")]
@@ -85,7 +85,7 @@ def source(tmp_path):
     return tmp_path / "running.json"
 
 
-def test_the_options_that_it_prints_draft_what_runs_with_its_data_where_it_lies(mesh, source):
+def test_suggested_options_draft_module_with_data_in_place(mesh, source):
     (options,) = re.findall("to draft a new module: (.*)", adopt(mesh, source=source).output)
     done = adopt(mesh, *options.split(), source=source)
     assert done.exit_code == 0, done.output
@@ -93,7 +93,7 @@ def test_the_options_that_it_prints_draft_what_runs_with_its_data_where_it_lies(
     assert "before you commit, review module.yaml in modules/wiki" in done.output
     assert re.search(r"inspect .*POSTGRES_PASSWORD=.* wiki-db-1' \| gitmesh hand wiki@athens", done.output)
     places = {"wiki-ini": "/srv/wiki/wiki.ini", "pages": "/srv/wiki/pages", "data": VOLUME}
-    assert written(mesh) == {"wiki": {"place": places}}
+    assert written_assignments(mesh) == {"wiki": {"place": places}}
     module = read("", (mesh / "modules/wiki/module.yaml").read_bytes())[0]
     app, db = module["containers"].values()
     assert app["env"] == {"TITLE": "$${ours}"} and "command" not in app, "the rest is the image's"
@@ -104,20 +104,20 @@ def test_the_options_that_it_prints_draft_what_runs_with_its_data_where_it_lies(
     assert module["requires"]["data"] == module["requires"]["pages"] == {"host": "directory"}
     assert module["requires"][app["publish"][0]].items() >= {"number": 8080, "reach": "public"}.items()
     assert [each.code.value for each in open_mesh(mesh).resolve()[1]] == ["handed-missing"]
-    before = contents(mesh)
+    before = file_contents(mesh)
     assert not any(PASSWORD.encode() in each for each in before.values())
     assert adopt(mesh, source=source).exit_code == 0
-    assert contents(mesh) == before
+    assert file_contents(mesh) == before
 
 
-def test_a_password_that_the_vault_would_make_for_a_database_that_is_there_is_named(mesh, source):
+def test_warns_of_generated_password_for_existing_database(mesh, source):
     adopt(mesh, *MATCH, source=source)
     file = mesh / "modules/wiki/module.yaml"
     file.write_bytes(drop(file.read_bytes(), ["requires", "database-url", "source"]))
     assert "first: existing data may depend on the secret `database-url`" in adopt(mesh, source=source).output
 
 
-def test_so_is_one_that_a_server_of_no_known_kind_took_at_its_first_start(mesh, source):
+def test_warns_of_first_start_secret_for_unknown_server(mesh, source):
     adopt(mesh, *MATCH, source=source)
     source.write_text(source.read_text().replace("PG_MAJOR", "MAJOR"))
     file, secret = mesh / "modules/wiki/module.yaml", {"module": "secret", "takes": "first-start"}
@@ -125,7 +125,7 @@ def test_so_is_one_that_a_server_of_no_known_kind_took_at_its_first_start(mesh, 
     assert "first: existing data may depend on the secret `database-url`" in adopt(mesh, source=source).output
 
 
-def test_a_container_keeps_its_host_name_and_a_name_that_is_lost_is_said_first(mesh, source):
+def test_keeps_hostname_and_warns_of_lost_name(mesh, source):
     app, db = json.loads(source.read_text())
     app["Config"]["Hostname"], db["Config"]["Hostname"], db["Name"] = "rabbit", "0123456789ab", "/WikiSql"
     source.write_text(json.dumps([app, db]))
@@ -144,7 +144,7 @@ def test_a_container_keeps_its_host_name_and_a_name_that_is_lost_is_said_first(m
     ],
     ids=["alias", "links of compose", "docker run --link"],
 )
-def test_a_container_answers_to_an_alias_that_it_had(mesh, source, aliases, links, old_links):
+def test_keeps_network_alias(mesh, source, aliases, links, old_links):
     app, db = json.loads(source.read_text())
     db["NetworkSettings"]["Networks"] = {"wiki": {"Aliases": ["wiki-db-1", "db", "0123456789ab", *aliases]}}
     app["NetworkSettings"]["Networks"], app["HostConfig"]["Links"] = {"wiki": {"Links": links}}, old_links
@@ -154,20 +154,20 @@ def test_a_container_answers_to_an_alias_that_it_had(mesh, source, aliases, link
     assert module["containers"]["db"]["hostname"] == "sql"
 
 
-def test_a_name_like_no_modules_is_drafted_though_one_runs_that_image(mesh, source):
+def test_new_name_is_drafted_despite_matching_image(mesh, source):
     assert "drafted module `gps`" in adopt(mesh, "--match", "wiki-db-1=gps", source=source).output
 
 
-def test_nothing_is_drafted_of_a_misspelt_name_or_of_an_image_that_is_in_no_registry(mesh, source):
-    before = contents(mesh)
+def test_misspelt_name_or_missing_image_drafts_nothing(mesh, source):
+    before = file_contents(mesh)
     assert "did you mean `postgres`" in adopt(mesh, "--match", "wiki-db-1=postgers", source=source).output
     assert "not a valid module name" in adopt(mesh, "--match", "wiki-app-1=../wiki", source=source).output
     source.write_text(source.read_text().replace("example/wiki", "built/here"))
     assert "built/here:2 does not exist" in adopt(mesh, *MATCH, source=source).output
-    assert contents(mesh) == before
+    assert file_contents(mesh) == before
 
 
-def test_a_shell_that_the_draft_needs_is_asked_about_before_the_take_over(mesh, source):
+def test_warns_if_draft_needs_a_shell(mesh, source):
     app = container("app", "example/wiki:2", [], [], command=["serve", "--password", PASSWORD])
     source.write_text(json.dumps([app]))
     assert re.search(
@@ -175,14 +175,14 @@ def test_a_shell_that_the_draft_needs_is_asked_about_before_the_take_over(mesh, 
     )
 
 
-def test_a_database_in_its_containers_own_layer_is_not_taken_over(mesh, source):
-    before = contents(mesh)
+def test_database_in_container_layer_is_not_adopted(mesh, source):
+    before = file_contents(mesh)
     source.write_text(json.dumps(RUNNING).replace('"PG_MAJOR=16"', '"PG_MAJOR=16", "PGDATA=/database"'))
     assert "docker cp wiki-db-1:/database" in adopt(mesh, *MATCH, source=source).output
-    assert contents(mesh) == before
+    assert file_contents(mesh) == before
 
 
-def test_a_database_in_a_volume_that_the_module_lacks_is_not_taken_over(mesh, source):
+def test_database_in_undeclared_volume_is_not_adopted(mesh, source):
     outer = {"Type": "bind", "Source": "/srv/db", "Destination": "/var/lib/postgresql", "RW": True}
     source.write_text(json.dumps([RUNNING[0], {**RUNNING[1], "Mounts": [outer]}]))
     adopt(mesh, *MATCH, source=source)
@@ -190,20 +190,20 @@ def test_a_database_in_a_volume_that_the_module_lacks_is_not_taken_over(mesh, so
     assert f"stores its database in {VOLUME}" in adopt(mesh, *MATCH, source=source).output
 
 
-def test_a_directory_of_which_nothing_is_mounted_is_said_to_begin_empty(mesh, source):
+def test_warns_that_unmounted_directory_starts_empty(mesh, source):
     adopt(mesh, *MATCH, source=source)
     source.write_text(json.dumps([{**RUNNING[0], "Mounts": []}, RUNNING[1]]))
     assert "`pages` starts empty" in adopt(mesh, *MATCH, source=source).output
 
 
-def test_data_that_a_variable_puts_in_no_mount_is_named(mesh, source):
+def test_warns_of_data_path_outside_mounts(mesh, source):
     source.write_text(json.dumps(RUNNING).replace('"WIKI_VERSION=2.1"', '"A=/app/a.db", "B=/pages/b.db"'))
     output = adopt(mesh, *MATCH, source=source).output
     assert "`A` names" in output
     assert "`B` names" not in output
 
 
-def test_a_directory_of_a_container_that_is_stopped_is_said_to_begin_empty(mesh, source):
+def test_warns_of_directory_of_stopped_container(mesh, source):
     adopt(mesh, *MATCH, source=source)
     source.write_text(json.dumps(RUNNING[:1]))
     assert "if that container is stopped" not in adopt(mesh, *MATCH[:2], source=source).output

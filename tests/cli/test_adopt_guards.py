@@ -9,15 +9,15 @@ from click.testing import CliRunner
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
-from gitmesh.composefile.read.from_containers import project_of
+from gitmesh.composefile.read.from_containers import project_from_containers
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage
 from tests.cli import test_adopt_imported, test_import_asks
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import RUNNING, container
-from tests.cli.test_adopt_imported import WEB, adopted, imported, volume
+from tests.cli.test_adopt_imported import WEB, adopt_containers, import_services, volume
 from tests.cli.test_earlier_names import deploy, run
-from tests.cli.test_node_adopt import written
+from tests.cli.test_node_adopt import written_assignments
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
@@ -31,7 +31,7 @@ SERVER = container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])
 def world(tmp_path, mesh):
     (tmp_path / "wiki").mkdir()
     world = World.begin(tmp_path)
-    imported(world.mesh, WEB)
+    import_services(world.mesh, WEB)
     deploy(world)
     return world
 
@@ -39,42 +39,50 @@ def world(tmp_path, mesh):
 def test_another_project_of_a_deployed_image_is_left_alone(world):
     other = container("web", "a/b:1", [], [volume("data")])
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
-    assert "not adopted: wiki-web-1 (docker): wiki@athens uses the same image" in adopted(world.mesh, other)
+    assert "not adopted: wiki-web-1 (docker): wiki@athens uses the same image" in adopt_containers(
+        world.mesh, other
+    )
     assert not git(world.mesh, "status", "--short")
 
 
-def test_a_person_says_that_deployed_data_is_left_behind(world):
+def test_abandoning_deployed_data_needs_confirmation(world):
     web = container("web", "a/b:1", [], [volume("data")])
-    said = adopted(world.mesh, web)
-    run(world, *shlex.split(re.search(r"first: .*: gitmesh (assign .*);", said)[1]))
+    output = adopt_containers(world.mesh, web)
+    run(world, *shlex.split(re.search(r"first: .*: gitmesh (assign .*);", output)[1]))
     deploy(world)
     kept = open_mesh(world.mesh).record.of("wiki@athens")
     assert kept.places == {"data": "/v/data"} and not kept.moving
-    assert "has its own data" not in adopted(world.mesh, web)
+    assert "has its own data" not in adopt_containers(world.mesh, web)
 
 
-def test_a_server_is_not_taken_from_under_its_application(mesh):
-    said = adopted(mesh, RUNNING[0], SERVER)
-    assert "wiki-app-1 is not adopted and would no longer reach wiki-db-1" in said and not written(mesh)
-    said = adopted(mesh, RUNNING[0], SERVER, options=("--match", "wiki-db-1=postgres"))
-    assert "first: wiki-app-1 is not adopted" in said and "postgres" in written(mesh)
+def test_server_is_not_adopted_without_its_application(mesh):
+    output = adopt_containers(mesh, RUNNING[0], SERVER)
+    assert (
+        "wiki-app-1 is not adopted and would no longer reach wiki-db-1" in output
+        and not written_assignments(mesh)
+    )
+    output = adopt_containers(mesh, RUNNING[0], SERVER, options=("--match", "wiki-db-1=postgres"))
+    assert "first: wiki-app-1 is not adopted" in output and "postgres" in written_assignments(mesh)
 
 
 def test_the_edge_keeps_its_port(mesh):
     gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
-    imported(mesh, "web: {image: a/b:1, ports: ['80:80']}")
+    import_services(mesh, "web: {image: a/b:1, ports: ['80:80']}")
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
     assert (
-        "port 80 is reserved by caddy@athens" in adopted(mesh, web) and "place" not in written(mesh)["wiki"]
+        "port 80 is reserved by caddy@athens" in adopt_containers(mesh, web)
+        and "place" not in written_assignments(mesh)["wiki"]
     )
 
 
-def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
-    imported(mesh, WEB)
+def test_suggested_draft_name_is_not_treated_as_typo(mesh, monkeypatch):
+    import_services(mesh, WEB)
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
-    said = adopted(mesh, container("web", "a/b:1", [], []), options=("--match", "wiki-web-1=our-wiki"))
-    assert "drafted module `our-wiki`" in said
+    monkeypatch.setattr("gitmesh.app.adopt.draft._inspect_images", lambda *_: image)
+    output = adopt_containers(
+        mesh, container("web", "a/b:1", [], []), options=("--match", "wiki-web-1=our-wiki")
+    )
+    assert "drafted module `our-wiki`" in output
 
 
 @pytest.mark.parametrize(
@@ -86,54 +94,61 @@ def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
         ("URL=pg://shop:x@postgres:5432/shop", True),
     ],
 )
-def test_another_project_uses_a_server_only_where_that_is_its_host(mesh, variables, is_client):
+def test_clients_are_detected_by_host_name_only(mesh, variables, is_client):
     other = container("shop", "a/shop:1", variables.split(), [])
     other["Config"]["Labels"]["com.docker.compose.project"] = "shop"
-    assert ("would no longer reach" in adopted(mesh, other, {**SERVER, "Name": "/postgres"})) == is_client
+    assert (
+        "would no longer reach" in adopt_containers(mesh, other, {**SERVER, "Name": "/postgres"})
+    ) == is_client
 
 
-def test_half_of_an_imported_project_is_not_taken_up(mesh):
-    imported(mesh, test_import_asks.APP, test_import_asks.SERVER)
+def test_partial_project_is_not_adopted(mesh):
+    import_services(mesh, test_import_asks.APP, test_import_asks.SERVER)
     web = container("web", "a/b:1", ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"], [])
-    said = adopted(mesh, web)
-    assert "is not among the running containers" in said and "--take-over" not in said
-    assert "no running container uses it" in adopted(mesh, SERVER) and "postgres" not in written(mesh)
-    assert "a copy of the database `wiki` in wiki-db-1" in adopted(mesh, web, SERVER)
+    output = adopt_containers(mesh, web)
+    assert "is not among the running containers" in output and "--take-over" not in output
+    assert "no running container uses it" in adopt_containers(
+        mesh, SERVER
+    ) and "postgres" not in written_assignments(mesh)
+    assert "a copy of the database `wiki` in wiki-db-1" in adopt_containers(mesh, web, SERVER)
 
 
-def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh):
+def test_stopped_database_client_blocks_the_copy(mesh):
     worker = test_import_asks.APP.replace("web: {image: a/b:1, ports: ['80:80']", "worker: {image: a/w:1")
-    imported(mesh, test_import_asks.APP, worker, test_import_asks.SERVER)
+    import_services(mesh, test_import_asks.APP, worker, test_import_asks.SERVER)
     login = ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"]
     web, worker = container("web", "a/b:1", login, []), container("worker", "a/w:1", login, [])
-    said = adopted(mesh, worker, SERVER)
+    output = adopt_containers(mesh, worker, SERVER)
     assert (
-        "no container is running for `web`, which uses `database`" in said and "will be a copy of" not in said
+        "no container is running for `web`, which uses `database`" in output
+        and "will be a copy of" not in output
     )
-    assert "will be a copy of" in adopted(mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki"))
-    adopted(mesh, web, worker, SERVER)
+    assert "will be a copy of" in adopt_containers(
+        mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki")
+    )
+    adopt_containers(mesh, web, worker, SERVER)
     assert "wiki-web-1" in (mesh / "assignments/athens/wiki.yaml").read_text()
 
 
-def test_the_server_of_a_stopped_application_is_not_taken_up_beside_its_cache(mesh):
-    imported(mesh, test_import_asks.APP, "cache: {image: a/c:1}", test_import_asks.SERVER)
-    said = adopted(mesh, container("cache", "a/c:1", [], []), SERVER)
-    assert "no container is running for `web`" in said and "--match wiki-cache-1=wiki" not in said
-    assert "postgres" not in written(mesh)
+def test_server_of_stopped_application_is_not_adopted(mesh):
+    import_services(mesh, test_import_asks.APP, "cache: {image: a/c:1}", test_import_asks.SERVER)
+    output = adopt_containers(mesh, container("cache", "a/c:1", [], []), SERVER)
+    assert "no container is running for `web`" in output and "--match wiki-cache-1=wiki" not in output
+    assert "postgres" not in written_assignments(mesh)
 
 
-def test_a_slip_in_what_adopt_is_given_is_named(mesh):
-    assert "lists no containers" in adopted(mesh)
-    assert "did you mean `wiki-db-1`" in adopted(mesh, SERVER, options=("--match", "db=wiki"))
+def test_invalid_input_is_reported(mesh):
+    assert "lists no containers" in adopt_containers(mesh)
+    assert "did you mean `wiki-db-1`" in adopt_containers(mesh, SERVER, options=("--match", "db=wiki"))
 
 
-def test_a_draft_leaves_the_edge_its_port_and_is_told_of_a_route(mesh, monkeypatch):
+def test_draft_suggests_route_instead_of_edge_port(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._inspect_images", lambda *_: image)
     gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
     route = re.search(
-        "add the requirement `(.*)`", adopted(mesh, web, options=("--match", "wiki-web-1=blog"))
+        "add the requirement `(.*)`", adopt_containers(mesh, web, options=("--match", "wiki-web-1=blog"))
     )[1]
     file = mesh / "modules/blog/module.yaml"
     file.write_text(file.read_text().replace("requires:\n", f"requires:\n  {route}\n"))
@@ -141,121 +156,128 @@ def test_a_draft_leaves_the_edge_its_port_and_is_told_of_a_route(mesh, monkeypat
     assert gitmesh("check", "--repo", mesh).exit_code == 0
 
 
-def test_an_edge_that_comes_later_is_not_the_first_to_give_way(mesh, monkeypatch):
+def test_port_conflict_suggests_moving_service_before_edge(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._inspect_images", lambda *_: image)
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
-    adopted(mesh, web, options=("--match", "wiki-web-1=blog"))
-    said = gitmesh("move", "caddy@delphi", "athens", "--repo", mesh).output
-    assert re.search(r"gitmesh place (\S+)", said)[1] == "blog@athens"
+    adopt_containers(mesh, web, options=("--match", "wiki-web-1=blog"))
+    output = gitmesh("move", "caddy@delphi", "athens", "--repo", mesh).output
+    assert re.search(r"gitmesh place (\S+)", output)[1] == "blog@athens"
 
 
-def test_an_import_takes_its_own_project_alone_whatever_the_module_is_called(mesh):
+def test_import_matches_only_its_own_project(mesh):
     (mesh.parent / "wiki/compose.yaml").write_text("services: {web: {image: a/b:1, ports: ['80:80']}}")
     gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--node", "athens", "--name", "pages")
     other = container("web", "a/b:1", [], [])
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
-    assert "was imported from another project, `wiki`" in adopted(mesh, other)
-    said = adopted(mesh, container("web", "a/b:1", [], []))
-    assert "pages@athens takes over" in said and "reachable at pages.example.org" in said
+    assert "was imported from another project, `wiki`" in adopt_containers(mesh, other)
+    output = adopt_containers(mesh, container("web", "a/b:1", [], []))
+    assert "pages@athens takes over" in output and "reachable at pages.example.org" in output
 
 
-def test_an_import_under_another_name_comes_before_the_module_of_that_name(mesh):
+def test_renamed_import_takes_precedence_over_shipped_module(mesh):
     file = mesh.parent / "wiki/compose.yaml"
     file.write_text("name: redis\nservices: {redis: {image: 'redis:7'}}")
     gitmesh("import", "compose", "--repo", mesh, file, "--node", "athens", "--name", "queue")
     server = container("redis", "redis:7", [], [])
     server["Config"]["Labels"]["com.docker.compose.project"] = "redis"
-    assert "queue@athens takes over" in adopted(mesh, server)
+    assert "queue@athens takes over" in adopt_containers(mesh, server)
 
 
-def test_an_older_image_than_what_runs_is_said_at_once(mesh):
-    imported(mesh, "web: {image: a/b:1.2, environment: [SECRET_KEY=tulip]}")
-    assert "the module's 1.2 is OLDER" in adopted(
+def test_warns_of_image_downgrade(mesh):
+    import_services(mesh, "web: {image: a/b:1.2, environment: [SECRET_KEY=tulip]}")
+    assert "the module's 1.2 is OLDER" in adopt_containers(
         mesh, container("web", "a/b:1.10", ["SECRET_KEY=tulip"], [])
     )
 
 
-def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, monkeypatch):
+def test_project_is_not_split_from_unreferenced_server(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._inspect_images", lambda *_: image)
     web, alone = container("web", "a/b:1", [], []), ("--match", "wiki-web-1=wiki")
-    assert "would no longer reach wiki-db-1" in adopted(mesh, web, SERVER)
-    assert "add `--match wiki-db-1=wiki`" in adopted(mesh, web, SERVER, options=alone) and not written(mesh)
-    said = adopted(mesh, web, SERVER, options=(*alone, "--match", "wiki-db-1=postgres"))
-    assert "first: the service will not reach wiki-db-1" in said
+    assert "would no longer reach wiki-db-1" in adopt_containers(mesh, web, SERVER)
+    assert "add `--match wiki-db-1=wiki`" in adopt_containers(
+        mesh, web, SERVER, options=alone
+    ) and not written_assignments(mesh)
+    output = adopt_containers(mesh, web, SERVER, options=(*alone, "--match", "wiki-db-1=postgres"))
+    assert "first: the service will not reach wiki-db-1" in output
 
     for each in ("modules/wiki", "assignments/athens"):
         shutil.rmtree(mesh / each)
-    assert "start wiki-db-1, add" in adopted(
+    assert "start wiki-db-1, add" in adopt_containers(
         mesh, web, {**SERVER, "State": {"Running": False}}, options=alone
     )
     web["Config"]["Labels"]["com.docker.compose.depends_on"] = "db:service_started:false"
     job = {**container("db", "a/job:1", [], []), "State": {"Running": False}}
-    assert "depends on `db`, which the draft lacks" in adopted(mesh, web, job, options=alone)
+    assert "depends on `db`, which the draft lacks" in adopt_containers(mesh, web, job, options=alone)
 
 
 @pytest.mark.parametrize(("network", "stays"), [("wiki", True), ("bridge", False)])
-def test_a_network_of_their_own_joins_what_was_started_by_hand(mesh, network, stays):
+def test_custom_network_groups_standalone_containers(mesh, network, stays):
     both = [container("web", "a/b:1", [], []), container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])]
     for each in both:
         each["Config"]["Labels"], each["NetworkSettings"] = {}, {"Networks": {network: {}}}
-    said = adopted(mesh, *both)
-    assert ("would no longer reach wiki-db-1" in said) == ("--match wiki-db-1=wiki-web-1" in said) == stays
+    output = adopt_containers(mesh, *both)
+    assert (
+        ("would no longer reach wiki-db-1" in output) == ("--match wiki-db-1=wiki-web-1" in output) == stays
+    )
 
 
-def test_a_move_before_the_first_deploy_promises_no_wait(world, mesh):
-    imported(mesh, WEB)
+def test_move_before_first_deploy_does_not_wait_for_data(world, mesh):
+    import_services(mesh, WEB)
     assert (
         "starts without waiting for data" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
     )
     assert "waits on the new node" in gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
 
 
-def test_what_compose_run_started_is_no_service(mesh):
+def test_compose_run_container_is_not_adopted(mesh):
     shell = container("web", "a/b:1", [], [], command=["bash"]) | {"Name": "/wiki-web-run-1"}
     shell["Config"]["Labels"]["com.docker.compose.oneoff"] = "True"
-    said = adopted(mesh, shell, container("web", "a/b:1", [], []))
-    assert "to draft a new module: --match wiki-web-1=wiki\n" in said
-    assert "wiki-web-run-1 (docker): the container was started by `compose run`" in said
+    output = adopt_containers(mesh, shell, container("web", "a/b:1", [], []))
+    assert "to draft a new module: --match wiki-web-1=wiki\n" in output
+    assert "wiki-web-run-1 (docker): the container was started by `compose run`" in output
 
 
-def test_of_replicas_the_first_is_the_service():
+def test_first_replica_represents_the_service():
     web = container("web", "a/b:1", [], [])
     both = parse_inspect_output([web | {"Name": "/wiki-web-2"}, web])
-    assert list(project_of("wiki", [(each, {}) for each in both]).parts) == ["wiki-web-2", "web"]
+    assert list(project_from_containers("wiki", [(each, {}) for each in both]).services) == [
+        "wiki-web-2",
+        "web",
+    ]
 
 
-def test_a_refused_import_does_not_count_as_absent(mesh):
-    imported(mesh, WEB)
+def test_invalid_imported_module_is_reported(mesh):
+    import_services(mesh, WEB)
     (mesh / "modules/wiki/module.yaml").write_text("module: wiki\ncontainers: 3\n")
-    assert "module `wiki` is invalid" in adopted(mesh, container("web", "a/b:1", [], []))
+    assert "module `wiki` is invalid" in adopt_containers(mesh, container("web", "a/b:1", [], []))
 
 
-def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
+def test_unused_supplied_secret_is_reported(tmp_path, mesh):
     (tmp_path / "wiki").mkdir()
     world = World.begin(tmp_path)
     web, file = (
         "web: {image: a/b:1, environment: {SECRET_KEY: tulip4242}}",
         world.mesh / "modules/wiki/module.yaml",
     )
-    imported(world.mesh, web)
+    import_services(world.mesh, web)
     plain = file.read_text()
-    adopted(world.mesh, container("web", "a/b:1", ["SECRET_KEY=tulip4242"], []))
+    adopt_containers(world.mesh, container("web", "a/b:1", ["SECRET_KEY=tulip4242"], []))
     CliRunner().invoke(cli, ["hand", "wiki@athens.secret-key", "--repo", str(world.mesh)], input="tulip4242")
     assert "supplied secret is not used" not in gitmesh("check", "--repo", world.mesh).output
     file.write_text(plain)
     assert "supplied secret is not used" in gitmesh("check", "--repo", world.mesh).output
-    assert "supplied secret is not used" in imported(world.mesh, web).output
+    assert "supplied secret is not used" in import_services(world.mesh, web).output
     shutil.rmtree(file.parent)
-    imported(world.mesh, web)
+    import_services(world.mesh, web)
     assert "source: operator" in file.read_text()
 
 
-def test_a_stopped_container_is_named(mesh):
-    imported(mesh, WEB)
+def test_stopped_container_is_reported(mesh):
+    import_services(mesh, WEB)
     web = container("web", "a/b:1", [], []) | {"State": {"Running": False}}
-    assert "not adopted: wiki-web-1 (docker): the container is stopped" in adopted(mesh, web)
-    assert "wiki-web-1: the container is stopped" in adopted(
+    assert "not adopted: wiki-web-1 (docker): the container is stopped" in adopt_containers(mesh, web)
+    assert "wiki-web-1: the container is stopped" in adopt_containers(
         mesh, web, options=["--match", "wiki-web-1=wiki"]
     )

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.composefile.read.from_containers import project_of
+from gitmesh.composefile.read.from_containers import project_from_containers
 from gitmesh.core.adopt.assignment import adopt as adoption
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.yaml.edit import drop
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
-from tests.cli.test_node_adopt import adopt, written
+from tests.cli.test_node_adopt import adopt, written_assignments
 
 pytestmark = pytest.mark.integration
 
@@ -37,12 +37,12 @@ def mesh(tmp_path_factory, monkeypatch):
     return folder
 
 
-def imported(mesh, *parts, file=""):
+def import_services(mesh, *parts, file=""):
     (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{', '.join(parts)}}}\nvolumes: {{data: }}\n")
     return gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki" / file, "--node", "athens")
 
 
-def adopted(mesh, *running, options=()):
+def adopt_containers(mesh, *running, options=()):
     (mesh.parent / "running.json").write_text(json.dumps(running))
     return adopt(mesh, *options, source=mesh.parent / "running.json").output
 
@@ -57,53 +57,57 @@ def bind(name):
 
 @pytest.mark.parametrize("side", ["side", "sideCar", "side.car", "2side", "a_side"])
 def test_containers_of_one_image_are_paired_by_their_service(mesh, side):
-    imported(mesh, WEB, f"{side}: {{image: a/b:1}}")
+    import_services(mesh, WEB, f"{side}: {{image: a/b:1}}")
     other = container(side, "a/b:1", [], [{**bind("data"), "Source": "/other"}])
-    said = adopted(mesh, other, container("web", "a/b:1", [], [volume("data")]))
-    assert written(mesh)["wiki"]["place"] == {"data": "/v/data"}
-    assert "changes: `web`: " in said
+    output = adopt_containers(mesh, other, container("web", "a/b:1", [], [volume("data")]))
+    assert written_assignments(mesh)["wiki"]["place"] == {"data": "/v/data"}
+    assert "changes: `web`: " in output
 
 
-def test_two_that_share_a_folder_are_adopted_on_it(mesh):
+def test_containers_can_share_an_adopted_directory(mesh):
     (mesh.parent / "wiki/www").mkdir()
     (mesh.parent / "wiki/www/i.html").write_text("x")
     web = "web: {image: a/b:1, volumes: ['data:/data', './www:/www']}"
-    imported(mesh, web, "side: {image: a/b:1, volumes: ['./www:/www:ro']}")
+    import_services(mesh, web, "side: {image: a/b:1, volumes: ['./www:/www:ro']}")
     side = container("side", "a/b:1", [], [{**bind("www"), "RW": False}])
-    adopted(mesh, side, container("web", "a/b:1", [], [volume("data"), bind("www")]))
-    assert written(mesh)["wiki"]["place"] == {"data": "/v/data", "www": "/v/www"}
+    adopt_containers(mesh, side, container("web", "a/b:1", [], [volume("data"), bind("www")]))
+    assert written_assignments(mesh)["wiki"]["place"] == {"data": "/v/data", "www": "/v/www"}
 
 
-def test_a_secret_that_was_handed_over_is_not_asked_for_again(mesh):
-    imported(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}}")
+def test_supplied_secret_is_not_requested_again(mesh):
+    import_services(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}}")
     opened = open_mesh(mesh).mesh
     running = {"web": parse_inspect_output([container("web", "a/b:1", [], [])])[0]}
     for handed in ({}, {"wiki@athens.smtp-password": "0" * 64}):
         done = adoption(
             replace(opened, handed=handed), opened.nodes["athens"], opened.modules["wiki"], running
         )
-        assert bool(done.first) != bool(handed)
+        assert bool(done.required_steps) != bool(handed)
 
 
-def test_a_container_of_another_project_fills_no_gap(mesh):
-    imported(mesh, WEB, "side: {image: a/b:1}")
+def test_container_of_other_project_is_not_matched(mesh):
+    import_services(mesh, WEB, "side: {image: a/b:1}")
     other = container("x", "a/b:1", [], [])
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
-    assert "not adopted: wiki-x-1" in adopted(mesh, other, container("web", "a/b:1", [], [volume("data")]))
+    assert "not adopted: wiki-x-1" in adopt_containers(
+        mesh, other, container("web", "a/b:1", [], [volume("data")])
+    )
 
 
-def test_a_pairing_that_no_name_tells_is_said(mesh):
-    imported(mesh, WEB, "side: {image: a/b:1}")
-    said = adopted(mesh, container("a", "a/b:1", [], []), container("web", "a/b:1", [], [volume("data")]))
-    assert "wiki-a-1 is matched to `side`" in said
+def test_guessed_match_is_reported(mesh):
+    import_services(mesh, WEB, "side: {image: a/b:1}")
+    output = adopt_containers(
+        mesh, container("a", "a/b:1", [], []), container("web", "a/b:1", [], [volume("data")])
+    )
+    assert "wiki-a-1 is matched to `side`" in output
 
 
-def test_a_volume_that_would_stay_behind_takes_a_word(mesh):
-    imported(mesh, WEB)
+def test_leaving_a_volume_behind_requires_match_option(mesh):
+    import_services(mesh, WEB)
     web = container("web", "a/b:1", [], [volume("data"), volume("more")])
-    said = adopted(mesh, web)
-    assert "not adopted as" in said and "/v/more" in said and "--take-over" not in said
-    assert "--take-over" in adopted(mesh, web, options=("--match", "wiki-web-1=wiki"))
+    output = adopt_containers(mesh, web)
+    assert "not adopted as" in output and "/v/more" in output and "--take-over" not in output
+    assert "--take-over" in adopt_containers(mesh, web, options=("--match", "wiki-web-1=wiki"))
 
 
 @pytest.mark.parametrize(
@@ -116,39 +120,41 @@ def test_a_volume_that_would_stay_behind_takes_a_word(mesh):
         (", environment: {RABBITMQ_NODENAME: mine@localhost}", ["RABBITMQ_NODENAME=mine@localhost"], True),
     ],
 )
-def test_rabbitmq_is_adopted_only_under_the_name_by_which_it_finds_its_data(mesh, more, env, is_found):
-    imported(mesh, f"mq: {{image: 'rabbitmq:4.2', volumes: ['data:/var/lib/rabbitmq']{more}}}")
+def test_rabbitmq_adoption_requires_same_node_name(mesh, more, env, is_found):
+    import_services(mesh, f"mq: {{image: 'rabbitmq:4.2', volumes: ['data:/var/lib/rabbitmq']{more}}}")
     broker = container("mq", "rabbitmq:4.2", env, [{**volume("data"), "Destination": "/var/lib/rabbitmq"}])
     broker["Config"]["Hostname"] = "012345678901"
-    said = adopted(mesh, broker)
-    assert ("--take-over" in said) == is_found != ("`hostname: '012345678901'`" in said)
+    output = adopt_containers(mesh, broker)
+    assert ("--take-over" in output) == is_found != ("`hostname: '012345678901'`" in output)
 
 
-def test_rabbitmq_is_known_under_another_name_of_its_image(mesh):
-    imported(mesh, "mq: {image: 'example.org/mq:4.2', volumes: ['data:/var/lib/rabbitmq']}")
+def test_rabbitmq_is_detected_under_other_image_name(mesh):
+    import_services(mesh, "mq: {image: 'example.org/mq:4.2', volumes: ['data:/var/lib/rabbitmq']}")
     data = {**volume("data"), "Destination": "/var/lib/rabbitmq"}
     broker = container("mq", "example.org/mq:4.2", ["RABBITMQ_DATA_DIR=/var/lib/rabbitmq"], [data])
     broker["Config"]["Hostname"] = "0123456789ab"
-    assert "`hostname: '0123456789ab'`" in adopted(mesh, broker)
+    assert "`hostname: '0123456789ab'`" in adopt_containers(mesh, broker)
 
 
 @pytest.mark.parametrize(("more", "is_warned"), [("", True), (", hostname: queue", False)])
-def test_a_rabbitmq_that_a_rename_would_empty_is_warned_of(mesh, more, is_warned):
-    imported(mesh, f"mq: {{image: 'rabbitmq:4.2', volumes: ['data:/var/lib/rabbitmq']{more}}}")
+def test_lint_warns_of_rabbitmq_without_hostname(mesh, more, is_warned):
+    import_services(mesh, f"mq: {{image: 'rabbitmq:4.2', volumes: ['data:/var/lib/rabbitmq']{more}}}")
     assert ("`hostname: mq`" in gitmesh("catalogue", "lint", mesh).output) == is_warned
 
 
-def test_a_draft_of_rabbitmq_keeps_the_name_that_its_engine_gave_it():
+def test_rabbitmq_draft_keeps_generated_hostname():
     broker = container("mq", "rabbitmq:4.2", [], [])
     broker["Config"]["Hostname"] = "0123456789ab"
-    project = project_of("wiki", [(parse_inspect_output([broker])[0], {})])
-    assert project.parts["mq"].get("hostname").text == "0123456789ab"
+    project = project_from_containers("wiki", [(parse_inspect_output([broker])[0], {})])
+    assert project.services["mq"].get("hostname").text == "0123456789ab"
 
 
 def test_every_mount_is_named_before_the_mesh_resolves(mesh):
-    imported(mesh, "web: {image: a/b:1, volumes: ['data:/cache'], environment: {SMTP_PASSWORD: GMCANARY1}}")
-    said = adopted(mesh, container("web", "a/b:1", [], [volume("cache"), bind("more")]))
-    assert "until the mesh resolves" in said and "/v/more" in said and "/v/cache" in said
+    import_services(
+        mesh, "web: {image: a/b:1, volumes: ['data:/cache'], environment: {SMTP_PASSWORD: GMCANARY1}}"
+    )
+    output = adopt_containers(mesh, container("web", "a/b:1", [], [volume("cache"), bind("more")]))
+    assert "until the mesh resolves" in output and "/v/more" in output and "/v/cache" in output
 
 
 @pytest.mark.parametrize(
@@ -162,100 +168,113 @@ def test_every_mount_is_named_before_the_mesh_resolves(mesh):
         (None, "ADMIN_PASSWORD"),
     ],
 )
-def test_a_password_that_the_data_knows_is_handed_over(mesh, client, variable):
+def test_password_stored_in_data_must_be_supplied(mesh, client, variable):
     parts = [f"db: {{image: a/db:1, environment: {{{variable}: GMCANARY1}}, volumes: ['data:/data']}}"]
     running = [container("db", "a/db:1", [f"{variable}=GMCANARY1"], [volume("data")])]
     if client:
         parts += [f"backup: {{image: {client}, environment: {{URL: 'x://a:GMCANARY1@db/a'}}}}"]
         running += [container("backup", client, ["URL=x://a:GMCANARY1@db/a"], [])]
-    imported(mesh, *parts)
-    assert re.search(rf"""inspect .*"{variable}=.* wiki-db-1' \| gitmesh hand""", adopted(mesh, *running))
+    import_services(mesh, *parts)
+    assert re.search(
+        rf"""inspect .*"{variable}=.* wiki-db-1' \| gitmesh hand""", adopt_containers(mesh, *running)
+    )
     assert [each.code.value for each in open_mesh(mesh).resolve()[1]] == ["handed-missing"]
 
 
-def test_adopting_other_containers_says_how_they_come_to_count(mesh):
+def test_adopting_other_containers_lists_keys_to_remove(mesh):
     web = "web: {image: a/b:1, environment: {URL: 'postgres://a:GMCANARY1@db/a'}, volumes: ['data:/data']}"
-    imported(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")
+    import_services(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")
     web = container("web", "a/b:1", ["URL=postgres://a:b@db/a"], [volume("data")])
     right = [web, container("db", "postgres:17", [], [])]
-    adopted(mesh, *json.loads(json.dumps(right).replace("wiki-", "test-").replace("/v/", "/test/")))
+    adopt_containers(mesh, *json.loads(json.dumps(right).replace("wiki-", "test-").replace("/v/", "/test/")))
     file = mesh / "assignments/athens/wiki.yaml"
-    keys = re.findall(r"first: .* remove `(\S+)` from assignments/athens/wiki.yaml", adopted(mesh, *right))
+    keys = re.findall(
+        r"first: .* remove `(\S+)` from assignments/athens/wiki.yaml", adopt_containers(mesh, *right)
+    )
     assert keys == ["place.data", "from.database"]
     for key in keys:
         file.write_bytes(drop(file.read_bytes(), key.split(".")))
-    assert "the assignment sets" not in adopted(mesh, *right) and "test" not in file.read_text()
+    assert "the assignment sets" not in adopt_containers(mesh, *right) and "test" not in file.read_text()
 
 
 def test_a_secret_is_asked_for_again_with_other_data(mesh, monkeypatch):
-    imported(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}, volumes: ['data:/data']}")
+    import_services(
+        mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}, volumes: ['data:/data']}"
+    )
 
     def with_handed(opened, *more, **named):
         return adoption(replace(opened, handed={"wiki@athens.smtp-password": "0" * 64}), *more, **named)
 
     monkeypatch.setattr("gitmesh.app.adopt.matching.adopt", with_handed)
     web = container("web", "a/b:1", [], [volume("data")])
-    assert "first: the secret `smtp-password` was supplied earlier" in adopted(mesh, web)
-    assert "first:" not in adopted(mesh, web)
+    assert "first: the secret `smtp-password` was supplied earlier" in adopt_containers(mesh, web)
+    assert "first:" not in adopt_containers(mesh, web)
 
 
-def test_a_match_that_finds_no_free_container_is_not_offered_again(mesh):
-    imported(mesh, WEB)
+def test_failed_match_is_not_suggested_again(mesh):
+    import_services(mesh, WEB)
     running = container("web", "a/b:1", [], [volume("data")]), container("more", "a/c:1", [], [])
-    said = adopted(mesh, *running, options=("--match", "wiki-web-1=wiki", "--match", "wiki-more-1=wiki"))
+    output = adopt_containers(
+        mesh, *running, options=("--match", "wiki-web-1=wiki", "--match", "wiki-more-1=wiki")
+    )
     assert (
-        "add this container to" in said and "to use an existing module: --match wiki-more-1=wiki" not in said
+        "add this container to" in output
+        and "to use an existing module: --match wiki-more-1=wiki" not in output
     )
 
 
-def test_a_second_import_that_gets_none_of_the_data_is_named(mesh):
-    imported(mesh, WEB)
+def test_warns_of_second_import_without_data(mesh):
+    import_services(mesh, WEB)
     web = container("web", "a/b:1", [], [volume("data")])
-    assert "would start without data" not in adopted(mesh, web)
+    assert "would start without data" not in adopt_containers(mesh, web)
     gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--node", "athens", "--name", "two")
-    assert "first: two@athens uses the same images and would start without data" in adopted(mesh, web)
+    assert "first: two@athens uses the same images and would start without data" in adopt_containers(
+        mesh, web
+    )
 
 
 def test_an_assignment_to_the_wrong_node_is_named(mesh):
-    imported(mesh, WEB)
+    import_services(mesh, WEB)
     (mesh / "assignments/athens/wiki.yaml").rename(mesh / "assignments/sparta/wiki.yaml")
-    assert "gitmesh unassign wiki sparta" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
+    assert "gitmesh unassign wiki sparta" in adopt_containers(
+        mesh, container("web", "a/b:1", [], [volume("data")])
+    )
 
 
-def test_a_server_that_a_command_names_is_not_stopped(mesh):
+def test_server_referenced_in_a_command_is_not_stopped(mesh):
     web = "web: {image: a/b:1, environment: {URL: 'postgres://a:GMCANARY1@db/a'}}"
-    imported(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")
+    import_services(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")
     dump = {**container("dump", "a/c:1", [], []), "Path": "pg_dump", "Args": ["-h", "db"]}
     web = container("web", "a/b:1", ["URL=postgres://a:b@db/a"], [])
-    adopted(mesh, web, dump, container("db", "postgres:17", [], []))
-    assert written(mesh)["wiki"]["from"]["database"]["stop"] == ["wiki-web-1"]
+    adopt_containers(mesh, web, dump, container("db", "postgres:17", [], []))
+    assert written_assignments(mesh)["wiki"]["from"]["database"]["stop"] == ["wiki-web-1"]
 
 
 @pytest.mark.parametrize("has_database", [False, True])
-def test_a_redis_that_became_a_requirement_is_not_taken_up_as_the_meshs(mesh, has_database):
+def test_redis_replaced_by_requirement_is_not_adopted(mesh, has_database):
     told = ["REDIS_URL=redis://cache", "REDIS_PREFIX=a", *["URL=postgres://a:GMCANARY1@db/a"] * has_database]
     parts = [f"web: {{image: a/b:1, environment: {told}}}", "cache: {image: redis:8}"]
     running = [container("web", "a/b:1", told, []), container("cache", "redis:8", [], [volume("data")])]
     if has_database:
         parts += ["db: {image: postgres:17, environment: {POSTGRES_USER: a}}"]
         running += [container("db", "postgres:17", [], [])]
-    imported(mesh, *parts)
-    said = adopted(mesh, *running)
-    assert list(written(mesh)) == ["wiki"] and "not adopted" not in said
+    import_services(mesh, *parts)
+    output = adopt_containers(mesh, *running)
+    assert list(written_assignments(mesh)) == ["wiki"] and "not adopted" not in output
     if has_database:
-        assert "wiki-cache-1" in written(mesh)["wiki"]["from"]["database"]["stop"]
-    assert ("docker rm -f wiki-cache-1" in said) is not has_database
+        assert "wiki-cache-1" in written_assignments(mesh)["wiki"]["from"]["database"]["stop"]
+    assert ("docker rm -f wiki-cache-1" in output) is not has_database
 
 
-def test_a_server_that_was_taken_up_alone_is_named_before_its_project_is_drafted(mesh):
+def test_suggests_unassigning_server_adopted_alone(mesh):
     data = {**volume("db"), "Destination": "/var/lib/postgresql/data"}
-    said = adopted(
+    output = adopt_containers(
         mesh,
         container("web", "a/b:1", [], []),
         container("db", "postgres:17", [], [data]),
         options=("--match", "wiki-db-1=postgres"),
     )
-    assert "gitmesh unassign postgres athens" in said
+    assert "gitmesh unassign postgres athens" in output
 
 
 # --- which files are read --------------------------------------------------------------------------------
@@ -272,107 +291,117 @@ OVER = "services: {web: {image: a/b:1, environment: {MODE: '${LOG_LEVEL}'}}}"
         "COMPOSE_FILE=sub/prod.yaml\nCOMPOSE_PROJECT_NAME=wiki",
     ],
 )
-def test_a_folder_has_the_files_that_its_env_names(mesh, said):
+def test_compose_file_variable_selects_files(mesh, said):
     (mesh.parent / "wiki/sub").mkdir()
     (mesh.parent / "wiki/sub/prod.yaml").write_text(OVER)
     (mesh.parent / "wiki/.env").write_text(f"{said}\nLOG_LEVEL=debug\n")
-    assert imported(mesh, WEB).exit_code == 0
+    assert import_services(mesh, WEB).exit_code == 0
     assert "MODE: debug" in (mesh / "modules/wiki/module.yaml").read_text()
 
 
-def test_a_folder_without_a_usual_file_names_those_that_it_has(mesh):
+def test_lists_candidates_if_default_file_is_missing(mesh):
     (mesh.parent / "wiki/docker-compose.postgres.yml").write_text("")
-    said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
-    assert "pass the files" in said and "found: docker-compose.postgres.yml" in said
+    output = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
+    assert "pass the files" in output and "found: docker-compose.postgres.yml" in output
 
 
-def test_one_of_them_that_is_not_there_is_named(mesh):
+def test_missing_listed_compose_file_is_reported(mesh):
     (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml\n")
-    assert "prod.yaml does not exist" in imported(mesh, WEB).output
+    assert "prod.yaml does not exist" in import_services(mesh, WEB).output
     assert not (mesh / "modules/wiki").exists()
 
 
 @pytest.mark.parametrize("name", ["compose.override.yaml", "prod.yaml"])
-def test_a_file_that_compose_would_read_besides_is_asked_about(mesh, name):
+def test_unread_override_file_is_reported(mesh, name):
     (mesh.parent / "wiki" / name).write_text(OVER)
     (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml" * (name == "prod.yaml"))
-    assert f"{name}:1  this file was not read" in imported(mesh, WEB, file="compose.yaml").output
+    assert f"{name}:1  this file was not read" in import_services(mesh, WEB, file="compose.yaml").output
 
 
-def test_a_mirror_without_its_key_is_shown_the_form(mesh):
+def test_malformed_mirror_shows_expected_syntax(mesh):
     with (mesh / "mesh.yaml").open("a") as file:
         file.write("registries: {docker.io: mirror.lan}\n")
     assert "{mirror: HOST}" in gitmesh("check", "--repo", mesh).output
 
 
-def test_a_stage_in_env_is_a_setting(mesh):
+def test_stage_name_in_env_file_is_not_a_secret(mesh):
     (mesh.parent / "wiki/.env").write_text("M=prod\n")
-    assert "gitmesh hand" not in imported(mesh, "web: {image: a/b:1, env_file: .env}").output
+    assert "gitmesh hand" not in import_services(mesh, "web: {image: a/b:1, env_file: .env}").output
 
 
 @pytest.mark.parametrize("line", ["timezon: UTC", "<<<<<<< HEAD", "domain: a.net", "rollout: 3", "\ta: b"])
-def test_a_mesh_yaml_that_is_refused_is_not_taken_for_its_defaults(mesh, line):
-    imported(mesh, WEB)
+def test_invalid_mesh_yaml_does_not_fall_back_to_defaults(mesh, line):
+    import_services(mesh, WEB)
     with (mesh / "mesh.yaml").open("a") as file:
         file.write(f"{line}\n")
     assert gitmesh("check", "--repo", mesh).output.count("refused[") == 1
     before = open_mesh(mesh).files
-    assert "mesh.yaml is invalid" in imported(mesh, WEB).output
-    assert "mesh.yaml is invalid" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
+    assert "mesh.yaml is invalid" in import_services(mesh, WEB).output
+    assert "mesh.yaml is invalid" in adopt_containers(mesh, container("web", "a/b:1", [], [volume("data")]))
     assert "mesh.yaml is invalid" in gitmesh("image", "pin", "--repo", mesh).output
     assert open_mesh(mesh).files == before
 
 
-def test_a_route_that_moves_is_asked_for_its_name(mesh):
+def test_moved_route_suggests_its_new_name(mesh):
     app = "app: {image: a/b:1, ports: ['80:80'], environment: {APP_URL: 'https://a.meier.net'}}"
-    imported(mesh, app, "side: {image: a/c:1, ports: ['81:80']}")
-    said = imported(mesh, app, "side: {image: a/c:1, ports: ['81:80'], labels: {caddy: b.meier.net}}").output
-    assert "gitmesh set wiki@athens web.name b.meier.net" in said
+    import_services(mesh, app, "side: {image: a/c:1, ports: ['81:80']}")
+    output = import_services(
+        mesh, app, "side: {image: a/c:1, ports: ['81:80'], labels: {caddy: b.meier.net}}"
+    ).output
+    assert "gitmesh set wiki@athens web.name b.meier.net" in output
 
 
-def test_what_was_placed_elsewhere_is_not_said_to_stay(mesh):
-    imported(mesh, "web: {image: a/b:1, volumes: ['data:/data'], ports: ['80:80']}")
+def test_different_placement_is_reported_as_change(mesh):
+    import_services(mesh, "web: {image: a/b:1, volumes: ['data:/data'], ports: ['80:80']}")
     gitmesh("assign", "--repo", mesh, "wiki", "athens", "--place", "http=8088", "--place", "data=/srv/new")
     ports = {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]}
-    said = adopted(mesh, container("web", "a/b:1", [], [volume("data")], ports))
+    output = adopt_containers(mesh, container("web", "a/b:1", [], [volume("data")], ports))
     assert (
-        "running service uses 80" in said and "running service uses /v/data" in said and " stays " not in said
+        "running service uses 80" in output
+        and "running service uses /v/data" in output
+        and " stays " not in output
     )
 
 
-def test_what_the_assignment_and_the_module_have_is_not_said_to_be_otherwise(mesh):
+def test_no_false_differences_are_reported(mesh):
     (mesh.parent / "wiki/conf").mkdir()
     for name in ("a.conf", "conf/b.conf"):
         (mesh.parent / "wiki" / name).write_text("a = 1")
     mounts = "volumes: ['./a.conf:/a.conf:ro', './conf:/conf:ro']"
-    imported(
+    import_services(
         mesh,
         f"web: {{image: a/b:1, ports: ['80:80'], environment: {{URL: 'https://a.meier.net'}}, {mounts}}}",
     )
     running = container("web", "a/b:1", ["URL=http://localhost"], [bind("a.conf"), bind("conf")])
-    said = adopted(mesh, running)
-    assert "stays localhost" not in said and "does not mount" not in said and ", is not adopted" not in said
+    output = adopt_containers(mesh, running)
+    assert (
+        "stays localhost" not in output
+        and "does not mount" not in output
+        and ", is not adopted" not in output
+    )
     (mesh / "assignments/athens/other.yaml").write_text("")
-    assert ", is not adopted" not in adopted(mesh, running)
+    assert ", is not adopted" not in adopt_containers(mesh, running)
 
 
-def test_a_secret_of_a_mounted_file_is_asked_for_with_that_file(mesh):
+def test_secret_request_names_its_mounted_file(mesh):
     (mesh.parent / "wiki/a.conf").write_text("password = GMCANARY1\n")
-    imported(mesh, "web: {image: a/b:1, volumes: ['./a.conf:/a.conf:ro']}")
-    said = adopted(mesh, container("web", "a/b:1", [], [bind("a.conf")]))
-    assert "`password`, which is stored in /a.conf: gitmesh hand" in said
+    import_services(mesh, "web: {image: a/b:1, volumes: ['./a.conf:/a.conf:ro']}")
+    output = adopt_containers(mesh, container("web", "a/b:1", [], [bind("a.conf")]))
+    assert "`password`, which is stored in /a.conf: gitmesh hand" in output
 
 
 def test_localhost_is_not_offered_as_the_public_name(mesh):
-    imported(mesh, "web: {image: a/b:1, ports: ['80:80'], environment: {SITE_URL: 'http://localhost'}}")
-    said = adopted(mesh, container("web", "a/b:1", ["SITE_URL=http://localhost"], []))
-    assert "running service uses localhost" not in said and "reachable at wiki." in said
+    import_services(
+        mesh, "web: {image: a/b:1, ports: ['80:80'], environment: {SITE_URL: 'http://localhost'}}"
+    )
+    output = adopt_containers(mesh, container("web", "a/b:1", ["SITE_URL=http://localhost"], []))
+    assert "running service uses localhost" not in output and "reachable at wiki." in output
 
 
-def test_a_volume_and_a_folder_of_one_name_stay_apart_at_the_next_import(mesh):
+def test_reimport_separates_volume_and_folder_of_same_name(mesh):
     web = "web: {image: a/b:1, volumes: ['data:/volume', './data:/folder']}"
-    imported(mesh, web)
-    imported(mesh, web, "side: {image: a/b:1, volumes: ['data:/volume', './data:/folder']}")
+    import_services(mesh, web)
+    import_services(mesh, web, "side: {image: a/b:1, volumes: ['data:/volume', './data:/folder']}")
     gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--yes")
     containers = open_mesh(mesh).mesh.modules["wiki"].containers
     first, second = (

@@ -37,7 +37,7 @@ esac; }
         ("KEY_FILE", "base64:${key:value}=", "KEY=base64:sesame="),
     ],
 )
-def test_neither_a_path_nor_padding_is_taken_for_the_key(tmp_path, variable, text, running):
+def test_supplied_key_excludes_path_and_padding(tmp_path, variable, text, running):
     mesh = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
     (mesh / "modules/wiki").mkdir()
     (mesh / "modules/wiki/module.yaml").write_text(
@@ -48,8 +48,8 @@ def test_neither_a_path_nor_padding_is_taken_for_the_key(tmp_path, variable, tex
     env = running.format(file=file)
     mount = {"Type": "bind", "Source": "/srv/key", "Destination": str(file), "RW": False}
     source.write_text(json.dumps([container("app", "example/wiki:2", [env], [mount])]))
-    said = adopt(mesh, source=source).output
-    (command,) = re.findall(r"('?docker .*) \| gitmesh hand", said)
+    output = adopt(mesh, source=source).output
+    (command,) = re.findall(r"('?docker .*) \| gitmesh hand", output)
     script = f'{DOCKER}ssh() {{ eval "$*"; }}; ssh {command}'
     assert subprocess.check_output(["env", env, "sh", "-c", script]) == b"sesame\n"
-    assert set(re.findall(r"refused\[(.*?)\]", said)) == {"handed-missing"}
+    assert set(re.findall(r"refused\[(.*?)\]", output)) == {"handed-missing"}

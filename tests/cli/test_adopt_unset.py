@@ -3,8 +3,8 @@
 import pytest
 
 from tests.cli.test_adopt_draft import container
-from tests.cli.test_adopt_imported import adopted, imported, mesh, volume
-from tests.cli.test_node_adopt import written
+from tests.cli.test_adopt_imported import adopt_containers, import_services, mesh, volume
+from tests.cli.test_node_adopt import written_assignments
 
 __all__ = ["mesh"]
 WEB = "web: {image: a/b:1, volumes: ['data:/data'], %s}"
@@ -19,10 +19,10 @@ WEB = "web: {image: a/b:1, volumes: ['data:/data'], %s}"
         ("environment: {KEYS: 'a=${ENCRYPTION_KEY}'}", ["KEYS="]),
     ],
 )
-def test_no_key_is_demanded_that_never_was(mesh, more, env):
-    imported(mesh, WEB % more)
-    said = adopted(mesh, container("web", "a/b:1", env, [volume("data")]))
-    assert "takes over" in said and "first:" not in said and "handed-missing" not in said
+def test_unset_secret_is_not_required(mesh, more, env):
+    import_services(mesh, WEB % more)
+    output = adopt_containers(mesh, container("web", "a/b:1", env, [volume("data")]))
+    assert "takes over" in output and "first:" not in output and "handed-missing" not in output
 
 
 @pytest.mark.parametrize(
@@ -32,9 +32,9 @@ def test_no_key_is_demanded_that_never_was(mesh, more, env):
         ("command: 'serve --key ${ENCRYPTION_KEY}'", []),
     ],
 )
-def test_one_that_came_from_the_shell_is_demanded(mesh, more, env):
-    imported(mesh, WEB % more)
+def test_secret_from_shell_environment_is_required(mesh, more, env):
+    import_services(mesh, WEB % more)
     for _ in range(2):
-        said = adopted(mesh, container("web", "a/b:1", env, [volume("data")]))
+        said = adopt_containers(mesh, container("web", "a/b:1", env, [volume("data")]))
         assert "gitmesh hand wiki@athens.encryption-key" in said and "GMCANARY" not in said
-    assert written(mesh)["wiki"].get("uses", []) == ["encryption-key"] * len(env)
+    assert written_assignments(mesh)["wiki"].get("uses", []) == ["encryption-key"] * len(env)

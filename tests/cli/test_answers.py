@@ -10,7 +10,7 @@ import pytest
 
 from gitmesh.core.model.mesh import Json
 from tests.cli.begun import gitmesh
-from tests.cli.small_mesh import FILES, commit, make
+from tests.cli.small_mesh import FILES, commit, write_mesh
 
 GITEA = "assignments/athens/gitea.yaml"
 MODULE = "modules/gitea/module.yaml"
@@ -18,16 +18,16 @@ MODULE = "modules/gitea/module.yaml"
 
 @pytest.fixture(autouse=True)
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.chdir(make(tmp_path))
+    monkeypatch.chdir(write_mesh(tmp_path))
     return tmp_path
 
 
-def refusal() -> Json:
+def only_refusal() -> Json:
     (only,) = json.loads(gitmesh("check", "--format", "json").output)["refusals"]
     return only
 
 
-def follow(command: str) -> None:
+def run_fix(command: str) -> None:
     """Run a suggested command and assert that the mesh then resolves."""
     done = gitmesh(*shlex.split(command)[1:])
     assert done.exit_code == 0, done.output
@@ -45,38 +45,38 @@ def follow(command: str) -> None:
         (MODULE, "    privileged: true"),
     ],
 )
-def test_the_command_of_an_answer_mends_it(mesh: Path, path: str, line: str) -> None:
-    make(mesh, {path: f"{FILES[path]}{line}\n"})
-    (command,) = [each["command"] for each in refusal()["answers"] if each["command"]]
-    follow(command.replace("NUMBER", "8080"))
+def test_suggested_command_fixes_refusal(mesh: Path, path: str, line: str) -> None:
+    write_mesh(mesh, {path: f"{FILES[path]}{line}\n"})
+    (command,) = [each["command"] for each in only_refusal()["answers"] if each["command"]]
+    run_fix(command.replace("NUMBER", "8080"))
 
 
-def test_a_misspelt_pin_is_not_taken_for_one_that_is_gone() -> None:
+def test_unsetting_misspelt_pin_suggests_name() -> None:
     done = gitmesh("pin", "gitea@athens", "databse", "--unset")
     assert done.exit_code == 2 and "did you mean `database`?" in done.output
 
 
-def test_assign_does_not_rename_what_is_there(mesh: Path) -> None:
+def test_assign_does_not_overwrite_public_name(mesh: Path) -> None:
     done = gitmesh("assign", "gitea", "athens", "--set", "web.name=two.example.org")
     assert done.exit_code == 3 and (mesh / GITEA).read_text() == FILES[GITEA]
-    follow(done.output.partition("try: ")[2])
-    follow("gitmesh assign gitea athens --set web.name=two.example.org --set workers=3")
+    run_fix(done.output.partition("try: ")[2])
+    run_fix("gitmesh assign gitea athens --set web.name=two.example.org --set workers=3")
 
 
 @pytest.mark.parametrize(
     ("said", "code"), [("gitea", "field-unread"), ("${db:database}", "reference-unknown")]
 )
-def test_assign_says_what_its_module_is_refused_for(mesh: Path, said: str, code: str) -> None:
-    make(mesh, {MODULE: FILES[MODULE].replace("${database:database}", said)})
+def test_assign_reports_module_refusals(mesh: Path, said: str, code: str) -> None:
+    write_mesh(mesh, {MODULE: FILES[MODULE].replace("${database:database}", said)})
     assert (
         f"refused[{code}]" in gitmesh("assign", "gitea", "sparta", "--set", "web.name=a.example.org").output
     )
 
 
-def test_an_edit_says_what_it_does_to_others_and_not_what_was_wrong_with_them(mesh: Path) -> None:
-    make(mesh, {GITEA: ""})
-    said = gitmesh("assign", "postgres", "delphi").output
-    assert "refused[ambiguous-provider]: gitea@athens" in said and "value-missing" not in said
+def test_edit_reports_only_new_refusals_of_other_assignments(mesh: Path) -> None:
+    write_mesh(mesh, {GITEA: ""})
+    output = gitmesh("assign", "postgres", "delphi").output
+    assert "refused[ambiguous-provider]: gitea@athens" in output and "value-missing" not in output
 
 
 def test_move_names_the_command_that_renames_a_node(mesh: Path) -> None:
@@ -89,12 +89,12 @@ def test_move_of_a_module_to_a_node_names_its_assignment() -> None:
 
 
 @pytest.mark.parametrize("command", ["check", "plan HEAD"])
-def test_a_deleted_module_is_not_taken_for_a_misspelt_one(mesh: Path, command: str) -> None:
-    make(mesh, {"modules/gitlab/module.yaml": FILES[MODULE].replace("module: gitea", "module: gitlab")})
+def test_deleted_module_is_not_treated_as_typo(mesh: Path, command: str) -> None:
+    write_mesh(mesh, {"modules/gitlab/module.yaml": FILES[MODULE].replace("module: gitea", "module: gitlab")})
     commit(mesh)
     (mesh / MODULE).unlink()
-    said = gitmesh(*command.split()).output
-    assert "restore the removed files: git restore" in said and "did you mean" not in said
+    output = gitmesh(*command.split()).output
+    assert "restore the removed files: git restore" in output and "did you mean" not in output
 
 
 @pytest.mark.rule("B10")
@@ -109,14 +109,14 @@ def test_a_deleted_module_is_not_taken_for_a_misspelt_one(mesh: Path, command: s
         ("assignments/delphi/gitmesh-vault.yaml", "assignments/delphi/gitmesh_vault.yaml"),
     ],
 )
-def test_a_misnamed_file_is_not_missed_besides(mesh: Path, right: str, wrong: str) -> None:
+def test_misnamed_file_causes_one_refusal(mesh: Path, right: str, wrong: str) -> None:
     (mesh / right).rename(mesh / wrong)
-    assert refusal()["answers"][0]["command"] == f"git mv {wrong} {right}"
+    assert only_refusal()["answers"][0]["command"] == f"git mv {wrong} {right}"
 
 
-def test_no_folder_is_moved_into_the_one_that_has_its_name(mesh: Path) -> None:
-    make(mesh, {"modules/Gitea/module.yaml": FILES[MODULE]})
-    (answer,) = refusal()["answers"]
+def test_no_rename_is_suggested_onto_existing_directory(mesh: Path) -> None:
+    write_mesh(mesh, {"modules/Gitea/module.yaml": FILES[MODULE]})
+    (answer,) = only_refusal()["answers"]
     assert answer["command"] is None and "modules/gitea already exists" in answer["text"]
 
 
@@ -136,17 +136,17 @@ JOB = "{at: init, like: gitea, command: [migrate], retries: 3}"
     ],
     ids=["fence", "tabs", "mode", "secrets", "jobs", "rotation"],
 )
-def test_one_slip_is_one_refusal_that_names_it(mesh: Path, path: str, text: str, said: str) -> None:
-    make(mesh, {path: text})
-    assert said in json.dumps(refusal())
+def test_one_mistake_causes_one_specific_refusal(mesh: Path, path: str, text: str, said: str) -> None:
+    write_mesh(mesh, {path: text})
+    assert said in json.dumps(only_refusal())
 
 
-def test_a_rotation_that_is_left_over_is_not_pointed_at_anothers_secret(mesh: Path) -> None:
-    make(mesh, {"rotations.yaml": "wiki@athens.key: 2\n"})
-    assert [each["text"] for each in refusal()["answers"]] == ["remove this entry if the secret is gone"]
+def test_stale_rotation_does_not_suggest_unrelated_secret(mesh: Path) -> None:
+    write_mesh(mesh, {"rotations.yaml": "wiki@athens.key: 2\n"})
+    assert [each["text"] for each in only_refusal()["answers"]] == ["remove this entry if the secret is gone"]
 
 
-def test_without_a_mesh_yaml_the_hint_fits_what_is_there_and_what_was_typed(mesh: Path) -> None:
+def test_missing_mesh_yaml_hint_depends_on_context(mesh: Path) -> None:
     (mesh / "mesh.yaml").rename(mesh / "mesh.yml")
     assert "try: mv mesh.yml mesh.yaml" in gitmesh("check").output
     assert "1 refusal in 1 file" in gitmesh("check", "--revision", commit(mesh)).output
@@ -154,26 +154,26 @@ def test_without_a_mesh_yaml_the_hint_fits_what_is_there_and_what_was_typed(mesh
     assert "try: gitmesh schema … --repo FOLDER" in gitmesh("schema", "contract", "route").output
 
 
-def test_explain_knows_what_an_assignment_asks() -> None:
+def test_explain_shows_requirement_parameter() -> None:
     done = gitmesh("explain", "gitea@athens.web.name")
     assert done.exit_code == 0 and "git.example.org" in done.output
     assert "try: gitmesh explain MODULE@NODE.web.name" in gitmesh("explain", "web.name").output
 
 
-def test_a_grant_that_a_job_needs_as_well_is_missed_once(mesh: Path) -> None:
+def test_grant_shared_with_job_is_reported_once(mesh: Path) -> None:
     job = "jobs: {a: {at: init, like: gitea, command: [migrate]}}\n"
-    make(mesh, {MODULE: f"{FILES[MODULE]}    privileged: true\n{job}"})
-    follow(refusal()["answers"][0]["command"])
+    write_mesh(mesh, {MODULE: f"{FILES[MODULE]}    privileged: true\n{job}"})
+    run_fix(only_refusal()["answers"][0]["command"])
 
 
-def test_check_warns_of_a_host_that_is_no_container(mesh: Path) -> None:
-    make(mesh, {MODULE: FILES[MODULE].replace("URL:", "CACHE: 'http://gitae:11211'\n      URL:")})
+def test_check_warns_of_unknown_container_host(mesh: Path) -> None:
+    write_mesh(mesh, {MODULE: FILES[MODULE].replace("URL:", "CACHE: 'http://gitae:11211'\n      URL:")})
     done = gitmesh("check")
     assert done.exit_code == 0 and "did you mean `gitea`?" in done.stderr
 
 
-def test_an_edit_that_leaves_no_public_name_offers_the_usual_one(mesh: Path) -> None:
-    make(mesh, {"mesh.yaml": f"{FILES['mesh.yaml']}domain: example.org\n"})
-    said = gitmesh("set", "gitea@athens", "web.name", "--unset").output
-    assert "use the default name: " in said
-    follow(said.partition("use the default name: ")[2].splitlines()[0])
+def test_unsetting_public_name_suggests_default(mesh: Path) -> None:
+    write_mesh(mesh, {"mesh.yaml": f"{FILES['mesh.yaml']}domain: example.org\n"})
+    output = gitmesh("set", "gitea@athens", "web.name", "--unset").output
+    assert "use the default name: " in output
+    run_fix(output.partition("use the default name: ")[2].splitlines()[0])

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.commands.approve import waits
+from gitmesh.cli.commands.approve import minutes_to_wait
 from gitmesh.cli.main import cli
-from tests.cli.begun import NODES, Begun, gitmesh
+from tests.cli.begun import NODES, MeshSetup, gitmesh
 from tests.cli.small_mesh import git
 from tests.real import require
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.integration
 ROOT_KEY = "etc/gitmesh/root.key"
 
 
-def key(folder: Path, name: str) -> Path:
+def generate_key(folder: Path, name: str) -> Path:
     require(shutil.which("ssh-keygen"), "ssh-keygen is not on this machine")
     command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", f"{name}@example.org", "-f"]
     subprocess.run([*command, str(folder / name)], check=True)
@@ -35,18 +35,18 @@ def fingerprint(of: Path) -> str:
 
 
 @pytest.fixture
-def mesh(tmp_path: Path) -> Begun:
+def mesh(tmp_path: Path) -> MeshSetup:
     """Return a deployed mesh that now requires approval by Ada and Bob."""
-    mesh = Begun.enrolled(tmp_path)
+    mesh = MeshSetup.enrolled(tmp_path)
     assert mesh.deploy().exit_code == 0
-    hand_over(mesh)
+    require_two_approvers(mesh)
     git(mesh.folder, "clone", "-q", mesh.url, "bobs")
     return mesh
 
 
-def hand_over(mesh: Begun) -> None:
+def require_two_approvers(mesh: MeshSetup) -> None:
     """Merge a root in which Ada and Bob approve together."""
-    ada, bob = key(mesh.folder, "ada"), key(mesh.folder, "bob")
+    ada, bob = generate_key(mesh.folder, "ada"), generate_key(mesh.folder, "bob")
     done = gitmesh(
         "trust", "approvers", "--add", f"{ada}.pub", "--add", f"{bob}.pub", "--threshold", "2",
         "--key", mesh.root("delphi") / ROOT_KEY, "--key", ada, "--key", bob, "--yes", "--repo", mesh.mesh,
@@ -55,14 +55,14 @@ def hand_over(mesh: Begun) -> None:
     mesh.push()
 
 
-def approve(mesh: Begun, name: str, *options: str) -> Result:
+def approve(mesh: MeshSetup, name: str, *options: str) -> Result:
     """Run `approve` in the named operator's clone."""
     clone = mesh.mesh if name == "ada" else mesh.folder / "bobs"
     return gitmesh("approve", "--repo", clone, "--key", mesh.folder / name, *options)
 
 
 @pytest.mark.rule("F1", "F3")
-def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None:
+def test_two_operators_approve_and_the_controller_publishes(mesh: MeshSetup) -> None:
     done = mesh.deploy()
     assert done.exit_code == 0 and "waiting for operator approval" in done.output
     done = approve(mesh, "ada", "--yes")
@@ -80,9 +80,9 @@ def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None
     assert "approval 2 needs 1 more" in mesh.deploy().output
     done = approve(mesh, "bob", "--yes", "--format", "json")
     assert done.exit_code == 0, done.output
-    said = json.loads(done.output)
-    assert (said["approval"], said["wanting"], said["may-sign"]) == (2, 0, [])
-    assert set(said["signed"]) == {ada, bob}
+    parsed = json.loads(done.output)
+    assert (parsed["approval"], parsed["wanting"], parsed["may-sign"]) == (2, 0, [])
+    assert set(parsed["signed"]) == {ada, bob}
     done = mesh.deploy()
     assert (done.exit_code, done.output) == (0, "deploy 2: published with no changes for any node\n")
     for node in NODES:
@@ -91,8 +91,8 @@ def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None
 
 
 def test_the_first_approval_of_a_mesh_shows_the_whole_plan(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path)
-    hand_over(mesh)
+    mesh = MeshSetup.enrolled(tmp_path)
+    require_two_approvers(mesh)
     assert mesh.deploy().output.startswith("nothing has been deployed yet\ncommit ")
     done = approve(mesh, "ada", "--yes")
     assert done.exit_code == 0, done.output
@@ -100,7 +100,7 @@ def test_the_first_approval_of_a_mesh_shows_the_whole_plan(tmp_path: Path) -> No
     assert "\n  gitea@athens: new\n" in done.output
 
 
-def test_what_gives_power_stands_before_the_plan_and_a_no_signs_nothing(mesh: Begun) -> None:
+def test_sensitive_changes_come_first_and_declining_signs_nothing(mesh: MeshSetup) -> None:
     approve(mesh, "ada", "--yes")
     approve(mesh, "bob", "--yes")
     mesh.deploy()
@@ -127,7 +127,7 @@ def test_what_gives_power_stands_before_the_plan_and_a_no_signs_nothing(mesh: Be
 
 
 @pytest.mark.rule("S5")
-def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Begun) -> None:
+def test_row_05_unreported_approval_raises_alarm(mesh: MeshSetup) -> None:
     approve(mesh, "ada", "--yes")
     done = approve(mesh, "bob", "--yes", "--wait", "0")
     assert done.exit_code == 1 and done.output.endswith("alarm: the approval has not been published\n")
@@ -137,8 +137,8 @@ def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Be
     done = approve(mesh, "bob", "--yes", "--wait", "0")
     assert done.exit_code == 1
     assert done.output.endswith("\nalarm: athens has not reported deploy 2: it has not reported yet\n")
-    said = json.loads(approve(mesh, "bob", "--yes", "--wait", "0", "--format", "json").output)
-    assert (said["deploy"], said["missing"]) == (2, {"athens": "has not reported yet"})
+    parsed = json.loads(approve(mesh, "bob", "--yes", "--wait", "0", "--format", "json").output)
+    assert (parsed["deploy"], parsed["missing"]) == (2, {"athens": "has not reported yet"})
     mesh.pull("athens")
     done = approve(mesh, "bob", "--yes", "--wait", "0")
     assert (done.exit_code, done.output.splitlines()[1:]) == (
@@ -151,8 +151,8 @@ def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Be
     )
 
 
-def test_an_approval_that_expires_soon_is_told_by_deploy_and_status(
-    mesh: Begun, monkeypatch: pytest.MonkeyPatch
+def test_deploy_and_status_warn_of_expiring_approval(
+    mesh: MeshSetup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     approve(mesh, "ada", "--yes")
     approve(mesh, "bob", "--yes")
@@ -175,7 +175,7 @@ def test_an_approval_that_expires_soon_is_told_by_deploy_and_status(
     assert "warning" not in mesh.status().output
 
 
-def test_a_main_that_does_not_resolve_is_refused_with_its_refusals(mesh: Begun) -> None:
+def test_a_main_that_does_not_resolve_is_refused_with_its_refusals(mesh: MeshSetup) -> None:
     (mesh.mesh / "assignments/athens/gitea.yaml").write_text("")
     mesh.push()
     done = approve(mesh, "ada", "--yes")
@@ -186,7 +186,7 @@ def test_a_main_that_does_not_resolve_is_refused_with_its_refusals(mesh: Begun) 
 
 
 @pytest.mark.rule("S35")
-def test_the_second_signs_what_the_first_did_and_what_main_says_since(mesh: Begun) -> None:
+def test_second_operator_signs_pending_and_newer_approval(mesh: MeshSetup) -> None:
     approve(mesh, "ada", "--yes")
     assert "is not approved: approval 2 needs 1 more signature\n" in mesh.status().output
     said = mesh.mesh / "assignments/athens/gitea.yaml"
@@ -198,10 +198,10 @@ def test_the_second_signs_what_the_first_did_and_what_main_says_since(mesh: Begu
     assert "approval 2 is signed by 2 of 2" in done.output and "approval 3 is signed by 1 of 2" in done.output
 
 
-def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
+def test_errors_are_reported(mesh: MeshSetup) -> None:
     done = approve(mesh, "carol", "--yes")
     assert (done.exit_code, "carol does not exist" in done.output) == (2, True)
-    key(mesh.folder, "carol")
+    generate_key(mesh.folder, "carol")
     done = gitmesh("approve", "--repo", mesh.mesh, "--key", mesh.folder / "carol", "--yes")
     assert done.exit_code == 3 and "as an approver" in done.output
     done = approve(mesh, "ada", "--format", "json")
@@ -213,9 +213,9 @@ def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
     assert done.exit_code == 1 and done.output.endswith(f"  try: git ls-remote {nowhere}\n")
 
 
-def test_where_a_merge_approves_there_is_nothing_to_sign(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path)
-    done = gitmesh("approve", "--repo", mesh.mesh, "--key", key(tmp_path, "ada"), "--yes")
+def test_merge_approval_has_nothing_to_sign(tmp_path: Path) -> None:
+    mesh = MeshSetup.enrolled(tmp_path)
+    done = gitmesh("approve", "--repo", mesh.mesh, "--key", generate_key(tmp_path, "ada"), "--yes")
     assert done.exit_code == 3 and "approves changes by merging" in done.output
 
 
@@ -227,7 +227,7 @@ def test_help_has_an_example_that_parses() -> None:
 @pytest.mark.parametrize(
     ("said", "attended", "minutes"), [(None, True, 15), (None, False, None), (0, True, 0), (5, False, 5)]
 )
-def test_who_is_asked_sees_whether_the_nodes_took_it(
+def test_waits_for_nodes_by_default_only_on_terminal(
     said: int | None, attended: bool, minutes: int | None
 ) -> None:
-    assert waits(said, attended=attended) == minutes
+    assert minutes_to_wait(said, attended=attended) == minutes

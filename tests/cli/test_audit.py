@@ -7,22 +7,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.begun import Begun, gitmesh
+from tests.cli.begun import MeshSetup, gitmesh
 from tests.cli.small_mesh import git
 
 pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def mesh(tmp_path: Path) -> Begun:
+def mesh(tmp_path: Path) -> MeshSetup:
     """A mesh that was deployed once."""
-    mesh = Begun.enrolled(tmp_path)
+    mesh = MeshSetup.enrolled(tmp_path)
     assert mesh.deploy().exit_code == 0
     return mesh
 
 
 @pytest.mark.rule("F1")
-def test_a_deploy_is_made_again(mesh: Begun) -> None:
+def test_deploy_is_reproduced_from_its_commit(mesh: MeshSetup) -> None:
     commit = git(mesh.mesh, "rev-parse", "HEAD")
     done = gitmesh("audit", "--repo", mesh.mesh)
     assert done.exit_code == 0, done.output
@@ -30,12 +30,17 @@ def test_a_deploy_is_made_again(mesh: Begun) -> None:
     assert first == f"deploy 1: approval 1 of commit {commit}"
     assert by.startswith("signed by ed25519:") and by.endswith(" (the controller) (trust root 1)")
     assert last == "every file matches the source commit"
-    said = json.loads(gitmesh("audit", "1", "--repo", mesh.mesh, "--format", "json").output)
-    assert (said["matches"], said["deploy"], said["differs"], said["record"]) == (True, 1, [], "before")
+    parsed = json.loads(gitmesh("audit", "1", "--repo", mesh.mesh, "--format", "json").output)
+    assert (parsed["matches"], parsed["deploy"], parsed["differs"], parsed["record"]) == (
+        True,
+        1,
+        [],
+        "before",
+    )
 
 
 @pytest.mark.rule("F1", "S11")
-def test_row_11_what_is_not_what_its_commit_resolves_to_is_named(mesh: Begun) -> None:
+def test_row_11_tampered_deploy_is_reported(mesh: MeshSetup) -> None:
     changed = mesh.folder / "changed"
     git(mesh.folder, "clone", "-q", "-b", "deploy", mesh.url, "changed")
     (changed / "nodes/athens/declaration.json").write_text("{}")
@@ -51,11 +56,11 @@ def test_row_11_what_is_not_what_its_commit_resolves_to_is_named(mesh: Begun) ->
     assert done.exit_code == 3 and done.output.startswith(
         "refused: the deploy fails verification: record.json"
     )
-    said = json.loads(gitmesh("audit", "--repo", mesh.mesh, "--format", "json").output)
-    assert (said["matches"], "digest" in said["why"]) == (False, True)
+    parsed = json.loads(gitmesh("audit", "--repo", mesh.mesh, "--format", "json").output)
+    assert (parsed["matches"], "digest" in parsed["why"]) == (False, True)
 
 
-def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
+def test_errors_are_reported(mesh: MeshSetup) -> None:
     done = gitmesh("audit", "7", "--repo", mesh.mesh)
     assert (
         done.exit_code == 1

@@ -42,22 +42,22 @@ def world(tmp_path):
     return world
 
 
-def said(world, command, *options):
+def run_json(world, command, *options):
     return json.loads(gitmesh(command, *options, "--repo", world.mesh, "--format", "json").stdout)
 
 
-def test_check_and_plan_say_what_the_merge_would_do(world):
+def test_check_and_plan_evaluate_merge_result(world):
     run(world, "assign", "redis", "delphi")
     plan = gitmesh("plan", "--repo", world.mesh).output
     assert "redis@delphi" in plan and "gitea" not in plan and "is checked as if merged" in plan
     world.write("assignments/athens/miniflux.yaml", "values: {web.name: code.example.org}\n")
     git(world.mesh, "add", "-A")
     for options in ((), ("--staged",)):
-        (refusal,) = said(world, "check", *options)["refusals"]
+        (refusal,) = run_json(world, "check", *options)["refusals"]
         assert "code.example.org" in refusal["message"], "each of the two branches alone resolves"
 
 
-def test_a_line_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(world):
+def test_conflict_blocks_plan_but_not_merge_commit(world):
     world.edit(CADDY, ["values", "acme"], "mine@example.org")
     done = gitmesh("plan", "--repo", world.mesh)
     assert (
@@ -66,24 +66,24 @@ def test_a_line_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(
     )
     git(world.mesh, "commit", "-qam", "mine")
     git(world.mesh, "merge", "-q", "--no-commit", "-Xours", "origin/main")
-    assert "behind" not in said(world, "check", "--staged")["record"]
+    assert "behind" not in run_json(world, "check", "--staged")["record"]
 
 
-def test_beside_a_conflict_check_warns_and_an_edit_waits(world):
+def test_conflict_warns_in_check_and_blocks_edits(world):
     world.edit(CADDY, ["values", "acme"], "mine@example.org")
     assert "behind main, which has conflicting changes to" in gitmesh("check", "--repo", world.mesh).stderr
-    assert said(world, "assign", "redis", "delphi")["error"]["command"] == REBASE
+    assert run_json(world, "assign", "redis", "delphi")["error"]["command"] == REBASE
 
 
-def test_a_line_that_main_has_changed_is_edited_after_catching_up(world):
+def test_editing_line_changed_on_main_requires_rebase(world):
     own = (world.mesh / CADDY).read_text()
     for value in ("mine@example.org", re.search(r"acme: ([\w@.]+)", own)[1]):
-        error = said(world, "set", "caddy@delphi", "acme", value)["error"]
+        error = run_json(world, "set", "caddy@delphi", "acme", value)["error"]
         assert error["command"] == REBASE and "nothing was written" in error["message"]
     assert (world.mesh / CADDY).read_text() == own
 
 
-def test_other_lines_of_a_file_that_main_has_changed_are_edited_and_judged_with_those(tmp_path):
+def test_other_lines_of_changed_file_can_be_edited(tmp_path):
     world = World.begin(tmp_path)
     path = "assignments/athens/gitea.yaml"
     world.write(path, "# mine\n\n\nvalues:\n  web.name: git.example.org\n")
@@ -95,18 +95,18 @@ def test_other_lines_of_a_file_that_main_has_changed_are_edited_and_judged_with_
     git(world.mesh, "switch", "-q", "mine")
     run(world, "set", "gitea@athens", "web.name", "code.example.org")
     assert (world.mesh / path).read_text() == "# mine\n\n\nvalues:\n  web.name: code.example.org\n"
-    planned = said(world, "plan")
+    planned = run_json(world, "plan")
     assert planned["nodes"] and "checked as if merged" in planned["record"]
     subprocess.run(REBASE, shell=True, cwd=world.mesh, capture_output=True, check=True)
     assert (world.mesh / path).read_text() == "# theirs\n\n\nvalues:\n  web.name: code.example.org\n"
 
 
-def test_an_edit_is_refused_for_what_its_merge_would_be(world):
-    edited = said(world, "assign", "miniflux", "athens", "--set", "web.name=code.example.org")
+def test_edit_is_validated_against_merge_result(world):
+    edited = run_json(world, "assign", "miniflux", "athens", "--set", "web.name=code.example.org")
     assert [each["code"] for each in edited["refusals"]] == ["name-held"]
 
 
-def test_what_only_main_has_is_neither_made_again_nor_taken_for_gone(tmp_path):
+def test_assignment_only_on_main_requires_rebase_to_edit(tmp_path):
     world = World.begin(tmp_path)
     git(world.mesh, "branch", "mine")
     world.write("modules/wiki/module.yaml", WIKI)
@@ -116,7 +116,7 @@ def test_what_only_main_has_is_neither_made_again_nor_taken_for_gone(tmp_path):
     run(world, "hand", "wiki@athens.key", "--file", tmp_path / "key")
     deploy(world)
     git(world.mesh, "switch", "-q", "mine")
-    assert not said(world, "assign", "redis", "athens")["refusals"]
+    assert not run_json(world, "assign", "redis", "athens")["refusals"]
     for command in (
         "place wiki@athens data /srv/wiki",
         "unassign wiki athens --yes",
@@ -130,28 +130,28 @@ def test_what_only_main_has_is_neither_made_again_nor_taken_for_gone(tmp_path):
     assert git(world.mesh, "status", "--short") == "?? assignments/athens/redis.yaml"
 
 
-def test_the_way_to_catch_up_works_with_a_new_file_that_main_has_too(world):
+def test_suggested_rebase_handles_conflicting_new_file(world):
     world.write("assignments/delphi/gitea.yaml", "values: {web.name: mine.example.org}\n")
-    mend = said(world, "plan")["error"]["command"]
+    mend = run_json(world, "plan")["error"]["command"]
     subprocess.run(mend, shell=True, cwd=world.mesh, capture_output=True)
-    assert "file-conflict" in [each["code"] for each in said(world, "check")["refusals"]]
+    assert "file-conflict" in [each["code"] for each in run_json(world, "check")["refusals"]]
 
 
 @pytest.mark.parametrize("command", ["check", "plan", "assign redis delphi"])
-def test_the_way_to_catch_up_works_with_a_new_file_that_is_the_same_as_mains(world, command):
+def test_suggested_rebase_handles_identical_new_file(world, command):
     path = "assignments/delphi/gitea.yaml"
     world.write(path, git(world.mesh, "show", f"main:{path}") + "\n")
     mend = re.search(f"git add .* && {REBASE}", gitmesh(*command.split(), "--repo", world.mesh).output)[0]
     subprocess.run(mend, shell=True, cwd=world.mesh, capture_output=True, check=True)
-    assert "behind" not in said(world, "check")["record"]
+    assert "behind" not in run_json(world, "check")["record"]
 
 
-def test_what_is_refused_of_its_own_files_is_refused_all_the_same(world):
+def test_invalid_local_file_is_still_refused(world):
     (world.mesh / "nodes/thebes.yaml").symlink_to("athens.yaml")
-    assert said(world, "check")["result"] == "refused"
+    assert run_json(world, "check")["result"] == "refused"
 
 
-def test_a_plan_hears_of_the_deploy_after_a_push_or_says_that_it_could_not(world, monkeypatch):
+def test_plan_fetches_deploy_or_reports_failure(world, monkeypatch):
     git(world.mesh, "switch", "-q", "main")
     git(world.mesh, "branch", "known", "origin/deploy")
     run(world, "assign", "redis", "delphi")
@@ -161,23 +161,23 @@ def test_a_plan_hears_of_the_deploy_after_a_push_or_says_that_it_could_not(world
         patch.setattr("gitmesh.repo.git.approved_commit.FETCH_SECONDS", 0.2)
         for origin in ("false", "sleep 600 #"):
             git(world.mesh, "config", "remote.origin.uploadpack", origin)
-            offline = said(world, "plan")
+            offline = run_json(world, "plan")
             assert offline["nodes"] and "could not be fetched" in offline["record"]
     git(world.mesh, "config", "--unset", "remote.origin.uploadpack")
-    fetched = said(world, "plan")
+    fetched = run_json(world, "plan")
     assert not fetched["nodes"] and fetched["record"].endswith("as last fetched")
     git(world.mesh, f"--git-dir={world.origin.removeprefix('file://')}", "branch", "-f", "deploy", "deploy^")
-    assert said(world, "plan")["base"] == fetched["base"], "the clone keeps what origin has lost"
+    assert run_json(world, "plan")["base"] == fetched["base"], "the clone keeps what origin has lost"
 
 
-def test_a_file_that_main_brought_is_mended_after_catching_up(world):
+def test_fix_for_file_from_main_starts_with_rebase(world):
     world.edit("modules/gitea/module.yaml", ["requires", "title"], {"operator": {"type": "string"}})
-    (refusal,) = said(world, "check")["refusals"]
+    (refusal,) = run_json(world, "check")["refusals"]
     assert refusal["subject"] == "gitea@delphi.title"
     assert refusal["answers"][0]["command"].startswith("git rebase")
 
 
-def test_what_only_main_has_removed_is_brought_back_after_catching_up(tmp_path):
+def test_provider_removed_on_main_can_be_restored(tmp_path):
     world = World.begin(tmp_path)
     run(world, "assign", "postgres", "delphi")
     deploy(world)
@@ -188,25 +188,25 @@ def test_what_only_main_has_removed_is_brought_back_after_catching_up(tmp_path):
     text = "values: {web.name: news.example.org}\npins: {database: postgres@delphi}\n"
     world.write("assignments/athens/miniflux.yaml", text)
     for command in ("check", "plan"):
-        (refusal,) = said(world, command)["refusals"]
+        (refusal,) = run_json(world, command)["refusals"]
         assert refusal["answers"][0]["command"] == REBASE
     subprocess.run(
         refusal["answers"][1]["command"], shell=True, cwd=world.mesh, capture_output=True, check=True
     )
-    assert said(world, "check")["result"] == "resolved"
+    assert run_json(world, "check")["result"] == "resolved"
 
 
-def test_an_edit_blames_who_came_second_to_a_name(tmp_path):
+def test_name_conflict_is_attributed_to_later_claimant(tmp_path):
     world = World.begin(tmp_path)
     run(world, "assign", "miniflux", "athens", "--set", "web.name=news.example.org")
     deploy(world)
-    (refusal,) = said(world, "set", "gitea@athens", "web.name", "news.example.org")["refusals"]
-    (checked,) = said(world, "check")["refusals"]
+    (refusal,) = run_json(world, "set", "gitea@athens", "web.name", "news.example.org")["refusals"]
+    (checked,) = run_json(world, "check")["refusals"]
     assert checked["answers"].pop()["command"].endswith("-- assignments/athens/gitea.yaml"), "the way back"
     assert refusal["subject"].startswith("gitea@athens") and refusal == checked
 
 
-def test_before_the_first_deploy_main_counts(tmp_path):
+def test_main_is_the_base_before_first_deploy(tmp_path):
     world = World.begin(tmp_path)
     git(world.mesh, "branch", "mine")
     run(world, "move", "gitea@athens", "delphi")
@@ -214,10 +214,10 @@ def test_before_the_first_deploy_main_counts(tmp_path):
     git(world.mesh, "commit", "-qm", "theirs")
     git(world.mesh, "push", "-q", "origin", "main")
     git(world.mesh, "switch", "-q", "mine")
-    assert not said(world, "plan")["nodes"]
+    assert not run_json(world, "plan")["nodes"]
 
 
-def test_a_new_value_that_two_branches_handed_over_has_a_way_out(tmp_path):
+def test_conflicting_supplied_secrets_have_a_fix(tmp_path):
     world = World.begin(tmp_path)
     deploy(world)
     for branch in ("theirs", "mine"):
@@ -227,14 +227,14 @@ def test_a_new_value_that_two_branches_handed_over_has_a_way_out(tmp_path):
         git(world.mesh, "add", "-A")
         git(world.mesh, "commit", "-qm", branch)
     subprocess.run(["git", "merge", "theirs"], cwd=world.mesh, capture_output=True)
-    (refusal,) = said(world, "check")["refusals"]
+    (refusal,) = run_json(world, "check")["refusals"]
     git(world.mesh, *refusal["answers"][-1]["command"].split()[1:])
-    assert said(world, "check")["result"] == "resolved"
+    assert run_json(world, "check")["result"] == "resolved"
 
 
 @pytest.mark.parametrize("style", ["merge", "diff3"])
 @pytest.mark.parametrize(("answer", "kept"), [(0, "mine"), (1, "theirs")])
-def test_one_side_of_a_conflict_is_kept_with_the_lines_that_have_merged(tmp_path, style, answer, kept):
+def test_choosing_conflict_side_keeps_merged_lines(tmp_path, style, answer, kept):
     world = World.begin(tmp_path)
     path = "assignments/athens/gitea.yaml"
     text = "# {}\n\n\nvalues:\n  web.name: {}.example.org\n\n\n# {}\n".format
@@ -244,14 +244,14 @@ def test_one_side_of_a_conflict_is_kept_with_the_lines_that_have_merged(tmp_path
         git(world.mesh, "commit", "-qam", branch)
     merge = ["git", "-c", f"merge.conflictStyle={style}", "merge", "theirs"]
     subprocess.run(merge, cwd=world.mesh, capture_output=True)
-    (refusal,) = said(world, "check")["refusals"]
+    (refusal,) = run_json(world, "check")["refusals"]
     for _ in range(2):
         subprocess.run(refusal["answers"][answer]["command"], shell=True, cwd=world.mesh, check=True)
         assert (world.mesh / path).read_text() == text("b", kept, "y")
 
 
 @pytest.mark.parametrize("command", ["rotate gitea@athens.internal", "node revoke athens"])
-def test_a_generation_that_somebody_has_deployed_is_not_asked_for_again(tmp_path, command):
+def test_deployed_generation_is_not_requested_again(tmp_path, command):
     world = World.begin(tmp_path)
     deploy(world)
     known = {each: git(world.mesh, "rev-parse", f"origin/{each}") for each in ("main", "deploy")}
@@ -260,7 +260,7 @@ def test_a_generation_that_somebody_has_deployed_is_not_asked_for_again(tmp_path
     git(world.mesh, "reset", "-q", "--hard", known["main"])
     for branch, commit in known.items():
         git(world.mesh, "update-ref", f"refs/remotes/origin/{branch}", commit)
-    assert said(world, *command.split())["error"]["command"] == REBASE
+    assert run_json(world, *command.split())["error"]["command"] == REBASE
     git(world.mesh, *REBASE.split()[1:])
     git(world.mesh, "config", "remote.origin.uploadpack", "false")
     done = gitmesh(*command.split(), "--repo", world.mesh)
@@ -268,7 +268,7 @@ def test_a_generation_that_somebody_has_deployed_is_not_asked_for_again(tmp_path
 
 
 @pytest.mark.parametrize("revert_is_deployed", [False, True])
-def test_a_rotation_after_a_revert_goes_beyond_what_is_deployed(tmp_path, revert_is_deployed):
+def test_rotation_after_revert_exceeds_deployed_generation(tmp_path, revert_is_deployed):
     world = World.begin(tmp_path)
     run(world, "rotate", "gitea@athens.internal")
     deploy(world)
@@ -281,7 +281,7 @@ def test_a_rotation_after_a_revert_goes_beyond_what_is_deployed(tmp_path, revert
 
 
 @pytest.mark.parametrize("answer", [0, 1])
-def test_a_rebase_that_stopped_at_a_removed_file_does_not_resolve(tmp_path, answer):
+def test_modify_delete_conflict_is_refused(tmp_path, answer):
     world, file = World.begin(tmp_path), "assignments/delphi/redis.yaml"
     run(world, "assign", "redis", "delphi")
     git(world.mesh, "add", "-A")
@@ -293,10 +293,10 @@ def test_a_rebase_that_stopped_at_a_removed_file_does_not_resolve(tmp_path, answ
     run(world, "place", "redis@delphi", "data", "/srv/redis")
     git(world.mesh, "commit", "-qam", "mine")
     assert subprocess.run(["git", "rebase", "main"], cwd=world.mesh, capture_output=True).returncode
-    (refusal,) = said(world, "check")["refusals"]
+    (refusal,) = run_json(world, "check")["refusals"]
     assert (refusal["code"], refusal["subject"]) == ("file-conflict", file)
     git(world.mesh, *refusal["answers"][answer]["command"].split()[1:])
-    assert said(world, "check")["result"] == "resolved"
+    assert run_json(world, "check")["result"] == "resolved"
 
 
 @pytest.mark.parametrize("left", ["<<<<<<< HEAD", "=======", ">>>>>>> theirs"])
@@ -306,7 +306,7 @@ def test_no_side_is_offered_where_markers_were_partly_removed(left):
     assert not any(each.command for each in artifact_refusal(CADDY, f"{left}\n{conflict}".encode()).answers)
 
 
-def test_what_comes_out_of_the_stash_is_the_lower_side():
+def test_stashed_side_of_conflict_is_labelled_yours():
     conflict = b"<<<<<<< Updated upstream\na: 1\n=======\na: 2\n>>>>>>> Stashed changes\n"
     assert ["yours" in each.text for each in artifact_refusal(CADDY, conflict).answers] == [
         False,

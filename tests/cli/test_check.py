@@ -14,7 +14,7 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.record import EMPTY
 from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.git.transport import RepoError
-from tests.cli.small_mesh import FILES, SECOND, commit, deployed, git, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, commit, fake_deploy_record, git, write_mesh
 from tests.world import World
 
 MESH = "7f0c2b9e41d84a6fb3a1c05d9e2f6a10"
@@ -35,7 +35,7 @@ def check(folder: Path, *options: str) -> Result:
 
 
 def test_a_mesh_that_resolves(tmp_path: Path) -> None:
-    done = check(make(tmp_path))
+    done = check(write_mesh(tmp_path))
     assert done.output == (
         "resolved: 4 assignments on 3 nodes, 10 requirements, 3 secrets\n"
         f"record: empty, because {tmp_path} is not a git repository\n"
@@ -44,8 +44,8 @@ def test_a_mesh_that_resolves(tmp_path: Path) -> None:
 
 
 @pytest.mark.rule("B10")
-def test_a_refused_mesh_says_everything_at_once(tmp_path: Path) -> None:
-    make(tmp_path, FILES | SECOND, assignments__athens__gitea="")
+def test_all_refusals_are_reported_together(tmp_path: Path) -> None:
+    write_mesh(tmp_path, FILES | SECOND_POSTGRES, assignments__athens__gitea="")
     (tmp_path / "assignments/delphi/gitmesh-vault.yaml").write_text("")
     done = check(tmp_path)
     assert done.exit_code == 3
@@ -59,8 +59,8 @@ def test_a_refused_mesh_says_everything_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.rule("F5")
-def test_a_commit_is_checked_as_it_is_and_not_as_the_files_lie(tmp_path: Path) -> None:
-    good = commit(make(tmp_path))
+def test_revision_option_ignores_worktree(tmp_path: Path) -> None:
+    good = commit(write_mesh(tmp_path))
     (tmp_path / "nodes/athens.yaml").write_text("adress: 10.7.0.11\n")
     assert check(tmp_path).exit_code == 3
     done = check(tmp_path, "--revision", good, "--format", "json")
@@ -69,21 +69,21 @@ def test_a_commit_is_checked_as_it_is_and_not_as_the_files_lie(tmp_path: Path) -
 
 
 @pytest.mark.rule("F5")
-def test_a_bare_repo_is_checked_where_it_is(tmp_path: Path) -> None:
-    commit(make(tmp_path / "work"))
+def test_bare_repo_can_be_checked(tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path / "work"))
     git(tmp_path, "clone", "-q", "--bare", "work", "bare.git")
     assert check(tmp_path / "bare.git", "--revision", "main").exit_code == 0
-    deployed(tmp_path / "bare.git", RECORD, "refs/heads/deploy")
+    fake_deploy_record(tmp_path / "bare.git", RECORD, "refs/heads/deploy")
     done = check(tmp_path / "bare.git", "--revision", "main")
     assert "record: deploy at " in done.output
 
 
-def test_json_keeps_to_its_schema(tmp_path: Path) -> None:
+def test_json_matches_schema(tmp_path: Path) -> None:
     schema = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "refusals.json").read_text()))
-    make(tmp_path)
+    write_mesh(tmp_path)
     resolved = json.loads(check(tmp_path, "--format", "json").output)
     assert resolved["counts"] == {"assignments": 4, "nodes": 3, "requirements": 10, "secrets": 3}
-    make(tmp_path, FILES | SECOND)
+    write_mesh(tmp_path, FILES | SECOND_POSTGRES)
     refused_ = json.loads(check(tmp_path, "--format", "json").output)
     assert [each["code"] for each in refused_["refusals"]] == ["ambiguous-provider"]
     assert refused_["record"].startswith("empty, because ")
@@ -93,14 +93,14 @@ def test_json_keeps_to_its_schema(tmp_path: Path) -> None:
         schema.validate(outcome)
 
 
-def test_the_mesh_around_the_current_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    make(tmp_path)
+def test_finds_mesh_in_parent_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_mesh(tmp_path)
     monkeypatch.chdir(tmp_path / "assignments/athens")
     assert CliRunner().invoke(cli, ["check"]).exit_code == 0
 
 
 def test_no_mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    make(tmp_path)
+    write_mesh(tmp_path)
     done = check(tmp_path / "nodes")
     assert done.exit_code == 1
     assert done.output.startswith(f"error: no mesh.yaml in {tmp_path}/nodes\n  try: "), (
@@ -122,8 +122,8 @@ def test_a_commit_without_a_mesh_is_refused(tmp_path: Path) -> None:
     assert "refused[file-missing]" in done.output
 
 
-def test_the_faces_of_a_pull_request(tmp_path: Path) -> None:
-    make(tmp_path, FILES | SECOND)
+def test_github_markdown_and_sarif_formats(tmp_path: Path) -> None:
+    write_mesh(tmp_path, FILES | SECOND_POSTGRES)
     done = check(tmp_path, "--format", "github")
     assert done.output.startswith("::error file=assignments/athens/gitea.yaml,line=2,endLine=2,")
     assert done.exit_code == 3
@@ -136,18 +136,20 @@ def test_the_faces_of_a_pull_request(tmp_path: Path) -> None:
     assert [each["ruleId"] for each in json.loads(done.output)["runs"][0]["results"]] == [
         "ambiguous-provider"
     ]
-    done = check(make(tmp_path / "sarif"), "--format", "sarif")
+    done = check(write_mesh(tmp_path / "sarif"), "--format", "sarif")
     assert done.exit_code == 0
     assert json.loads(done.output)["runs"][0]["results"] == []
     for form in ("github", "markdown"):
-        assert check(make(tmp_path / form), "--format", form).output.startswith("resolved: 4 assignments")
+        assert check(write_mesh(tmp_path / form), "--format", form).output.startswith(
+            "resolved: 4 assignments"
+        )
 
 
-def test_a_jobs_summary_has_the_comment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_github_format_writes_job_summary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     summary = tmp_path / "summary.md"
     summary.write_text("before\n")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(summary))
-    mesh = make(tmp_path / "mesh", FILES | SECOND)
+    mesh = write_mesh(tmp_path / "mesh", FILES | SECOND_POSTGRES)
     comment = check(mesh, "--format", "markdown").output
     assert summary.read_text() == "before\n", "only annotations come with a summary"
     assert check(mesh, "--format", "github").exit_code == 3
@@ -158,38 +160,38 @@ def test_a_jobs_summary_has_the_comment(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.rule("G1")
-def test_what_was_deployed_stands(tmp_path: Path) -> None:
-    commit(make(tmp_path, FILES | SECOND))
+def test_deployed_provider_is_kept(tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path, FILES | SECOND_POSTGRES))
     assert check(tmp_path).exit_code == 3
-    tip = deployed(tmp_path, RECORD)
+    tip = fake_deploy_record(tmp_path, RECORD)
     done = check(tmp_path)
     assert done.exit_code == 0, done.output
     assert f"record: origin/deploy at {tip[:12]}, as last fetched\n" in done.output
 
 
 @pytest.mark.rule("B21")
-def test_a_provider_that_is_still_used_can_not_go(tmp_path: Path) -> None:
-    commit(make(tmp_path))
-    deployed(tmp_path, RECORD)
+def test_provider_in_use_cannot_be_removed(tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path))
+    fake_deploy_record(tmp_path, RECORD)
     done = check(tmp_path)
     assert done.exit_code == 3
     assert "refused[provider-in-use]: postgres@delphi" in done.output
 
 
-def test_the_branch_of_mesh_yaml_is_read(tmp_path: Path) -> None:
-    commit(make(tmp_path, mesh=FILES["mesh.yaml"] + "deploy: {branch: live}\n"))
-    tip = deployed(tmp_path, RECORD | {"assignments": {}}, "refs/remotes/origin/live")
+def test_configured_deploy_branch_is_read(tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path, mesh=FILES["mesh.yaml"] + "deploy: {branch: live}\n"))
+    tip = fake_deploy_record(tmp_path, RECORD | {"assignments": {}}, "refs/remotes/origin/live")
     assert f"record: origin/live at {tip[:12]}" in check(tmp_path).output
 
 
-def test_without_a_deploy_branch_it_is_empty_and_says_so(tmp_path: Path) -> None:
-    commit(make(tmp_path))
-    deployed(tmp_path, RECORD, "refs/heads/deploy")
+def test_record_is_empty_without_deploy_branch(tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path))
+    fake_deploy_record(tmp_path, RECORD, "refs/heads/deploy")
     assert last_record(tmp_path) == (EMPTY, "empty, because branch `deploy` has not been fetched from origin")
 
 
 @pytest.mark.integration
-def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Path) -> None:
+def test_single_branch_clone_reports_skipped_checks(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     git(tmp_path, "clone", "-q", "--single-branch", world.origin, "single")
@@ -209,23 +211,23 @@ def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Pa
         (RECORD | {"assignments": {"a@b": {"as": 3}}}, "is not a valid gitmesh record"),
     ],
 )
-def test_a_record_that_is_none_fails(record: object, said: str, tmp_path: Path) -> None:
-    commit(make(tmp_path))
-    deployed(tmp_path, record)
+def test_invalid_record_fails(record: object, said: str, tmp_path: Path) -> None:
+    commit(write_mesh(tmp_path))
+    fake_deploy_record(tmp_path, record)
     with pytest.raises(RepoError, match=said):
         last_record(tmp_path, "deploy", MESH)
     assert check(tmp_path).exit_code == 1
 
 
 def test_a_branch_without_a_record_fails(tmp_path: Path) -> None:
-    tip = commit(make(tmp_path))
+    tip = commit(write_mesh(tmp_path))
     git(tmp_path, "update-ref", "refs/remotes/origin/deploy", tip)
     with pytest.raises(RepoError, match=r"has no record\.json"):
         last_record(tmp_path)
 
 
 def test_a_file_without_its_extension_is_warned_of(tmp_path: Path) -> None:
-    make(tmp_path)
+    write_mesh(tmp_path)
     (tmp_path / "nodes/corinth").write_text("address: 10.7.0.14\n")
     done = check(tmp_path)
     assert done.exit_code == 0 and "mv nodes/corinth nodes/corinth.yaml" in done.stderr
@@ -247,27 +249,27 @@ def test_a_directory_in_one_of_gitmeshs_own_folders_is_warned_of(tmp_path: Path)
         module: FILES[module].replace("requires:\n", directory) + "    mounts: {/data: data}\n",
         gitea: FILES[gitea] + "place: {data: /var/lib/gitmesh/gitea}\n",
     }
-    done = check(make(tmp_path, FILES | placed))
+    done = check(write_mesh(tmp_path, FILES | placed))
     assert done.exit_code == 0 and "gitea@athens.data: this directory overlaps with" in done.stderr
 
 
 @pytest.mark.parametrize("slip", ["$key:value", "{key:value}", "{{ key.value }}", "$(key:value)"])
-def test_what_only_looks_like_a_reference_is_warned_of(tmp_path, slip):
+def test_warns_of_malformed_reference(tmp_path, slip):
     module = "modules/gitea/module.yaml"
     text = FILES[module].replace(
         "      TITLE:", f"      A: '{slip} $other:value $http:80 {{{{ key.title }}}}'\n      TITLE:"
     )
-    done = check(make(tmp_path, FILES | {module: text}))
+    done = check(write_mesh(tmp_path, FILES | {module: text}))
     assert done.exit_code == 0 and done.stderr.count("looks like a reference") == 1
     assert "write `${key:value}`" in done.stderr
 
 
 @pytest.mark.parametrize("reach", ["public", "mesh"])
-def test_port_53_at_every_address_is_warned_of(tmp_path: Path, reach: str) -> None:
+def test_warns_of_public_port_53(tmp_path: Path, reach: str) -> None:
     module = "modules/gitea/module.yaml"
     port = f"requires:\n  dns: {{host: port, listens: 53, number: 53, reach: {reach}}}\n"
     text = FILES[module].replace("requires:\n", port).replace("publish: [", "publish: [dns, ")
-    done = check(make(tmp_path, FILES | {module: text}))
+    done = check(write_mesh(tmp_path, FILES | {module: text}))
     assert done.exit_code == 0, done.output
     assert ("gitea@athens.dns: the service cannot start" in done.stderr) == (reach == "public")
 
@@ -281,6 +283,6 @@ def test_an_optional_port_53_is_warned_of_once_it_is_placed(tmp_path: Path, plac
         .replace("requires:\n", port)
         .replace("    when:\n", "    when:\n      dns: {publish: [dns]}\n")
     )
-    done = check(make(tmp_path, FILES | {module: text, assignment: FILES[assignment] + place}))
+    done = check(write_mesh(tmp_path, FILES | {module: text, assignment: FILES[assignment] + place}))
     assert done.exit_code == 0, done.output
     assert ("gitea@athens.dns: the service cannot start" in done.stderr) == bool(place)

@@ -11,7 +11,7 @@ import pytest
 from click.shell_completion import BashComplete
 
 from gitmesh.cli.main import cli
-from tests.cli.small_mesh import FILES, SECOND, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
 
 
 def completed(line: str) -> list[str]:
@@ -24,7 +24,7 @@ def completed(line: str) -> list[str]:
 @pytest.fixture
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The small mesh with two providers of a database, as the current folder."""
-    make(tmp_path, FILES | SECOND)
+    write_mesh(tmp_path, FILES | SECOND_POSTGRES)
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
@@ -62,19 +62,19 @@ def test_names_of_the_mesh_are_offered(line: str, offered: list[str]) -> None:
     assert completed(line) == offered
 
 
-def test_another_repo_is_read_where_it_is_named(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_completion_honours_repo_option(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir("/")
     assert completed(f"pin --repo {mesh} gite") == ["gitea@athens"]
 
 
 @pytest.mark.parametrize("text", ["mesh: [", "\x00", ""])
-def test_a_broken_repo_offers_nothing_and_says_nothing(mesh: Path, text: str) -> None:
+def test_broken_repo_offers_no_completions(mesh: Path, text: str) -> None:
     for path in ("mesh.yaml", "modules/gitea/module.yaml", "assignments/athens/gitea.yaml"):
         (mesh / path).write_text(text)
     assert completed("pin gitea@athens ") == []
 
 
-def test_in_a_real_process_outside_a_repo_it_is_silent(tmp_path: Path) -> None:
+def test_completion_is_silent_outside_a_repo(tmp_path: Path) -> None:
     words = {"COMP_WORDS": "gitmesh pin gi", "COMP_CWORD": "2", "_GITMESH_COMPLETE": "bash_complete"}
     done = subprocess.run(
         [sys.executable, "-m", "gitmesh"],

@@ -11,7 +11,7 @@ import pytest
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.repo.git import transport
 from gitmesh.repo.git.run import Access
-from tests.cli.begun import Begun, gitmesh
+from tests.cli.begun import MeshSetup, gitmesh
 
 COMMANDS = {
     "deploy": ("deploy", "--root", "ROOT"),
@@ -24,14 +24,16 @@ COMMANDS = {
 
 
 @pytest.fixture(scope="module")
-def mesh(tmp_path_factory: pytest.TempPathFactory) -> Begun:
-    return Begun.enrolled(tmp_path_factory.mktemp("begun"))
+def mesh(tmp_path_factory: pytest.TempPathFactory) -> MeshSetup:
+    return MeshSetup.enrolled(tmp_path_factory.mktemp("begun"))
 
 
 @pytest.mark.integration
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize("command", COMMANDS)
-def test_a_private_origin_is_reached(command: str, mesh: Begun, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_credentials_are_passed_to_git(
+    command: str, mesh: MeshSetup, monkeypatch: pytest.MonkeyPatch
+) -> None:
     seen: list[Access] = []
 
     def run(*given: object) -> subprocess.CompletedProcess[str]:

@@ -46,9 +46,7 @@ def open_folder(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.integration
 @pytest.mark.rule("B11", "C10")
-def test_without_postgresql_it_shows_everything_up_to_the_login(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_demo_without_postgresql_skips_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demo, "find_postgres", lambda: None)
     done = CliRunner().invoke(cli, ["demo", "--keep", str(tmp_path / "hellas")])
     assert done.exit_code == 0, done.output
@@ -64,7 +62,7 @@ def test_without_postgresql_it_shows_everything_up_to_the_login(
 
 
 @pytest.mark.parametrize("wrong", [PostgresStartError("no room"), OSError("no such program")])
-def test_a_postgresql_that_does_not_start_ends_no_story(
+def test_a_postgresql_that_does_not_start_is_not_fatal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wrong: Exception
 ) -> None:
     story = DemoStory(tmp_path)
@@ -82,15 +80,15 @@ def test_a_postgresql_that_does_not_start_ends_no_story(
     monkeypatch.setattr(PostgresServer, "start", start)
     assert not story._start_postgres()
     assert story.server is None
-    said = capsys.readouterr().out
-    assert f"PostgreSQL failed to start, so sparta keeps waiting: {wrong}" in said
-    assert "GMCANARY" not in said
+    output = capsys.readouterr().out
+    assert f"PostgreSQL failed to start, so sparta keeps waiting: {wrong}" in output
+    assert "GMCANARY" not in output
 
 
 @pytest.mark.parametrize(
     "ending", [KeyboardInterrupt(), signal.SIGTERM, signal.SIGHUP, ValueError("a mistake")]
 )
-def test_however_it_ends_it_stops_what_it_started(
+def test_server_is_stopped_on_any_exit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ending: BaseException | signal.Signals
 ) -> None:
     server = FakeServer()
@@ -128,10 +126,10 @@ def test_ctrl_c_stops_the_real_server(open_folder: Path) -> None:
     assert running.returncode == 130, said
     assert "interrupted" in said
     assert "Traceback" not in said
-    assert not _lives(pid)
+    assert not _is_running(pid)
 
 
-def test_two_at_once_have_ports_of_their_own() -> None:
+def test_concurrent_demos_use_different_ports() -> None:
     first, held = reserve_ports()
     second, other = reserve_ports()
     assert second == first - 1000
@@ -146,7 +144,7 @@ def test_two_at_once_have_ports_of_their_own() -> None:
     assert reserve_ports()[0] == first
 
 
-def test_a_folder_that_is_there_is_left_alone(tmp_path: Path) -> None:
+def test_existing_directory_is_not_touched(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("keep")
     done = CliRunner().invoke(cli, ["demo", "--keep", str(tmp_path)])
     assert done.exit_code == 1
@@ -154,7 +152,7 @@ def test_a_folder_that_is_there_is_left_alone(tmp_path: Path) -> None:
     assert [each.name for each in tmp_path.iterdir()] == ["mine"]
 
 
-def _lives(pid: Path) -> bool:
+def _is_running(pid: Path) -> bool:
     """Return whether the process in a PID file is running. A killed server leaves the file behind."""
     try:
         os.kill(int(pid.read_text().split()[0]), 0)

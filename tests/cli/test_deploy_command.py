@@ -10,23 +10,23 @@ from pathlib import Path
 import pytest
 
 from gitmesh.trust.keys import SigningKey, write_key
-from tests.cli.begun import NODES, Begun, contents, gitmesh
+from tests.cli.begun import NODES, MeshSetup, file_contents, gitmesh
 from tests.cli.small_mesh import git
 
 pytestmark = pytest.mark.integration
 
 
-def refs(mesh: Begun) -> str:
+def refs(mesh: MeshSetup) -> str:
     return git(mesh.folder / "origin.git", "for-each-ref")
 
 
 @pytest.fixture
-def mesh(tmp_path: Path) -> Begun:
+def mesh(tmp_path: Path) -> MeshSetup:
     """The mesh with its three nodes enrolled, not deployed."""
-    return Begun.enrolled(tmp_path)
+    return MeshSetup.enrolled(tmp_path)
 
 
-def test_a_first_deploy_and_one_with_nothing_new(mesh: Begun) -> None:
+def test_second_deploy_changes_nothing(mesh: MeshSetup) -> None:
     done = mesh.deploy("--origin", mesh.url)
     assert (done.exit_code, done.output) == (0, "deploy 1: published for athens, delphi, sparta\n")
     held = refs(mesh)
@@ -35,22 +35,22 @@ def test_a_first_deploy_and_one_with_nothing_new(mesh: Begun) -> None:
     assert refs(mesh) == held
 
 
-def test_an_enrolled_node_knows_its_origin(mesh: Begun) -> None:
+def test_an_enrolled_node_knows_its_origin(mesh: MeshSetup) -> None:
     assert mesh.deploy().output == "deploy 1: published for athens, delphi, sparta\n"
 
 
-def test_for_programs(mesh: Begun) -> None:
-    said = json.loads(mesh.deploy("--format", "json").output)
-    assert said["pushed"][0] == "refs/heads/deploy"
-    assert {f"refs/gitmesh/node/{node}" for node in NODES} <= set(said["pushed"])
+def test_json_output(mesh: MeshSetup) -> None:
+    parsed = json.loads(mesh.deploy("--format", "json").output)
+    assert parsed["pushed"][0] == "refs/heads/deploy"
+    assert {f"refs/gitmesh/node/{node}" for node in NODES} <= set(parsed["pushed"])
     commit = git(mesh.mesh, "rev-parse", "HEAD")
-    assert {key: said[key] for key in ("v", "deploy", "commit", "not-enrolled", "refused")} == {
+    assert {key: parsed[key] for key in ("v", "deploy", "commit", "not-enrolled", "refused")} == {
         "v": 1, "deploy": 1, "commit": commit, "not-enrolled": [], "refused": [],
     }  # fmt: skip
 
 
 def test_a_node_that_has_not_enrolled_is_named(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path, ("delphi", "sparta"))
+    mesh = MeshSetup.enrolled(tmp_path, ("delphi", "sparta"))
     done = mesh.deploy()
     assert done.exit_code == 0
     assert done.output == (
@@ -60,7 +60,7 @@ def test_a_node_that_has_not_enrolled_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.rule("G5")
-def test_a_main_that_does_not_resolve_is_said_and_what_stands_stays(mesh: Begun) -> None:
+def test_a_main_that_does_not_resolve_keeps_current_deploy(mesh: MeshSetup) -> None:
     mesh.deploy()
     held = refs(mesh).replace(git(mesh.mesh, "rev-parse", "HEAD"), "")
     (mesh.mesh / "assignments/athens/gitea.yaml").write_text("")
@@ -70,11 +70,11 @@ def test_a_main_that_does_not_resolve_is_said_and_what_stands_stays(mesh: Begun)
     assert "refused[value-missing]: gitea@athens.web.name: " in done.output
     assert done.output.endswith("\nmain does not resolve; deploy 1 is current; no changes\n")
     assert refs(mesh).replace(git(mesh.mesh, "rev-parse", "HEAD"), "") == held
-    said = json.loads(mesh.deploy("--format", "json").output)
-    assert (said["deploy"], said["refused"], said["pushed"]) == (1, ["value-missing"], [])
+    parsed = json.loads(mesh.deploy("--format", "json").output)
+    assert (parsed["deploy"], parsed["refused"], parsed["pushed"]) == (1, ["value-missing"], [])
 
 
-def test_a_first_main_that_does_not_resolve_deploys_nothing(mesh: Begun) -> None:
+def test_a_first_main_that_does_not_resolve_deploys_nothing(mesh: MeshSetup) -> None:
     (mesh.mesh / "assignments/athens/gitea.yaml").write_text("")
     mesh.push()
     done = mesh.deploy()
@@ -87,7 +87,7 @@ def test_a_first_main_that_does_not_resolve_deploys_nothing(mesh: Begun) -> None
 
 
 def test_without_an_origin(tmp_path: Path) -> None:
-    mesh = Begun.make(tmp_path)
+    mesh = MeshSetup.make(tmp_path)
     mesh.genesis()
     done = mesh.deploy()
     assert done.exit_code == 1
@@ -96,7 +96,7 @@ def test_without_an_origin(tmp_path: Path) -> None:
     assert mesh.deploy("--origin", "").exit_code == 2
 
 
-def test_an_origin_that_is_not_there(mesh: Begun) -> None:
+def test_unreachable_origin_is_reported(mesh: MeshSetup) -> None:
     nowhere = (mesh.folder / "nowhere.git").as_uri()
     done = mesh.deploy("--origin", nowhere)
     assert done.exit_code == 1
@@ -104,7 +104,7 @@ def test_an_origin_that_is_not_there(mesh: Begun) -> None:
     assert done.output.endswith(f"  try: git ls-remote {nowhere}\n")
 
 
-def test_an_origin_without_main(mesh: Begun) -> None:
+def test_an_origin_without_main(mesh: MeshSetup) -> None:
     git(mesh.folder, "init", "-q", "--bare", "-b", "main", "empty.git")
     empty = (mesh.folder / "empty.git").as_uri()
     done = mesh.deploy("--origin", empty)
@@ -114,7 +114,7 @@ def test_an_origin_without_main(mesh: Begun) -> None:
     )
 
 
-def test_a_main_without_a_root(mesh: Begun) -> None:
+def test_a_main_without_a_root(mesh: MeshSetup) -> None:
     (mesh.mesh / "trust/1.root.json").unlink()
     mesh.push()
     done = mesh.deploy()
@@ -124,7 +124,7 @@ def test_a_main_without_a_root(mesh: Begun) -> None:
     )
 
 
-def test_a_first_root_that_still_waits_for_signatures(mesh: Begun) -> None:
+def test_a_first_root_that_still_waits_for_signatures(mesh: MeshSetup) -> None:
     (mesh.mesh / "trust/1.root.json").rename(mesh.mesh / "trust/next.root.json")
     mesh.push()
     done = mesh.deploy()
@@ -135,7 +135,7 @@ def test_a_first_root_that_still_waits_for_signatures(mesh: Begun) -> None:
     )
 
 
-def test_a_root_that_was_tampered_with(mesh: Begun) -> None:
+def test_a_root_that_was_tampered_with(mesh: MeshSetup) -> None:
     path = mesh.mesh / "trust/1.root.json"
     path.write_bytes(path.read_bytes()[:-40])
     mesh.push()
@@ -146,7 +146,7 @@ def test_a_root_that_was_tampered_with(mesh: Begun) -> None:
     assert refs(mesh) == held
 
 
-def test_without_the_key(mesh: Begun) -> None:
+def test_without_the_key(mesh: MeshSetup) -> None:
     (mesh.root("delphi") / "etc/gitmesh/controller/deploy.key").unlink()
     done = mesh.deploy()
     assert done.exit_code == 1
@@ -156,14 +156,14 @@ def test_without_the_key(mesh: Begun) -> None:
 
 
 @pytest.mark.rule("S56")
-def test_a_key_that_others_may_read(mesh: Begun) -> None:
+def test_a_key_that_others_may_read(mesh: MeshSetup) -> None:
     path = mesh.root("delphi") / "etc/gitmesh/controller/deploy.key"
     path.chmod(0o644)
     done = mesh.deploy()
     assert (done.exit_code, done.output.endswith(f"  try: chmod 600 {path}\n")) == (1, True)
 
 
-def test_a_key_that_the_root_does_not_name_publishes_nothing(mesh: Begun) -> None:
+def test_untrusted_key_publishes_nothing(mesh: MeshSetup) -> None:
     key = SigningKey.generate()
     write_key(mesh.folder / "other.key", key)
     held = refs(mesh)
@@ -174,9 +174,9 @@ def test_a_key_that_the_root_does_not_name_publishes_nothing(mesh: Begun) -> Non
     assert mesh.deploy().exit_code == 0
 
 
-def test_a_deploy_branch_of_another_mesh_is_named_and_left(mesh: Begun) -> None:
+def test_deploy_branch_of_other_mesh_is_not_overwritten(mesh: MeshSetup) -> None:
     (mesh.folder / "second").mkdir()
-    other = Begun.enrolled(mesh.folder / "second")
+    other = MeshSetup.enrolled(mesh.folder / "second")
     other.deploy()
     theirs = ("deploy:deploy", "refs/gitmesh/*:refs/gitmesh/*")
     git(mesh.folder / "origin.git", "fetch", "-q", other.url, *theirs)
@@ -188,7 +188,7 @@ def test_a_deploy_branch_of_another_mesh_is_named_and_left(mesh: Begun) -> None:
 
 
 @pytest.mark.rule("F3", "S1")
-def test_row_01_an_older_origin_is_named_with_the_way_out_after_a_restore(mesh: Begun) -> None:
+def test_row_01_rolled_back_origin_suggests_restored_option(mesh: MeshSetup) -> None:
     mesh.deploy()
     bare = mesh.folder / "origin.git"
     shutil.copytree(bare, mesh.folder / "backup.git")
@@ -214,12 +214,12 @@ def test_row_01_an_older_origin_is_named_with_the_way_out_after_a_restore(mesh: 
 
 
 @pytest.mark.rule("S53")
-def test_no_private_key_is_printed_or_published(mesh: Begun) -> None:
-    said = mesh.deploy().output + mesh.pull("delphi").output + mesh.pull("athens").output
+def test_no_private_key_is_printed_or_published(mesh: MeshSetup) -> None:
+    output = mesh.deploy().output + mesh.pull("delphi").output + mesh.pull("athens").output
     keys = [
         line.rpartition(b":")[2].strip()
         for node in NODES
-        for path, blob in contents(mesh.root(node)).items()
+        for path, blob in file_contents(mesh.root(node)).items()
         if path.startswith("etc/gitmesh/") and not path.endswith("node.yaml")
         for line in blob.splitlines()
         if not line.startswith(b"#")
@@ -228,7 +228,7 @@ def test_no_private_key_is_printed_or_published(mesh: Begun) -> None:
     every = ["git", "-C", str(mesh.folder / "origin.git"), "cat-file", "--batch-all-objects", "--batch"]
     objects = subprocess.run(every, capture_output=True, check=True).stdout
     for key in keys:
-        assert key.decode() not in said
+        assert key.decode() not in output
         assert key not in objects
 
 

@@ -49,7 +49,7 @@ def with_clock(
     patch.setattr(controller, "time", SimpleNamespace(time=now, monotonic=time.monotonic, sleep=sleep))
 
 
-def never(_: float) -> NoReturn:
+def fail_on_sleep(_: float) -> NoReturn:
     raise AssertionError("nobody asked it to wait")
 
 
@@ -69,16 +69,14 @@ def world(tmp_path: Path) -> World:
 
 
 @pytest.mark.rule("G16")
-def test_without_wait_it_deploys_once_and_says_who_comes_first(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with_clock(monkeypatch, never)
+def test_without_wait_only_first_stage_is_deployed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    with_clock(monkeypatch, fail_on_sleep)
     assert deploy(world) == (0, f"deploy 2: published for athens, sparta\n{HELD}")
     assert deploy(world) == (0, f"deploy 2 is current; no changes\n{HELD}")
 
 
 @pytest.mark.rule("G16")
-def test_with_wait_it_says_all_that_it_published(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_reports_all_published_stages(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     waits: list[float] = []
 
     def work(seconds: float) -> None:
@@ -93,9 +91,7 @@ def test_with_wait_it_says_all_that_it_published(world: World, monkeypatch: pyte
 
 
 @pytest.mark.rule("G16")
-def test_a_rollout_that_nobody_can_follow_is_said_and_not_waited_for(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unreadable_reports_end_the_wait(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.edit("mesh.yaml", ["mailbox"], f"file://{world.folder}/elsewhere.git")
     world.commit_push()
     waits: list[float] = []
@@ -108,7 +104,7 @@ def test_a_rollout_that_nobody_can_follow_is_said_and_not_waited_for(
 
 
 @pytest.mark.rule("S34")
-def test_two_at_once_on_one_controller_wait_for_each_other(world: World) -> None:
+def test_concurrent_deploys_are_serialised(world: World) -> None:
     lock = world.root("delphi") / "var/lib/gitmesh/controller.lock"
     with fsops.exclusive_lock(lock):
         command = [sys.executable, "-m", "gitmesh", "deploy", "--root", str(world.root("delphi"))]
@@ -123,13 +119,11 @@ def test_two_at_once_on_one_controller_wait_for_each_other(world: World) -> None
 
 
 @pytest.mark.rule("S7")
-def test_a_machine_that_has_just_booted_waits_until_its_clock_is_set(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_waits_for_clock_after_boot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     right = time.time()
     times, answers = [right + 400 * DAY, right], [True, False]
     with_clock(monkeypatch, lambda _: times.pop(0), lambda: times[0])
-    monkeypatch.setattr("gitmesh.app.keys.controller.may_be_set_yet", lambda: answers.pop(0))
+    monkeypatch.setattr("gitmesh.app.keys.controller.is_clock_sync_pending", lambda: answers.pop(0))
     code, said = deploy(world)
     assert code == 0 and "waiting: this machine has just booted" in said
     world.now = int(right)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.small_mesh import FILES, SECOND, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
 
 BROKEN = {
     "modules/postgres/module.yaml": FILES["modules/postgres/module.yaml"]
@@ -21,10 +21,10 @@ BROKEN = {
     "assignments/corinth/caddy.yaml": "holds: [mesh-edge, mesh-stor]\n",
     "nodes/thebes.yaml": "address: 10.7.0.11\n",
 }
-FACES = ("text", "json", "github", "sarif", "markdown")
+FORMATS = ("text", "json", "github", "sarif", "markdown")
 
 
-def said(folder: Path, face: str, seed: str) -> bytes:
+def check_output(folder: Path, face: str, seed: str) -> bytes:
     done = subprocess.run(
         [sys.executable, "-m", "gitmesh", "check", "--repo", str(folder), "--format", face],
         env={**os.environ, "PYTHONHASHSEED": seed}, capture_output=True, check=False,
@@ -36,9 +36,9 @@ def said(folder: Path, face: str, seed: str) -> bytes:
 @pytest.mark.integration
 @pytest.mark.rule("B10")
 @pytest.mark.rule("B22")
-@pytest.mark.parametrize("face", FACES)
-def test_another_hash_seed_says_the_same(face: str, tmp_path: Path) -> None:
-    make(tmp_path, FILES | SECOND | BROKEN)
-    first, *others = (said(tmp_path, face, seed) for seed in ("0", "1", "4711"))
+@pytest.mark.parametrize("face", FORMATS)
+def test_output_is_independent_of_hash_seed(face: str, tmp_path: Path) -> None:
+    write_mesh(tmp_path, FILES | SECOND_POSTGRES | BROKEN)
+    first, *others = (check_output(tmp_path, face, seed) for seed in ("0", "1", "4711"))
     assert first.count(b"gitea") >= 3, "more than a few refusals"
     assert all(each == first for each in others)

@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
-from tests.host.settled import copy_of, gone
+from tests.host.settled import copy_of, origin_offline
 from tests.world import DAY, World
 
 pytestmark = pytest.mark.integration
@@ -33,7 +33,7 @@ def doctor(world: World, node: str = "athens", *options: str, now: int = 0) -> R
     return done
 
 
-def wrongs(done: Result) -> dict[str, str]:
+def problems(done: Result) -> dict[str, str]:
     """Return each reported problem and its fix command, by subject."""
     assert all(LINE.fullmatch(line) for line in done.output.splitlines()), done.output
     found = re.findall(r"^wrong +([a-z ]+): (.*)\n(?: +try: (.*)\n)?", done.output, re.MULTILINE)
@@ -42,32 +42,32 @@ def wrongs(done: Result) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("node", ["athens", "delphi"])
-def test_a_node_that_pulls_has_nothing_wrong(world: World, node: str) -> None:
+def test_healthy_node_has_no_problems(world: World, node: str) -> None:
     done = doctor(world, node)
-    assert wrongs(done) == {}
+    assert problems(done) == {}
     assert f"ok        enrolled: this is node {node} of file://" in done.output
     assert ("ok        vault: the store in" in done.output) is (node == "delphi")
 
 
-def test_for_programs(world: World) -> None:
+def test_json_output(world: World) -> None:
     (world.root("athens") / "etc/gitmesh/policy.yaml").write_text("[")
     done = doctor(world, "athens", "--format", "json")
-    said = json.loads(done.output)
-    jsonschema.validate(said, json.loads((asset("schemas") / "doctor.json").read_text()))
-    assert (done.exit_code, said["wrong"]) == (1, 1)
-    (finding,) = [each for each in said["findings"] if each["state"] == "wrong"]
+    parsed = json.loads(done.output)
+    jsonschema.validate(parsed, json.loads((asset("schemas") / "doctor.json").read_text()))
+    assert (done.exit_code, parsed["wrong"]) == (1, 1)
+    (finding,) = [each for each in parsed["findings"] if each["state"] == "wrong"]
     assert finding["subject"] == "settings" and "policy.yaml" in finding["message"]
 
 
-def test_a_machine_that_is_no_node_is_told_once_how_to_become_one(tmp_path: Path) -> None:
+def test_unenrolled_machine_gets_one_hint(tmp_path: Path) -> None:
     done = CliRunner().invoke(cli, ["doctor", "--root", str(tmp_path)])
-    assert wrongs(done) == {
+    assert problems(done) == {
         "enrolled": f"this node is not enrolled: {tmp_path}/etc/gitmesh/node.yaml does not exist"
         " => gitmesh enrol NODE --origin URL --root-sha256 HEX"
     }
 
 
-def test_a_gitmesh_that_is_broken_itself(tmp_path: Path) -> None:
+def test_broken_installation_is_reported(tmp_path: Path) -> None:
     program = "import sys; sys.modules['nacl'] = None\nfrom gitmesh.cli.main import main\nmain(sys.argv[1:])"
     command = [sys.executable, "-c", program, "doctor", "--root", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -78,19 +78,19 @@ def test_a_gitmesh_that_is_broken_itself(tmp_path: Path) -> None:
     )
 
 
-def _key(root: Path) -> None:
+def _expose_git_key(root: Path) -> None:
     (root / "etc/gitmesh/keys/git").write_text("a key")
     (root / "etc/gitmesh/keys/git").chmod(0o640)
 
 
-def _no_store_key(root: Path) -> None:
+def _remove_store_key(root: Path) -> None:
     (root / "etc/gitmesh/vault/age").unlink()
 
 
 BROKEN: dict[str, tuple[str, Callable[[Path], object], str]] = {
-    "a key that others may read": ("athens", _key, "chmod 600 "),
+    "a key that others may read": ("athens", _expose_git_key, "chmod 600 "),
     "a key that is gone": ("athens", lambda root: (root / "etc/gitmesh/keys/seal").unlink(), "seal"),
-    "a vault without its keys": ("delphi", _no_store_key, "gitmesh vault recover"),
+    "a vault without its keys": ("delphi", _remove_store_key, "gitmesh vault recover"),
     "settings that are none": (
         "athens",
         lambda root: (root / "etc/gitmesh/settings.yaml").write_text("x: 1"),
@@ -100,20 +100,20 @@ BROKEN: dict[str, tuple[str, Callable[[Path], object], str]] = {
 
 
 @pytest.mark.parametrize("what", BROKEN)
-def test_what_is_broken_is_named_with_what_mends_it(world: World, what: str) -> None:
+def test_problem_is_reported_with_fix(world: World, what: str) -> None:
     node, break_it, said = BROKEN[what]
     break_it(world.root(node))
-    (found,) = wrongs(doctor(world, node)).values()
+    (found,) = problems(doctor(world, node)).values()
     assert said in found
 
 
-def test_a_git_host_that_is_gone(world: World) -> None:
-    with gone(world):
-        assert list(wrongs(doctor(world))) == ["origin"]
+def test_unreachable_origin_is_reported(world: World) -> None:
+    with origin_offline(world):
+        assert list(problems(doctor(world))) == ["origin"]
 
 
 def test_a_clock_that_is_behind(world: World) -> None:
-    found = wrongs(doctor(world, now=world.now - 30 * DAY))
+    found = problems(doctor(world, now=world.now - 30 * DAY))
     assert list(found) == ["clock"]
     assert found["clock"].endswith(
         "deploy was signed; correct the clock if it is wrong => sudo timedatectl set-ntp true"
@@ -121,7 +121,7 @@ def test_a_clock_that_is_behind(world: World) -> None:
 
 
 def test_a_deploy_that_has_expired(world: World) -> None:
-    found = wrongs(doctor(world, now=world.now + 30 * DAY))
+    found = problems(doctor(world, now=world.now + 30 * DAY))
     assert list(found) == ["declaration"]
     assert found["declaration"].startswith(
         "deploy 1 has expired, but its services keep running; this machine's clock shows 20"
@@ -130,7 +130,7 @@ def test_a_deploy_that_has_expired(world: World) -> None:
 
 @pytest.mark.rule("E2")
 @pytest.mark.parametrize("damage", ["gone", "empty", "garbage", "folder"])
-def test_whatever_file_is_broken_it_looks_at_the_rest(settled: World, tmp_path: Path, damage: str) -> None:
+def test_damaged_file_does_not_stop_other_checks(settled: World, tmp_path: Path, damage: str) -> None:
     """Damage each file of a node in turn. The remaining checks must still run."""
     world = copy_of(settled, tmp_path / "world")
     root = world.root("delphi")
@@ -151,4 +151,4 @@ def test_whatever_file_is_broken_it_looks_at_the_rest(settled: World, tmp_path: 
             shutil.rmtree(path)
         path.write_bytes(blob)
         path.chmod(mode)
-    assert wrongs(doctor(world, "delphi")) == {}
+    assert problems(doctor(world, "delphi")) == {}

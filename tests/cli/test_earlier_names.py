@@ -5,7 +5,7 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from tests.cli.begun import gitmesh
 from tests.world import git
-from tests.years.beginning import REQUIRES, Definition, begin
+from tests.years.beginning import REQUIRES, AppModule, create_world
 
 pytestmark = [pytest.mark.integration, pytest.mark.rule("G8")]
 
@@ -21,11 +21,11 @@ def deploy(world):
     git(world.mesh, "fetch", "-q")
 
 
-def test_a_pin_or_a_rotation_stands_once(tmp_path):
-    world = begin(tmp_path)
+def test_rename_leaves_no_duplicate_pin_or_rotation(tmp_path):
+    world = create_world(tmp_path)
     run(world, "rotate", "notes@athens.database")
     names = {name: name for name in REQUIRES} | {"database": "db"}
-    Definition("notes", names=names, was={"database": "database"}).write(world)
+    AppModule("notes", names=names, was={"database": "database"}).write(world)
     run(world, "rotate", "notes@athens.db")
     run(world, "move", "postgres@sparta", "athens")
     assert [each.read_text() for each in world.mesh.glob("rotations.d/*")] == ["notes@athens.db: 2\n"]
@@ -33,8 +33,8 @@ def test_a_pin_or_a_rotation_stands_once(tmp_path):
 
 
 @pytest.mark.parametrize("reverted", [False, True])
-def test_orphans_follow_a_machine_that_runs_nothing_back_to_its_first_name(tmp_path, reverted):
-    world = begin(tmp_path)
+def test_orphans_follow_empty_node_renamed_back(tmp_path, reverted):
+    world = create_world(tmp_path)
     run(world, "node", "rename", "athens", "corinth")
     deploy(world)
     run(world, "unassign", "notes", "corinth")

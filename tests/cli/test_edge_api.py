@@ -30,12 +30,12 @@ def template(at_port: bool = False, release: str = __version__) -> dict[str, byt
     ("at_port", "release", "codes"),
     [(False, "0.2.0", []), (False, "0.1.0", [Code.RELEASE_NEEDED]), (True, "0.1.0", []), (True, "0.2.0", [])],
 )
-def test_a_socket_needs_the_release_and_a_port_none(at_port: bool, release: str, codes: list[Code]) -> None:
+def test_only_socket_requires_newer_release(at_port: bool, release: str, codes: list[Code]) -> None:
     mesh, wrong = load(template(at_port, release))
     assert [each.code for each in (*wrong, *resolve(mesh, EMPTY).refusals)] == codes
 
 
-def test_lint_warns_of_a_port_and_says_what_to_write() -> None:
+def test_lint_suggests_socket_instead_of_port() -> None:
     assert not lint(template()).warnings
     found = lint(template(at_port=True))
     (warning,) = found.warnings

@@ -21,14 +21,14 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
-from tests.cli.small_mesh import FILES, SECOND, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
 
 GITEA = "assignments/athens/gitea.yaml"
 
 
 @pytest.fixture
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    make(tmp_path, FILES | SECOND)
+    write_mesh(tmp_path, FILES | SECOND_POSTGRES)
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
@@ -41,7 +41,7 @@ def files(folder: Path) -> dict[str, bytes]:
     return {str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
 
 
-def hand_over(mesh: Path, name: str) -> None:
+def write_supplied_secret(mesh: Path, name: str) -> None:
     """Write a supplied secret called `name`, so that an assignment can refer to it."""
     (mesh / "handed").mkdir()
     sealed = seal_handed(name, Secret("GMCANARY"), [AgeKey.generate().public_text])
@@ -66,7 +66,7 @@ def test_assign_takes_an_empty_value(mesh: Path) -> None:
     assert "motto: ''" in (mesh / GITEA).read_text().replace('"', "'")
 
 
-def test_pin_keeps_comments_and_says_what_next(mesh: Path) -> None:
+def test_pin_keeps_comments_and_prints_next_step(mesh: Path) -> None:
     done = gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
     assert (done.exit_code, done.output) == (0, f"wrote {GITEA}\nnext: git diff, gitmesh check\n")
     text = (mesh / GITEA).read_text()
@@ -92,7 +92,7 @@ def test_pin_writes_several_at_once_or_none(mesh: Path) -> None:
         assert (mesh / GITEA).read_bytes() == before
 
 
-def test_what_is_so_already_is_not_written(mesh: Path) -> None:
+def test_unchanged_file_is_not_rewritten(mesh: Path) -> None:
     gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
     before = (mesh / GITEA).stat()
     done = gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
@@ -101,7 +101,7 @@ def test_what_is_so_already_is_not_written(mesh: Path) -> None:
 
 
 @pytest.mark.rule("B4")
-def test_choose_answers_for_the_whole_mesh(mesh: Path) -> None:
+def test_choose_sets_mesh_wide_provider(mesh: Path) -> None:
     done = gitmesh("choose", "postgres-database", "postgres@delphi")
     assert done.output == "wrote mesh.yaml\nnext: git diff, gitmesh check\n"
     assert (mesh / "mesh.yaml").read_text().startswith("# ours\n")
@@ -122,8 +122,8 @@ def test_choose_answers_for_the_whole_mesh(mesh: Path) -> None:
         ("relay", "offsite", "relay: offsite"),
     ],
 )
-def test_set_writes_the_type_that_is_wanted(key: str, value: str, written: str, mesh: Path) -> None:
-    hand_over(mesh, "offsite")
+def test_set_writes_declared_type(key: str, value: str, written: str, mesh: Path) -> None:
+    write_supplied_secret(mesh, "offsite")
     done = gitmesh("set", "gitea@athens", key, value)
     assert done.exit_code == 0, done.output
     assert written in (mesh / GITEA).read_text().replace('"', "'")
@@ -132,7 +132,7 @@ def test_set_writes_the_type_that_is_wanted(key: str, value: str, written: str, 
 @pytest.mark.rule("B5")
 @pytest.mark.parametrize(("key", "value"), [("workers", "4"), ("title", "a: b # c"), ("relay", "offsite")])
 def test_a_value_set_and_unset_leaves_the_file_as_it_was(key: str, value: str, mesh: Path) -> None:
-    hand_over(mesh, "offsite")
+    write_supplied_secret(mesh, "offsite")
     gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
     before = files(mesh)
     assert gitmesh("set", "gitea@athens", key, value).exit_code == 0
@@ -142,7 +142,7 @@ def test_a_value_set_and_unset_leaves_the_file_as_it_was(key: str, value: str, m
     assert files(mesh) == before
 
 
-def test_a_value_that_is_not_there_is_not_unset(mesh: Path) -> None:
+def test_unsetting_absent_value_writes_nothing(mesh: Path) -> None:
     before = files(mesh)
     done = gitmesh("set", "gitea@athens", "workers", "--unset")
     assert done.output == f"{GITEA} is already up to date; nothing was written\n"
@@ -178,7 +178,7 @@ def test_assign_asks_and_writes_the_choice_as_a_pin(mesh: Path, terminal: None) 
 
 
 @pytest.mark.rule("B4")
-def test_assign_in_a_pipe_is_refused_with_the_options_that_choose(mesh: Path) -> None:
+def test_assign_without_terminal_lists_pin_options(mesh: Path) -> None:
     (mesh / GITEA).unlink()
     before = files(mesh)
     done = gitmesh("assign", "gitea", "athens", "--use", "spare", "--set", "web.name=git.example.org")
@@ -200,7 +200,7 @@ def test_assign_in_a_pipe_is_refused_with_the_options_that_choose(mesh: Path) ->
 
 
 @pytest.mark.rule("B4")
-def test_assign_writes_who_answers_also_where_there_was_no_choice(mesh: Path) -> None:
+def test_assign_pins_unambiguous_providers(mesh: Path) -> None:
     done = gitmesh("assign", "gitea", "sparta", "--set", "web.name=two.example.org")
     assert done.exit_code == 0, done.output
     written, _ = read("gitea.yaml", (mesh / "assignments/sparta/gitea.yaml").read_bytes())
@@ -209,7 +209,7 @@ def test_assign_writes_who_answers_also_where_there_was_no_choice(mesh: Path) ->
 
 
 @pytest.mark.rule("B4")
-def test_assign_leaves_to_the_mesh_what_the_mesh_chose(mesh: Path) -> None:
+def test_assign_does_not_pin_mesh_wide_choice(mesh: Path) -> None:
     gitmesh("choose", "postgres-database", "postgres@delphi")
     done = gitmesh("assign", "gitea", "athens")
     assert done.exit_code == 0, done.output
@@ -236,7 +236,7 @@ def test_assign_grants_what_the_module_needs_and_nothing_else(mesh: Path) -> Non
 @pytest.mark.parametrize(("arguments", "given", "gone"), [
     ((), "n\n", False), ((), "", False), ((), "y\n", True), (("--yes",), None, True),
 ])  # fmt: skip
-def test_unassign_asks_a_terminal(
+def test_unassign_prompts_on_terminal(
     arguments: tuple[str, ...], given: str | None, gone: bool, mesh: Path, terminal: None
 ) -> None:
     done = gitmesh("unassign", "gitea", "athens", *arguments, given=given)
@@ -245,7 +245,7 @@ def test_unassign_asks_a_terminal(
 
 
 @pytest.mark.rule("B2")
-def test_assign_lets_a_standing_assignment_hold_a_seat(mesh: Path) -> None:
+def test_assign_adds_seat_to_existing_assignment(mesh: Path) -> None:
     path = mesh / "assignments/delphi/gitmesh-vault.yaml"
     path.write_text("# the vault\n")
     assert "refused[seat-unheld]" in gitmesh("check").output
@@ -255,7 +255,7 @@ def test_assign_lets_a_standing_assignment_hold_a_seat(mesh: Path) -> None:
 
 
 @pytest.mark.rule("B10")
-def test_assign_says_what_is_left_to_answer(mesh: Path) -> None:
+def test_assign_reports_remaining_refusals(mesh: Path) -> None:
     done = gitmesh("assign", "gitea", "delphi")
     assert done.exit_code == 0
     assert "wrote assignments/delphi/gitea.yaml\n" in done.output
@@ -264,7 +264,7 @@ def test_assign_says_what_is_left_to_answer(mesh: Path) -> None:
     assert done.output.endswith("next: git add -A, git diff --staged, gitmesh check\n")
 
 
-def test_an_assignment_of_a_spread_takes_along_what_the_spread_said(mesh: Path) -> None:
+def test_overriding_spread_copies_its_values(mesh: Path) -> None:
     (mesh / "spreads").mkdir()
     (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\nvalues: {workers: 7}\n")
     done = gitmesh("set", "gitea@delphi", "title", "Delphi")
@@ -274,7 +274,7 @@ def test_an_assignment_of_a_spread_takes_along_what_the_spread_said(mesh: Path) 
     assert "workers: 7" in text and "title: Delphi" in text
 
 
-def test_place_says_that_it_takes_an_assignment_out_of_its_spread(mesh: Path) -> None:
+def test_place_reports_spread_override(mesh: Path) -> None:
     (mesh / "spreads").mkdir()
     (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\n")
     done = gitmesh("place", "gitea@delphi", "http", "31099")
@@ -282,7 +282,7 @@ def test_place_says_that_it_takes_an_assignment_out_of_its_spread(mesh: Path) ->
 
 
 @pytest.mark.parametrize("words", ["node accept athens", "assign postgres athens", "move gitea forge"])
-def test_what_needs_a_node_whose_file_is_refused_says_so(tmp_path: Path, words: str) -> None:
+def test_invalid_node_file_blocks_edit(tmp_path: Path, words: str) -> None:
     mesh = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
     (mesh / "nodes/athens.yaml").write_text("address: [\n")
     renamed = (mesh / "modules/gitea/module.yaml").read_text().replace("module: gitea", "module: forge")
@@ -294,7 +294,7 @@ def test_what_needs_a_node_whose_file_is_refused_says_so(tmp_path: Path, words: 
 
 
 @pytest.mark.rule("D5")
-def test_unassign_removes_the_file_and_speaks_of_the_data(mesh: Path) -> None:
+def test_unassign_removes_file_and_mentions_data(mesh: Path) -> None:
     done = gitmesh("unassign", "gitea", "athens")
     assert done.exit_code == 0, done.output
     assert done.output.startswith(f"removed {GITEA}\n  the data of gitea@athens stays on athens\n")
@@ -303,7 +303,7 @@ def test_unassign_removes_the_file_and_speaks_of_the_data(mesh: Path) -> None:
 
 @pytest.mark.rule("D1")
 @pytest.mark.parametrize("rest", ["", "postgres@sparta.superuser: 1\n"])
-def test_what_was_asked_of_its_secrets_goes_with_an_assignment(rest: str, mesh: Path) -> None:
+def test_unassign_removes_rotation_requests(rest: str, mesh: Path) -> None:
     secret, file = "gitea@athens.database", mesh / "rotations.yaml"
     file.write_text(f"{rest}{secret}: 3\nabandon: [{secret}]\ncut-off: {{{secret}: [athens]}}\n")
     refused = gitmesh("check").output
@@ -313,7 +313,7 @@ def test_what_was_asked_of_its_secrets_goes_with_an_assignment(rest: str, mesh: 
 
 
 @pytest.mark.rule("B21")
-def test_unassigning_what_others_use_is_refused_naming_them(mesh: Path) -> None:
+def test_unassigning_used_provider_lists_consumers(mesh: Path) -> None:
     before = files(mesh)
     done = gitmesh("unassign", "caddy", "delphi")
     assert done.exit_code == 3
@@ -321,7 +321,7 @@ def test_unassigning_what_others_use_is_refused_naming_them(mesh: Path) -> None:
     assert files(mesh) == before
 
 
-def test_no_pin_is_offered_for_what_takes_none(mesh: Path) -> None:
+def test_unassigning_vault_suggests_no_pin(mesh: Path) -> None:
     done = gitmesh("unassign", "gitmesh-vault", "delphi")
     assert (
         done.exit_code == 3
@@ -382,7 +382,7 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
         ("set gitea@athens web.name not_a_host", "invalid value for `web.name`: "),
     ],
 )
-def test_what_is_not_there_is_named_and_nothing_is_written(arguments: str, said: str, mesh: Path) -> None:
+def test_invalid_arguments_write_nothing(arguments: str, said: str, mesh: Path) -> None:
     before = files(mesh)
     done = gitmesh(*arguments.split())
     assert said in done.output
@@ -393,7 +393,7 @@ def test_what_is_not_there_is_named_and_nothing_is_written(arguments: str, said:
 
 @pytest.mark.rule("F6")
 @pytest.mark.parametrize("value", ["x\nholds: [mesh-vault]", "x}\nuses: [spare]", "'\n"])
-def test_a_value_stays_a_value(value: str, mesh: Path) -> None:
+def test_value_cannot_inject_yaml(value: str, mesh: Path) -> None:
     gitmesh("set", "gitea@athens", "title", value)
     text = (mesh / GITEA).read_text()
     assert "\nholds:" not in text and "\nuses:" not in text
@@ -440,7 +440,7 @@ def test_an_abandoned_choice_writes_nothing(mesh: Path, terminal: None) -> None:
 # --- Concurrent edits ---------------------------------------------------------------------------------
 
 
-def test_of_two_edits_at_once_both_are_there(mesh: Path) -> None:
+def test_concurrent_edits_are_both_kept(mesh: Path) -> None:
     """Both have read the file before either writes it."""
     edits = (
         ("set", "gitea@athens", "web.name", "code.example.org"),
@@ -465,7 +465,7 @@ def test_of_two_edits_at_once_both_are_there(mesh: Path) -> None:
     assert "# ask Ada before moving it\n" in text
 
 
-def test_what_others_change_again_and_again_is_left(
+def test_edit_gives_up_if_file_keeps_changing(
     mesh: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     turns = iter(range(100))
@@ -482,8 +482,8 @@ def test_what_others_change_again_and_again_is_left(
     assert "postgres@sparta" not in (mesh / GITEA).read_text()
 
 
-def test_an_edit_that_the_disk_takes_half_of_is_put_back(mesh: Path) -> None:
-    make(mesh, {GITEA: "pins: {web: caddy@delphi}\n" + "# long\n" * 1000})
+def test_partial_write_is_rolled_back(mesh: Path) -> None:
+    write_mesh(mesh, {GITEA: "pins: {web: caddy@delphi}\n" + "# long\n" * 1000})
     before = files(mesh)
     done = subprocess.run(
         [sys.executable, "-B", "-m", "gitmesh", "move", "caddy@delphi", "sparta"],
@@ -496,13 +496,13 @@ def test_an_edit_that_the_disk_takes_half_of_is_put_back(mesh: Path) -> None:
     assert files(mesh) == before
 
 
-def test_a_place_that_is_no_whole_path_is_answered(mesh: Path) -> None:
-    make(mesh, {GITEA: "place: {data: x}\n"})
+def test_relative_place_suggests_absolute_path(mesh: Path) -> None:
+    write_mesh(mesh, {GITEA: "place: {data: x}\n"})
     assert "fix: write an absolute path, such as `/srv/gitea`" in gitmesh("check").output
 
 
-def test_a_place_that_the_machine_clears_is_warned_of(mesh: Path) -> None:
+def test_warns_of_place_in_temporary_directory(mesh: Path) -> None:
     path = "modules/gitea/module.yaml"
     module = (mesh / path).read_text().replace("requires:\n", "requires:\n  data: {host: directory}\n")
-    make(mesh, {GITEA: "{}\n", path: module})
+    write_mesh(mesh, {GITEA: "{}\n", path: module})
     assert "the system clears /tmp/gitea" in gitmesh("place", "gitea@athens", "data", "/tmp/gitea").output

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.small_mesh import FILES, SECOND, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
 from tests.real import PROJECT
 
 GITEA = "assignments/athens/gitea.yaml"
 SOURCE = str(PROJECT)
 
 
-def at_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
+def run_on_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) -> tuple[int, str]:
     """Run gitmesh on a pseudo-terminal, answer `question` with `given`, and return (code, output)."""
     ours, theirs = pty.openpty()
     running = subprocess.Popen(
@@ -39,11 +39,11 @@ def at_terminal(folder: Path, *arguments: str, question: bytes, given: bytes) ->
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
-    return make(tmp_path, FILES | SECOND)
+    return write_mesh(tmp_path, FILES | SECOND_POSTGRES)
 
 
 @pytest.mark.rule("B4")
-def test_a_number_chooses(mesh: Path) -> None:
-    code, said = at_terminal(mesh, "assign", "gitea", "athens", question=b"Number", given=b"2\n")
+def test_provider_is_chosen_by_number(mesh: Path) -> None:
+    code, said = run_on_terminal(mesh, "assign", "gitea", "athens", question=b"Number", given=b"2\n")
     assert code == 0, said
     assert "database: postgres@delphi" in (mesh / GITEA).read_text()

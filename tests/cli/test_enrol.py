@@ -9,30 +9,30 @@ import pytest
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.installation import read_installation
 from gitmesh.trust.keys import SealingKey, SigningKey, read_key
-from tests.cli.begun import Begun, contents, gitmesh, modes
+from tests.cli.begun import MeshSetup, file_contents, file_modes, gitmesh
 
 pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def mesh(tmp_path: Path) -> Begun:
+def mesh(tmp_path: Path) -> MeshSetup:
     """The mesh after genesis, with no node enrolled."""
-    begun = Begun.make(tmp_path)
+    begun = MeshSetup.make(tmp_path)
     begun.genesis()
     return begun
 
 
 @pytest.mark.rule("C3", "S55")
-def test_a_node_makes_its_own_keys_and_prints_their_public_halves(mesh: Begun) -> None:
+def test_a_node_makes_its_own_keys_and_prints_their_public_halves(mesh: MeshSetup) -> None:
     root = mesh.root("athens")
     done = mesh.enrol("athens", "--mailbox", "ssh://git@git.example.org/mail.git")
     assert done.exit_code == 0
-    assert contents(root).keys() == {
+    assert file_contents(root).keys() == {
         "etc/gitmesh/keys/sign",
         "etc/gitmesh/keys/seal",
         "etc/gitmesh/node.yaml",
     }
-    held = modes(root)
+    held = file_modes(root)
     assert (held["etc/gitmesh/keys/sign"], held["etc/gitmesh/keys/seal"]) == (0o600, 0o600)
     assert held["etc/gitmesh/keys"] == 0o700
     sign = read_key(root / "etc/gitmesh/keys/sign", SigningKey)
@@ -45,7 +45,7 @@ def test_a_node_makes_its_own_keys_and_prints_their_public_halves(mesh: Begun) -
     assert installed.root_sha256 == mesh.sha256()
 
 
-def test_into_a_clone_it_writes_the_line_beside_the_comments(mesh: Begun) -> None:
+def test_writing_keys_to_clone_keeps_comments(mesh: MeshSetup) -> None:
     path = mesh.mesh / "nodes/athens.yaml"
     path.write_text("# rack 4\naddress: 10.7.0.11  # eth1\n")
     done = mesh.enrol("athens")
@@ -57,20 +57,20 @@ def test_into_a_clone_it_writes_the_line_beside_the_comments(mesh: Begun) -> Non
 
 
 @pytest.mark.rule("C3")
-def test_twice_makes_no_new_key_and_prints_the_same(mesh: Begun) -> None:
+def test_enrol_is_idempotent(mesh: MeshSetup) -> None:
     first = mesh.enrol("athens", "--mailbox", mesh.url)
-    held = contents(mesh.folder)
+    held = file_contents(mesh.folder)
     second = mesh.enrol("athens", "--mailbox", mesh.url)
     assert (second.exit_code, second.output) == (0, first.output)
-    assert contents(mesh.folder) == held
+    assert file_contents(mesh.folder) == held
     mesh.enrol("athens")
-    once = contents(mesh.folder)
+    once = file_contents(mesh.folder)
     assert mesh.enrol("athens").exit_code == 0
-    assert contents(mesh.folder) == once
+    assert file_contents(mesh.folder) == once
 
 
 @pytest.mark.parametrize("sha256", ["", "abc", "g" * 64, "1" * 63, "1" * 65, "１" * 64])
-def test_a_sha256_that_is_none_is_refused_before_a_key_is_made(mesh: Begun, sha256: str) -> None:
+def test_invalid_digest_creates_no_keys(mesh: MeshSetup, sha256: str) -> None:
     done = gitmesh(
         "enrol", "athens", "--root", mesh.root("athens"), "--origin", mesh.url, "--root-sha256", sha256
     )
@@ -79,7 +79,7 @@ def test_a_sha256_that_is_none_is_refused_before_a_key_is_made(mesh: Begun, sha2
     assert not mesh.root("athens").exists()
 
 
-def test_capitals_and_blanks_of_a_copied_sha256_do_no_harm(mesh: Begun) -> None:
+def test_digest_ignores_case_and_whitespace(mesh: MeshSetup) -> None:
     copied = f" {mesh.sha256().upper()}\n"
     done = gitmesh(
         "enrol", "athens", "--root", mesh.root("athens"), "--origin", mesh.url, "--root-sha256", copied
@@ -88,7 +88,7 @@ def test_capitals_and_blanks_of_a_copied_sha256_do_no_harm(mesh: Begun) -> None:
     assert read_installation(mesh.root("athens")).root_sha256 == mesh.sha256()
 
 
-def test_a_node_that_the_mesh_does_not_have_is_refused_with_the_nearest(mesh: Begun) -> None:
+def test_unknown_node_suggests_closest_name(mesh: MeshSetup) -> None:
     done = mesh.enrol("athen")
     assert done.exit_code == 2
     assert done.output == f"error: {mesh.mesh} has no node `athen`; did you mean `athens`?\n"
@@ -97,7 +97,7 @@ def test_a_node_that_the_mesh_does_not_have_is_refused_with_the_nearest(mesh: Be
 
 @pytest.mark.rule("S61")
 @pytest.mark.parametrize("node", ["../athens", "Athens", "a/b", "athens\x1b[31m", "", "-", "a" * 64])
-def test_a_hostile_name_is_refused_and_not_repeated(mesh: Begun, node: str) -> None:
+def test_a_hostile_name_is_refused_and_not_repeated(mesh: MeshSetup, node: str) -> None:
     root = mesh.folder / "somewhere"
     done = gitmesh("enrol", "--root", root, "--origin", mesh.url, "--root-sha256", "0" * 64, "--", node)
     assert done.exit_code == 2
@@ -105,25 +105,25 @@ def test_a_hostile_name_is_refused_and_not_repeated(mesh: Begun, node: str) -> N
     assert not root.exists()
 
 
-def test_another_first_root_than_the_clones_is_refused_before_a_key_is_made(mesh: Begun) -> None:
+def test_mismatched_root_digest_creates_no_keys(mesh: MeshSetup) -> None:
     done = mesh.enrol("athens", "--repo", mesh.mesh, "--root-sha256", "1" * 64)  # the last value wins
     assert done.exit_code == 2 and done.output.endswith("  try: gitmesh genesis --show\n")
     assert not mesh.root("athens").exists()
 
 
-def test_another_origin_or_root_is_not_written_over(mesh: Begun) -> None:
+def test_another_origin_or_root_is_not_written_over(mesh: MeshSetup) -> None:
     mesh.enrol("athens")
-    held = contents(mesh.root("athens"))
+    held = file_contents(mesh.root("athens"))
     done = gitmesh(
         "enrol", "athens", "--root", mesh.root("athens"), "--origin", mesh.url, "--root-sha256", "0" * 64
     )
     assert done.exit_code == 1
     assert f"already exists and contains `root_sha256: {mesh.sha256()}`" in done.output
-    assert contents(mesh.root("athens")) == held
+    assert file_contents(mesh.root("athens")) == held
 
 
 @pytest.mark.rule("C10")
-def test_a_password_in_a_url_is_not_printed(mesh: Begun) -> None:
+def test_a_password_in_a_url_is_not_printed(mesh: MeshSetup) -> None:
     root = mesh.root("athens")
     for host in ("a", "b"):
         url = f"https://athens:GMCANARY@{host}.example.org/hellas.git"
@@ -134,7 +134,7 @@ def test_a_password_in_a_url_is_not_printed(mesh: Begun) -> None:
     assert (root / "etc/gitmesh/node.yaml").stat().st_mode & 0o077 == 0, "others may not read it there either"
 
 
-def test_another_machine_does_not_take_a_node_over_silently(mesh: Begun) -> None:
+def test_another_machine_does_not_take_a_node_over_silently(mesh: MeshSetup) -> None:
     mesh.enrol("athens")
     line = (mesh.mesh / "nodes/athens.yaml").read_text()
     other = mesh.folder / "other"
@@ -151,7 +151,7 @@ def test_another_machine_does_not_take_a_node_over_silently(mesh: Begun) -> None
 @pytest.mark.rule("S56")
 @pytest.mark.parametrize("key", ["sign", "seal"])
 def test_a_key_that_others_may_read_stops_a_pull_with_the_fix(tmp_path: Path, key: str) -> None:
-    mesh = Begun.enrolled(tmp_path)
+    mesh = MeshSetup.enrolled(tmp_path)
     mesh.deploy()
     path = mesh.root("athens") / "etc/gitmesh/keys" / key
     path.chmod(0o644)
@@ -166,7 +166,7 @@ def test_a_key_that_others_may_read_stops_a_pull_with_the_fix(tmp_path: Path, ke
     assert mesh.pull("athens").exit_code == 0
 
 
-def test_a_machine_that_has_not_enrolled_is_told_how(tmp_path: Path) -> None:
+def test_pull_without_enrolment_suggests_enrol(tmp_path: Path) -> None:
     done = gitmesh("pull", "--root", tmp_path)
     assert done.exit_code == 1
     assert done.output == (
@@ -178,7 +178,7 @@ def test_a_machine_that_has_not_enrolled_is_told_how(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "text", ["", "node: athens\n", "[", "node: 1\norigin: x\nmailbox: x\nroot_sha256: x\n"]
 )
-def test_a_node_file_that_says_something_else_is_named(tmp_path: Path, text: str) -> None:
+def test_invalid_node_file_is_reported(tmp_path: Path, text: str) -> None:
     (tmp_path / "etc/gitmesh").mkdir(parents=True)
     (tmp_path / "etc/gitmesh/node.yaml").write_text(text)
     done = gitmesh("pull", "--root", tmp_path)
@@ -186,8 +186,8 @@ def test_a_node_file_that_says_something_else_is_named(tmp_path: Path, text: str
     assert "exactly the keys node, origin, mailbox, root_sha256" in done.output
 
 
-def test_a_pull_says_once_what_it_did_and_what_waits(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path)
+def test_pull_reports_changes_and_waits_once(tmp_path: Path) -> None:
+    mesh = MeshSetup.enrolled(tmp_path)
     mesh.deploy()
     first = mesh.pull("delphi").output.splitlines()
     assert len(first) == len(set(first)) > 5
@@ -202,13 +202,13 @@ def test_a_pull_says_once_what_it_did_and_what_waits(tmp_path: Path) -> None:
     assert mesh.pull("delphi").output.splitlines()[0] == "delphi: deploy 1: no changes"
 
 
-def test_a_node_s_timer_is_written_anew(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path)
+def test_timer_option_rewrites_units(tmp_path: Path) -> None:
+    mesh = MeshSetup.enrolled(tmp_path)
     root = mesh.root("athens")
-    before = contents(root)
+    before = file_contents(root)
     done = gitmesh("enrol", "--timer", "--root", root)
     assert done.exit_code == 0 and f"systemctl enable --now {TIMER}" in done.output
-    new = {path for path, blob in contents(root).items() if before.get(path) != blob}
+    new = {path for path, blob in file_contents(root).items() if before.get(path) != blob}
     assert new == {f"{UNITS}/{SERVICE}", f"{UNITS}/{TIMER}", "usr/local/share/man/man8/gitmesh.8"}
     stranger = gitmesh("enrol", "--timer", "--root", tmp_path / "new")
     assert stranger.exit_code == 1 and "this node is not enrolled" in stranger.output

@@ -12,10 +12,10 @@ from gitmesh.app.errors import CommandError
 from gitmesh.cli.main import COMMANDS, cli
 from gitmesh.cli.output.terminal import print_error
 
-TOP = [name for commands in COMMANDS.values() for name in commands]
+TOP_COMMANDS = [name for commands in COMMANDS.values() for name in commands]
 
 
-def command_of(words: list[str]) -> tuple[click.Command, list[str]]:
+def find_command(words: list[str]) -> tuple[click.Command, list[str]]:
     """Return the command named by `words` and its remaining arguments."""
     command: click.Command = cli
     while isinstance(command, click.Group) and words:
@@ -25,33 +25,33 @@ def command_of(words: list[str]) -> tuple[click.Command, list[str]]:
     return command, words
 
 
-def names() -> list[str]:
+def command_names() -> list[str]:
     """Return the full name of every command and subcommand."""
-    groups = {name: command_of([name])[0] for name in TOP}
+    groups = {name: find_command([name])[0] for name in TOP_COMMANDS}
     below = [
         f"{name} {each}"
         for name, group in groups.items()
         if isinstance(group, click.Group)
         for each in group.commands
     ]
-    return [*TOP, *below]
+    return [*TOP_COMMANDS, *below]
 
 
-@pytest.mark.parametrize("name", names())
+@pytest.mark.parametrize("name", command_names())
 def test_each_help_has_an_example_that_parses(name: str) -> None:
     done = CliRunner().invoke(cli, [*name.split(), "--help"])
     assert done.exit_code == 0
     _, found, example = " ".join(done.output.split()).partition("Example: gitmesh ")
     assert found, "no example"
     assert f"{example} ".startswith(f"{name} ")
-    command, words = command_of(shlex.split(example.partition(" > ")[0].partition(" && ")[0]))
+    command, words = find_command(shlex.split(example.partition(" > ")[0].partition(" && ")[0]))
     with click.Context(command, info_name=name, help_option_names=["-h", "--help"]) as ctx:
         _, rest, _ = command.make_parser(ctx).parse_args(words)
     assert rest == []
 
 
 @pytest.mark.rule("F6")
-def test_no_error_has_anything_that_a_terminal_obeys(capsys: pytest.CaptureFixture[str]) -> None:
+def test_errors_escape_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
     print_error(CommandError("refused by \x1b[31mthe hook\nof \x9bthe remote", "git push \x07"))
-    said = capsys.readouterr().err
-    assert said == "error: refused by \\x1b[31mthe hook\nof \\x9bthe remote\n  try: git push \\x07\n"
+    output = capsys.readouterr().err
+    assert output == "error: refused by \\x1b[31mthe hook\nof \\x9bthe remote\n  try: git push \\x07\n"

@@ -39,7 +39,7 @@ def test_every_page_has_a_code() -> None:
     assert pages == {"reasons", *(code.value for code in Code)}
 
 
-def test_every_rule_is_one() -> None:
+def test_every_cited_rule_exists() -> None:
     assert {explain.rule(code.value) for code in Code} <= rules().keys()
 
 
@@ -53,7 +53,7 @@ COMMANDS_ON_PAGES = sorted(
 
 
 @pytest.mark.parametrize("line", COMMANDS_ON_PAGES)
-def test_a_command_on_a_page_is_a_command(line: str) -> None:
+def test_commands_on_pages_exist(line: str) -> None:
     name, *arguments = shlex.split(line)
     command = cli.get_command(click.Context(cli), name)
     assert command is not None, f"no command is called {name}"
@@ -67,7 +67,7 @@ def test_it_prints_the_page() -> None:
     assert done.output == explain.page("ambiguous-provider")
 
 
-def test_on_a_terminal_it_is_laid_out() -> None:
+def test_page_is_formatted_on_terminal() -> None:
     shown = StringIO()
     page.show(explain.page("ambiguous-provider"), shown, columns=80)
     text = re.sub("\x1b\\[[0-9;]*m", "", shown.getvalue())
@@ -76,13 +76,13 @@ def test_on_a_terminal_it_is_laid_out() -> None:
     assert max(map(len, text.splitlines())) <= 80
 
 
-def test_it_takes_what_stands_in_a_report() -> None:
+def test_accepts_code_as_printed_in_reports() -> None:
     done = CliRunner().invoke(cli, ["explain", "refused[seat-unheld]"])
     assert done.output == explain.page("seat-unheld")
     assert CliRunner().invoke(cli, ["explain", "SEAT_UNHELD"]).output == done.output
 
 
-def test_it_lists_all() -> None:
+def test_lists_all_codes() -> None:
     done = CliRunner().invoke(cli, ["explain"])
     lines = done.output.splitlines()
     assert [line.split()[0] for line in lines] == [code.value for code in Code]
@@ -106,7 +106,7 @@ def test_an_unknown_code_names_the_nearest(given: str, meant: str) -> None:
     assert f"`{meant}`" in done.output
 
 
-def test_a_code_from_nowhere_is_no_path() -> None:
+def test_code_cannot_traverse_paths() -> None:
     done = CliRunner().invoke(cli, ["explain", "../../README"])
     assert done.exit_code == 2
     with pytest.raises(KeyError):

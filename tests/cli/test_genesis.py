@@ -13,7 +13,7 @@ import pytest
 
 from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey, read_key, write_key
 from gitmesh.trust.root import open_root
-from tests.cli.begun import Begun, contents, gitmesh, modes
+from tests.cli.begun import MeshSetup, file_contents, file_modes, gitmesh
 from tests.cli.small_mesh import FILES
 from tests.real import require
 
@@ -32,26 +32,26 @@ ROOT = "trust/1.root.json"
 
 
 @pytest.fixture
-def before(tmp_path: Path) -> Begun:
+def before(tmp_path: Path) -> MeshSetup:
     """The mesh before genesis."""
-    return Begun.make(tmp_path)
+    return MeshSetup.make(tmp_path)
 
 
 @pytest.mark.rule("C8", "C3", "S55")
-def test_genesis_makes_the_foundation_and_nothing_else(before: Begun) -> None:
+def test_creates_only_initial_keys_and_token(before: MeshSetup) -> None:
     done = before.genesis()
     assert done.exit_code == 0
     root = before.root("delphi")
-    assert contents(root).keys() == {*PRIVATE, TOKEN}
+    assert file_contents(root).keys() == {*PRIVATE, TOKEN}
     for path in (*PRIVATE, TOKEN):
-        assert modes(root)[path] == 0o600, path
+        assert file_modes(root)[path] == 0o600, path
         assert f"  {root / path}  " in done.output, "each file is named with what it is"
     for folder in ("etc/gitmesh/vault", "etc/gitmesh/controller"):
-        assert modes(root)[folder] == 0o700
+        assert file_modes(root)[folder] == 0o700
 
 
 @pytest.mark.rule("C8", "C7")
-def test_the_vaults_node_enrols_with_the_token_that_genesis_made(before: Begun) -> None:
+def test_the_vaults_node_enrols_with_the_token_that_genesis_made(before: MeshSetup) -> None:
     done = before.genesis()
     root, token = before.root("delphi"), before.root("delphi") / TOKEN
     line = next(each for each in done.output.splitlines() if each.startswith("next, here: gitmesh enrol"))
@@ -70,7 +70,7 @@ def test_the_vaults_node_enrols_with_the_token_that_genesis_made(before: Begun) 
 
 
 @pytest.mark.rule("C3")
-def test_the_root_in_the_clone_names_the_public_halves_alone(before: Begun) -> None:
+def test_clone_contains_only_public_keys(before: MeshSetup) -> None:
     before.genesis()
     root, folder = open_root((before.mesh / ROOT).read_bytes()).root, before.root("delphi")
     sign = read_key(folder / "etc/gitmesh/vault/sign", SigningKey)
@@ -81,14 +81,14 @@ def test_the_root_in_the_clone_names_the_public_halves_alone(before: Begun) -> N
     assert root.roles.approver.keys == root.roles.deployer.keys == (controller.public_text,)
     recovery = read_key(folder / "etc/gitmesh/recovery.age", AgeKey)
     assert root.recovery.age == (recovery.public_text,)
-    private = [blob for path, blob in contents(folder).items() if path in PRIVATE]
+    private = [blob for path, blob in file_contents(folder).items() if path in PRIVATE]
     secrets = {line for blob in private for line in blob.split() if b"private:" in line or b"SECRET" in line}
     assert len(secrets) == len(PRIVATE)
-    for blob in contents(before.mesh).values():
+    for blob in file_contents(before.mesh).values():
         assert not any(secret.rpartition(b":")[2] in blob for secret in secrets)
 
 
-def test_the_sha256_is_printed_and_shown_again(before: Begun) -> None:
+def test_the_sha256_is_printed_and_shown_again(before: MeshSetup) -> None:
     done = before.genesis()
     assert before.sha256() == open_root((before.mesh / ROOT).read_bytes()).digest
     assert f"\n  {before.sha256()}\n" in done.output
@@ -96,29 +96,29 @@ def test_the_sha256_is_printed_and_shown_again(before: Begun) -> None:
 
 
 @pytest.mark.rule("C3")
-def test_a_second_genesis_is_refused_and_changes_nothing(before: Begun) -> None:
+def test_a_second_genesis_is_refused_and_changes_nothing(before: MeshSetup) -> None:
     before.genesis()
-    held = contents(before.folder)
+    held = file_contents(before.folder)
     done = before.genesis()
     assert done.exit_code == 1
     assert "1.root.json exists\n  try: gitmesh genesis --show" in done.output
-    assert contents(before.folder) == held
+    assert file_contents(before.folder) == held
 
 
-def test_a_genesis_that_was_interrupted_is_run_again_and_writes_over_no_key(before: Begun) -> None:
+def test_rerun_after_interruption_keeps_keys(before: MeshSetup) -> None:
     before.genesis()
-    held = contents(before.root("delphi"))
+    held = file_contents(before.root("delphi"))
     (before.mesh / ROOT).unlink()
     (before.root("delphi") / "etc/gitmesh/recovery.age").unlink()
     done = before.genesis()
     assert done.exit_code == 0
-    after = contents(before.root("delphi"))
+    after = file_contents(before.root("delphi"))
     assert {path for path in held if held[path] != after[path]} == {"etc/gitmesh/recovery.age"}
     assert done.output.count("(already existed)") == len(PRIVATE), "all but one, and the token"
 
 
-def test_without_a_holder_of_the_vault_it_says_the_command(tmp_path: Path) -> None:
-    before = Begun.make(tmp_path, FILES | {"assignments/delphi/gitmesh-vault.yaml": ""})
+def test_missing_vault_holder_suggests_assign(tmp_path: Path) -> None:
+    before = MeshSetup.make(tmp_path, FILES | {"assignments/delphi/gitmesh-vault.yaml": ""})
     done = before.genesis()
     assert done.exit_code == 1
     assert "no assignment holds the seat `mesh-vault`" in done.output
@@ -126,7 +126,7 @@ def test_without_a_holder_of_the_vault_it_says_the_command(tmp_path: Path) -> No
     assert not before.root("delphi").exists()
 
 
-def test_a_root_key_that_is_there_is_taken_and_none_is_made(before: Begun) -> None:
+def test_existing_root_key_is_used(before: MeshSetup) -> None:
     key = SigningKey.generate()
     write_key(before.folder / "root.key", key)
     done = before.genesis("--root-key", before.folder / "root.key")
@@ -138,7 +138,7 @@ def test_a_root_key_that_is_there_is_taken_and_none_is_made(before: Begun) -> No
 
 
 @pytest.mark.rule("S56")
-def test_a_root_key_that_others_may_read_is_refused_with_the_fix(before: Begun) -> None:
+def test_a_root_key_that_others_may_read_is_refused_with_the_fix(before: MeshSetup) -> None:
     path = before.folder / "root.key"
     write_key(path, SigningKey.generate())
     path.chmod(0o640)
@@ -148,7 +148,7 @@ def test_a_root_key_that_others_may_read_is_refused_with_the_fix(before: Begun) 
     assert not before.root("delphi").exists()
 
 
-def test_a_root_key_that_is_not_there_or_is_none(before: Begun) -> None:
+def test_a_root_key_that_is_not_there_or_invalid_fails(before: MeshSetup) -> None:
     done = before.genesis("--root-key", before.folder / "nowhere.key")
     assert (done.exit_code, "No such file or directory" in done.output) == (2, True)
     path = before.folder / "noise"
@@ -161,7 +161,7 @@ def test_a_root_key_that_is_not_there_or_is_none(before: Begun) -> None:
 
 
 @pytest.mark.parametrize("blob", [b"", b"{}", b"\xff\x00", b'{"payload": "GMCANARY"}'])
-def test_a_root_file_that_is_broken_is_named(before: Begun, blob: bytes) -> None:
+def test_a_root_file_that_is_broken_is_named(before: MeshSetup, blob: bytes) -> None:
     (before.mesh / "trust").mkdir()
     (before.mesh / ROOT).write_bytes(blob)
     done = before.genesis("--show")
@@ -171,14 +171,12 @@ def test_a_root_file_that_is_broken_is_named(before: Begun, blob: bytes) -> None
     assert "GMCANARY" not in done.output
 
 
-def test_without_a_root_there_is_none_to_show(before: Begun) -> None:
+def test_without_a_root_there_is_none_to_show(before: MeshSetup) -> None:
     done = before.genesis("--show")
     assert (done.exit_code, done.output.endswith("  try: gitmesh genesis\n")) == (1, True)
 
 
-def test_without_the_right_to_write_it_says_who_has_it(
-    before: Begun, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_permission_error_suggests_sudo(before: MeshSetup, monkeypatch: pytest.MonkeyPatch) -> None:
     def locked(path: Path, *_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied", str(path))
 
@@ -204,25 +202,23 @@ def operators(tmp_path: Path) -> list[Path]:
     return paths
 
 
-def by(operators: list[Path], *more: str | Path) -> list[str | Path]:
+def operator_options(operators: list[Path], *more: str | Path) -> list[str | Path]:
     named = [each for path in operators for each in ("--operator", path.with_name(f"{path.name}.pub"))]
     return ["--approve", "operators", *named, *more]
 
 
 @pytest.mark.real
 @pytest.mark.rule("C8", "F3")
-def test_where_operators_approve_the_root_is_theirs_and_no_key_is_made_for_it(
-    before: Begun, operators: list[Path]
-) -> None:
-    done = before.genesis(*by(operators, "--threshold", "2", "--root-key", operators[0]))
+def test_operator_keys_become_root_keys(before: MeshSetup, operators: list[Path]) -> None:
+    done = before.genesis(*operator_options(operators, "--threshold", "2", "--root-key", operators[0]))
     assert done.exit_code == 0, done.output
     assert "Signatures missing from the trust root: 1\nnext: gitmesh trust sign --key" in done.output
-    assert contents(before.root("delphi")).keys() == {*PRIVATE, TOKEN} - {"etc/gitmesh/root.key"}
+    assert file_contents(before.root("delphi")).keys() == {*PRIVATE, TOKEN} - {"etc/gitmesh/root.key"}
     assert not (before.mesh / ROOT).exists(), "no node could take a root that is not signed by enough"
     assert "approved by merging" not in done.output
     commands = ("genesis", "--show"), ("hand", "--new", "relay")
     said = (gitmesh(*each, "--repo", before.mesh) for each in commands)
-    for again in (before.genesis(*by(operators)), *said):
+    for again in (before.genesis(*operator_options(operators)), *said):
         assert (again.exit_code, again.output.endswith("  try: gitmesh trust sign --key FILE\n")) == (1, True)
     signed = gitmesh("trust", "sign", "--yes", "--repo", before.mesh, "--key", operators[1])
     assert signed.exit_code == 0, signed.output
@@ -237,14 +233,14 @@ def test_where_operators_approve_the_root_is_theirs_and_no_key_is_made_for_it(
 
 
 @pytest.mark.real
-def test_one_operator_alone_begins_a_mesh_in_one_step(before: Begun, operators: list[Path]) -> None:
-    done = before.genesis(*by(operators[:1], "--root-key", operators[0]))
+def test_single_operator_completes_genesis_in_one_step(before: MeshSetup, operators: list[Path]) -> None:
+    done = before.genesis(*operator_options(operators[:1], "--root-key", operators[0]))
     assert (done.exit_code, "Signatures missing" in done.output) == (0, False)
     assert open_root((before.mesh / ROOT).read_bytes()).root.roles.root.threshold == 1
 
 
 @pytest.mark.real
-def test_a_persons_key_can_be_the_roots_where_a_merge_approves(before: Begun, operators: list[Path]) -> None:
+def test_ssh_key_can_be_root_key_with_merge_approval(before: MeshSetup, operators: list[Path]) -> None:
     done = before.genesis("--root-key", operators[0])
     assert done.exit_code == 0, done.output
     roles = open_root((before.mesh / ROOT).read_bytes()).root.roles
@@ -253,22 +249,20 @@ def test_a_persons_key_can_be_the_roots_where_a_merge_approves(before: Begun, op
 
 
 @pytest.mark.real
-def test_operators_that_could_never_approve_are_refused_before_a_key_is_made(
-    before: Begun, operators: list[Path]
-) -> None:
+def test_invalid_operator_options_create_no_keys(before: MeshSetup, operators: list[Path]) -> None:
     stranger = ("--root-key", operators[2])
     for options, code in (
         (["--approve", "operators"], 2),
-        (by(operators, "--threshold", "4"), 2),
+        (operator_options(operators, "--threshold", "4"), 2),
         (["--threshold", "2"], 2),
-        ([*by(operators)[:1], "merge", *by(operators)[2:]], 2),
+        ([*operator_options(operators)[:1], "merge", *operator_options(operators)[2:]], 2),
         (["--operator", before.mesh / "mesh.yaml"], 2),
     ):
         done = before.genesis(*options)
         assert done.exit_code == code, done.output
     assert not before.root("delphi").exists()
-    done = before.genesis(*by(operators[:2], *stranger))
+    done = before.genesis(*operator_options(operators[:2], *stranger))
     assert (done.exit_code, "is not a root key" in done.output) == (1, True)
     assert not (before.mesh / ROOT).exists()
-    done = before.genesis(*by([operators[0], operators[0]]))
+    done = before.genesis(*operator_options([operators[0], operators[0]]))
     assert (done.exit_code, "duplicate key" in done.output) == (2, True)

@@ -11,8 +11,8 @@ from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.main import cli
 from gitmesh.trust.keys import AgeKey
 from tests.cli.begun import gitmesh
-from tests.cli.test_put_out import another_machine, run
-from tests.cli.test_received import MOVED, asked, deploy, moves
+from tests.cli.test_put_out import replace_node_keys, run
+from tests.cli.test_received import MOVED, deploy, move_gitea, requested_rotations
 from tests.host.settled import copy_of
 from tests.trust.people import operator
 from tests.vault.vaulted import hand as by_plain_sops
@@ -28,7 +28,7 @@ def hand(world: World, name: str = TOKEN) -> Result:
     return CliRunner().invoke(cli, ["hand", name, "--repo", str(world.mesh)], input="GMCANARYhand0123456789")
 
 
-def handed(world: World) -> bytes:
+def supplied_file(world: World) -> bytes:
     return (world.mesh / f"handed/{TOKEN}.yaml").read_bytes()
 
 
@@ -36,7 +36,7 @@ def status(world: World) -> str:
     return " ".join(gitmesh("status", "--repo", world.mesh).output.split())
 
 
-def signed(world: World) -> tuple[str, Path]:
+def root_key_option(world: World) -> tuple[str, Path]:
     return "--key", world.root("delphi") / ROOT_KEY
 
 
@@ -59,7 +59,7 @@ def handing(world: World) -> World:
     """Return a mesh with one supplied secret and a recovery key for carol."""
     said = {"module": "secret", "source": "operator"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
-    run(world, "trust", "join", "carol", CAROL, *signed(world))
+    run(world, "trust", "join", "carol", CAROL, *root_key_option(world))
     assert hand(world).exit_code == 0
     deploy(world)
     return world
@@ -70,38 +70,38 @@ def with_carol(world: World) -> Path:
     for name in ("ada", "carol"):
         (world.folder / f"{name}.pub").write_text(operator(world.folder, name).public_text)
         run(world, "trust", "join", name, world.folder / f"{name}.pub")
-    run(world, "trust", "approvers", "--threshold", "1", *signed(world))
+    run(world, "trust", "approvers", "--threshold", "1", *root_key_option(world))
     return world.folder / "carol.pub"
 
 
-def approved(world: World) -> str:
+def approve_and_deploy(world: World) -> str:
     """Commit, approve as ada and deploy. Return the output of `approve`."""
     world.commit_push()
-    said = run(world, "approve", "--yes", "--key", world.folder / "ada")
+    output = run(world, "approve", "--yes", "--key", world.folder / "ada")
     assert not world.deploy().refusals
-    return said
+    return output
 
 
 # --- No new secrets for keys that are being removed ---------------------------------------------------
 
 
-def test_a_value_is_not_handed_to_a_recovery_key_that_is_leaving(handing: World) -> None:
-    world, before = handing, handed(handing)
+def test_hand_excludes_recovery_key_pending_removal(handing: World) -> None:
+    world, before = handing, supplied_file(handing)
     run(world, "trust", "recovery", "--remove", CAROL)
     assert "not encrypted to" in hand(world).output
-    assert CAROL.encode() not in handed(world)
+    assert CAROL.encode() not in supplied_file(world)
     world.commit_push()
     assert world.deploy().held is not None, "the vault would keep it in a store that she opens"
     assert world.deployed()[f"handed/{TOKEN}.yaml"] == before
-    run(world, "trust", "sign", *signed(world))
+    run(world, "trust", "sign", *root_key_option(world))
     deploy(world)
     assert "gitmesh hand" not in status(world)
 
 
-def test_status_names_what_plain_sops_encrypted_to_a_key_that_is_out(handing: World) -> None:
+def test_status_reports_secret_encrypted_to_removed_key(handing: World) -> None:
     world = handing
     by_plain_sops(world, TOKEN, "GMCANARYanother0123456789")
-    run(world, "trust", "leave", "carol", *signed(world))
+    run(world, "trust", "leave", "carol", *root_key_option(world))
     deploy(world)
     assert f"gitmesh hand {TOKEN}" in (said := status(world)) and "carol" in said
     assert hand(world).exit_code == 0
@@ -109,7 +109,7 @@ def test_status_names_what_plain_sops_encrypted_to_a_key_that_is_out(handing: Wo
     assert "carol" not in status(world)
 
 
-def test_status_says_where_the_same_value_was_handed_over_again(handing: World) -> None:
+def test_status_reports_reused_value(handing: World) -> None:
     world = handing
 
     def says_so() -> bool:
@@ -118,7 +118,7 @@ def test_status_says_where_the_same_value_was_handed_over_again(handing: World) 
             world.pull("delphi")
         return "reuses an earlier value" in status(world)
 
-    run(world, "trust", "leave", "carol", *signed(world))
+    run(world, "trust", "leave", "carol", *root_key_option(world))
     assert not says_so()
     hand(world)
     assert says_so()
@@ -128,47 +128,49 @@ def test_status_says_where_the_same_value_was_handed_over_again(handing: World) 
     assert says_so(), "also the one before the last"
 
 
-def test_nothing_is_handed_to_a_vault_that_is_put_out(handing: World) -> None:
-    world, before = handing, handed(handing)
+def test_hand_refuses_revoked_vault(handing: World) -> None:
+    world, before = handing, supplied_file(handing)
 
     def is_refused() -> bool:
-        return hand(world).exit_code == 3 and handed(world) == before
+        return hand(world).exit_code == 3 and supplied_file(world) == before
 
     run(world, "node", "revoke", "delphi")
     assert is_refused()
     deploy(world)
     assert f"gitmesh hand {TOKEN}" in status(world)
-    another_machine(world, "delphi")
+    replace_node_keys(world, "delphi")
     assert is_refused(), "the root still names the thief's keys"
     public = world.folder / "vault.json"
     public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
     run(world, "trust", "vault", "--node", "delphi", "--public", public)
     assert is_refused()
-    run(world, "trust", "sign", *signed(world))
+    run(world, "trust", "sign", *root_key_option(world))
     assert hand(world).exit_code == 0
     deploy(world)
     assert hand(world).exit_code == 0
 
 
-def test_nothing_is_handed_by_a_root_that_origin_has_replaced(handing: World) -> None:
-    run(handing, "trust", "recovery", "--remove", CAROL, *signed(handing))
+def test_hand_refuses_outdated_trust_root(handing: World) -> None:
+    run(handing, "trust", "recovery", "--remove", CAROL, *root_key_option(handing))
     deploy(handing)
     status(handing)
     (handing.mesh / "trust/3.root.json").unlink()
     assert "git pull" in hand(handing).output
 
 
-def test_nothing_is_revealed_to_who_is_leaving(world: World) -> None:
+def test_reveal_refuses_operator_pending_removal(world: World) -> None:
     carol = with_carol(world)
-    approved(world)
+    approve_and_deploy(world)
     run(world, "trust", "leave", "carol")
     world.commit_push()
     assert " and 1 of " not in run(world, "approve"), "one signature of those who stay is all that it lacks"
     done = gitmesh("reveal", DATABASE, "--to", carol, "--repo", world.mesh)
     assert done.exit_code == 3 and "carol" in done.output
     world.write("reveals.yaml", f"{DATABASE}: {carol.read_text()}\n")
-    assert "(carol, removed by the pending trust root)" in approved(world)
-    assert f"gitmesh reveal {DATABASE} --done" in (said := run(world, "trust", "sign", *signed(world)))
+    assert "(carol, removed by the pending trust root)" in approve_and_deploy(world)
+    assert f"gitmesh reveal {DATABASE} --done" in (
+        said := run(world, "trust", "sign", *root_key_option(world))
+    )
     assert f"gitmesh rotate {DATABASE}" in said
     assert f"gitmesh reveal {DATABASE} --done" in gitmesh("check", "--repo", world.mesh).output
 
@@ -176,37 +178,37 @@ def test_nothing_is_revealed_to_who_is_leaving(world: World) -> None:
 # --- Exposed secrets are listed -----------------------------------------------------------------------
 
 
-def test_what_was_revealed_is_named_whatever_takes_the_key_out(world: World) -> None:
+def test_removing_key_lists_revealed_secrets(world: World) -> None:
     carol = with_carol(world)
     run(world, "reveal", DATABASE, "--to", carol)
-    approved(world)
+    approve_and_deploy(world)
     run(world, "reveal", DATABASE, "--done")
     run(world, "trust", "approvers", "--remove", carol)
-    said = run(world, "trust", "roots", "--remove", carol, *signed(world))
+    output = run(world, "trust", "roots", "--remove", carol, *root_key_option(world))
     rotate = f"gitmesh rotate {DATABASE}"
-    assert rotate in said and "git" in said.partition("left to do")[2]
-    assert rotate in approved(world)
+    assert rotate in output and "git" in output.partition("left to do")[2]
+    assert rotate in approve_and_deploy(world)
     assert rotate in status(world)
     run(world, "rotate", DATABASE)
-    assert rotate not in approved(world) + status(world)
+    assert rotate not in approve_and_deploy(world) + status(world)
 
 
-def test_a_machine_whose_file_is_removed_is_named_until_it_is_revoked(world: World) -> None:
+def test_deleted_node_is_reported_until_revoked(world: World) -> None:
     with_carol(world)
     run(world, "move", "gitea@athens", "delphi")
     run(world, "assign", "gitea", "delphi", "--moved", "data")
-    approved(world)
+    approve_and_deploy(world)
     (world.mesh / "nodes/athens.yaml").unlink()
-    assert "gitmesh node revoke athens" in approved(world)
+    assert "gitmesh node revoke athens" in approve_and_deploy(world)
     assert MOVED in (said := status(world)) and "gitmesh node revoke athens" in said
     assert MOVED in run(world, "node", "revoke", "athens")
-    assert asked(world)[MOVED] == 1
-    assert "gitmesh node revoke" not in approved(world) + status(world)
+    assert requested_rotations(world)[MOVED] == 1
+    assert "gitmesh node revoke" not in approve_and_deploy(world) + status(world)
     assert gitmesh("node", "revoke", "nowhere", "--repo", world.mesh).exit_code == 2
 
 
-def test_a_machine_with_another_name_has_not_gone(world: World) -> None:
-    moves(world, "athens", "delphi")
+def test_renamed_node_is_not_treated_as_removed(world: World) -> None:
+    move_gitea(world, "athens", "delphi")
     run(world, "node", "rename", "athens", "corinth")
     world.commit_push()
     assert "revoke" not in status(world)
@@ -221,14 +223,14 @@ def test_a_machine_with_another_name_has_not_gone(world: World) -> None:
     assert MOVED in (said := status(world)) and "gitmesh node revoke corinth" in said
 
 
-def test_a_secret_key_in_the_place_of_a_public_one_is_not_echoed(world: World) -> None:
+def test_private_key_passed_as_public_key_is_not_echoed(world: World) -> None:
     secret = AgeKey.generate().identity()
     for words in (("join", "carol", secret), ("recovery", "--remove", secret), ("roots", "--remove", secret)):
         done = gitmesh("trust", *words, "--repo", world.mesh)
         assert done.exit_code == 2 and secret not in done.output, words
 
 
-def test_a_secret_key_in_the_place_of_its_file_is_not_echoed(world: World) -> None:
+def test_private_key_passed_as_path_is_not_echoed(world: World) -> None:
     body = "GMCANARY" + "A" * 40
     pem = f"-----BEGIN OPENSSH PRIVATE KEY-----\n{body}\n-----END OPENSSH PRIVATE KEY-----"
     for secret in (

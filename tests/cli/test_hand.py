@@ -25,10 +25,10 @@ from gitmesh.trust.keys import AgeKey, write_key
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import open_handed
 from gitmesh.vault.sops import SopsReadError
-from tests.cli.small_mesh import make
+from tests.cli.small_mesh import write_mesh
 from tests.plain_sops import plain_sops
-from tests.vault.vaulted import opened, versions
-from tests.world import DATABASE, DAY, World, objects, spellings
+from tests.vault.vaulted import unseal, versions
+from tests.world import DATABASE, DAY, World, encoded_forms, git_object_bytes
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -47,7 +47,7 @@ def world(tmp_path: Path) -> World:
     return world
 
 
-def many(world: World) -> None:
+def allow_multiline(world: World) -> None:
     said = {"module": "secret", "source": "operator", "lines": "many"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
 
@@ -57,7 +57,7 @@ def hand(world: World, *arguments: str | Path, said: str | bytes | None = None) 
     return CliRunner().invoke(cli, words, input=said)
 
 
-def value(world: World, name: str = TOKEN, key: str = "etc/gitmesh/vault/age") -> bytes:
+def decrypt_supplied(world: World, name: str = TOKEN, key: str = "etc/gitmesh/vault/age") -> bytes:
     """Decrypt a supplied secret with one of delphi's keys."""
     blob = (world.mesh / f"handed/{name}.yaml").read_bytes()
     return open_handed(name, blob, world.root("delphi") / key).reveal()
@@ -75,17 +75,17 @@ def test_a_handed_value_reaches_its_node_from_commit_to_pull(world: World) -> No
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    assert (opened(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 1)
+    assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 1)
     world.pull("athens")
     filled = [each for each in world.root("athens").rglob("*") if each.is_file()]
     assert VALUE.encode() in [each.read_bytes() for each in filled]
-    assert not any(each in objects(world.bare) for each in spellings(VALUE))
+    assert not any(each in git_object_bytes(world.bare) for each in encoded_forms(VALUE))
 
 
 BYTES = b"GMCANARY\xff\x00\r\n\n"
 
 
-def test_rotate_says_of_a_handed_key_that_its_software_goes_by_it(world):
+def test_rotate_refuses_key_that_data_depends_on(world):
     key = {"module": "secret", "source": "operator", "takes": "never"}
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], key)
     hand(world, TOKEN, said=VALUE)
@@ -93,15 +93,15 @@ def test_rotate_says_of_a_handed_key_that_its_software_goes_by_it(world):
     assert done.exit_code == 1 and "existing data may depend on the value (`takes: never`)" in done.output
 
 
-def test_a_whole_line_of_env_is_warned_of(world):
+def test_warns_of_pasted_env_line(world):
     assert "a line of .env" not in hand(world, TOKEN, said=VALUE).output
     done = hand(world, TOKEN, said=f"SECRET_KEY={VALUE}")
     assert "a line of .env" in done.output and "GMCANARY" not in done.output
 
 
 @pytest.mark.rule("C4")
-def test_bytes_that_are_no_text_reach_the_file_that_they_are(world: World) -> None:
-    many(world)
+def test_binary_secret_reaches_its_file(world: World) -> None:
+    allow_multiline(world)
     assert hand(world, TOKEN, "--stdin", said=BYTES).exit_code == 0
     world.commit_push("a key store")
     assert world.deploy(world.pass_time(DAY)).refusals == ()
@@ -114,8 +114,8 @@ def test_bytes_that_are_no_text_reach_the_file_that_they_are(world: World) -> No
 
 
 @pytest.mark.rule("C4")
-def test_bytes_that_would_stand_in_a_text_are_refused_when_they_are_handed_over(world: World) -> None:
-    many(world)
+def test_binary_secret_in_text_template_is_refused(world: World) -> None:
+    allow_multiline(world)
     place = ["containers", "gitea", "files", "/etc/keys"]
     world.edit("modules/gitea/module.yaml", place, "key = ${internal:value}\n")
     done = hand(world, TOKEN, "--stdin", said=BYTES)
@@ -125,13 +125,15 @@ def test_bytes_that_would_stand_in_a_text_are_refused_when_they_are_handed_over(
 
 
 @pytest.mark.rule("C4", "C9")
-def test_the_vault_and_the_recovery_key_open_it_and_no_other_file_is_left(world: World) -> None:
+def test_writes_one_file_for_vault_and_recovery_key(world: World) -> None:
     def files() -> set[Path]:
         return {each for each in world.mesh.rglob("*") if each.is_file() and ".git" not in each.parts}
 
     before = files()
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
-    assert value(world) == value(world, key="etc/gitmesh/recovery.age") == VALUE.encode()
+    assert (
+        decrypt_supplied(world) == decrypt_supplied(world, key="etc/gitmesh/recovery.age") == VALUE.encode()
+    )
     assert files() - before == {world.mesh / f"handed/{TOKEN}.yaml"}
     _, refusals = load(open_tree(world.mesh, None).files)
     assert refusals == []
@@ -145,24 +147,24 @@ def test_lines_and_bytes_are_kept_exactly(world: World, tmp_path: Path, raw: byt
     file.write_bytes(raw)
     for arguments, said in ((("--file", file), None), (("--stdin",), raw)):
         done = hand(world, name, "--new", *arguments, said=said)
-        assert done.exit_code == 0 and value(world, name) == raw, done.output
+        assert done.exit_code == 0 and decrypt_supplied(world, name) == raw, done.output
     assert hand(world, name, "--new", "--file", file, "--strip-newline").exit_code == 0
-    assert value(world, name) == raw[: -2 if raw.endswith(b"\r\n") else -1]
+    assert decrypt_supplied(world, name) == raw[: -2 if raw.endswith(b"\r\n") else -1]
     file.unlink()
 
 
 @pytest.mark.rule("C4", "C10")
-def test_a_newline_at_the_end_of_one_line_is_refused_until_it_is_said_what_becomes_of_it(
+def test_trailing_newline_requires_explicit_option(
     world: World,
 ) -> None:
     done = hand(world, TOKEN, said=f"{VALUE}\n")
     assert done.exit_code == 3 and "--strip-newline" in done.output and "GMCANARY" not in done.output
     assert not (world.mesh / "handed").exists()
     assert hand(world, TOKEN, "--strip-newline", said=f"{VALUE}\n").exit_code == 0
-    assert value(world) == VALUE.encode()
-    many(world)
+    assert decrypt_supplied(world) == VALUE.encode()
+    allow_multiline(world)
     assert hand(world, TOKEN, said=PEM).exit_code == 0
-    assert value(world) == PEM.encode(), "where it may have lines, all of it is the value"
+    assert decrypt_supplied(world) == PEM.encode(), "where it may have lines, all of it is the value"
 
 
 WRONG: dict[str, tuple[str | bytes, str]] = {
@@ -185,7 +187,7 @@ def test_a_value_outside_its_contract_is_refused_and_never_quoted(world: World, 
 
 
 @pytest.mark.rule("C4", "G17")
-def test_a_name_that_nothing_asks_for_is_a_mistake_unless_it_is_said_to_be_new(world: World) -> None:
+def test_unused_name_requires_new_option(world: World) -> None:
     world.edit("assignments/athens/gitea.yaml", ["values", "internal"], "relay")
     asked = {
         "rely": "did you mean `relay`?",
@@ -205,7 +207,7 @@ def test_a_name_that_nothing_asks_for_is_a_mistake_unless_it_is_said_to_be_new(w
 
 
 @pytest.mark.rule("C4", "C10")
-def test_a_secret_is_no_value_that_is_set_and_only_its_name_is(world: World) -> None:
+def test_set_accepts_secret_name_but_not_value(world: World) -> None:
     def set_to(given: str, *where: str) -> Result:
         words = ["set", *where, "internal", given, "--repo", str(world.mesh)]
         return CliRunner().invoke(cli, words)
@@ -220,7 +222,7 @@ def test_a_secret_is_no_value_that_is_set_and_only_its_name_is(world: World) -> 
     assert "uses the shared secret `relay`" in hand(world, TOKEN, said=VALUE).output
 
 
-def test_as_json_it_says_what_was_written_and_what_was_not(world: World) -> None:
+def test_json_reports_changes_and_errors(world: World) -> None:
     done = json.loads(hand(world, TOKEN, "--format", "json", said=VALUE).output)
     assert done["changes"] == [{"file": f"handed/{TOKEN}.yaml", "action": "added"}]
     done = json.loads(hand(world, "rely", "--format", "json", said=VALUE).output)
@@ -228,7 +230,7 @@ def test_as_json_it_says_what_was_written_and_what_was_not(world: World) -> None
 
 
 @pytest.mark.rule("F3")
-def test_without_a_root_there_is_nobody_to_encrypt_to(world: World) -> None:
+def test_fails_without_trust_root(world: World) -> None:
     (world.mesh / "trust/1.root.json").unlink()
     done = hand(world, TOKEN, said=VALUE)
     assert done.exit_code == 1 and "Traceback" not in done.output and not (world.mesh / "handed").exists()
@@ -246,16 +248,20 @@ def sops(world: World, *arguments: str, editor: str = "") -> subprocess.Complete
 
 
 @pytest.mark.rule("C4", "F3")
-def test_plain_sops_edits_what_was_handed_over_and_makes_what_the_vault_opens(world: World) -> None:
+def test_interoperates_with_plain_sops(world: World) -> None:
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
     done = sops(world, "edit", f"handed/{TOKEN}.yaml", editor="sed -i s/0123456789/9876543210/")
     assert done.returncode == 0, done.stderr
-    assert value(world) == b"GMCANARYhand9876543210"
+    assert decrypt_supplied(world) == b"GMCANARYhand9876543210"
     # A file encrypted by plain sops using only `.sops.yaml` is accepted too.
     file = world.mesh / "handed/relay.yaml"
     file.write_text(f"id: relay\nvalue: {VALUE}\n")
     assert sops(world, "encrypt", "-i", "handed/relay.yaml").returncode == 0
-    assert value(world, "relay") == value(world, "relay", "etc/gitmesh/recovery.age") == VALUE.encode()
+    assert (
+        decrypt_supplied(world, "relay")
+        == decrypt_supplied(world, "relay", "etc/gitmesh/recovery.age")
+        == VALUE.encode()
+    )
     assert load(open_tree(world.mesh, None).files)[1] == []
     for plain in ("0123456", "12.5", "2027-01-15", "true"):
         file.write_text(f"id: relay\nvalue: {plain}\n")
@@ -265,7 +271,7 @@ def test_plain_sops_edits_what_was_handed_over_and_makes_what_the_vault_opens(wo
 
 
 @pytest.mark.rule("C4", "C9")
-def test_with_another_recovery_key_plain_sops_brings_what_was_handed_over_up_to_date(world: World) -> None:
+def test_sops_updatekeys_adds_new_recovery_key(world: World) -> None:
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
     world.commit_push("handed over")
     assert world.deploy(world.pass_time(DAY)).refusals == ()
@@ -289,9 +295,7 @@ def test_with_another_recovery_key_plain_sops_brings_what_was_handed_over_up_to_
 
 @pytest.mark.rule("F3", "S52")
 @pytest.mark.parametrize("attack", ["another key", "one key more", "some in the clear"])
-def test_row_52_rules_that_would_let_another_read_what_is_handed_over_are_refused(
-    world: World, attack: str
-) -> None:
+def test_row_52_unsafe_sops_rules_are_refused(world: World, attack: str) -> None:
     rules = world.mesh / ".sops.yaml"
     good, stranger = rules.read_text(), AgeKey.generate().public_text
     own = world.trusted_root().roles.vault.age
@@ -304,7 +308,7 @@ def test_row_52_rules_that_would_let_another_read_what_is_handed_over_are_refuse
     assert [each.code for each in load(open_tree(world.mesh, None).files)[1]] == [Code.SOPS_RULES]
     # `gitmesh hand` encrypts to the trust root's keys and repairs the rules.
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
-    assert rules.read_text() == good and value(world) == VALUE.encode()
+    assert rules.read_text() == good and decrypt_supplied(world) == VALUE.encode()
     blob = (world.mesh / f"handed/{TOKEN}.yaml").read_text()
     assert stranger not in blob
 
@@ -321,7 +325,7 @@ def test_row_52_rules_that_would_let_another_read_what_is_handed_over_are_refuse
         ("    mac: ENC", "    macs: ENC", Code.SCHEMA),
     ],
 )
-def test_row_52_a_handed_file_with_a_leaf_in_the_clear_or_malformed_is_refused_by_check(
+def test_row_52_plaintext_or_malformed_secret_is_refused(
     world: World, old: str, new: str, code: Code
 ) -> None:
     assert hand(world, TOKEN, said=VALUE).exit_code == 0
@@ -337,7 +341,7 @@ def test_row_52_a_handed_file_with_a_leaf_in_the_clear_or_malformed_is_refused_b
 # --- on a terminal --------------------------------------------------------------------------------------
 
 
-def at_a_terminal(world: World, *arguments: str, typed: list[str]) -> tuple[int, str]:
+def hand_on_terminal(world: World, *arguments: str, typed: list[str]) -> tuple[int, str]:
     """Run `hand` on a pseudo-terminal and return its exit code and output."""
     words = ["hand", *arguments, "--repo", str(world.mesh)]
     process, terminal = pty.fork()
@@ -346,7 +350,7 @@ def at_a_terminal(world: World, *arguments: str, typed: list[str]) -> tuple[int,
     shown = b""
     try:
         for each in typed:
-            shown += _until(terminal, b": ")
+            shown += _read_until(terminal, b": ")
             os.write(terminal, each.encode())
         while True:
             part = os.read(terminal, 1 << 16)
@@ -359,7 +363,7 @@ def at_a_terminal(world: World, *arguments: str, typed: list[str]) -> tuple[int,
     return os.waitstatus_to_exitcode(status), shown.decode()
 
 
-def _until(terminal: int, ending: bytes) -> bytes:
+def _read_until(terminal: int, ending: bytes) -> bytes:
     shown = b""
     end = time.monotonic() + 30
     while not shown.endswith(ending) and time.monotonic() < end:
@@ -368,36 +372,36 @@ def _until(terminal: int, ending: bytes) -> bytes:
 
 
 @pytest.mark.rule("C4", "C10")
-def test_a_terminal_is_asked_twice_and_shows_nothing(world: World) -> None:
-    code, shown = at_a_terminal(world, TOKEN, typed=[f"{VALUE}\n", f"{VALUE}\n"])
-    assert code == 0 and value(world) == VALUE.encode()
+def test_prompts_twice_without_echo(world: World) -> None:
+    code, shown = hand_on_terminal(world, TOKEN, typed=[f"{VALUE}\n", f"{VALUE}\n"])
+    assert code == 0 and decrypt_supplied(world) == VALUE.encode()
     assert "GMCANARY" not in shown and shown.count(": ") >= 2
-    code, shown = at_a_terminal(
+    code, shown = hand_on_terminal(
         world, TOKEN, typed=[f"{VALUE}x\n", f"{VALUE}y\n", f"{VALUE}z\n", f"{VALUE}z\n"]
     )
-    assert code == 0 and value(world) == f"{VALUE}z".encode() and "GMCANARY" not in shown
+    assert code == 0 and decrypt_supplied(world) == f"{VALUE}z".encode() and "GMCANARY" not in shown
 
 
 @pytest.mark.rule("C4")
 @pytest.mark.parametrize(("answer", "kept"), [("y\n", PEM), ("\n", PEM[:-1])])
 def test_a_terminal_is_asked_about_the_newline_of_a_file(world: World, answer: str, kept: str) -> None:
-    many(world)
+    allow_multiline(world)
     file = world.folder / "key.pem"
     file.write_text(PEM)
-    code, shown = at_a_terminal(world, TOKEN, "--file", str(file), typed=[answer])
+    code, shown = hand_on_terminal(world, TOKEN, "--file", str(file), typed=[answer])
     file.unlink()
-    assert (code, value(world)) == (0, kept.encode()), shown
+    assert (code, decrypt_supplied(world)) == (0, kept.encode()), shown
 
 
 @pytest.mark.rule("C10", "E2")
 def test_ctrl_c_leaves_nothing(world: World) -> None:
-    code, shown = at_a_terminal(world, TOKEN, typed=[f"{VALUE}\n", "\x03"])
+    code, shown = hand_on_terminal(world, TOKEN, typed=[f"{VALUE}\n", "\x03"])
     assert code in (130, -signal.SIGINT) and "Traceback" not in shown and "GMCANARY" not in shown
     assert not (world.mesh / "handed").exists()
 
 
-def test_standard_input_of_a_terminal_would_show_it(world: World) -> None:
-    code, shown = at_a_terminal(world, TOKEN, "--stdin", typed=[])
+def test_stdin_option_is_refused_on_terminal(world: World) -> None:
+    code, shown = hand_on_terminal(world, TOKEN, "--stdin", typed=[])
     assert code == 2 and "would show the secret" in shown
 
 
@@ -409,10 +413,10 @@ provides: {relayed: {serves: {key: '${key:value}'}}}
 
 
 @pytest.mark.rule("C4")
-def test_a_value_that_a_file_of_its_readers_cannot_hold_is_refused(world: World) -> None:
+def test_value_unfit_for_consumer_file_format_is_refused(world: World) -> None:
     """This also applies if another secret is missing, or a consumer reads its provider's secret."""
     contract = "contract: relayed\nfields: {key: {type: string, secret: true}}\n"
-    make(
+    write_mesh(
         world.mesh,
         {},
         contracts__relayed=contract,

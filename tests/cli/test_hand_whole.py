@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.cli.test_hand import TOKEN, hand, value, world
+from tests.cli.test_hand import TOKEN, decrypt_supplied, hand, world
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 __all__ = ["world"]
 
 
-def around(world, *texts):
+def require_wrapped_secret(world, *texts):
     for number, text in enumerate(texts):
         keys = ["containers", "gitea", "env", f"KEY_{number}"]
         world.edit("modules/gitea/module.yaml", keys, {"file": text.replace("%", "${old:value}")})
@@ -17,11 +17,11 @@ def around(world, *texts):
     return TOKEN.replace("internal", "old")
 
 
-def test_a_key_loses_the_prefix_and_padding_that_its_module_adds(world):
-    name = around(world, "base64:%=", "key = base64:%=\n")
+def test_duplicate_prefix_and_padding_are_stripped(world):
+    name = require_wrapped_secret(world, "base64:%=", "key = base64:%=\n")
     for said in ("base64:GMCANARY=", "GMCANARY=", "GMCANARY"):
         done = hand(world, name, said=said)
-        assert value(world, name) == b"GMCANARY" and "GMCANARY" not in done.output
+        assert decrypt_supplied(world, name) == b"GMCANARY" and "GMCANARY" not in done.output
 
 
 @pytest.mark.parametrize(
@@ -33,8 +33,8 @@ def test_a_key_loses_the_prefix_and_padding_that_its_module_adds(world):
         (["Bearer %"], "Bearer GMCANARY"),
     ],
 )
-def test_any_other_that_repeats_its_module_is_refused(world, texts, said):
-    name = around(world, *texts)
+def test_other_duplicated_wrapping_is_refused(world, texts, said):
+    name = require_wrapped_secret(world, *texts)
     done = hand(world, name, said=said)
     assert done.exit_code == 3 and "GMCANARY" not in done.output
     assert not (world.mesh / f"handed/{name}.yaml").exists()

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.begun import gitmesh
-from tests.cli.test_behind import said
+from tests.cli.test_behind import run_json
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World, git
 
@@ -30,27 +30,27 @@ def world(tmp_path):
 @pytest.mark.parametrize("place", ["/srv/a", "/srv/a/b", "/srv/a/b/c"])
 def test_a_place_is_held_until_its_data_has_left(world, place):
     run(world, "place", "gitea@athens", "data", place)
-    assert [each["subject"] for each in said(world, "check")["refusals"]] == ["gitea@athens.data"]
+    assert [each["subject"] for each in run_json(world, "check")["refusals"]] == ["gitea@athens.data"]
     run(world, "place", "vaultwarden@athens", "data", "/srv/other")
-    (refusal,) = said(world, "check")["refusals"]
+    (refusal,) = run_json(world, "check")["refusals"]
     assert refusal["message"].endswith("that the data of vaultwarden@athens.data has left /srv/a/b")
     run(world, "place", "gitea@athens", "data", "/srv/a/bc")
-    assert said(world, "check")["result"] == "resolved"
+    assert run_json(world, "check")["result"] == "resolved"
 
 
-def test_who_gets_the_place_of_what_is_unassigned_is_told_whose_data_that_is(world):
+def test_plan_names_previous_owner_of_reused_path(world):
     run(world, "unassign", "vaultwarden", "athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
     plan = gitmesh("plan", "--repo", world.mesh).output
     assert "was vaultwarden@athens.data" in plan and "any existing data there stays in use" not in plan
 
 
-def test_unassigning_frees_no_place_that_data_was_to_leave(world):
+def test_unassign_does_not_free_source_of_pending_move(world):
     run(world, "place", "vaultwarden@athens", "data", "/srv/other")
     deploy(world)
     run(world, "unassign", "vaultwarden", "athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
-    assert [each["code"] for each in said(world, "check")["refusals"]] == ["place-held"]
+    assert [each["code"] for each in run_json(world, "check")["refusals"]] == ["place-held"]
 
 
 @pytest.mark.parametrize("moves", [True, False])
@@ -65,10 +65,10 @@ def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, mov
 
 
 @pytest.mark.parametrize("claim", ["place data /srv/x", "place http 8099", "set web.name x.example.org"])
-def test_before_a_deploy_is_heard_of_what_main_has_comes_first(world, claim):
+def test_main_has_priority_before_deploy_is_fetched(world, claim):
     verb, name, value = claim.split()
     run(world, verb, "vaultwarden@athens", name, value)
     git(world.mesh, "commit", "-qam", "first")
     git(world.mesh, "update-ref", "refs/remotes/origin/main", "HEAD")
     run(world, verb, "gitea@athens", name, value)
-    assert [each["subject"] for each in said(world, "check")["refusals"]] == [f"gitea@athens.{name}"]
+    assert [each["subject"] for each in run_json(world, "check")["refusals"]] == [f"gitea@athens.{name}"]

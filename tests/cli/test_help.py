@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh.cli.main import HINTS, cli
-from tests.cli.test_examples import TOP, command_of, names
-from tests.cli.test_named_commands import fault
+from tests.cli.test_examples import TOP_COMMANDS, command_names, find_command
+from tests.cli.test_named_commands import command_error
 from tests.real import PROJECT
 
 
@@ -18,10 +18,10 @@ def gitmesh(*words: str) -> Result:
     return CliRunner().invoke(cli, words, prog_name="gitmesh", terminal_width=78)
 
 
-@pytest.mark.parametrize("name", names())
+@pytest.mark.parametrize("name", command_names())
 def test_summary_is_complete_on_one_line_at_80_columns(name: str) -> None:
     *parent, last = name.split()
-    summary = inspect.cleandoc(command_of(name.split())[0].help or "").partition("\n\n")[0]
+    summary = inspect.cleandoc(find_command(name.split())[0].help or "").partition("\n\n")[0]
     assert len(summary) <= 55 and summary.endswith(".")
     assert [last, summary] in [line.split(None, 1) for line in gitmesh(*parent, "-h").output.splitlines()]
 
@@ -32,7 +32,7 @@ def test_everyday_commands_are_listed_first() -> None:
     assert positions == sorted(positions)
 
 
-@pytest.mark.parametrize("name", ["", *names()])
+@pytest.mark.parametrize("name", ["", *command_names()])
 def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
     done = gitmesh("help", *name.split())
     assert (done.exit_code, done.stdout) == (0, gitmesh(*name.split(), "--help").stdout)
@@ -61,9 +61,9 @@ def test_unknown_command_is_a_usage_error_with_a_hint(words: str, hint: str) -> 
 
 @pytest.mark.parametrize("word", HINTS)
 def test_hints_name_existing_commands_and_pages(word: str) -> None:
-    assert word not in TOP
+    assert word not in TOP_COMMANDS
     for _, how in HINTS[word]:
         if how.startswith("see "):
             assert (PROJECT / how.removeprefix("see ")).is_file()
         else:
-            assert fault(how) is None
+            assert command_error(how) is None

@@ -12,8 +12,8 @@ from gitmesh.images.update import image_lines
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from tests.catalogue.test_vendor import vendor
-from tests.cli.begun import contents, gitmesh
-from tests.cli.small_mesh import commit, make
+from tests.cli.begun import file_contents, gitmesh
+from tests.cli.small_mesh import commit, write_mesh
 from tests.images.served import serving
 
 pytestmark = pytest.mark.real
@@ -39,7 +39,7 @@ def edit(file, keys, value):
     file.write_bytes(put(file.read_bytes(), keys, value))
 
 
-def notes(mesh, rest):
+def write_notes_module(mesh, rest):
     file = mesh / "modules/notes/module.yaml"
     file.parent.mkdir()
     file.write_bytes(NOTES.format(rest).encode())
@@ -55,25 +55,27 @@ def run(*arguments, code=0):
 
 
 @pytest.mark.parametrize(("written", "tag"), [(":2.4", "2.4"), ("", "latest"), (":2.4@sha256:…", "2.4")])
-def test_pin_writes_the_digest_that_lacks_and_nothing_else(mesh, registry, written, tag):
+def test_pin_adds_only_missing_digests(mesh, registry, written, tag):
     digest = registry.push(f"example/notes:{tag}")
-    notes(mesh, written)
-    before = contents(mesh)
+    write_notes_module(mesh, written)
+    before = file_contents(mesh)
     run("image", "pin")
-    assert contents(mesh) == before | {"modules/notes/module.yaml": NOTES.format(f":{tag}@{digest}").encode()}
+    assert file_contents(mesh) == before | {
+        "modules/notes/module.yaml": NOTES.format(f":{tag}@{digest}").encode()
+    }
     run("check")
     assert run("image", "pin").startswith("no images need to change\nif you edited a tag")
 
 
 def test_check_names_the_command_that_pins(mesh):
-    notes(mesh, ":2.4")
+    write_notes_module(mesh, ":2.4")
     (refusal,) = json.loads(run("check", "--format", "json", code=3))["refusals"]
     assert [each["command"] for each in refusal["answers"]] == ["gitmesh image pin"]
 
 
 def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
     old, new = registry.push("example/notes:2.4"), registry.push("example/notes:2.5")
-    file = notes(mesh, f":2.5@{old}")
+    file = write_notes_module(mesh, f":2.5@{old}")
     run("image", "pin")
     assert old in file.read_text()
     assert "2.5 has a new digest" in run("image", "pin", "notes")
@@ -82,16 +84,16 @@ def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
 
 def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry):
     digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.6", "17.10", "18.1")}
-    before = contents(mesh)
+    before = file_contents(mesh)
     assert "postgres 17.6 -> 17.10; 18.1 is available with --major" in run("image", "outdated", "postgres")
-    assert contents(mesh) == before
+    assert file_contents(mesh) == before
     assert "recreate postgres" in run("image", "update", "postgres")
     assert f":17.10@{digests['17.10']}" in (mesh / "modules/postgres/module.yaml").read_text()
-    said = run("image", "update", "postgres", "--major")
-    assert "17.10 -> 18.1" in said and "how-to/upgrade-database.md" in said
+    output = run("image", "update", "postgres", "--major")
+    assert "17.10 -> 18.1" in output and "how-to/upgrade-database.md" in output
 
 
-def test_the_version_of_data_goes_along(mesh, registry):
+def test_update_changes_data_version(mesh, registry):
     registry.push("umami-software/umami:postgresql-v2.91.0")
     run("image", "update", "umami")
     assert "version: '2.91'" in (mesh / "modules/umami/module.yaml").read_text()
@@ -99,9 +101,9 @@ def test_the_version_of_data_goes_along(mesh, registry):
 
 
 @pytest.mark.parametrize("built", [("amd64",), ("amd64", "s390x")])
-def test_no_image_is_taken_that_a_node_can_not_run(mesh, registry, built):
+def test_image_for_wrong_architecture_is_rejected(mesh, registry, built):
     registry.push("example/notes:2.4", built)
-    file = notes(mesh, ":2.4")
+    file = write_notes_module(mesh, ":2.4")
     edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "aarch64")
     assert "but athens is aarch64" in run("image", "pin", code=1)
     assert "sha256" not in file.read_text()
@@ -109,31 +111,31 @@ def test_no_image_is_taken_that_a_node_can_not_run(mesh, registry, built):
     run("image", "pin")
 
 
-def test_an_image_for_one_architecture_is_told_where_a_nodes_file_says_none(mesh, registry):
+def test_warns_if_node_architecture_is_unknown(mesh, registry):
     registry.push("example/notes:2.4", ("amd64", "arm64"))
-    notes(mesh, ":2.4")
+    write_notes_module(mesh, ":2.4")
     assert "built only for" not in run("image", "pin")
     registry.push("example/notes:2.4", ("amd64",))
     assert "only for amd64, and nodes/athens.yaml does not specify" in run("image", "pin", "notes")
-    said = json.loads(run("image", "pin", "notes", "--format", "json"))
-    assert "nodes/athens.yaml" in said["images"][0]["warning"]
+    parsed = json.loads(run("image", "pin", "notes", "--format", "json"))
+    assert "nodes/athens.yaml" in parsed["images"][0]["warning"]
     edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
     assert "built only for" not in run("image", "pin", "notes")
 
 
-def test_a_module_goes_on_whole_or_not_at_all_and_holds_up_no_other(mesh, registry):
+def test_update_is_atomic_per_module(mesh, registry):
     registry.push("library/postgres:17.10")
     registry.push("example/notes:2.5")
-    edit(notes(mesh, ":2.4"), ["containers", "worker", "image"], "example/gone:2.4")
-    said = json.loads(run("image", "update", "notes", "postgres", "--format", "json", code=1))
-    jsonschema.validate(said, json.loads((asset("schemas") / "edited.json").read_text()))
-    assert said["changes"] == [{"file": "modules/postgres/module.yaml", "action": "changed"}]
-    assert [each["container"] for each in said["images"] if "error" in each] == ["worker"]
+    edit(write_notes_module(mesh, ":2.4"), ["containers", "worker", "image"], "example/gone:2.4")
+    parsed = json.loads(run("image", "update", "notes", "postgres", "--format", "json", code=1))
+    jsonschema.validate(parsed, json.loads((asset("schemas") / "edited.json").read_text()))
+    assert parsed["changes"] == [{"file": "modules/postgres/module.yaml", "action": "changed"}]
+    assert [each["container"] for each in parsed["images"] if "error" in each] == ["worker"]
 
 
-def test_what_keeps_it_from_asking_is_named(mesh, monkeypatch):
+def test_lookup_errors_are_reported(mesh, monkeypatch):
     assert "did you mean `gitea`" in run("image", "update", "gittea", code=2)
-    notes(mesh, "' [")
+    write_notes_module(mesh, "' [")
     assert "modules/notes/module.yaml" in run("image", "pin", code=1)
     monkeypatch.setattr("gitmesh.images.registry._PROGRAM", "no-skopeo")
     assert "apt-get install skopeo" in run("image", "pin", "gitea", code=1)
@@ -154,32 +156,32 @@ def test_the_pattern_for_renovate_finds_every_shipped_image():
 def test_an_image_in_an_override_is_pinned_and_updated_as_its_module_allows(mesh, registry, tmp_path):
     digests = {tag: registry.push(f"example/notes:{tag}") for tag in ("2.4.0", "2.4.1", "2.5.0")}
     theirs = NOTES.format(f":2.4.0@{digests['2.4.0']}") + "    upgrade: {minor: manual}\r\n"
-    commit(make(tmp_path / "shop", {"modules/notes/module.yaml": theirs}))
+    commit(write_mesh(tmp_path / "shop", {"modules/notes/module.yaml": theirs}))
     vendor(mesh, tmp_path / "shop")
     override = "modules/notes/module.override.yaml"
-    make(mesh, {override: "containers: {app: {image: 'example/notes:2.4.0'}}\n"})
+    write_mesh(mesh, {override: "containers: {app: {image: 'example/notes:2.4.0'}}\n"})
     run("image", "pin")
     assert digests["2.4.0"] in (mesh / override).read_text()
     run("image", "update", "notes")
     assert digests["2.4.1"] in (mesh / override).read_text()
 
 
-def test_update_says_what_the_module_repeats_of_the_old_image(mesh, registry):
+def test_update_reports_settings_copied_from_old_image(mesh, registry):
     old = registry.push("example/notes:2.4", User="1000", Entrypoint=["/entry"], Cmd=["serve"])
     registry.push("example/notes:2.5", User="1001", Entrypoint=["/new"], Cmd=["serve"])
-    file = notes(mesh, f":2.4@{old}")
+    file = write_notes_module(mesh, f":2.4@{old}")
     wrapped = ["sh", "-ec", 'exec "$@"', "sh", "/entry"]
     for key, value in {"user": "1000", "entrypoint": wrapped, "command": ["serve"]}.items():
         edit(file, ["containers", "app", key], value)
-    said = run("image", "update", "notes")
-    assert "`user`" in said and '"1001"' in said and '["/new"]' in said and "`command`" not in said
+    output = run("image", "update", "notes")
+    assert "`user`" in output and '"1001"' in output and '["/new"]' in output and "`command`" not in output
 
 
-def test_update_names_a_new_volume_another_user_and_a_port_that_is_gone(mesh, registry):
+def test_update_reports_volume_user_and_port_changes(mesh, registry):
     old = registry.push("example/notes:2.4", Volumes={"/old": {}}, ExposedPorts={"80/tcp": {}})
     volumes = {"/old": {}, "/data": {}, "/uploads": {}}
     registry.push("example/notes:2.5", Volumes=volumes, User="app", ExposedPorts={"8080/tcp": {}})
-    file = notes(mesh, f":2.4@{old}")
+    file = write_notes_module(mesh, f":2.4@{old}")
     edit(file, ["requires", "data"], {"host": "directory"})
     edit(file, ["containers", "app", "mounts"], {"/data": "data"})
     volume, user, port = (

@@ -21,7 +21,7 @@ exec {python} -m gitmesh reveal --root {root} $(sed 's/.* --on=[.]//' <<<"${{@: 
 
 @pytest.mark.real
 @pytest.mark.rule("C10")
-def test_it_is_asked_for_once_and_goes_only_to_the_mirror_that_is_deployed(tmp_path, monkeypatch):
+def test_credential_is_fetched_once_for_deployed_mirror_only(tmp_path, monkeypatch):
     world, asked, ssh = World.begin(tmp_path, int(time.time())), tmp_path / "asked", tmp_path / "ssh"
     ssh.write_text(SSH.format(asked=asked, python=sys.executable, root=world.root("delphi")))
     ssh.chmod(0o755)

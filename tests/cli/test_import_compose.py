@@ -16,7 +16,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.repo.yaml.edit import put
 from tests.cli.begun import gitmesh
-from tests.cli.test_node_adopt import adopt, changed, written
+from tests.cli.test_node_adopt import adopt, modified_inspect_file, written_assignments
 from tests.images.served import serving
 
 COMPOSE = """\
@@ -63,12 +63,12 @@ def forge(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def imported(mesh: Path, *arguments: str | Path) -> Result:
+def import_compose(mesh: Path, *arguments: str | Path) -> Result:
     return gitmesh("import", "compose", "--repo", mesh, *arguments)
 
 
 def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> None:
-    done = imported(mesh, forge, "--node", "athens")
+    done = import_compose(mesh, forge, "--node", "athens")
     assert done.exit_code == 0, done.output
     lines = done.output.splitlines()
     assert [re.split("[:;]", each)[0] for each in lines if not each.startswith(" ")] == [
@@ -87,33 +87,34 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     assert gitmesh("check", "--repo", mesh).exit_code == 0
 
 
-def test_it_says_where_to_look_for_a_secret_that_it_missed(mesh: Path, forge: Path) -> None:
+def test_lists_files_to_review_for_secrets(mesh: Path, forge: Path) -> None:
     (forge / "site.conf").write_text("word tulip\n")
     (forge / "compose.yaml").write_text(COMPOSE.replace('"data:/data"', '"./site.conf:/site.conf:ro"'))
-    (note,) = (each for each in imported(mesh, forge).output.splitlines() if "in plain text" in each)
+    (note,) = (each for each in import_compose(mesh, forge).output.splitlines() if "in plain text" in each)
     assert "before you commit, review module.yaml, site.conf, imported.yaml in modules/forge" in note
-    assert "in plain text" not in imported(mesh, forge).output
+    assert "in plain text" not in import_compose(mesh, forge).output
     (forge / "site.conf").write_text("word rose\n")
-    notes = json.loads(imported(mesh, forge, "--yes", "--format", "json").output)["notes"]
+    notes = json.loads(import_compose(mesh, forge, "--yes", "--format", "json").output)["notes"]
     assert "review site.conf, imported.yaml in" in notes[0]
 
 
-def test_passwords_that_the_next_step_would_commit_are_named(mesh, forge):
+def test_warns_of_committable_plaintext_secrets(mesh, forge):
     subprocess.run(["git", "init", "-q", mesh], check=True)
-    assert "warning" not in imported(mesh, forge, "--name", "outside").output
+    assert "warning" not in import_compose(mesh, forge, "--name", "outside").output
     inside = shutil.copytree(forge, mesh / "old")
     (inside / ".env").write_text("PASSWORD=tulip-and-rose\n")
     (mesh / ".gitignore").write_text("")
     assert (
-        f"{inside}/compose.yaml, {inside}/.env may contain plaintext secrets" in imported(mesh, inside).output
+        f"{inside}/compose.yaml, {inside}/.env may contain plaintext secrets"
+        in import_compose(mesh, inside).output
     )
     (inside / ".gitignore").write_text("*\n")
-    assert "warning" not in imported(mesh, inside, "--name", "ignored").output
+    assert "warning" not in import_compose(mesh, inside, "--name", "ignored").output
 
 
-def test_an_image_that_its_registry_lacks_is_called_so(mesh: Path, forge: Path) -> None:
+def test_missing_image_is_reported(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(COMPOSE.replace("example/forge:2", "example/gone:2"))
-    done = imported(mesh, forge)
+    done = import_compose(mesh, forge)
     assert re.search(
         r"web.image: the image digest is unknown: \S+/example/gone:2 does not exist; ", done.output
     )
@@ -121,10 +122,10 @@ def test_an_image_that_its_registry_lacks_is_called_so(mesh: Path, forge: Path) 
 
 
 @pytest.mark.parametrize("way", ["pin", "again"])
-def test_an_assignment_is_whole_though_a_digest_comes_later(mesh, forge, registry, way):
+def test_assignment_is_complete_without_digest(mesh, forge, registry, way):
     text = COMPOSE.replace("example/forge:2", f"example/{way}:2").replace("SITE_URL", "#")
     (forge / "compose.yaml").write_text(text)
-    imported(mesh, forge, "--node", "athens")
+    import_compose(mesh, forge, "--node", "athens")
     assignment = (mesh / "assignments/athens/forge.yaml").read_text()
     assert "web.name: forge.example.org" in assignment and "database: postgres@sparta" in assignment
     assert "sha256" not in (mesh / "modules/forge/module.yaml").read_text()
@@ -132,28 +133,28 @@ def test_an_assignment_is_whole_though_a_digest_comes_later(mesh, forge, registr
     if way == "pin":
         assert gitmesh("image", "pin", "forge", "--repo", mesh).exit_code == 0
     else:
-        assert imported(mesh, forge, "--yes").exit_code == 0
+        assert import_compose(mesh, forge, "--yes").exit_code == 0
         assert "user: '1234'" in (mesh / "modules/forge/module.yaml").read_text()
     assert gitmesh("check", "--repo", mesh).exit_code == 0
 
 
-def test_a_server_that_runs_on_no_node_is_asked_for(mesh, forge):
-    assert "not assigned to any node" not in imported(mesh, forge, "--dry-run").output
+def test_unassigned_provider_suggests_assign(mesh, forge):
+    assert "not assigned to any node" not in import_compose(mesh, forge, "--dry-run").output
     (mesh / "assignments/sparta/postgres.yaml").unlink()
-    assert "\n      gitmesh assign postgres NODE\n" in imported(mesh, forge).output
+    assert "\n      gitmesh assign postgres NODE\n" in import_compose(mesh, forge).output
 
 
-def test_an_image_with_a_digest_is_looked_into_too(mesh: Path, forge: Path, registry) -> None:
+def test_pinned_image_is_inspected(mesh: Path, forge: Path, registry) -> None:
     digest = registry.push("example/pinned:1", User="1234", Volumes={"/spool": {}})
     (forge / "compose.yaml").write_text(COMPOSE.replace("example/forge:2", f"example/pinned:1@{digest}"))
-    assert imported(mesh, forge).exit_code == 0
+    assert import_compose(mesh, forge).exit_code == 0
     module = (mesh / "modules/forge/module.yaml").read_text()
     assert f"pinned:1@{digest}\n" in module and "1234" in module and "/spool" in module
 
 
-def test_what_is_left_out_is_named_and_ends_in_1(mesh: Path, forge: Path) -> None:
+def test_omitted_settings_are_listed_and_exit_1(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(COMPOSE.replace("    ports:", "    sysctls: {a: 1}\n    ports:"))
-    done = imported(mesh, forge)
+    done = import_compose(mesh, forge)
     assert done.exit_code == 1
     assert (
         f"left out: 1\n  {forge}/compose.yaml:7  web.sysctls: a module cannot set kernel parameters"
@@ -162,15 +163,15 @@ def test_what_is_left_out_is_named_and_ends_in_1(mesh: Path, forge: Path) -> Non
     assert (mesh / "modules/forge/module.yaml").exists()
 
 
-def test_what_a_file_says_is_text_to_a_terminal(mesh: Path, forge: Path) -> None:
+def test_control_characters_are_escaped(mesh: Path, forge: Path) -> None:
     file = forge / "compose.yaml"
     file.write_text(file.read_text() + '"x-\\e[2J": {}\n')
-    done = imported(mesh, forge, "--dry-run")
+    done = import_compose(mesh, forge, "--dry-run")
     assert "x-\\x1b[2J" in done.output and "\x1b" not in done.output
 
 
 def test_a_dry_run_shows_the_module_and_writes_nothing(mesh: Path, forge: Path) -> None:
-    done = imported(mesh, forge, "--dry-run", "--node", "athens")
+    done = import_compose(mesh, forge, "--dry-run", "--node", "athens")
     assert done.exit_code == 0
     assert done.output.startswith("module: forge\n")
     assert "would write modules/forge/module.yaml" in done.output
@@ -178,25 +179,25 @@ def test_a_dry_run_shows_the_module_and_writes_nothing(mesh: Path, forge: Path) 
     assert not (mesh / "assignments/athens/forge.yaml").exists()
 
 
-def test_once_more_it_writes_what_is_new_and_keeps_what_a_person_wrote(mesh: Path, forge: Path) -> None:
-    imported(mesh, forge)
+def test_reimport_applies_changes_and_keeps_edits(mesh: Path, forge: Path) -> None:
+    import_compose(mesh, forge)
     file = mesh / "modules/forge/module.yaml"
     edited = file.read_text().replace(
         "health: {tcp: http, within: 5m}", "health: {tcp: http, within: 9m}  # slow"
     )
     edited = edited.replace("listens: 3000", "listens: 3001")
     file.write_text(edited)
-    again = imported(mesh, forge)
+    again = import_compose(mesh, forge)
     assert again.exit_code == 0
     assert "modules/forge differs only by the edits above; nothing was written" in again.output
 
     new = COMPOSE.replace("3000", "4000").replace("forge:2", "forge:3")
     (forge / "compose.yaml").write_text(new.replace("    ports:", "    mem_limit: 1g\n    ports:"))
-    shown = imported(mesh, forge)
+    shown = import_compose(mesh, forge)
     assert shown.exit_code == 1
     assert "nothing was written; pass --yes" in shown.output
     assert file.read_text() == edited
-    done = imported(mesh, forge, "--yes")
+    done = import_compose(mesh, forge, "--yes")
     assert done.exit_code == 0
     assert (
         "requires.http.listens: keeps your edit; the imported value changed from 3000 to 4000" in done.output
@@ -206,28 +207,28 @@ def test_once_more_it_writes_what_is_new_and_keeps_what_a_person_wrote(mesh: Pat
     text = file.read_text()
     assert "listens: 3001" in text and "forge:3@" in text and "memory: 1g" in text
     assert "within: 9m}  # slow" in text
-    assert "nothing was written" in imported(mesh, forge).output
+    assert "nothing was written" in import_compose(mesh, forge).output
 
 
-def test_an_assignment_keeps_what_it_says(mesh: Path, forge: Path) -> None:
-    imported(mesh, forge, "--node", "athens")
+def test_reimport_keeps_assignment_values(mesh: Path, forge: Path) -> None:
+    import_compose(mesh, forge, "--node", "athens")
     assert gitmesh("set", "--repo", mesh, "forge@athens", "web.name", "code.forge.net").exit_code == 0
     before = (mesh / "assignments/athens/forge.yaml").read_text()
-    again = imported(mesh, forge, "--node", "athens")
+    again = import_compose(mesh, forge, "--node", "athens")
     assert again.exit_code == 0
     assert "keeps code.forge.net, but the Compose files specify git.forge.net" in again.output
     assert (mesh / "assignments/athens/forge.yaml").read_text() == before
 
 
-def test_a_program_reads_the_same(mesh: Path, forge: Path) -> None:
-    done = imported(mesh, forge, "--node", "athens", "--format", "json")
-    said = json.loads(done.stdout)
-    jsonschema.validate(said, json.loads((asset("schemas") / "edited.json").read_text()))
-    assert said["result"] == "resolved"
-    assert {each["action"] for each in said["changes"]} == {"added"}
-    port = next(each for each in said["lists"]["taken"] if each["about"] == "web.ports")
+def test_json_output(mesh: Path, forge: Path) -> None:
+    done = import_compose(mesh, forge, "--node", "athens", "--format", "json")
+    parsed = json.loads(done.stdout)
+    jsonschema.validate(parsed, json.loads((asset("schemas") / "edited.json").read_text()))
+    assert parsed["result"] == "resolved"
+    assert {each["action"] for each in parsed["changes"]} == {"added"}
+    port = next(each for each in parsed["lists"]["taken"] if each["about"] == "web.ports")
     assert (port["file"], port["line"], port["command"]) == (f"{forge}/compose.yaml", 7, None)
-    assert said["lists"]["left"] == []
+    assert parsed["lists"]["left"] == []
 
 
 WRONG = [
@@ -240,14 +241,14 @@ WRONG = [
 @pytest.mark.parametrize(("text", "code", "words"), WRONG)
 def test_a_broken_file_writes_nothing(mesh: Path, forge: Path, text: str, code: int, words: str) -> None:
     (forge / "compose.yaml").write_text(text)
-    done = imported(mesh, forge)
+    done = import_compose(mesh, forge)
     assert (done.exit_code, words in str(done.exception) + done.output) == (code, True)
     assert not (mesh / "modules/forge").exists()
 
 
-def test_a_module_of_ones_own_is_not_written_over(mesh: Path, forge: Path) -> None:
+def test_handwritten_module_is_not_overwritten(mesh: Path, forge: Path) -> None:
     before = (mesh / "modules/gitea/module.yaml").read_bytes()
-    done = imported(mesh, forge, "--name", "gitea")
+    done = import_compose(mesh, forge, "--name", "gitea")
     assert done.exit_code == 2
     assert "no record of an import" in str(done.exception) + done.output
     assert (mesh / "modules/gitea/module.yaml").read_bytes() == before
@@ -257,7 +258,7 @@ def test_a_data_folder_of_a_few_texts_is_not_taken_for_configuration(mesh: Path,
     (forge / "compose.yaml").write_text(COMPOSE.replace("data:/data", "./data:/srv"))
     (forge / "data").mkdir()
     (forge / "data/notes.json").write_text("{}")
-    assert f"--place data={forge}/data" in imported(mesh, forge).output
+    assert f"--place data={forge}/data" in import_compose(mesh, forge).output
     assert not (mesh / "modules/forge/notes.json").exists()
 
 
@@ -277,14 +278,14 @@ def test_a_mariadb_is_dumped_by_a_login_that_its_container_has(
 
     text = COMPOSE.replace("postgres", "mariadb").replace("{POSTGRES", "{MYSQL_DATABASE: forge, MYSQL")
     (forge / "compose.yaml").write_text(text.replace("POSTGRES", "MYSQL"))
-    imported(mesh, forge, "--node", "athens")
-    adopt(mesh, source=changed(mesh, change))
+    import_compose(mesh, forge, "--node", "athens")
+    adopt(mesh, source=modified_inspect_file(mesh, change))
     source = open_mesh(mesh).mesh.assignments["forge@athens"].awaited["database"]
     assert (source.database, source.user, source.password_in) == ("forge", user, variable)
 
 
 @pytest.mark.parametrize("shared", [False, True])
-def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: Path, shared: bool) -> None:
+def test_adopted_service_waits_for_database_copy(mesh: Path, forge: Path, shared: bool) -> None:
     def change(there) -> None:
         there["server"]["Config"] |= {
             "Image": "example/forge:2",
@@ -293,13 +294,13 @@ def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: 
         there["server"]["Mounts"][0]["Destination"] = "/data"
         there["mail"]["Config"]["Env"] += ["DB_HOST=db"] if shared else []
 
-    running = changed(mesh, change)
+    running = modified_inspect_file(mesh, change)
     shutil.rmtree(mesh / "assignments/athens")
     assert "gitmesh import compose /srv/forge/compose.yaml\n" in adopt(mesh, source=running).output
-    imported(mesh, forge, "--node", "athens")
+    import_compose(mesh, forge, "--node", "athens")
     done = adopt(mesh, source=running)
     assert "`gitmesh status` prints the command" in done.output and "--take-over" not in done.output
-    assert written(mesh).keys() == {"forge"}, "its old server becomes no provider"
+    assert written_assignments(mesh).keys() == {"forge"}, "its old server becomes no provider"
     resolution, refused = open_mesh(mesh).resolve()
     assert not refused
     said = resolution.mesh.assignments["forge@athens"]
@@ -313,7 +314,7 @@ def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: 
     assert not open_mesh(mesh).mesh.assignments["forge@delphi"].awaited, "it is copied once"
 
 
-def test_adopting_it_lets_no_vault_make_a_key_that_its_data_depends_on(mesh: Path, forge: Path) -> None:
+def test_adoption_requires_existing_encryption_key(mesh: Path, forge: Path) -> None:
     def change(there) -> None:
         there["server"]["Config"] |= {
             "Image": "example/forge:2",
@@ -325,53 +326,51 @@ def test_adopting_it_lets_no_vault_make_a_key_that_its_data_depends_on(mesh: Pat
         COMPOSE.replace("SITE_URL: https://git.forge.net", "ENCRYPTION_KEY: a")
     )
     shutil.rmtree(mesh / "assignments/athens")
-    imported(mesh, forge, "--node", "athens")
-    done = adopt(mesh, source=changed(mesh, change))
+    import_compose(mesh, forge, "--node", "athens")
+    done = adopt(mesh, source=modified_inspect_file(mesh, change))
     assert re.search(
         r"first: supply the secret `encryption-key`: ssh (-J \S+ )?root@\S+ 'docker ", done.output
     )
     assert [each.subject for each in open_mesh(mesh).resolve()[1]] == ["forge@athens.encryption-key"]
 
 
-def test_under_another_name_it_says_that_the_node_will_not_wait(mesh: Path, forge: Path) -> None:
-    assert "would start the service without data" in imported(mesh, forge, "--name", "other").output
+def test_other_name_warns_of_start_without_data(mesh: Path, forge: Path) -> None:
+    assert "would start the service without data" in import_compose(mesh, forge, "--name", "other").output
 
 
 def test_utf_16_is_read_and_another_encoding_is_named_at_its_line(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(f"\n# café\n{COMPOSE}", "latin-1")
-    assert "compose.yaml:2  the file is not valid UTF-8; save" in imported(mesh, forge).output
+    assert "compose.yaml:2  the file is not valid UTF-8; save" in import_compose(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE, "utf-16", newline="\r\n")
-    assert imported(mesh, forge).exit_code == 0
+    assert import_compose(mesh, forge).exit_code == 0
 
 
 @pytest.mark.parametrize("name", ["module.yaml", "imported.yaml"])
-def test_a_half_merged_module_is_named_and_gets_the_news_once_mended(
-    mesh: Path, forge: Path, name: str
-) -> None:
-    imported(mesh, forge)
+def test_merge_conflict_blocks_reimport_until_fixed(mesh: Path, forge: Path, name: str) -> None:
+    import_compose(mesh, forge)
     file = mesh / "modules/forge" / name
     whole = file.read_text()
     file.write_text(f"{whole}<<<<<<< HEAD\n")
     (forge / "compose.yaml").write_text(COMPOSE.replace("forge:2", "forge:3"))
-    done = imported(mesh, forge, "--yes")
+    done = import_compose(mesh, forge, "--yes")
     assert done.exit_code == 1 and name in done.output
     file.write_text(whole)
-    imported(mesh, forge, "--yes")
+    import_compose(mesh, forge, "--yes")
     assert "forge:3@" in file.with_name("module.yaml").read_text()
 
 
-def test_new_files_and_what_goes_are_told_as_such(mesh: Path, forge: Path) -> None:
-    assert "next: git add -A" in imported(mesh, forge).output
+def test_new_files_and_removals_are_reported(mesh: Path, forge: Path) -> None:
+    assert "next: git add -A" in import_compose(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE.replace('    volumes: ["data:/data"]\n', ""))
-    said = imported(mesh, forge).output
-    assert "requires.data: the Compose files no longer contain" in said and "start empty" not in said
+    output = import_compose(mesh, forge).output
+    assert "requires.data: the Compose files no longer contain" in output and "start empty" not in output
 
 
 def test_broken_yaml_takes_no_service_out_of_a_module(mesh: Path, forge: Path) -> None:
-    imported(mesh, forge)
+    import_compose(mesh, forge)
     before = open_mesh(mesh).files
     (forge / "compose.yaml").write_text(COMPOSE.replace("postgres:16", "postgres: 16"))
-    done = imported(mesh, forge, "--yes")
+    done = import_compose(mesh, forge, "--yes")
     assert done.exit_code != 0 and "compose.yaml:10: " in done.output
     assert open_mesh(mesh).files == before
 
@@ -381,7 +380,7 @@ def test_a_service_keeps_its_data_and_keys_when_others_come_and_go(mesh: Path, f
         keys = "{image: example/forge:2, volumes: ['./X/data:/data'], environment: {APP_KEY: GMCANARY1X}}"
         text = "".join(f"  {each}: {keys.replace('X', each)}\n" for each in parts)
         (forge / "compose.yaml").write_text(f"services:\n{text}")
-        assert imported(mesh, forge, "--yes").exit_code == 0
+        assert import_compose(mesh, forge, "--yes").exit_code == 0
         found = open_mesh(mesh).mesh.modules["forge"].containers
         return {name: (each.mounts["/data"].requirement, each.env_file) for name, each in found.items()}
 
@@ -390,66 +389,66 @@ def test_a_service_keeps_its_data_and_keys_when_others_come_and_go(mesh: Path, f
     assert third["c"][0] not in (second["a"][0], second["b"][0])
 
 
-def test_an_edited_file_that_is_mounted_no_more_is_said_to_be(mesh: Path, forge: Path) -> None:
+def test_unmounted_edited_file_is_reported(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(COMPOSE.replace("data:/data", "./a.ini:/a.ini"))
     (forge / "a.ini").write_text("a=1")
-    imported(mesh, forge)
+    import_compose(mesh, forge)
     (mesh / "modules/forge/a.ini").write_text("a=2")
     (forge / "a.ini").write_text("password=GMCANARY2")
-    assert "a.ini: is no longer mounted" in imported(mesh, forge).output
+    assert "a.ini: is no longer mounted" in import_compose(mesh, forge).output
 
 
-def test_what_was_moved_is_not_assigned_again_where_it_was(mesh: Path, forge: Path) -> None:
-    imported(mesh, forge, "--node", "sparta")
-    done = imported(mesh, forge, "--node", "athens")
+def test_reimport_does_not_assign_second_node(mesh: Path, forge: Path) -> None:
+    import_compose(mesh, forge, "--node", "sparta")
+    done = import_compose(mesh, forge, "--node", "athens")
     assert done.exit_code == 2 and "gitmesh assign forge athens" in done.output
     assert not (mesh / "assignments/athens/forge.yaml").exists()
 
 
-def test_the_ways_on_are_named_where_the_module_may_be_another_projects(mesh: Path, forge: Path) -> None:
-    imported(mesh, forge)
+def test_possible_project_mismatch_suggests_options(mesh: Path, forge: Path) -> None:
+    import_compose(mesh, forge)
     (forge / "compose.yaml").write_text("services: {other: {image: example/forge:3}}")
-    assert "--name" in imported(mesh, forge).output
+    assert "--name" in import_compose(mesh, forge).output
     (mesh / "modules/forge/imported.yaml").unlink()
-    assert "imported.yaml" in imported(mesh, forge).output
+    assert "imported.yaml" in import_compose(mesh, forge).output
 
 
-def test_once_more_it_respects_the_assignment_and_heads_what_is_new(mesh: Path, forge: Path) -> None:
+def test_reimport_keeps_assignment_and_adds_headings(mesh: Path, forge: Path) -> None:
     more = "    environment:\n      COLOUR: ${COLOUR}\n      SMTP_PASSWORD: ${SMTP_PASSWORD}\n"
     text = COMPOSE.replace("    environment:\n", more)
     (forge / "compose.yaml").write_text(text)
-    assert "      gitmesh assign" in imported(mesh, forge, "--node", "athens").output
+    assert "      gitmesh assign" in import_compose(mesh, forge, "--node", "athens").output
     answers = ("--set", "colour=red", "--use", "smtp-password")
     gitmesh("assign", "forge", "athens", *answers, "--repo", mesh)
     assert gitmesh("pin", "forge@athens", "database", "--unset", "--repo", mesh).exit_code == 0
     (forge / "compose.yaml").write_text(text.replace('"data:/data"', '"data:/data", "./more:/more"'))
-    assert "      gitmesh assign" not in imported(mesh, forge, "--node", "athens", "--yes").output
+    assert "      gitmesh assign" not in import_compose(mesh, forge, "--node", "athens", "--yes").output
     assert "database" not in open_mesh(mesh).mesh.assignments["forge@athens"].pins
     assert "# more (directory)" in (mesh / "assignments/athens/forge.yaml").read_text()
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
-def test_explain_shows_no_value_that_check_takes_for_a_password(mesh: Path, forge: Path, form: str) -> None:
+def test_explain_masks_passwords(mesh: Path, forge: Path, form: str) -> None:
     more = "    environment:\n      RELAY: ${RELAY}\n"
     (forge / "compose.yaml").write_text(COMPOSE.replace("    environment:\n", more))
-    imported(mesh, forge, "--node", "athens")
+    import_compose(mesh, forge, "--node", "athens")
     gitmesh("set", "forge@athens", "relay", "smtp://me:cnryP4ss@mail.x.org", "--repo", mesh)
-    told = gitmesh("explain", "forge@athens", "--repo", mesh, "--format", form).output
-    assert "********" in told and "cnry" not in told and "git.forge.net" in told
+    output = gitmesh("explain", "forge@athens", "--repo", mesh, "--format", form).output
+    assert "********" in output and "cnry" not in output and "git.forge.net" in output
 
 
 def test_a_misspelt_key_is_refused_without_its_password(mesh: Path, forge: Path) -> None:
     more = "    environment:\n      SMTP_PASSWORD: ${SMTP_PASSWORD}\n"
     (forge / "compose.yaml").write_text(COMPOSE.replace("    environment:\n", more))
-    imported(mesh, forge, "--node", "athens")
+    import_compose(mesh, forge, "--node", "athens")
     file = mesh / "assignments/athens/forge.yaml"
     file.write_bytes(put(file.read_bytes(), ["values", "smtp-pasword"], "cnryP4ss"))
-    told = gitmesh("check", "--repo", mesh).output
-    assert "smtp-pasword" in told and "cnry" not in told
+    output = gitmesh("check", "--repo", mesh).output
+    assert "smtp-pasword" in output and "cnry" not in output
 
 
 @pytest.mark.parametrize("gone", [".env", "a.env", "b.env", "more.yaml", "base.yaml", "app.conf"])
-def test_an_import_that_reads_less_takes_nothing_away(mesh, forge, gone):
+def test_missing_input_file_removes_nothing(mesh, forge, gone):
     web = (
         "image: example/forge:2, env_file: [a.env, {path: b.env, required: false}], "
         "extends: {file: base.yaml, service: base}, environment: {MODE: '${MODE:-a}'}, "
@@ -477,12 +476,12 @@ def test_an_import_that_reads_less_takes_nothing_away(mesh, forge, gone):
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
-def test_where_a_secret_would_be_written_the_lists_are_given_without_it(mesh, forge, form) -> None:
+def test_secret_leak_aborts_import_with_redacted_report(mesh, forge, form) -> None:
     (forge / "compose.yaml").write_text(
         "services:\n  web:\n    image: example/forge:2\n    environment: {PASSWORD: GMCANARYtulip4Ever}\n"
         "    volumes: ['GMCANARYtulip4Ever:/GMCANARYtulip4Ever']\n    dns: 10.0.0.1\n"
     )
-    done = imported(mesh, forge, "--dry-run", "--format", form)
+    done = import_compose(mesh, forge, "--dry-run", "--format", form)
     assert done.exit_code == 1 and "gmcanary" not in done.output.lower()
     assert all(each in done.output for each in ("web.image", "web.volumes", "web.dns", "another value"))
-    assert imported(mesh, forge).exit_code == 1 and not (mesh / "modules/forge").exists()
+    assert import_compose(mesh, forge).exit_code == 1 and not (mesh / "modules/forge").exists()

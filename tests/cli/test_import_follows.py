@@ -7,8 +7,17 @@ import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
 from tests.cli.test_adopt_imported import mesh
-from tests.cli.test_import_keeps import LESS, again, anew, gitmesh, leaves, module, refusals, take_out
-from tests.composefile.app_templates import written
+from tests.cli.test_import_keeps import (
+    LOSSY_CHANGES,
+    gitmesh,
+    import_project,
+    leaves,
+    read_module,
+    refusals,
+    reimport_services,
+    remove_from_module,
+)
+from tests.composefile.app_templates import write_template
 from tests.real import shared
 
 pytestmark = pytest.mark.integration
@@ -17,62 +26,62 @@ __all__ = ["mesh"]
 A, B = "a: {image: x/a:1, ports: ['8081:80']}", "b: {image: x/b:1, ports: ['8082:80']}"
 
 
-def routed(mesh):
-    said = module(mesh)
+def routed_containers(mesh):
+    said = read_module(mesh)
     port = said["requires"]["web"]["upstream"][2:].partition(":")[0]
     return [name for name, each in said["containers"].items() if port in each.get("publish", ())]
 
 
 def ports(mesh):
-    return sorted(each["listens"] for each in module(mesh)["requires"].values() if "listens" in each)
+    return sorted(each["listens"] for each in read_module(mesh)["requires"].values() if "listens" in each)
 
 
-def test_the_label_that_is_asked_for_moves_the_route(mesh):
-    assert "caddy: NAME" in anew(mesh, A, B) and routed(mesh) == ["a"]
+def test_suggested_label_moves_route(mesh):
+    assert "caddy: NAME" in reimport_services(mesh, A, B) and routed_containers(mesh) == ["a"]
     refused, labelled = refusals(mesh), B.replace("}", ", labels: {caddy: b.birds.net}}")
-    assert "changes from `a` to `b`" in anew(mesh, A, labelled)
-    assert routed(mesh) == ["b"] and ports(mesh) == [80, 80] and refusals(mesh) == refused
-    assert "nothing was written" in anew(mesh, A, labelled)
+    assert "changes from `a` to `b`" in reimport_services(mesh, A, labelled)
+    assert routed_containers(mesh) == ["b"] and ports(mesh) == [80, 80] and refusals(mesh) == refused
+    assert "nothing was written" in reimport_services(mesh, A, labelled)
 
 
 def test_the_route_goes_with_a_renamed_service(mesh):
-    anew(mesh, A)
-    take_out(mesh, "containers", "a")
-    anew(mesh, B)
-    assert routed(mesh) == ["b"] and ports(mesh) == [80]
+    reimport_services(mesh, A)
+    remove_from_module(mesh, "containers", "a")
+    reimport_services(mesh, B)
+    assert routed_containers(mesh) == ["b"] and ports(mesh) == [80]
 
 
 def test_a_port_changes_and_closes_with_the_files(mesh):
-    anew(mesh, A.replace("]", ", '22:22']"))
-    anew(mesh, A.replace(":80'", ":3000'"))
-    assert ports(mesh) == [3000] and module(mesh)["containers"]["a"]["publish"] == ["http"]
+    reimport_services(mesh, A.replace("]", ", '22:22']"))
+    reimport_services(mesh, A.replace(":80'", ":3000'"))
+    assert ports(mesh) == [3000] and read_module(mesh)["containers"]["a"]["publish"] == ["http"]
 
 
 def test_a_service_that_stays_keeps_its_port(mesh):
-    anew(mesh, A, "s: {image: x/s:1, ports: ['22:22']}")
+    reimport_services(mesh, A, "s: {image: x/s:1, ports: ['22:22']}")
     refused = refusals(mesh)
-    anew(mesh, A)
+    reimport_services(mesh, A)
     assert ports(mesh) == [22, 80] and refusals(mesh) == refused
 
 
-def test_a_route_that_was_taken_out_is_not_said_to_be_there(mesh):
-    anew(mesh, A)
-    take_out(mesh, "requires", "web")
-    taken = anew(mesh, A).partition("needs review")[0]
+def test_removed_route_is_not_reported(mesh):
+    reimport_services(mesh, A)
+    remove_from_module(mesh, "requires", "web")
+    taken = reimport_services(mesh, A).partition("needs review")[0]
     assert "publicly reachable" not in taken and "reachable through the route" not in taken
 
 
 @pytest.mark.parametrize(
     ("how", "what"), [("another database", "DATABASE_URL"), ("a file without its key", "app.ini")]
 )
-def test_what_is_overruled_is_not_taken_over(mesh, how, what):
-    again(mesh)
-    taken, _, asks = again(mesh, LESS[how]).partition("needs review")
+def test_overruled_change_is_listed_for_review(mesh, how, what):
+    import_project(mesh)
+    taken, _, asks = import_project(mesh, LOSSY_CHANGES[how]).partition("needs review")
     assert what not in taken and what in asks
 
 
 def test_the_name_of_a_new_route_is_not_lost_without_a_node(mesh):
-    anew(mesh, A, B)
+    reimport_services(mesh, A, B)
     labelled = (each.replace("}", f", labels: {{caddy: {each[0]}.birds.net}}}}") for each in (A, B))
     (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{', '.join(labelled)}}}")
     done = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--yes")
@@ -80,21 +89,21 @@ def test_the_name_of_a_new_route_is_not_lost_without_a_node(mesh):
 
 
 @pytest.mark.parametrize("node", [(), ("--node", "athens")])
-def test_a_route_that_is_said_to_be_off_is_off_until_a_person_uses_it(mesh, node):
+def test_disabled_route_stays_off_until_used(mesh, node):
     def is_on():
         return ("wiki@athens", "web") in open_mesh(mesh).resolve()[0].bindings
 
-    anew(mesh, A)
+    reimport_services(mesh, A)
     assert is_on()
     refused, private = refusals(mesh), A.replace("8081", "127.0.0.1:8081")
     (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{private}}}")
-    said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", *node, "--yes").output
-    assert "--use web" in said and not is_on() and refusals(mesh) == refused
+    output = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", *node, "--yes").output
+    assert "--use web" in output and not is_on() and refusals(mesh) == refused
     gitmesh("pin", "--repo", mesh, "wiki@athens", "web", "caddy@delphi")
-    assert "route is disabled" not in anew(mesh, private) and is_on()
+    assert "route is disabled" not in reimport_services(mesh, private) and is_on()
 
 
-def changed(more):
+def service_with(more):
     return A.replace("}", f", {more}}}")
 
 
@@ -103,34 +112,38 @@ def changed(more):
     [
         (A.replace("8081", "127.0.0.1:8081"), A, "was disabled and is now enabled"),
         (
-            changed("volumes: ['/mnt/a/media:/m']"),
-            changed("volumes: ['/mnt/b/media:/m']"),
+            service_with("volumes: ['/mnt/a/media:/m']"),
+            service_with("volumes: ['/mnt/b/media:/m']"),
             "media=/mnt/b/media",
         ),
-        (A, changed("labels: {caddy: a.birds.net}"), "web.name a.birds.net"),
+        (A, service_with("labels: {caddy: a.birds.net}"), "web.name a.birds.net"),
     ],
 )
-def test_what_differs_from_a_first_import_or_lets_people_in_is_asked(mesh, first, then, asked):
-    anew(mesh, first)
-    assert asked in anew(mesh, then).partition("needs review")[2]
+def test_changed_exposure_or_placement_needs_review(mesh, first, then, asked):
+    reimport_services(mesh, first)
+    assert asked in reimport_services(mesh, then).partition("needs review")[2]
 
 
-@pytest.mark.parametrize("then", [A, changed("labels: {caddy: b.birds.net}")])
-def test_the_list_has_the_name_that_the_assignment_has(mesh, then):
-    anew(mesh, changed("labels: {caddy: a.birds.net}"))
-    assert re.findall("publicly reachable.*", anew(mesh, then)) == ["publicly reachable at a.birds.net"]
+@pytest.mark.parametrize("then", [A, service_with("labels: {caddy: b.birds.net}")])
+def test_report_shows_assigned_public_name(mesh, then):
+    reimport_services(mesh, service_with("labels: {caddy: a.birds.net}"))
+    assert re.findall("publicly reachable.*", reimport_services(mesh, then)) == [
+        "publicly reachable at a.birds.net"
+    ]
 
 
-def test_a_name_that_no_assignment_gets_is_asked_for(mesh):
-    (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{changed('labels: {caddy: a.birds.net}')}}}")
-    said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
-    assert "gitmesh assign wiki NODE --set web.name=a.birds.net" in said
+def test_public_name_without_node_suggests_assign(mesh):
+    (mesh.parent / "wiki/compose.yaml").write_text(
+        f"services: {{{service_with('labels: {caddy: a.birds.net}')}}}"
+    )
+    output = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
+    assert "gitmesh assign wiki NODE --set web.name=a.birds.net" in output
 
 
-def test_a_secret_that_turns_out_to_be_read_once_is_not_rotated(mesh):
-    anew(mesh, changed("environment: {PASSWORD: GMCANARY1}"))
-    anew(mesh, changed("environment: {PASSWORD: GMCANARY1, ADMIN_PASSWORD: GMCANARY1}"))
-    assert module(mesh)["requires"]["password"]["takes"] == "first-start"
+def test_secret_can_become_first_start_only(mesh):
+    reimport_services(mesh, service_with("environment: {PASSWORD: GMCANARY1}"))
+    reimport_services(mesh, service_with("environment: {PASSWORD: GMCANARY1, ADMIN_PASSWORD: GMCANARY1}"))
+    assert read_module(mesh)["requires"]["password"]["takes"] == "first-start"
 
 
 @pytest.mark.parametrize("name", ["umami", "hedgedoc"])
@@ -142,30 +155,30 @@ def test_a_secret_that_turns_out_to_be_read_once_is_not_rotated(mesh):
         "extra: {image: x/e:1, restart: always, volumes: ['./e:/data'], environment: {E_SECRET: GMCANARY1}}",
     ],
 )
-def test_importing_again_gives_what_a_first_import_gives(mesh, name, override):
-    folder = written(shared("templates") / name, mesh.parent / name).folder
+def test_reimport_matches_fresh_import(mesh, name, override):
+    folder = write_template(shared("templates") / name, mesh.parent / name).folder
     fresh = shutil.copytree(mesh, mesh.parent / "fresh")
     arguments = ("import", "compose", folder, "--name", "wiki", "--node", "athens", "--yes", "--repo")
     gitmesh(*arguments, mesh)
     (folder / "compose.override.yaml").write_text(f"services: {{{override.replace('NAME', name)}}}")
-    said = gitmesh(*arguments, mesh).output
-    asked = said.partition("needs review")[2]
+    output = gitmesh(*arguments, mesh).output
+    asked = output.partition("needs review")[2]
     gitmesh(*arguments, fresh)
-    has, wants = leaves(module(mesh)), leaves(module(fresh))
-    assert "compose.override.yaml" in said
+    has, wants = leaves(read_module(mesh)), leaves(read_module(fresh))
+    assert "compose.override.yaml" in output
     assert not [at for at in has | wants if has.get(at) != wants.get(at) and at[-1] not in asked]
 
 
 @pytest.mark.parametrize("slip", ["{8081: 3000}", "'8081:${PORT}'", "'8081;3000', '9000:9000'"])
 def test_a_port_that_cannot_be_read_does_not_move_the_route(mesh, slip):
-    anew(mesh, "a: {image: x/a:1, ports: ['8081:3000']}")
-    assert "was not changed" in anew(mesh, f"a: {{image: x/a:1, ports: [{slip}]}}")
+    reimport_services(mesh, "a: {image: x/a:1, ports: ['8081:3000']}")
+    assert "was not changed" in reimport_services(mesh, f"a: {{image: x/a:1, ports: [{slip}]}}")
     assert ports(mesh) == [3000]
 
 
 def test_another_project_of_the_same_name_is_not_merged_in(mesh):
-    anew(mesh, A)
-    assert "--name" in anew(mesh, B) and list(module(mesh)["containers"]) == ["a"]
+    reimport_services(mesh, A)
+    assert "--name" in reimport_services(mesh, B) and list(read_module(mesh)["containers"]) == ["a"]
 
 
 def test_a_project_under_a_new_name_is_asked_about(mesh, tmp_path):
@@ -179,49 +192,51 @@ def test_a_project_under_a_new_name_is_asked_about(mesh, tmp_path):
 
 def test_each_import_names_where_the_module_differs_from_the_files(mesh):
     """Simulate a revert that omitted `imported.yaml`, so the module differs without new input."""
-    again(mesh)
-    assert "is up to date" in again(mesh)
+    import_project(mesh)
+    assert "is up to date" in import_project(mesh)
     copy, file = mesh / "modules/wiki/plain.conf", mesh / "modules/wiki/module.yaml"
     copy.write_text("a = 0\n")
     file.write_text(file.read_text().replace("MODE: fast", "MODE: slow"))
-    take_out(mesh, "containers", "web", "health")
-    said = again(mesh)
-    assert 'containers.web.env.MODE: keeps your edit; the imported value is "fast"' in said
-    assert "containers.web.health: stays removed" in said and "plain.conf: keeps your edit" in said
-    assert "is up to date" not in said and "directory as plain.conf" not in said
-    assert "delete this file and import again" in said
+    remove_from_module(mesh, "containers", "web", "health")
+    output = import_project(mesh)
+    assert 'containers.web.env.MODE: keeps your edit; the imported value is "fast"' in output
+    assert "containers.web.health: stays removed" in output and "plain.conf: keeps your edit" in output
+    assert "is up to date" not in output and "directory as plain.conf" not in output
+    assert "delete this file and import again" in output
     copy.unlink()
     file.write_text(file.read_text().replace("MODE: slow", "MODE: '${web:url}'"))
-    said = again(mesh)
-    assert "plain.conf: keeps" not in said and copy.read_text() == "a = 1\n"
-    assert "MODE: keeps your edit; the imported value is plain text" in said
+    output = import_project(mesh)
+    assert "plain.conf: keeps" not in output and copy.read_text() == "a = 1\n"
+    assert "MODE: keeps your edit; the imported value is plain text" in output
 
 
-def test_a_file_that_compose_passes_over_is_asked_about(mesh):
-    again(mesh)
-    assert "this file was not read" not in again(mesh)
+def test_shadowed_compose_file_is_reported(mesh):
+    import_project(mesh)
+    assert "this file was not read" not in import_project(mesh)
     for name in ("docker-compose.yml", "docker-compose.override.yml"):
         (mesh.parent / "wiki" / name).write_text("services: {}")
-        assert f"{name}:1  this file was not read" in again(mesh)
+        assert f"{name}:1  this file was not read" in import_project(mesh)
 
 
 @pytest.mark.parametrize("name", ["module.yaml", "imported.yaml"])
 @pytest.mark.parametrize("text", ["", "# module: wiki\n", "- a\n"])
 def test_a_file_of_the_module_that_was_emptied_is_named(mesh, name, text):
-    again(mesh)
+    import_project(mesh)
     (mesh / "modules/wiki" / name).write_text(text)
-    assert re.search(rf"modules/wiki/{name}.*restore the file from git", again(mesh))
+    assert re.search(rf"modules/wiki/{name}.*restore the file from git", import_project(mesh))
     assert (mesh / "modules/wiki" / name).read_text() == text
 
 
-def test_a_module_yaml_that_is_gone_is_named(mesh):
-    again(mesh)
+def test_missing_module_yaml_is_reported(mesh):
+    import_project(mesh)
     (mesh / "modules/wiki/module.yaml").unlink()
-    assert "modules/wiki/module.yaml is missing" in again(mesh)
+    assert "modules/wiki/module.yaml is missing" in import_project(mesh)
 
 
-def test_a_mounted_file_with_an_open_merge_is_not_copied(mesh):
-    again(mesh)
-    said = again(mesh, ("plain.conf", "a = 1", "b = 1\n<<<<<<< HEAD\na = 2\n=======\na = 3\n>>>>>>> other"))
-    assert "plain.conf:2  web.volumes: unresolved git merge conflict" in said.partition("left out")[2]
+def test_conflicted_mounted_file_is_not_copied(mesh):
+    import_project(mesh)
+    output = import_project(
+        mesh, ("plain.conf", "a = 1", "b = 1\n<<<<<<< HEAD\na = 2\n=======\na = 3\n>>>>>>> other")
+    )
+    assert "plain.conf:2  web.volumes: unresolved git merge conflict" in output.partition("left out")[2]
     assert (mesh / "modules/wiki/plain.conf").read_text() == "a = 1\n"

@@ -10,7 +10,7 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
-from tests.cli.test_adopt_imported import adopted, imported, mesh, volume
+from tests.cli.test_adopt_imported import adopt_containers, import_services, mesh, volume
 
 pytestmark = pytest.mark.integration
 
@@ -25,14 +25,14 @@ MODULE = "modules/wiki/module.yaml"
         "NEXTAUTH_SECRET", "SIGNING_SECRET", "INTERNAL_TOKEN", "WIKI_PASSWORD", "SECRET", "ENCRYPTION_KEY",
     ],
 )  # fmt: skip
-def test_old_data_gets_its_old_secret_whatever_that_is_called(mesh, variable):
+def test_existing_data_requires_secret_of_any_name(mesh, variable):
     name = variable.lower().replace("_", "-")
     web = f"web: {{image: a/b:1, volumes: ['data:/data'], environment: {{{variable}: GMCANARY1}}}}"
-    told = imported(mesh, web).output
+    told = import_services(mesh, web).output
     assert "keep existing data" in told and f"gitmesh hand wiki@athens.{name}\n" in told
-    said = adopted(mesh, container("web", "a/b:1", [f"{variable}=GMCANARY1"], [volume("data")]))
-    assert re.search(rf'"{variable}=.* \| gitmesh hand wiki@athens.{name} ', said)
-    assert "GMCANARY" not in told + said
+    output = adopt_containers(mesh, container("web", "a/b:1", [f"{variable}=GMCANARY1"], [volume("data")]))
+    assert re.search(rf'"{variable}=.* \| gitmesh hand wiki@athens.{name} ', output)
+    assert "GMCANARY" not in told + output
     assert [each.subject for each in open_mesh(mesh).resolve()[1]] == [f"wiki@athens.{name}"]
 
 
@@ -63,7 +63,7 @@ services:
     "plain.conf": "a = 1\n",
 }
 OTHER = "  other: {image: 'a/o:1', volumes: ['./o/data:/data'], environment: {W_SECRET: GMCANARY9}}\n#"
-LESS = {
+LOSSY_CHANGES = {
     "placeholders": (".env", FILES[".env"], "".join(f"{each}=changeme\n" for each in "AEJSP")),
     "two become equal": (".env", "GMCANARY2", "GMCANARY1"),
     "an empty .env": (".env", FILES[".env"], ""),
@@ -84,7 +84,7 @@ LESS = {
 }
 
 
-def again(mesh, change=None):
+def import_project(mesh, change=None):
     for name, text in FILES.items() if change is None else ():
         (mesh.parent / "wiki" / name).write_text(text)
     if change is not None:
@@ -95,7 +95,7 @@ def again(mesh, change=None):
 
 
 def test_descriptions_written_by_an_older_release_are_not_a_change(mesh):
-    again(mesh)
+    import_project(mesh)
     files = [mesh / MODULE, (mesh / MODULE).with_name("imported.yaml")]
     for file in files:
         text, count = re.subn(
@@ -104,11 +104,11 @@ def test_descriptions_written_by_an_older_release_are_not_a_change(mesh):
         assert count > 1
         file.write_text(text)
     before = files[0].read_text()
-    again(mesh)
+    import_project(mesh)
     assert files[0].read_text() == before
 
 
-def module(mesh):
+def read_module(mesh):
     return read(MODULE, (mesh / MODULE).read_bytes())[0]
 
 
@@ -122,48 +122,51 @@ def refusals(mesh):
     return {(each.code, each.subject) for each in open_mesh(mesh).resolve()[1]}
 
 
-@pytest.mark.parametrize("how", LESS)
-def test_importing_again_takes_nothing_away(mesh, how):
-    again(mesh)
-    before, refused = leaves(module(mesh)), refusals(mesh)
-    said = again(mesh, LESS[how])
-    after = leaves(module(mesh))
+@pytest.mark.parametrize("how", LOSSY_CHANGES)
+def test_reimport_removes_nothing(mesh, how):
+    import_project(mesh)
+    before, refused = leaves(read_module(mesh)), refusals(mesh)
+    output = import_project(mesh, LOSSY_CHANGES[how])
+    after = leaves(read_module(mesh))
     if how != "a value that needs a shell":
         assert {keys: after.get(keys) for keys in before} == before
-        assert "keeps the old definition" in said and MODULE in said
-    assert "GMCANARY" not in said and (mesh / "modules/wiki/plain.conf").exists()
+        assert "keeps the old definition" in output and MODULE in output
+    assert "GMCANARY" not in output and (mesh / "modules/wiki/plain.conf").exists()
     assert {each for each in refusals(mesh) - refused if each[0].value != "handed-missing"} == set()
-    assert "nothing was written" in again(mesh, LESS[how])
-    again(mesh)
+    assert "nothing was written" in import_project(mesh, LOSSY_CHANGES[how])
+    import_project(mesh)
     kept = after if how == "a value that needs a shell" else before
-    assert {keys: leaves(module(mesh)).get(keys) for keys in kept} == kept
+    assert {keys: leaves(read_module(mesh)).get(keys) for keys in kept} == kept
 
 
-def test_a_new_service_gets_nothing_of_one_that_stays(mesh):
-    again(mesh)
-    again(mesh, LESS["another service with the same names"])
-    worker, other = (module(mesh)["containers"][each] for each in ("worker", "other"))
+def test_new_service_shares_no_data_or_secrets(mesh):
+    import_project(mesh)
+    import_project(mesh, LOSSY_CHANGES["another service with the same names"])
+    worker, other = (read_module(mesh)["containers"][each] for each in ("worker", "other"))
     assert worker["mounts"] != other["mounts"] and worker["env-file"]["env"] != other["env-file"]["env"]
 
 
-def test_what_is_taken_out_by_hand_is_listed_no_more(mesh):
-    again(mesh)
-    again(mesh, LESS["no override"])
+def test_manually_removed_entry_is_no_longer_listed(mesh):
+    import_project(mesh)
+    import_project(mesh, LOSSY_CHANGES["no override"])
     blob = (mesh / MODULE).read_bytes()
     for keys in ("requires up", "containers web mounts /up"):
         blob = drop(blob, keys.split())
     (mesh / MODULE).write_bytes(blob)
-    said = again(mesh, LESS["no override"])
-    assert "/up" not in said and "UP_SECRET" in said and "up" not in module(mesh)["requires"]
+    output = import_project(mesh, LOSSY_CHANGES["no override"])
+    assert "/up" not in output and "UP_SECRET" in output and "up" not in read_module(mesh)["requires"]
 
 
 def test_a_renamed_service_does_not_run_twice_on_its_data(mesh):
-    again(mesh)
-    before, renamed = module(mesh), ("compose.yaml", "  worker:", "  helper:")
-    assert re.search("`helper` would share .* with `worker`", again(mesh, renamed)) and module(mesh) == before
+    import_project(mesh)
+    before, renamed = read_module(mesh), ("compose.yaml", "  worker:", "  helper:")
+    assert (
+        re.search("`helper` would share .* with `worker`", import_project(mesh, renamed))
+        and read_module(mesh) == before
+    )
     (mesh / MODULE).write_bytes(drop((mesh / MODULE).read_bytes(), ["containers", "worker"]))
-    again(mesh, renamed)
-    assert module(mesh)["containers"]["helper"] == before["containers"]["worker"]
+    import_project(mesh, renamed)
+    assert read_module(mesh)["containers"]["helper"] == before["containers"]["worker"]
 
 
 @pytest.mark.parametrize(
@@ -171,18 +174,18 @@ def test_a_renamed_service_does_not_run_twice_on_its_data(mesh):
 )
 @pytest.mark.parametrize("value", ["cnry", "cnry:/cnry", "a://u:cnry@h/cnry"])
 def test_a_variable_in_the_wrong_list_is_left_out_without_its_value(mesh, key, value):
-    said = imported(mesh, f"web: {{image: a/b:1, {key}: ['SMTP_PASSWORD={value}']}}").output
-    assert "`SMTP_PASSWORD=…`" in said and "cnry" not in (said + (mesh / MODULE).read_text()).lower()
+    output = import_services(mesh, f"web: {{image: a/b:1, {key}: ['SMTP_PASSWORD={value}']}}").output
+    assert "`SMTP_PASSWORD=…`" in output and "cnry" not in (output + (mesh / MODULE).read_text()).lower()
 
 
-def anew(mesh, *services):
+def reimport_services(mesh, *services):
     (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{', '.join(services)}}}")
     return gitmesh(
         "import", "compose", "--repo", mesh, mesh.parent / "wiki", "--node", "athens", "--yes"
     ).output
 
 
-def take_out(mesh, *keys):
+def remove_from_module(mesh, *keys):
     (mesh / MODULE).write_bytes(drop((mesh / MODULE).read_bytes(), keys))
 
 
@@ -192,13 +195,16 @@ def take_out(mesh, *keys):
 )
 def test_a_renamed_service_keeps_its_secret(mesh, variable, rest):
     other = f"z: {{image: a/z:1, environment: {{{variable}: GMCANARY2}}}}"
-    anew(mesh, f"app: {{image: a/b:1, environment: {{{variable}: GMCANARY1}}}}", other)
-    before, renamed = module(mesh), f"server: {{{rest}, environment: {{{variable}: GMCANARY1}}}}"
-    assert "`server` would get a new secret" in anew(mesh, renamed, other) and module(mesh) == before
-    take_out(mesh, "containers", "app")
-    anew(mesh, renamed, other)
-    assert module(mesh)["containers"]["server"]["env-file"] == before["containers"]["app"]["env-file"]
-    assert module(mesh)["containers"]["z"] == before["containers"]["z"]
+    reimport_services(mesh, f"app: {{image: a/b:1, environment: {{{variable}: GMCANARY1}}}}", other)
+    before, renamed = read_module(mesh), f"server: {{{rest}, environment: {{{variable}: GMCANARY1}}}}"
+    assert (
+        "`server` would get a new secret" in reimport_services(mesh, renamed, other)
+        and read_module(mesh) == before
+    )
+    remove_from_module(mesh, "containers", "app")
+    reimport_services(mesh, renamed, other)
+    assert read_module(mesh)["containers"]["server"]["env-file"] == before["containers"]["app"]["env-file"]
+    assert read_module(mesh)["containers"]["z"] == before["containers"]["z"]
 
 
 @pytest.mark.parametrize(
@@ -212,90 +218,97 @@ def test_a_renamed_service_keeps_its_secret(mesh, variable, rest):
 )
 def test_a_renamed_variable_keeps_the_secret_that_data_may_need(mesh, old, new, is_kept):
     for variable in (old, new):
-        anew(mesh, f"app: {{image: a/b:1, environment: {{{variable}: GMCANARY1}}}}")
-    variables = module(mesh)["containers"]["app"]["env-file"]["env"]
+        reimport_services(mesh, f"app: {{image: a/b:1, environment: {{{variable}: GMCANARY1}}}}")
+    variables = read_module(mesh)["containers"]["app"]["env-file"]["env"]
     assert (variables[old] == variables[new]) == is_kept
 
 
 def test_keys_that_are_renamed_together_are_not_guessed(mesh):
     service = "app: {image: a/b:1, environment: {%s: GMCANARY1, %s: GMCANARY2}}"
-    anew(mesh, service % ("ENCRYPTION_KEY", "OTP_SALT"))
-    before, renamed = module(mesh), service % ("MASTER_KEY", "MFA_SALT")
-    assert "would get a new key for MASTER_KEY, MFA_SALT" in anew(mesh, renamed) and module(mesh) == before
+    reimport_services(mesh, service % ("ENCRYPTION_KEY", "OTP_SALT"))
+    before, renamed = read_module(mesh), service % ("MASTER_KEY", "MFA_SALT")
+    assert (
+        "would get a new key for MASTER_KEY, MFA_SALT" in reimport_services(mesh, renamed)
+        and read_module(mesh) == before
+    )
     text = (mesh / MODULE).read_text()
     (mesh / MODULE).write_text(
         text.replace("ENCRYPTION_KEY:", "MASTER_KEY:").replace("OTP_SALT:", "MFA_SALT:")
     )
-    said = anew(mesh, renamed)
-    assert "would get" not in said and "no longer contain" not in said
-    variables = module(mesh)["containers"]["app"]["env-file"]["env"]
+    output = reimport_services(mesh, renamed)
+    assert "would get" not in output and "no longer contain" not in output
+    variables = read_module(mesh)["containers"]["app"]["env-file"]["env"]
     assert variables == {"MASTER_KEY": "${encryption-key:value}", "MFA_SALT": "${otp-salt:value}"}
-    assert module(mesh)["requires"].keys() == before["requires"].keys()
+    assert read_module(mesh)["requires"].keys() == before["requires"].keys()
 
 
-def test_commands_name_the_node_that_the_module_has_already(mesh):
-    imported(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}}")
-    said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
-    assert "gitmesh hand wiki@athens.smtp-password" in said
+def test_commands_use_assigned_node(mesh):
+    import_services(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}}")
+    output = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
+    assert "gitmesh hand wiki@athens.smtp-password" in output
 
 
 @pytest.mark.parametrize("keys", ["containers base", "requires port-7000"])
-def test_what_was_taken_out_by_hand_does_not_come_back_in_pieces(mesh, keys):
+def test_manually_removed_entry_stays_removed(mesh, keys):
     services = "web: {image: a/b:1, ports: ['80:80']}, base: {image: a/c:1, ports: ['7000:7000%s'], %s}"
-    anew(mesh, services % ("", "environment: {A: b}"))
-    take_out(mesh, *keys.split())
-    said = anew(mesh, services % ("/udp", "environment: {A: b, C: d}"))
-    assert "keeps your edit" in said
-    assert not [each for each in leaves(module(mesh)) if " ".join(each).startswith(keys)]
+    reimport_services(mesh, services % ("", "environment: {A: b}"))
+    remove_from_module(mesh, *keys.split())
+    output = reimport_services(mesh, services % ("/udp", "environment: {A: b, C: d}"))
+    assert "keeps your edit" in output
+    assert not [each for each in leaves(read_module(mesh)) if " ".join(each).startswith(keys)]
 
 
-def test_a_new_variable_comes_though_the_only_old_one_was_taken_out(mesh):
-    anew(mesh, "web: {image: a/b:1, environment: {A: b}}")
-    take_out(mesh, "containers", "web", "env")
-    anew(mesh, "web: {image: a/b:1, environment: {A: b, C: d}}")
-    assert module(mesh)["containers"]["web"]["env"] == {"C": "d"}
+def test_new_variable_is_added_after_env_was_removed(mesh):
+    reimport_services(mesh, "web: {image: a/b:1, environment: {A: b}}")
+    remove_from_module(mesh, "containers", "web", "env")
+    reimport_services(mesh, "web: {image: a/b:1, environment: {A: b, C: d}}")
+    assert read_module(mesh)["containers"]["web"]["env"] == {"C": "d"}
 
 
 def test_a_secret_whose_new_value_needs_a_file_gets_one_and_keeps_it(mesh):
     web = "web: {image: a/b:1, entrypoint: [run], environment: {SMTP_PASSWORD: '%s'}}"
-    anew(mesh, web % "GMCANARY1")
-    assert "keeps the old definition" not in anew(mesh, web % "GMCANARY$$2")
-    after = module(mesh)
+    reimport_services(mesh, web % "GMCANARY1")
+    assert "keeps the old definition" not in reimport_services(mesh, web % "GMCANARY$$2")
+    after = read_module(mesh)
     assert after["containers"]["web"]["env"] == {"SMTP_PASSWORD_FILE": {"file": "${smtp-password:value}"}}
-    anew(mesh, web % "changeme")
-    assert module(mesh) == after
+    reimport_services(mesh, web % "changeme")
+    assert read_module(mesh) == after
 
 
-def test_the_variables_of_an_env_file_count_where_the_compose_file_lacks_them(mesh):
+def test_env_file_supplies_missing_variables(mesh):
     (mesh.parent / "all.env").write_text("DB_PASSWORD=GMCANARY1\nMODE=fast\n")
     uses = "environment: {URL: 'x://u:${DB_PASSWORD}@db/d', HOW: '${MODE:-slow}'}"
-    said = anew(mesh, f"web: {{image: a/b:1, {uses}}}", "db: {image: a/d:1, env_file: ../all.env}")
-    assert "--env-file" in said and "GMCANARY" not in said
-    assert [each.get("module") for each in module(mesh)["requires"].values()].count("secret") == 1
-    assert module(mesh)["containers"]["web"]["env"]["HOW"] == "fast"
+    output = reimport_services(
+        mesh, f"web: {{image: a/b:1, {uses}}}", "db: {image: a/d:1, env_file: ../all.env}"
+    )
+    assert "--env-file" in output and "GMCANARY" not in output
+    assert [each.get("module") for each in read_module(mesh)["requires"].values()].count("secret") == 1
+    assert read_module(mesh)["containers"]["web"]["env"]["HOW"] == "fast"
 
 
-def test_an_env_file_does_not_replace_a_default_where_nothing_lacks_a_value(mesh):
+def test_env_file_does_not_override_sufficient_defaults(mesh):
     (mesh.parent / "all.env").write_text("MODE=fast\n")
-    said = anew(mesh, "web: {image: a/b:1, env_file: ../all.env, environment: {HOW: '${MODE:-slow}'}}")
-    assert "--env-file" not in said and module(mesh)["containers"]["web"]["env"]["HOW"] == "slow"
+    output = reimport_services(
+        mesh, "web: {image: a/b:1, env_file: ../all.env, environment: {HOW: '${MODE:-slow}'}}"
+    )
+    assert "--env-file" not in output and read_module(mesh)["containers"]["web"]["env"]["HOW"] == "slow"
 
 
 @pytest.mark.parametrize("image", ["a/b:1", f"a/b:1@sha256:{'0' * 64}"])
-def test_what_came_from_an_image_stays_while_its_registry_does_not_answer(mesh, monkeypatch, image):
+def test_image_settings_survive_registry_outage(mesh, monkeypatch, image):
     web, asking = f"web: {{image: '{image}'}}", "gitmesh.app.compose_import.drafting.inspect_images"
     seen = RemoteImage(f"sha256:{'0' * 64}", "ann")
     monkeypatch.setattr(asking, lambda names, _: (dict.fromkeys(names, seen), {}))
-    anew(mesh, web)
-    before = module(mesh)
+    reimport_services(mesh, web)
+    before = read_module(mesh)
     monkeypatch.setattr(asking, lambda names, _: ({}, dict.fromkeys(names, "no network")))
-    assert "no network" in anew(mesh, web)
-    assert module(mesh) == before
+    assert "no network" in reimport_services(mesh, web)
+    assert read_module(mesh) == before
 
 
 def test_an_image_that_was_never_looked_up_does_not_hold_up_an_import(mesh, monkeypatch):
     asking = "gitmesh.app.compose_import.drafting.inspect_images"
     monkeypatch.setattr(asking, lambda names, _: ({}, dict.fromkeys(names, "no network")))
-    anew(mesh, "web: {image: a/b:1, user: ann}")
-    anew(mesh, "web: {image: a/b:1}")
-    assert "user" not in module(mesh)["containers"]["web"]
+    reimport_services(mesh, "web: {image: a/b:1, user: ann}")
+    reimport_services(mesh, "web: {image: a/b:1}")
+    assert "user" not in read_module(mesh)["containers"]["web"]

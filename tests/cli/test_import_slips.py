@@ -15,11 +15,11 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
-from tests.composefile.app_templates import written
+from tests.composefile.app_templates import write_template
 from tests.real import shared
 
 mesh = test_adopt_imported.mesh
-SLIPS = {
+TYPOS = {
     "deleted": lambda line: "",
     "copied": lambda line: line * 2,
     "indented": lambda line: f"  {line}",
@@ -40,15 +40,15 @@ SLIPS = {
 }
 
 
-def make_slip(folder, chance):
+def make_typo(folder, chance):
     """Corrupt one random line, and return the file and its original text."""
     while True:
         file = folder / chance.choice(["compose.yaml"] * 4 + [".env"])
         text = file.read_text()
         lines = text.splitlines(keepends=True) or [""]
-        at, slip = chance.randrange(len(lines)), chance.choice(sorted(SLIPS))
+        at, slip = chance.randrange(len(lines)), chance.choice(sorted(TYPOS))
         line = lines[at]
-        lines[at] = SLIPS[slip](line)
+        lines[at] = TYPOS[slip](line)
         if line.partition("#")[0].strip() and lines[at] != line:
             print(f"{file.parts[-3]}/{file.name}:{at + 1} {slip}: {lines[at] or line!r}")
             file.write_text("".join(lines))
@@ -63,10 +63,10 @@ def leaves(value, keys=()):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(int(os.environ.get("GITMESH_SLIPS", "20"))))
-def test_a_slip_tells_no_secret_and_is_undone_by_its_mend(mesh, seed):
+def test_typo_leaks_no_secret_and_is_reversible(mesh, seed):
     chance = random.Random(seed)
     source = chance.choice(sorted(each for each in shared("templates").iterdir() if each.is_dir()))
-    template, folder = written(source, mesh.parent / "from" / source.name), mesh / "modules/app"
+    template, folder = write_template(source, mesh.parent / "from" / source.name), mesh / "modules/app"
     for each in ("gitea", "miniflux", "umami", "vaultwarden"):  # unused, and slow to load
         shutil.rmtree(mesh / "modules" / each)
 
@@ -88,7 +88,7 @@ def test_a_slip_tells_no_secret_and_is_undone_by_its_mend(mesh, seed):
         return leaves(read(file.name, file.read_bytes())[0]) if file.exists() else {}
 
     first = imported()
-    file, clean = make_slip(template.folder, chance)
+    file, clean = make_typo(template.folder, chance)
     slipped = file.read_text()
     imported()
     file.write_text(clean)

@@ -18,7 +18,7 @@ from gitmesh.cli.main import cli
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.root import open_root
 from gitmesh.trust.sshsig import PLAIN, SshKey
-from tests.cli.begun import contents, gitmesh
+from tests.cli.begun import file_contents, gitmesh
 from tests.cli.small_mesh import git
 from tests.real import PROJECT, require
 
@@ -43,7 +43,7 @@ def init(folder: Path, options: dict[str, str], *more: str | Path) -> Result:
 
 
 @pytest.mark.parametrize("options", [BARE, GITHUB], ids=["bare", "github"])
-def test_what_it_writes_resolves_and_is_clean(tmp_path: Path, options: dict[str, str]) -> None:
+def test_new_mesh_passes_check_and_lint(tmp_path: Path, options: dict[str, str]) -> None:
     folder = tmp_path / "hellas"
     done = init(folder, options)
     assert done.exit_code == 0, done.output
@@ -71,7 +71,7 @@ def test_each_mesh_has_an_id_of_its_own(tmp_path: Path) -> None:
     assert len(ids) == 2
 
 
-def test_on_a_terminal_it_asks_for_what_no_flag_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prompts_for_missing_options(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.cli.commands.init._on_a_terminal", lambda: True)
     order = ["--name", "--domain", "--forge", "--origin", "--mailbox", "--approve", "--node", "--address"]
     given = [GITHUB[each] for each in order]
@@ -80,9 +80,9 @@ def test_on_a_terminal_it_asks_for_what_no_flag_says(tmp_path: Path, monkeypatch
     assert "approval mode (merge, operators)" in done.output
     flags = tmp_path / "by-flags"
     init(flags, GITHUB)
-    without = {path: blob for path, blob in contents(flags).items() if path != "mesh.yaml"}
+    without = {path: blob for path, blob in file_contents(flags).items() if path != "mesh.yaml"}
     assert {
-        path: blob for path, blob in contents(tmp_path / "hellas").items() if path != "mesh.yaml"
+        path: blob for path, blob in file_contents(tmp_path / "hellas").items() if path != "mesh.yaml"
     } == without
 
 
@@ -94,7 +94,7 @@ def public_keys(folder: Path, *names: str) -> list[str]:
 
 
 @pytest.mark.rule("F3")
-def test_on_a_terminal_it_asks_which_operators_approve_and_again_for_what_does_not_fit(
+def test_prompts_for_operators_and_retries_invalid_input(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gitmesh.cli.commands.init._on_a_terminal", lambda: True)
@@ -143,25 +143,23 @@ def test_without_a_terminal_each_missing_answer_is_named(tmp_path: Path, missing
     ],
 )
 @pytest.mark.rule("S61", "F7")
-def test_what_would_not_work_is_refused_and_nothing_is_written(
-    tmp_path: Path, change: dict[str, str], code: int, said: str
-) -> None:
+def test_invalid_options_write_nothing(tmp_path: Path, change: dict[str, str], code: int, said: str) -> None:
     done = init(tmp_path / "hellas", BARE | change)
     assert (done.exit_code, said in done.output) == (code, True), done.output
     assert not (tmp_path / "hellas").exists()
 
 
-def test_a_folder_that_has_something_in_it_is_left_alone(tmp_path: Path) -> None:
+def test_nonempty_directory_is_not_touched(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("mine")
     done = init(tmp_path, BARE)
     assert (done.exit_code, "is not empty" in done.output) == (2, True)
-    assert contents(tmp_path) == {"notes.txt": b"mine"}
+    assert file_contents(tmp_path) == {"notes.txt": b"mine"}
 
 
 @pytest.mark.real
 @pytest.mark.rule("C8")
 @pytest.mark.parametrize("who", ["merge", "operators"])
-def test_a_mesh_begins_by_the_commands_that_are_printed(tmp_path: Path, who: str) -> None:
+def test_printed_commands_set_up_mesh(tmp_path: Path, who: str) -> None:
     require(shutil.which("ssh-keygen"), "ssh-keygen is not installed")
     git(tmp_path, "init", "-q", "--bare", "-b", "main", "origin.git")
     url = (tmp_path / "origin.git").as_uri()
@@ -213,7 +211,7 @@ def test_a_mesh_begins_by_the_commands_that_are_printed(tmp_path: Path, who: str
         ),
     ],
 )
-def test_at_github_the_gitmesh_that_runs_here_checks(
+def test_github_workflow_pins_installed_gitmesh(
     said: object, line: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = SimpleNamespace(read_text=lambda _: None if said is None else json.dumps(said))

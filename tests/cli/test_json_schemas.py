@@ -11,13 +11,13 @@ from click.testing import Result
 
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
-from tests.cli.begun import Begun, gitmesh
-from tests.cli.small_mesh import make
+from tests.cli.begun import MeshSetup, gitmesh
+from tests.cli.small_mesh import write_mesh
 
 JSON = ("--format", "json")
 
 
-def fitting(name: str, done: Result) -> Json:
+def validated_json(name: str, done: Result) -> Json:
     """Validate and return the JSON output. On success, the schema must describe every key."""
     said, schema = json.loads(done.stdout), json.loads((asset("schemas") / f"{name}.json").read_text())
     jsonschema.validate(said, schema)
@@ -26,17 +26,17 @@ def fitting(name: str, done: Result) -> Json:
 
 
 @pytest.mark.integration
-def test_what_was_done(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path)
-    assert fitting("deployed", mesh.deploy(*JSON))["pushed"]
-    assert fitting("pulled", mesh.pull("delphi", *JSON))["new"]
-    assert fitting("pulled", mesh.pull("athens", *JSON))["waiting"]
-    assert fitting("vault-status", gitmesh("vault", "status", "--root", mesh.root("delphi"), *JSON))[
+def test_success_output_matches_schema(tmp_path: Path) -> None:
+    mesh = MeshSetup.enrolled(tmp_path)
+    assert validated_json("deployed", mesh.deploy(*JSON))["pushed"]
+    assert validated_json("pulled", mesh.pull("delphi", *JSON))["new"]
+    assert validated_json("pulled", mesh.pull("athens", *JSON))["waiting"]
+    assert validated_json("vault-status", gitmesh("vault", "status", "--root", mesh.root("delphi"), *JSON))[
         "secrets"
     ]
-    assert fitting("trusted", gitmesh("trust", "show", "--repo", mesh.mesh, *JSON))["root"]
-    assert fitting("audited", gitmesh("audit", "--repo", mesh.mesh, *JSON))["matches"]
-    assert fitting("graph", gitmesh("graph", "--repo", mesh.mesh, *JSON))["edges"]
+    assert validated_json("trusted", gitmesh("trust", "show", "--repo", mesh.mesh, *JSON))["root"]
+    assert validated_json("audited", gitmesh("audit", "--repo", mesh.mesh, *JSON))["matches"]
+    assert validated_json("graph", gitmesh("graph", "--repo", mesh.mesh, *JSON))["edges"]
 
 
 @pytest.mark.parametrize(
@@ -54,11 +54,11 @@ def test_what_was_done(tmp_path: Path) -> None:
         ("vault-status", "vault status --root"),
     ],
 )
-def test_what_could_not_be_done(tmp_path: Path, name: str, command: str) -> None:
+def test_failure_output_matches_schema(tmp_path: Path, name: str, command: str) -> None:
     done = gitmesh(*command.split(), tmp_path, *JSON)
-    assert done.exit_code and fitting(name, done)["result"] == "failed"
+    assert done.exit_code and validated_json(name, done)["result"] == "failed"
 
 
 def test_the_graph_of_a_refused_mesh_is_its_refusals(tmp_path: Path) -> None:
-    done = gitmesh("graph", "--repo", make(tmp_path, assignments__athens__gitea=""), *JSON)
-    assert [each["code"] for each in fitting("graph", done)["refusals"]] == ["value-missing"]
+    done = gitmesh("graph", "--repo", write_mesh(tmp_path, assignments__athens__gitea=""), *JSON)
+    assert [each["code"] for each in validated_json("graph", done)["refusals"]] == ["value-missing"]

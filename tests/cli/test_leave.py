@@ -25,7 +25,7 @@ def files(root: Path) -> set[str]:
 
 
 @pytest.mark.rule("E5")
-def test_it_asks_first_and_keeps_data_and_the_meshs_keys(settled: World, tmp_path: Path) -> None:
+def test_requires_confirmation_and_keeps_data_and_vault_keys(settled: World, tmp_path: Path) -> None:
     root = copy_of(settled, tmp_path / "world").root("delphi")
     before = files(root)
     asked = leave(root)
@@ -40,7 +40,7 @@ def test_it_asks_first_and_keeps_data_and_the_meshs_keys(settled: World, tmp_pat
 
 
 @pytest.mark.parametrize("gone", ["etc/gitmesh", "var/lib/gitmesh"])
-def test_it_ends_what_somebody_began_by_hand(settled: World, tmp_path: Path, gone: str) -> None:
+def test_completes_partial_manual_removal(settled: World, tmp_path: Path, gone: str) -> None:
     root = copy_of(settled, tmp_path / "world").root("athens")
     (root / "var/lib/mesh/gitea/data/repository").write_text("kept")
     shutil.rmtree(root / gone)

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("lost", ["keys", "keys/seal", "keys/sign", "node.yaml"])
-def test_pull_boot_and_doctor_name_the_way(world: World, lost: str) -> None:
+def test_pull_boot_and_doctor_suggest_fix(world: World, lost: str) -> None:
     root = world.root("athens")
     path = root / "etc/gitmesh" / lost
     path.rename(root / "aside")
@@ -26,7 +26,7 @@ def test_pull_boot_and_doctor_name_the_way(world: World, lost: str) -> None:
         assert done.exit_code == 1 and way in done.output, done.output
 
 
-def test_the_same_machine_goes_on_with_new_keys(world: World) -> None:
+def test_same_machine_recovers_with_new_keys(world: World) -> None:
     for key in ("origin", "mailbox"):
         world.edit("mesh.yaml", [key], world.origin)
     root, token = world.root("athens"), world.folder / "token"

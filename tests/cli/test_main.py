@@ -132,7 +132,7 @@ def test_an_interrupt_ends_in_a_line(error: BaseException, ending: Callable[...,
     assert said.strip() == "interrupted"
 
 
-def test_a_mistake_of_ours_keeps_its_traceback(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_internal_error_keeps_traceback(monkeypatch: pytest.MonkeyPatch) -> None:
     @click.command()
     def fails() -> None:
         raise ZeroDivisionError
@@ -153,7 +153,7 @@ def test_a_signal_ends_in_a_line() -> None:
     assert done.stderr.strip() == "interrupted"
 
 
-def test_a_reader_that_goes_away_is_no_error() -> None:
+def test_closed_pipe_prints_no_traceback() -> None:
     command = f"{sys.executable} -m gitmesh explain; echo $? >&2"
     reader, writer = os.pipe()
     os.close(reader)
@@ -185,7 +185,7 @@ class _Terminal(StringIO):
     ("environment", "coloured"),
     [({}, True), ({"NO_COLOR": "1"}, False), ({"NO_COLOR": ""}, True), ({"TERM": "dumb"}, False)],
 )
-def test_who_wants_no_colour_gets_none(
+def test_colour_respects_environment_and_pipes(
     environment: dict[str, str], coloured: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.delenv("NO_COLOR", raising=False)
@@ -213,23 +213,23 @@ def test_a_check_of_the_template_imports_nothing_that_signs(tmp_path) -> None:
 
 
 @pytest.mark.parametrize("command", ["graph", "hand", "plan", "reveal", "rotate", "status", "what_if"])
-def test_a_tab_does_not_wait_for_what_only_the_command_needs(command) -> None:
+def test_completion_avoids_heavy_imports(command) -> None:
     heavy = {"pygit2", "nacl", "gitmesh.core.resolve.resolver"}
     assert not heavy & imported_by(f"import gitmesh.cli.commands.{command}")
 
 
-def test_a_pull_begins_without_the_vault_and_the_slow_reader() -> None:
+def test_pull_avoids_heavy_imports() -> None:
     heavy = {"ruamel.yaml", "gitmesh.vault.run", "argon2", "bcrypt", "passlib", "cryptography", "pg8000"}
     assert not heavy & imported_by("import gitmesh.host.pull.pipeline")
 
 
-def test_a_program_is_told_in_json_that_an_argument_is_missing():
+def test_missing_argument_is_reported_as_json():
     done = run("set", "--format", "json")
     assert done.returncode == 2 and json.loads(done.stdout)["error"]["command"] == "gitmesh set --help"
     assert not run("set").stdout
 
 
-def test_a_program_is_told_in_json_that_options_exclude_each_other():
+def test_conflicting_options_are_reported_as_json():
     done = run("trust", "approvers", "--merge", "--threshold", "2", "--format", "json")
     assert (
         done.returncode == 2 and "--merge cannot be combined" in json.loads(done.stdout)["error"]["message"]

@@ -17,7 +17,7 @@ from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
 from gitmesh.report.json import refused
 from tests.cases.test_cases import HERE, REFUSED, mesh_files, record_of
-from tests.cli.begun import edited, gitmesh
+from tests.cli.begun import apply_edit, gitmesh
 from tests.cli.test_earlier_names import deploy
 from tests.real import PROJECT
 from tests.world import World, git
@@ -25,46 +25,48 @@ from tests.world import World, git
 pytestmark = [pytest.mark.integration, pytest.mark.rule("B10")]
 
 SCHEMA = Draft202012Validator(json.loads((PROJECT / "schemas/refusals.json").read_text()))
-OF_FORMAT = {"hostname": "new.example.org", "email": "new@example.org"}
+FORMAT_EXAMPLES = {"hostname": "new.example.org", "email": "new@example.org"}
 TEXTS = ("word", "word:80", "age1" + "q" * 58)
 
 
 def check():
-    said = json.loads(gitmesh("check", "--format", "json").stdout)
-    SCHEMA.validate(said)
-    return said["refusals"]
+    parsed = json.loads(gitmesh("check", "--format", "json").stdout)
+    SCHEMA.validate(parsed)
+    return parsed["refusals"]
 
 
-def value_of(schema):
-    given = (schema.get("maximum"), schema.get("minimum"), OF_FORMAT.get(schema.get("format")))
+def example_value(schema):
+    given = (schema.get("maximum"), schema.get("minimum"), FORMAT_EXAMPLES.get(schema.get("format")))
     values = (*given, *schema.get("examples", ()), *schema.get("enum", ()), *TEXTS)
     return next(each for each in values if each is not None and Draft202012Validator(schema).is_valid(each))
 
 
-def filled(text, answer):
+def fill_placeholders(text, answer):
     for word, schema in answer["placeholders"].items():
-        text = text.replace(word, str(value_of(schema)))
+        text = text.replace(word, str(example_value(schema)))
     return text
 
 
-def follow(answer):
+def apply_fix(answer):
     for edit in answer["edits"]:
         file = Path(edit["file"])
-        file.write_bytes(edited(file.read_bytes(), edit | {"text": filled(edit["text"], answer)}))
-    command = filled(answer["command"] or "", answer)
+        file.write_bytes(
+            apply_edit(file.read_bytes(), edit | {"text": fill_placeholders(edit["text"], answer)})
+        )
+    command = fill_placeholders(answer["command"] or "", answer)
     if command.startswith("gitmesh "):
         assert gitmesh(*shlex.split(command)[1:]).exit_code == 0
     elif command:
         subprocess.run(["sh", "-c", command], check=True)
 
 
-def mend():
+def fix_all():
     """Apply the first automatic fix that has no cost, until the mesh resolves."""
     for _ in range(4):
         answers = [answer for each in check() for answer in each["answers"]]
         if not answers:
             return
-        follow(next(each for each in answers if (each["edits"] or each["command"]) and not each["cost"]))
+        apply_fix(next(each for each in answers if (each["edits"] or each["command"]) and not each["cost"]))
     pytest.fail(f"still refused: {answers}")
 
 
@@ -111,7 +113,7 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_it_is_mended_as_it_was_meant_and_nothing_else_changes(mesh, mistake):
+def test_fix_restores_intent_and_changes_nothing_else(mesh, mistake):
     path, old, wrong, right = MISTAKES[mistake]
     file = mesh / path
     text = file.read_text() if file.exists() else ""
@@ -122,7 +124,7 @@ def test_it_is_mended_as_it_was_meant_and_nothing_else_changes(mesh, mistake):
     git(mesh, "add", "-A")
     git(mesh, "commit", "-qm", mistake)
     assert check()
-    mend()
+    fix_all()
     # Compare parsed values, because commands convert flow mappings to block style.
     assert not check() and read(path, file.read_bytes()) == read(path, text.replace(old, right).encode())
     assert git(mesh, "status", "--porcelain", "-uall").split()[1:] == [path]
@@ -135,43 +137,43 @@ def test_it_is_mended_as_it_was_meant_and_nothing_else_changes(mesh, mistake):
 def test_a_new_file_under_a_misspelt_name_is_moved(mesh, wrong):
     (mesh / wrong).parent.mkdir(exist_ok=True)
     (mesh / wrong).write_text(NAMED)
-    mend()
+    fix_all()
     assert (mesh / NEW).read_text() == NAMED
 
 
-def test_what_runs_is_offered_no_other_name_than_it_had(mesh):
+def test_deployed_service_is_not_offered_new_name(mesh):
     (mesh / NEWS).write_text("place: {http: 8080}\n")
     assert "miniflux.example.org" not in json.dumps(check())
 
 
-def test_a_module_whose_folder_was_renamed_goes_on_under_its_new_name(mesh):
+def test_renamed_module_directory_is_completed(mesh):
     file = (mesh / "modules/gitea").rename(mesh / "modules/forge") / "module.yaml"
     file.write_text(file.read_text().replace("module: gitea", "module: forge"))
-    mend()
+    fix_all()
     assert (mesh / "assignments/athens/forge.yaml").exists() and not (mesh / "modules/gitea").exists()
 
 
 @pytest.mark.parametrize("slip", [r"\1\2", r"\1sha256:\2\3", r"\1\2ABCDEF0"])
-def test_a_digest_that_is_none_is_refused(mesh, slip):
+def test_malformed_digest_is_refused(mesh, slip):
     (mesh / MODULE).write_text(re.sub(r"(@sha256:)(\w{57})(\w+)", slip, (mesh / MODULE).read_text()))
     assert {(each["code"], each["answers"][0]["command"]) for each in check()} == {
         ("image-differs", "gitmesh image pin")
     }
 
 
-def test_a_folder_of_the_system_as_a_place_is_warned_of_at_once(mesh):
+def test_place_warns_of_system_directory(mesh):
     assert (
         "warning: this directory would take over" in gitmesh("place", "gitea@athens", "data", "/home").output
     )
     assert "warning" not in gitmesh("place", "gitea@athens", "data", "/home/gitea").output
 
 
-def test_a_new_directory_gives_way_to_one_that_runs(mesh):
+def test_deployed_directory_wins_path_conflict(mesh):
     gitmesh("assign", "vaultwarden", "athens", "--place", "data=/var/lib/mesh/gitea")
     assert {each["subject"] for each in check()} == {"vaultwarden@athens.data"}
 
 
-def test_a_pin_to_another_server_says_that_the_data_stays(mesh):
+def test_repinning_warns_that_data_does_not_move(mesh):
     gitmesh("assign", "postgres", "delphi")
     assert (
         "is not moved automatically" in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
@@ -183,7 +185,7 @@ def test_an_image_command_names_the_module_that_was_meant(mesh, name):
     assert "did you mean `gitea`?" in gitmesh("image", "update", name).output
 
 
-def test_a_renamed_file_is_not_brought_back_beside_itself(mesh):
+def test_renamed_file_is_not_restored(mesh):
     (mesh / "nodes/sparta.yaml").rename(mesh / "nodes/corinth.yaml")
     assert "git restore" not in json.dumps(check())
 
@@ -210,14 +212,14 @@ def test_no_placeholder_passes_as_a_value(mesh, command):
 
 def test_the_placeholder_of_an_edit_passes_only_once_it_is_filled(mesh):
     (mesh / "assignments/sparta/gitea.yaml").write_text(NAMED)
-    follow(check()[0]["answers"][0] | {"placeholders": {}})
+    apply_fix(check()[0]["answers"][0] | {"placeholders": {}})
     assert check()[0]["code"] == "schema"
     git(mesh, "restore", "nodes")
-    mend()
+    fix_all()
     assert "public: 'new.example.org'" in (mesh / "nodes/sparta.yaml").read_text()
 
 
-def test_an_answer_that_leaves_data_behind_says_so(mesh):
+def test_fixes_declare_their_data_cost(mesh):
     (mesh / GITEA).rename(mesh / "assignments/delphi/gitea.yaml")
     (refusal,) = check()
     assert [each["cost"] for each in refusal["answers"]] == ["needs-data-moved", "loses-data"]
@@ -229,7 +231,7 @@ def refusals(files, record):
 
 
 DESIGN = "only who knows the software can tell what the module should say instead"
-FOR_A_PERSON = {
+MANUAL_FIX_CASES = {
     # Case name prefix -> why no automatic fix exists. Reverting does not count as a fix.
     "cycle--one-that-waits": "which requirement it can do without is a matter of design",
     "cycle--two-that-wait": "which of them can do without the other is a matter of design",
@@ -265,39 +267,43 @@ FOR_A_PERSON = {
 }
 
 
-def case(name):
+def load_case(name):
     return mesh_files(HERE / "refused" / name), record_of(HERE / "refused" / name)
 
 
-def test_every_refused_case_has_an_answer_to_follow_or_a_reason_why_not():
+def test_every_refusal_has_automatic_fix_or_exemption():
     unanswered = [
         name
         for name in REFUSED
-        for refusal in refusals(*case(name))
+        for refusal in refusals(*load_case(name))
         if not any(each["edits"] or each["command"] for each in refusal["answers"])
     ]
-    assert unanswered == [name for name in REFUSED if name.startswith(tuple(FOR_A_PERSON))]
-    assert all(any(name.startswith(each) for name in unanswered) for each in FOR_A_PERSON)
+    assert unanswered == [name for name in REFUSED if name.startswith(tuple(MANUAL_FIX_CASES))]
+    assert all(any(name.startswith(each) for name in unanswered) for each in MANUAL_FIX_CASES)
 
 
-def after(files, answer, fill=filled):
+def files_after_fix(files, answer, fill=fill_placeholders):
     mended = dict(files)
     for edit in answer["edits"]:
-        mended[edit["file"]] = edited(mended[edit["file"]], edit | {"text": fill(edit["text"], answer)})
+        mended[edit["file"]] = apply_edit(mended[edit["file"]], edit | {"text": fill(edit["text"], answer)})
     return mended
 
 
-def test_the_edits_of_every_refused_case_answer_its_refusal():
+def test_suggested_edits_fix_their_refusal():
     followed = 0
     for name in REFUSED:
-        files, record = case(name)
+        files, record = load_case(name)
         first = refusals(files, record)[0]
         for answer in (each for each in first["answers"] if each["edits"]):
-            left = [(each["message"], each["at"]) for each in refusals(after(files, answer), record)]
+            left = [
+                (each["message"], each["at"]) for each in refusals(files_after_fix(files, answer), record)
+            ]
             assert (first["message"], first["at"]) not in left and answer["command"] is None, name
             if answer["placeholders"]:
                 assert not left, f"{name}: filled, it resolves"
-                assert refusals(after(files, answer, lambda text, _: text), record), f"{name}: unfilled"
+                assert refusals(files_after_fix(files, answer, lambda text, _: text), record), (
+                    f"{name}: unfilled"
+                )
             followed += 1
     assert followed >= 85
 
@@ -314,25 +320,27 @@ def test_the_edits_of_every_refused_case_answer_its_refusal():
         ("yaml-syntax--quotes-from-a-chat", 'values: {web.name: "app.example.org"}\n'),
     ],
 )
-def test_an_exact_edit_says_what_was_meant(name, line):
-    files, record = case(name)
+def test_suggested_edit_has_expected_text(name, line):
+    files, record = load_case(name)
     (refusal,) = refusals(files, record)
-    mended = after(files, refusal["answers"][0])
+    mended = files_after_fix(files, refusal["answers"][0])
     assert line in mended[refusal["at"]["file"]].decode() and not refusals(mended, record)
 
 
 @pytest.mark.parametrize("written", ["0 3 * * *", '"0 3 * * *"', "|-\n      0 3 * * *"])
-def test_the_placeholder_of_a_text_stands_in_single_quotes(written):
+def test_string_placeholder_is_single_quoted(written):
     files, path = mesh_files(HERE / "base"), "modules/app/module.yaml"
     files[path] += f"jobs:\n  tidy:\n    at: {written}\n    in: app\n    command: [app]\n".encode()
     (answer,) = refusals(files, Record())[0]["answers"]
-    assert not refusals(after(files, answer, lambda text, _: text.replace("${VALUE}", "*:0/5")), Record())
+    assert not refusals(
+        files_after_fix(files, answer, lambda text, _: text.replace("${VALUE}", "*:0/5")), Record()
+    )
 
 
-def test_a_secret_in_the_environment_stays_the_same_variable_and_that_has_its_cost():
-    files, record = case("secret-exposed--in-the-environment")
+def test_exposed_secret_fix_keeps_variable_and_has_cost():
+    files, record = load_case("secret-exposed--in-the-environment")
     (answer,) = (each for each in refusals(files, record)[0]["answers"] if each["edits"])
-    container = read("", after(files, answer)["modules/app/module.yaml"])[0]["containers"]["app"]
+    container = read("", files_after_fix(files, answer)["modules/app/module.yaml"])[0]["containers"]["app"]
     assert container["env-file"]["env"] == {"KEY": "${key:value}"} and "KEY" not in container["env"]
     assert answer["cost"] == "widens-access"
 
@@ -351,7 +359,7 @@ def test_a_secret_in_the_environment_stays_the_same_variable_and_that_has_its_co
         ("assignments/athens/app.yaml", "app.example.org", "a.org, web.name: b.org"),
     ],
 )
-def test_no_edit_is_offered_where_it_could_mean_something_else(path, old, new):
+def test_ambiguous_mistake_gets_no_edit(path, old, new):
     files = mesh_files(HERE / "base")
     found = refusals(files | {path: files[path].replace(old.encode(), new.encode())}, Record())
     assert found and not any(answer["edits"] for each in found for answer in each["answers"])
@@ -366,7 +374,7 @@ def test_no_edit_is_offered_where_it_could_mean_something_else(path, old, new):
         (NEWS, "8080}", "8080"),
     ],
 )
-def test_what_only_a_person_can_mend_can_be_taken_back_at_its_cost(mesh, path, old, new, commit):
+def test_unfixable_change_can_be_discarded(mesh, path, old, new, commit):
     text, other = (mesh / path).read_text(), (mesh / CADDY).read_text() + "# stays\n"
     (mesh / path).write_text(text.replace(old, new))
     (mesh / CADDY).write_text(other)
@@ -375,11 +383,11 @@ def test_what_only_a_person_can_mend_can_be_taken_back_at_its_cost(mesh, path, o
     assert "git restore" not in gitmesh("check").stdout
     back = check()[0]["answers"][-1]
     assert back["cost"] == "discards-text"
-    follow(back)
+    apply_fix(back)
     assert not check() and ((mesh / path).read_text(), (mesh / CADDY).read_text()) == (text, other)
 
 
-def test_a_file_beside_a_module_that_was_removed_is_brought_back(mesh):
+def test_deleted_module_file_is_restored(mesh):
     module = mesh / "modules/spare"
     module.mkdir()
     text = (HERE / "refused/file-missing--a-source-beside-the-module/modules/app/module.yaml").read_text()
@@ -388,7 +396,7 @@ def test_a_file_beside_a_module_that_was_removed_is_brought_back(mesh):
     git(mesh, "add", "-A")
     git(mesh, "commit", "-qm", "a module")
     (module / "app.conf").unlink()
-    mend()
+    fix_all()
     assert (module / "app.conf").read_text() == "kept"
 
 
@@ -401,10 +409,10 @@ def test_a_file_beside_a_module_that_was_removed_is_brought_back(mesh):
         ("values: {web.name: a.org, workers: 1, wokers: 2}", None),
     ],
 )
-def test_an_edit_fits_the_file_as_it_is_written_and_makes_no_key_twice(text, right):
+def test_edit_preserves_layout_and_avoids_duplicate_keys(text, right):
     files = mesh_files(HERE / "base") | {"assignments/athens/app.yaml": text.encode()}
     edits = refusals(files, Record())[0]["answers"][0]["edits"]
-    assert [edited(text.encode(), each).decode() for each in edits] == ([right] if right else [])
+    assert [apply_edit(text.encode(), each).decode() for each in edits] == ([right] if right else [])
 
 
 @pytest.mark.parametrize("value", ["&more to come", "&Xy7pq"])
@@ -413,13 +421,13 @@ def test_a_text_that_begins_like_an_anchor_is_not_cut(value):
     assert not any(each["edits"] for each in refusals(files, Record())[0]["answers"])
 
 
-def test_a_module_that_shares_a_file_with_a_new_one_comes_back_whole(mesh):
+def test_deleted_module_is_restored_despite_copied_file(mesh):
     shutil.copytree(mesh / "modules/miniflux", mesh / "modules/other")
     file = mesh / "modules/other/module.yaml"
     file.write_text(file.read_text().replace("module: miniflux", "module: other"))
     shutil.copy(mesh / "modules/gitea/provision.sh", file.parent)
     shutil.rmtree(mesh / "modules/gitea")
-    follow(check()[0]["answers"][0])
+    apply_fix(check()[0]["answers"][0])
     assert not check() and (mesh / "modules/gitea/provision.sh").exists()
 
 
@@ -431,7 +439,7 @@ def test_a_module_that_shares_a_file_with_a_new_one_comes_back_whole(mesh):
         ("rotate gitea@athens", "assignment's secrets: gitea@athens."),
     ],
 )
-def test_an_assignment_in_place_of_another_name_is_understood(mesh, command, hint):
+def test_misplaced_assignment_id_gets_hint(mesh, command, hint):
     assert hint in gitmesh(*command.split()).output
 
 

@@ -16,7 +16,7 @@ from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.begun import gitmesh
-from tests.cli.test_purge import deployed, with_notes
+from tests.cli.test_purge import deploy_and_pull, with_notes
 from tests.world import git
 
 pytestmark = pytest.mark.integration
@@ -44,7 +44,7 @@ def commit(mesh: Path) -> None:
     git(mesh, "commit", "-q", "--allow-empty", "-m", "a change")
 
 
-def merged(mesh: Path, theirs: str, ours: str) -> Mesh:
+def merge_commands(mesh: Path, theirs: str, ours: str) -> Mesh:
     commit(mesh)
     git(mesh, "branch", "-f", "theirs")
     for branch, command in (("theirs", theirs), ("main", ours)):
@@ -58,21 +58,27 @@ def merged(mesh: Path, theirs: str, ours: str) -> Mesh:
 
 
 @pytest.mark.parametrize("before", [0, 4])
-def test_two_rotations(mesh: Path, before: int) -> None:
+def test_two_rotations_merge(mesh: Path, before: int) -> None:
     if before:
         (mesh / "rotations.yaml").write_text(f"{ONE}: {before}\n{OTHER}: {before}\n")
-    assert merged(mesh, f"rotate {ONE}", f"rotate {OTHER}").rotations == {ONE: before + 1, OTHER: before + 1}
-    assert merged(mesh, f"rotate {ONE} --abandon", f"rotate {OTHER} --abandon").abandon == (ONE, OTHER)
-    after = merged(mesh, f"rotate {ONE}", "unassign miniflux athens")
+    assert merge_commands(mesh, f"rotate {ONE}", f"rotate {OTHER}").rotations == {
+        ONE: before + 1,
+        OTHER: before + 1,
+    }
+    assert merge_commands(mesh, f"rotate {ONE} --abandon", f"rotate {OTHER} --abandon").abandon == (
+        ONE,
+        OTHER,
+    )
+    after = merge_commands(mesh, f"rotate {ONE}", "unassign miniflux athens")
     assert (after.rotations, after.abandon) == ({ONE: before + 2}, ())
 
 
-def test_two_purges(tmp_path: Path) -> None:
+def test_two_purges_merge(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
     run(world.mesh, "unassign notes delphi")
-    deployed(world)
-    assert merged(world.mesh, "purge o1", "purge o2").purges == ("o1", "o2")
-    assert merged(world.mesh, "purge o1 --done", "purge o2 --done").purges == ()
+    deploy_and_pull(world)
+    assert merge_commands(world.mesh, "purge o1", "purge o2").purges == ("o1", "o2")
+    assert merge_commands(world.mesh, "purge o1 --done", "purge o2 --done").purges == ()
 
 
 def test_the_templates_assignments_have_their_headings(mesh: Path) -> None:
@@ -81,12 +87,12 @@ def test_the_templates_assignments_have_their_headings(mesh: Path) -> None:
         draft = AssignmentDraft.of(checkout, each.module, each.node)
         add_assignment_headings(draft, checkout.mesh.modules[each.module])
         assert draft.blob == checkout.files[draft.path]
-    after = merged(mesh, "place gitea@athens data /srv/a", "pin gitea@athens web caddy@delphi")
+    after = merge_commands(mesh, "place gitea@athens data /srv/a", "pin gitea@athens web caddy@delphi")
     assert after.assignments["gitea@athens"].place and after.assignments["gitea@athens"].pins
 
 
-def test_two_choices(mesh: Path) -> None:
-    after = merged(mesh, "choose redis redis@sparta", "choose route caddy@delphi")
+def test_two_choices_merge(mesh: Path) -> None:
+    after = merge_commands(mesh, "choose redis redis@sparta", "choose route caddy@delphi")
     assert after.choose == {"redis": "redis@sparta", "route": "caddy@delphi"}
     run(mesh, "move redis@sparta athens")
     assert open_mesh(mesh).mesh.choose["redis"] == "redis@athens"
@@ -95,27 +101,27 @@ def test_two_choices(mesh: Path) -> None:
 @pytest.mark.parametrize(
     "begun", [None, "assign gitea athens", "assign gitea athens --set web.name=git.example.org", SET]
 )
-def test_a_pin_beside_a_value(mesh: Path, begun: str | None) -> None:
+def test_pin_and_value_merge(mesh: Path, begun: str | None) -> None:
     if begun is not None:
         (mesh / "assignments/athens/gitea.yaml").write_text("")
         run(mesh, begun.replace("code.", "git."))
     run(mesh, "assign postgres delphi")
-    after = merged(mesh, PIN, SET).assignments["gitea@athens"]
+    after = merge_commands(mesh, PIN, SET).assignments["gitea@athens"]
     assert (after.pins["database"], after.values["web.name"]) == ("postgres@delphi", "code.example.org")
 
 
 @pytest.mark.parametrize("other", [PIN, SET])
-def test_a_map_on_one_line_conflicts_no_more_once_a_command_has_changed_it(mesh: Path, other: str) -> None:
+def test_edited_flow_mapping_merges(mesh: Path, other: str) -> None:
     file = mesh / "assignments/athens/gitea.yaml"
     file.write_text("pins: {web: caddy@delphi} # ours\nvalues: {web.name: 'a.example.org'}\n")
     for command in ("assign postgres delphi", PIN.replace("delphi", "sparta"), SET.replace("code", "b")):
         run(mesh, command)
     assert "pins: # ours\n  web: caddy@delphi\n" in file.read_text()
-    assert merged(mesh, "place gitea@athens data /srv/a", other).assignments["gitea@athens"].place
+    assert merge_commands(mesh, "place gitea@athens data /srv/a", other).assignments["gitea@athens"].place
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_two_new_modules_with_an_editor(mesh: Path, committed: bool) -> None:
+def test_editor_settings_do_not_conflict(mesh: Path, committed: bool) -> None:
     assert "out of git" not in run(mesh, "schema --write")
     if committed:
         (mesh / ".gitignore").write_text(".gitmesh/\n")
@@ -140,7 +146,7 @@ def test_a_mesh_of_the_first_release_keeps_the_shared_files(mesh: Path) -> None:
     assert "wrote mesh.yaml" in run(mesh, "choose redis redis@sparta")
 
 
-def test_a_greater_generation_in_the_shared_file_counts(mesh: Path) -> None:
+def test_higher_generation_in_shared_file_wins(mesh: Path) -> None:
     run(mesh, f"rotate {ONE}")
     (mesh / "rotations.yaml").write_text(f"{ONE}: 2\n")
     assert open_mesh(mesh).mesh.rotations == {ONE: 2}

@@ -14,8 +14,8 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put, with_headings
-from tests.cli.small_mesh import FILES, SECOND, make
-from tests.cli.test_merges import commit, merged, run
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
+from tests.cli.test_merges import commit, merge_commands, run
 from tests.world import git
 
 pytestmark = pytest.mark.integration
@@ -64,14 +64,14 @@ uses:
 def mesh(tmp_path: Path) -> Path:
     module = FILES["modules/gitea/module.yaml"].replace("requires:\n", MORE)
     module = module.replace("    publish: [http]\n", "    publish: [http]\n    mounts: {/data: data}\n")
-    files = {**FILES, **SECOND, "modules/gitea/module.yaml": module}
+    files = {**FILES, **SECOND_POSTGRES, "modules/gitea/module.yaml": module}
     files["mesh.yaml"] += "gitmesh: '0.2.0'\nseats: {forge: null}\n"
-    folder = make(tmp_path / "mesh", files)
+    folder = write_mesh(tmp_path / "mesh", files)
     (folder / FILE).unlink()
     return folder
 
 
-def said(blob: bytes) -> set[tuple[object, ...]]:
+def yaml_leaves(blob: bytes) -> set[tuple[object, ...]]:
     """Return the leaves of a YAML file as (*keys, value) tuples."""
     value, refusals = read("", blob)
     assert not refusals
@@ -91,15 +91,15 @@ def conflicts(mesh: Path, path: str, commands: Sequence[str]) -> list[tuple[str,
     for side, command in zip(sides, commands, strict=True):
         run(mesh, command)
         side.write_bytes(file.read_bytes())
-        assert said(side.read_bytes()) != said(base), command
+        assert yaml_leaves(side.read_bytes()) != yaml_leaves(base), command
         file.write_bytes(base)
     for (one, ours), (other, theirs) in itertools.combinations(zip(commands, sides, strict=True), 2):
         done = subprocess.run(["git", "merge-file", "-p", ours, file, theirs], capture_output=True)
         if done.returncode:
             found.append((one, other))
             continue
-        both = said(ours.read_bytes()), said(theirs.read_bytes())
-        assert said(done.stdout) == (both[0] & both[1]) | ((both[0] | both[1]) - said(base))
+        both = yaml_leaves(ours.read_bytes()), yaml_leaves(theirs.read_bytes())
+        assert yaml_leaves(done.stdout) == (both[0] & both[1]) | ((both[0] | both[1]) - yaml_leaves(base))
         assert not opened.with_files({path: done.stdout}).refused
     return found
 
@@ -119,7 +119,7 @@ def test_every_pair_of_changes_and_removals_merges(mesh: Path) -> None:
     assert conflicts(mesh, FILE, [*commands, "set gitea@athens title --unset"]) == []
 
 
-def test_the_last_entry_goes_while_another_comes(mesh: Path) -> None:
+def test_removing_last_entry_merges_with_addition(mesh: Path) -> None:
     run(mesh, f"{BEGIN} --place data=/srv/b")
     assert conflicts(mesh, FILE, ["place gitea@athens data --unset", EDITS["http"]]) == []
 
@@ -128,17 +128,17 @@ def test_the_last_entry_goes_while_another_comes(mesh: Path) -> None:
 def test_an_edit_follows_a_move(mesh: Path, edit: str) -> None:
     run(mesh, BEGIN)
     git(mesh, "init", "-q", "-b", "main")
-    merged(mesh, "move gitea@athens delphi", EDITS[edit])
+    merge_commands(mesh, "move gitea@athens delphi", EDITS[edit])
     commit(mesh)
     assert not (mesh / FILE).exists()
-    assert len(said((mesh / FILE.replace("athens", "delphi")).read_bytes())) == 5
+    assert len(yaml_leaves((mesh / FILE.replace("athens", "delphi")).read_bytes())) == 5
 
 
-def test_what_a_person_wrote_stays_and_headings_come_once(mesh: Path) -> None:
+def test_headings_are_added_once_and_keep_manual_text(mesh: Path) -> None:
     (mesh / FILE).write_text(BY_HAND)
     run(mesh, ASSIGN)
     text = (mesh / FILE).read_text()
-    assert said(text.encode()) == said(BY_HAND.encode())
+    assert yaml_leaves(text.encode()) == yaml_leaves(BY_HAND.encode())
     assert text.startswith("# ask Ada before moving it\nvalues:\n") and "\n\npins: # ours\n" in text
     assert "    # as on the poster\n    web.name: 'git.example.org'  # public\n" in text
     assert "nothing was written" in run(mesh, ASSIGN)
@@ -147,7 +147,7 @@ def test_what_a_person_wrote_stays_and_headings_come_once(mesh: Path) -> None:
     assert (mesh / FILE).read_text() == text
 
 
-def test_the_limits_are_those_of_a_file_without_headings(mesh: Path) -> None:
+def test_file_without_headings_can_conflict(mesh: Path) -> None:
     pair = [EDITS["database"], EDITS["data"]]
     (mesh / FILE).write_text("")
     assert conflicts(mesh, FILE, pair)
@@ -165,7 +165,7 @@ def test_a_mesh_of_the_first_release_gets_no_empty_section(mesh: Path) -> None:
 
 
 @pytest.mark.parametrize("first", ["--mesh", "--label linux"])
-def test_values_for_many_merge_and_their_file_goes_with_the_last(mesh: Path, first: str) -> None:
+def test_shared_values_merge_and_empty_file_is_removed(mesh: Path, first: str) -> None:
     (mesh / "nodes/athens.yaml").write_text("address: 10.7.0.11\nlabels: [linux, small]\n")
     run(mesh, BEGIN)
     run(mesh, f"set gitea workers 3 {first}")
@@ -175,24 +175,24 @@ def test_values_for_many_merge_and_their_file_goes_with_the_last(mesh: Path, fir
     assert not (mesh / SHARED).exists()
 
 
-def test_without_headings_what_merges_says_what_both_said(mesh: Path) -> None:
+def test_merge_without_headings_keeps_both_edits(mesh: Path) -> None:
     (mesh / FILE).write_text(BY_HAND)
     found = conflicts(mesh, FILE, list(EDITS.values()))
     assert not {(EDITS[each], EDITS["web.name"]) for each in ("database", "web", "spare")} & set(found)
 
 
-def test_a_file_of_headings_alone_has_its_places() -> None:
+def test_key_is_inserted_below_its_heading() -> None:
     blob = with_headings(b"", [], {"as": "identity", "fresh": "anew"})
     assert put(blob, ["as"], "a") == b"# as (identity)\nas: a\n# fresh (anew)\n"
 
 
-def test_a_section_of_headings_alone_stays_a_block_for_an_entry_that_has_none() -> None:
+def test_comment_only_section_stays_block_style() -> None:
     """This happens after a rename. Merging an entry below a flow mapping would give invalid YAML."""
     blob = b"pins:\n  # database (postgres-database)\n"
     assert put(blob + b"as: a\n", ["pins", "db"], "b") == blob + b"  db: b\nas: a\n"
 
 
-def test_an_editor_takes_empty_sections(mesh: Path) -> None:
+def test_schemas_accept_empty_sections(mesh: Path) -> None:
     for command in (BEGIN, "set gitea workers 3 --mesh"):
         run(mesh, command)
     for path, names in ((FILE, ("assignment", "gitea@athens", FILE)), (SHARED, ("values", SHARED))):

@@ -19,7 +19,7 @@ from gitmesh.cli.commands import place
 from gitmesh.cli.main import cli
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.yaml.document import read
-from tests.cli.small_mesh import FILES, SECOND, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, write_mesh
 
 GITEA = "assignments/athens/gitea.yaml"
 MOVED = "assignments/sparta/gitea.yaml"
@@ -27,7 +27,7 @@ MOVED = "assignments/sparta/gitea.yaml"
 
 @pytest.fixture
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    make(tmp_path)
+    write_mesh(tmp_path)
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
@@ -44,7 +44,7 @@ def files(folder: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.rule("G8")
-def test_a_move_keeps_the_identity_the_comments_and_what_was_said(mesh: Path) -> None:
+def test_move_keeps_identity_comments_and_values(mesh: Path) -> None:
     done = gitmesh("move", "gitea@athens", "sparta")
     assert done.exit_code == 0, done.output
     assert done.output.startswith(f"removed {GITEA}\nwrote {MOVED}\n")
@@ -63,8 +63,8 @@ def test_a_second_move_keeps_the_first_identity(mesh: Path) -> None:
     gitmesh("move", "gitea@athens", "sparta")
     (mesh / MOVED).write_text((mesh / MOVED).read_text() + "moved: {data: true}\n")
     assert gitmesh("move", "gitea@sparta", "delphi").exit_code == 0
-    said = read(MOVED, (mesh / "assignments/delphi/gitea.yaml").read_bytes())[0]
-    assert said == {"values": {"web.name": "git.example.org"}, "as": "gitea_athens"}
+    parsed = read(MOVED, (mesh / "assignments/delphi/gitea.yaml").read_bytes())[0]
+    assert parsed == {"values": {"web.name": "git.example.org"}, "as": "gitea_athens"}
 
 
 @pytest.mark.rule("G8")
@@ -82,7 +82,7 @@ def test_consumers_follow_a_provider_that_moves(mesh: Path) -> None:
 
 
 @pytest.mark.rule("G8")
-def test_acts_and_handed_values_follow(mesh: Path) -> None:
+def test_rotations_and_supplied_secrets_follow_move(mesh: Path) -> None:
     (mesh / GITEA).write_text(FILES[GITEA] + "uses: [relay]\n")
     asked = "{0}: 3\nabandon: [{0}]\ncut-off: {{{0}: [{1}]}}\n"
     (mesh / "rotations.yaml").write_text(asked.format("gitea@athens.database", "athens"))
@@ -103,18 +103,16 @@ def test_acts_and_handed_values_follow(mesh: Path) -> None:
         (("postgres@sparta", "delphi"), 2, "`postgres` is already assigned to `delphi`"),
     ],
 )
-def test_a_move_that_can_not_be_writes_nothing(
-    mesh: Path, arguments: tuple[str, ...], code: int, said: str
-) -> None:
-    make(mesh, SECOND)
+def test_invalid_move_writes_nothing(mesh: Path, arguments: tuple[str, ...], code: int, said: str) -> None:
+    write_mesh(mesh, SECOND_POSTGRES)
     before = files(mesh)
     done = gitmesh("move", *arguments)
     assert (done.exit_code, said in done.output) == (code, True), done.output
     assert files(mesh) == before
 
 
-def test_what_a_spread_assigns_is_not_moved(mesh: Path) -> None:
-    make(mesh, {"spreads/forges.yaml": "module: gitea\nlabel: linux\nvalues: {title: Git}\n"})
+def test_spread_assignment_cannot_move(mesh: Path) -> None:
+    write_mesh(mesh, {"spreads/forges.yaml": "module: gitea\nlabel: linux\nvalues: {title: Git}\n"})
     done = gitmesh("move", "gitea@delphi", "athens")
     assert done.exit_code == 2 and "already assigned to `athens`" in done.output
     (mesh / GITEA).unlink()
@@ -122,7 +120,7 @@ def test_what_a_spread_assigns_is_not_moved(mesh: Path) -> None:
     assert done.exit_code == 1 and "by the spread spreads/forges.yaml" in done.output
 
 
-def test_ctrl_c_waits_until_an_edit_is_whole(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupt_waits_for_edit_to_finish(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = fsops.RootDir.write
 
     def interrupted(self: fsops.RootDir, *arguments: Any, **more: Any) -> bool:
@@ -138,7 +136,7 @@ def test_ctrl_c_waits_until_an_edit_is_whole(mesh: Path, monkeypatch: pytest.Mon
 # --- place ---------------------------------------------------------------------------------------------
 
 
-def test_assign_says_places_too(mesh: Path) -> None:
+def test_assign_accepts_place_option(mesh: Path) -> None:
     done = gitmesh("assign", "gitea", "athens", "--place", "http=8080")
     assert done.exit_code == 0, done.output
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["place"] == {"http": 8080}
@@ -147,13 +145,13 @@ def test_assign_says_places_too(mesh: Path) -> None:
 
 
 @pytest.mark.rule("B15")
-def test_a_place_may_end_as_a_shell_completes_it(mesh: Path) -> None:
+def test_place_strips_trailing_slash(mesh: Path) -> None:
     assert gitmesh("place", "gitmesh-vault@delphi", "store", "/mnt/vault/").exit_code == 0
     assert b"/mnt/vault/" not in (mesh / "assignments/delphi/gitmesh-vault.yaml").read_bytes()
 
 
 @pytest.mark.rule("B17")
-def test_a_place_is_written_and_taken_back_to_the_byte(mesh: Path) -> None:
+def test_unsetting_place_restores_file(mesh: Path) -> None:
     before = files(mesh)
     assert gitmesh("place", "gitea@athens", "http", "8080").exit_code == 0
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["place"] == {"http": 8080}
@@ -179,7 +177,7 @@ def test_a_place_is_written_and_taken_back_to_the_byte(mesh: Path) -> None:
         (("gitea@athens", "http", "80", "--unset"), "one of PATH, NUMBER and --unset"),
     ],
 )
-def test_a_place_that_can_not_be(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
+def test_invalid_place_writes_nothing(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
     before = files(mesh)
     done = gitmesh("place", *arguments)
     assert (done.exit_code, said in done.output) == (2, True), done.output
@@ -191,12 +189,12 @@ def test_a_place_that_can_not_be(mesh: Path, arguments: tuple[str, ...], said: s
 
 @pytest.mark.rule("G17")
 @pytest.mark.rule("B5")
-def test_a_value_is_written_once_for_many_and_taken_back(mesh: Path) -> None:
+def test_shared_value_is_set_and_unset(mesh: Path) -> None:
     before = files(mesh)
     assert gitmesh("set", "gitea", "workers", "4", "--mesh").exit_code == 0
     assert gitmesh("set", "gitea", "workers", "8", "--label", "linux").exit_code == 0
-    said = read("x", (mesh / "values/gitea.yaml").read_bytes())[0]
-    assert said == {"mesh": {"workers": 4}, "labels": {"linux": {"workers": 8}}}
+    parsed = read("x", (mesh / "values/gitea.yaml").read_bytes())[0]
+    assert parsed == {"mesh": {"workers": 4}, "labels": {"linux": {"workers": 8}}}
     assert gitmesh("check").exit_code == 0
     assert gitmesh("set", "gitea", "workers", "--unset", "--mesh").exit_code == 0
     assert gitmesh("set", "gitea", "workers", "--unset", "--label", "linux").exit_code == 0
@@ -213,7 +211,7 @@ def test_a_value_is_written_once_for_many_and_taken_back(mesh: Path) -> None:
         (("gitea", "web.name", "a.example.org", "--mesh"), "only be set per assignment"),
     ],
 )
-def test_a_value_for_many_that_is_refused(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
+def test_invalid_shared_value_writes_nothing(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
     before = files(mesh)
     done = gitmesh("set", *arguments)
     assert (done.exit_code, said in done.output) == (2, True), done.output
@@ -236,14 +234,14 @@ def test_a_value_for_many_that_is_refused(mesh: Path, arguments: tuple[str, ...]
         (("assign", "gitea", "delphi"), [("assignments/delphi/gitea.yaml", "added")], "refused"),
     ],
 )
-def test_every_edit_is_told_as_json(
+def test_edits_are_reported_as_json(
     mesh: Path, arguments: tuple[str, ...], changes: list[tuple[str, str]], result: str
 ) -> None:
     done = gitmesh(*arguments, "--format", "json")
-    said = json.loads(done.output)
-    jsonschema.validate(said, json.loads((asset("schemas") / "edited.json").read_text()))
-    assert [(each["file"], each["action"]) for each in said["changes"]] == changes
-    assert said["result"] == result
+    parsed = json.loads(done.output)
+    jsonschema.validate(parsed, json.loads((asset("schemas") / "edited.json").read_text()))
+    assert [(each["file"], each["action"]) for each in parsed["changes"]] == changes
+    assert parsed["result"] == result
 
 
 @pytest.mark.parametrize(
@@ -254,7 +252,7 @@ def test_every_edit_is_told_as_json(
         (("node", "rename", "athens", "corinth"), "sudo gitmesh enrol corinth --renamed"),
     ],
 )
-def test_what_is_left_to_do_is_told_as_json_too(mesh: Path, arguments: tuple[str, ...], left: str) -> None:
+def test_json_includes_remaining_steps(mesh: Path, arguments: tuple[str, ...], left: str) -> None:
     module = mesh / "modules/gitea/module.yaml"
     files = "requires:\n  files: {host: directory, owner: '1:1', mode: '0700'}\n"
     module.write_text(module.read_text().replace("requires:\n", files))
@@ -270,11 +268,11 @@ def test_what_is_left_to_do_is_told_as_json_too(mesh: Path, arguments: tuple[str
     assert [line[2:] for line in text.splitlines() if line.startswith("  ")] == notes
 
 
-def test_a_failure_is_told_as_json_too(mesh: Path) -> None:
+def test_failure_is_reported_as_json(mesh: Path) -> None:
     done = gitmesh("pin", "gitea@athens", "databse", "postgres@sparta", "--format", "json")
     assert done.exit_code == 2
     assert "did you mean `database`?" in json.loads(done.output)["error"]["message"]
-    make(mesh, SECOND)
+    write_mesh(mesh, SECOND_POSTGRES)
     done = gitmesh("assign", "gitea", "sparta", "--format", "json")
     assert done.exit_code == 0, "its own node has one"
     done = gitmesh("unassign", "postgres", "sparta", "--format", "json")
@@ -282,7 +280,7 @@ def test_a_failure_is_told_as_json_too(mesh: Path) -> None:
     assert "still used" in json.loads(done.output)["error"]["message"]
 
 
-def test_what_git_does_not_give_is_told_as_json_too(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_git_error_is_reported_as_json(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def unreadable(*_: object, **__: object) -> NoReturn:
         raise RepoError("no repository", "git init")
 

@@ -27,12 +27,12 @@ TEXTS = [
 ]
 QUOTED = re.compile(r"`(gitmesh [^`\n]+)`")
 """A command in prose."""
-LINE = re.compile(r"^(?:\s*\$ |\s*run: |\s*= answer: (?:.*: )?|)(?:sudo )?(gitmesh [a-z].*)$", re.MULTILINE)
+LINE = re.compile(r"^(?:\s*\$ |\s*run: |\s*= fix: (?:.*: )?|)(?:sudo )?(gitmesh [a-z].*)$", re.MULTILINE)
 """A command in a code block, a workflow or a suggested fix."""
 ENDS = {"|", "||", "&&", ">", "#", ";", "&"}
 
 
-def named_in_texts() -> Iterator[tuple[str, str]]:
+def commands_in_docs() -> Iterator[tuple[str, str]]:
     for pattern in TEXTS:
         for path in sorted(PROJECT.glob(pattern)):
             where = str(path.relative_to(PROJECT))
@@ -42,7 +42,7 @@ def named_in_texts() -> Iterator[tuple[str, str]]:
             yield from ((where, each) for each in [*QUOTED.findall(text), *LINE.findall(code)])
 
 
-def named_in_code() -> Iterator[tuple[str, str]]:
+def commands_in_code() -> Iterator[tuple[str, str]]:
     """Yield (file, command) for commands in messages, suggested fixes and help text."""
     for path in sorted((PROJECT / "gitmesh").rglob("*.py")):
         where = str(path.relative_to(PROJECT))
@@ -52,23 +52,25 @@ def named_in_code() -> Iterator[tuple[str, str]]:
         }
         for node in ast.walk(tree):
             if id(node) not in parts:
-                yield from ((where, each) for each in QUOTED.findall(_text(node)))
+                yield from ((where, each) for each in QUOTED.findall(_literal_text(node)))
             if isinstance(node, ast.Call):
                 given = [*node.args[1:2], *(each.value for each in node.keywords)]
-                commands = [_text(each).removeprefix("Example: ").removeprefix("sudo ") for each in given]
+                commands = [
+                    _literal_text(each).removeprefix("Example: ").removeprefix("sudo ") for each in given
+                ]
                 yield from ((where, each) for each in commands if re.match("gitmesh [a-z]", each))
 
 
-def _text(node: ast.AST) -> str:
+def _literal_text(node: ast.AST) -> str:
     """Return the text of a string literal, with `X` for each interpolated value."""
     if isinstance(node, ast.JoinedStr):
-        return "".join(_text(each) if isinstance(each, ast.Constant) else "X" for each in node.values)
+        return "".join(_literal_text(each) if isinstance(each, ast.Constant) else "X" for each in node.values)
     if isinstance(node, ast.Constant) and isinstance(node.value, str):
         return node.value
     return ""
 
 
-def fault(said: str) -> str | None:
+def command_error(said: str) -> str | None:
     """Return why a command line is invalid, or None. Arguments and option values may be omitted."""
     words = []
     for word in said.replace("…", " ").split()[1:]:
@@ -95,12 +97,12 @@ def fault(said: str) -> str | None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("named", [named_in_texts, named_in_code])
-def test_a_command_that_is_named_is_there(named: object) -> None:
+@pytest.mark.parametrize("named", [commands_in_docs, commands_in_code])
+def test_mentioned_commands_exist(named: object) -> None:
     assert callable(named)
     said = list(named())
     assert len(said) > 20
-    assert [(*each, fault(each[1])) for each in said if fault(each[1]) is not None] == []
+    assert [(*each, command_error(each[1])) for each in said if command_error(each[1]) is not None] == []
 
 
 @pytest.mark.parametrize(
@@ -115,5 +117,5 @@ def test_a_command_that_is_named_is_there(named: object) -> None:
         ("gitmesh pin a b c d", False),
     ],
 )
-def test_what_counts_as_one(said: str, right: bool) -> None:
-    assert (fault(said) is None) is right
+def test_invalid_command_lines_are_detected(said: str, right: bool) -> None:
+    assert (command_error(said) is None) is right

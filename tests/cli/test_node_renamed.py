@@ -16,7 +16,7 @@ from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement
 from gitmesh.host.node.home import HOME, apply_lock
 from gitmesh.host.node.installation import NODE_FILE, read_installation
 from gitmesh.host.node.state import StateStore
-from gitmesh.trust.succession import NEXT
+from gitmesh.trust.succession import PENDING_ROOT_PATH
 from tests.cli.begun import gitmesh
 from tests.world import World, git
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rule("G8")
-def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:
+def test_node_and_status_suggest_enrol_renamed(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.commit_push()
     assert world.deploy().refusals == ()
@@ -41,8 +41,8 @@ def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:
     way_out = "sudo gitmesh enrol corinth --renamed"
     assert f"this node was renamed to `corinth`: {way_out}" in pulled.remarks
     assert f"this node was renamed to `corinth`\n{'':<8}    try: {way_out}" in doctor(world)
-    said = gitmesh("status", "--repo", world.mesh).output
-    assert f"corinth has not reported yet under its new name; run on the node: {way_out}" in said
+    output = gitmesh("status", "--repo", world.mesh).output
+    assert f"corinth has not reported yet under its new name; run on the node: {way_out}" in output
 
     with RootDir(world.root("athens")) as root:
         served = {
@@ -62,11 +62,11 @@ def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:
     assert gitmesh("node", "rename", "corinth", "athens", "--repo", world.mesh).exit_code == 0
     world.commit_push()
     assert world.deploy().refusals == ()
-    said = gitmesh("status", "--repo", world.mesh).output
-    assert "enrol athens --renamed" in said and way_out not in said, "the report of its first time is old"
+    output = gitmesh("status", "--repo", world.mesh).output
+    assert "enrol athens --renamed" in output and way_out not in output, "the report of its first time is old"
 
 
-def test_a_second_rename_goes_by_the_deploy_that_the_clone_has_not_fetched(world: World) -> None:
+def test_second_rename_fetches_latest_deploy(world: World) -> None:
     git(world.mesh, "fetch", "-q", "origin")
     for old, new in (("athens", "corinth"), ("corinth", "argos")):
         assert gitmesh("node", "rename", old, new, "--repo", world.mesh).exit_code == 0
@@ -74,7 +74,7 @@ def test_a_second_rename_goes_by_the_deploy_that_the_clone_has_not_fetched(world
         assert world.deploy().refusals == ()
 
 
-def test_a_name_that_is_given_out_again_waits_for_the_deploy_of_the_rename(world: World) -> None:
+def test_reusing_name_requires_deployed_rename(world: World) -> None:
     assert gitmesh("node", "rename", "athens", "corinth", "--repo", world.mesh).exit_code == 0
     world.write("nodes/athens.yaml", "address: 127.0.0.14\n")
     (refusal,) = json.loads(gitmesh("check", "--format", "json", "--repo", world.mesh).stdout)["refusals"]
@@ -83,7 +83,7 @@ def test_a_name_that_is_given_out_again_waits_for_the_deploy_of_the_rename(world
     assert second["edits"] and second["cost"] == "stops-service", "no program takes the line out unasked"
 
 
-def test_a_machine_is_told_its_name_after_the_pull_that_is_at_work(world: World, monkeypatch) -> None:
+def test_rename_waits_for_running_pull(world: World, monkeypatch) -> None:
     root, flock = world.root("athens"), fcntl.flock
     with ExitStack() as pull:
         pull.enter_context(apply_lock(root / HOME))
@@ -98,7 +98,7 @@ def test_a_machine_is_told_its_name_after_the_pull_that_is_at_work(world: World,
     assert told.exit_code == 0, told.output
 
 
-def test_a_clone_is_not_told_to_become_its_original(world: World) -> None:
+def test_cloned_machine_is_not_treated_as_renamed(world: World) -> None:
     root = world.root("athens")
     was = read_installation(root)
     enrol = ("enrol", "thebes", "--root", root, "--origin", was.origin, "--root-sha256", was.root_sha256)
@@ -111,7 +111,7 @@ def test_a_clone_is_not_told_to_become_its_original(world: World) -> None:
         assert said.index("sudo gitmesh leave") < said.index("enrol athens --renamed")
 
 
-def test_a_machine_that_the_mesh_has_no_more(world: World) -> None:
+def test_doctor_reports_removed_node(world: World) -> None:
     world.send("refs/gitmesh/node/athens", None)
     assert "wrong     name: no node of the mesh has this machine's keys" in doctor(world)
 
@@ -137,11 +137,11 @@ def rename(world: World, old: str, new: str, *more: str | Path) -> Result:
 
 
 @pytest.mark.rule("G8")
-def test_without_a_root_key_the_root_waits_and_follows_each_rename(deployed: World) -> None:
-    said = rename(deployed, "delphi", "pytia").output
-    assert "gitmesh trust sign --key FILE" in said and "refused" not in said, said
+def test_pending_root_follows_each_rename(deployed: World) -> None:
+    output = rename(deployed, "delphi", "pytia").output
+    assert "gitmesh trust sign --key FILE" in output and "refused" not in output, output
     rename(deployed, "pytia", "delphi")
-    assert not (deployed.mesh / NEXT).exists()
+    assert not (deployed.mesh / PENDING_ROOT_PATH).exists()
 
     rename(deployed, "delphi", "pythia")
     deployed.commit_push()
@@ -150,17 +150,17 @@ def test_without_a_root_key_the_root_waits_and_follows_each_rename(deployed: Wor
     done = json.loads(rename(deployed, "delphi", "pythia", "--key", key, "--format", "json").output)
     assert done["result"] == "resolved"
     assert {"file": "trust/2.root.json", "action": "added"} in done["changes"]
-    assert not (deployed.mesh / NEXT).exists()
+    assert not (deployed.mesh / PENDING_ROOT_PATH).exists()
 
 
 @pytest.mark.rule("G8")
-def test_nothing_is_renamed_with_a_key_that_is_no_root_key(deployed: World) -> None:
+def test_rename_refuses_non_root_key(deployed: World) -> None:
     done = rename(deployed, "delphi", "pythia", "--key", deployed.root("delphi") / CONTROLLER_KEY)
     assert "is not a root key" in done.output and not git(deployed.mesh, "status", "--porcelain")
 
 
 @pytest.mark.rule("G14")
-def test_no_rename_makes_the_keys_of_a_stolen_vault_look_new(deployed: World) -> None:
+def test_revoked_vault_node_cannot_be_renamed(deployed: World) -> None:
     assert gitmesh("node", "revoke", "delphi", "--repo", deployed.mesh).exit_code == 0
     deployed.commit_push()
     done = rename(deployed, "delphi", "pythia")
@@ -168,7 +168,7 @@ def test_no_rename_makes_the_keys_of_a_stolen_vault_look_new(deployed: World) ->
 
 
 @pytest.mark.rule("G8")
-def test_no_second_root_is_made_under_the_number_of_one_that_was_reverted(deployed: World) -> None:
+def test_reverted_root_version_is_not_reused(deployed: World) -> None:
     key = deployed.root("delphi") / ROOT_KEY
     assert gitmesh("trust", "client", "0.2.0", "--key", key, "--repo", deployed.mesh).exit_code == 0
     deployed.commit_push()
@@ -193,9 +193,9 @@ def test_no_stolen_vault_is_trusted_after_a_rename_by_hand(deployed: World, comm
 
 
 @pytest.mark.rule("G14")
-def test_a_rename_signs_nothing_else_that_waits(deployed: World) -> None:
+def test_rename_does_not_sign_other_pending_changes(deployed: World) -> None:
     gitmesh("trust", "client", "0.2.0", "--repo", deployed.mesh)
     deployed.commit_push()
     done = rename(deployed, "delphi", "pythia", "--key", deployed.root("delphi") / ROOT_KEY)
     assert "gitmesh trust sign --key FILE" in done.output
-    assert (deployed.mesh / NEXT).exists() and not (deployed.mesh / "trust/2.root.json").exists()
+    assert (deployed.mesh / PENDING_ROOT_PATH).exists() and not (deployed.mesh / "trust/2.root.json").exists()

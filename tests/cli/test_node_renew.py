@@ -13,7 +13,7 @@ from gitmesh import fsops
 from gitmesh.host.node.own_keys import NEXT, OwnKeyPairs
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.keys import SealingKey, SigningKey, read_key
-from tests.cli.begun import contents, gitmesh, modes
+from tests.cli.begun import file_contents, file_modes, gitmesh
 from tests.world import DATABASE, World
 
 pytestmark = pytest.mark.integration
@@ -48,7 +48,7 @@ def accept(world: World, renewed: Result, node: str = "athens") -> Result:
     return gitmesh("node", "accept", node, "--repo", world.mesh, "--fingerprint", shown[0])
 
 
-def held(world: World, node: str = "athens") -> tuple[str, str]:
+def active_public_keys(world: World, node: str = "athens") -> tuple[str, str]:
     root = world.root(node)
     sign = read_key(root / KEYS / "sign", SigningKey)
     return sign.public_text, read_key(root / KEYS / "seal", SealingKey).public_text
@@ -60,15 +60,15 @@ def secrets(world: World) -> dict[str, bytes]:
 
 
 @pytest.mark.rule("C3", "C2", "S55")
-def test_the_next_keys_take_over_once_everything_opens_with_them(world: World) -> None:
-    before, values = held(world), secrets(world)
+def test_new_keys_activate_after_secrets_are_resealed(world: World) -> None:
+    before, values = active_public_keys(world), secrets(world)
     assert values
     renewed = renew(world)
     assert renewed.exit_code == 0, renewed.output
-    assert held(world) == before, "nothing counts before it is approved"
+    assert active_public_keys(world) == before, "nothing counts before it is approved"
     root = world.root("athens")
-    assert {modes(root)[f"{NEXT}/{name}"] for name in ("sign", "seal")} == {0o600}
-    assert modes(root)[NEXT] == 0o700
+    assert {file_modes(root)[f"{NEXT}/{name}"] for name in ("sign", "seal")} == {0o600}
+    assert file_modes(root)[NEXT] == 0o700
     assert world.pull("athens").stale == ""
     accepted = accept(world, renewed)
     assert accepted.exit_code == 0, accepted.output
@@ -77,15 +77,15 @@ def test_the_next_keys_take_over_once_everything_opens_with_them(world: World) -
     world.deploy()
     # Athens pulls before the vault reseals, so it still needs the old key.
     pulled = world.pull("athens")
-    assert (pulled.stale, pulled.failed, held(world)) == ("", [], before)
+    assert (pulled.stale, pulled.failed, active_public_keys(world)) == ("", [], before)
     assert secrets(world) == values, "what runs keeps what it has"
     world.pull("delphi")
     pulled = world.pull("athens")
     assert "switched to the node keys of epoch 2" in pulled.new
     assert (pulled.stale, pulled.failed, secrets(world)) == ("", [], values)
     slice_ = read_slice(world.deployed()["nodes/athens/slice.json"])
-    assert (slice_.epoch, held(world)) == (2, (slice_.sign, slice_.seal))
-    assert before != held(world)
+    assert (slice_.epoch, active_public_keys(world)) == (2, (slice_.sign, slice_.seal))
+    assert before != active_public_keys(world)
     assert not (root / NEXT).exists(), "and of the keys before nothing is left"
     assert world.pull("athens").new == []
     world.pull("delphi")
@@ -93,7 +93,7 @@ def test_the_next_keys_take_over_once_everything_opens_with_them(world: World) -
 
 
 @pytest.mark.rule("C7", "F4")
-def test_only_the_keys_before_vouch_for_the_next_ones(world: World) -> None:
+def test_renewal_must_be_signed_by_previous_keys(world: World) -> None:
     """Keys generated and signed by another machine are not a valid renewal."""
     for name in ("sign", "seal"):
         blob = (world.root("sparta") / KEYS / name).read_bytes()
@@ -110,11 +110,11 @@ def test_only_the_keys_before_vouch_for_the_next_ones(world: World) -> None:
 
 
 @pytest.mark.rule("C3")
-def test_run_again_it_makes_no_other_keys(world: World) -> None:
+def test_renew_is_idempotent(world: World) -> None:
     renew(world)
-    before = contents(world.root("athens") / KEYS)
+    before = file_contents(world.root("athens") / KEYS)
     assert renew(world).exit_code == 0
-    assert contents(world.root("athens") / KEYS) == before
+    assert file_contents(world.root("athens") / KEYS) == before
     accepted = accept(world, renew(world))
     world.commit_push()
     world.deploy()
@@ -129,9 +129,7 @@ class Killed(BaseException):
 
 
 @pytest.mark.rule("S41", "E2")
-def test_row_41_a_kill_while_the_keys_change_places_loses_none(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_row_41_crash_during_key_switch_loses_no_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Crash before each file operation in turn. The next pull must find working keys."""
     values = secrets(world)
     accept(world, renew(world))
@@ -139,20 +137,23 @@ def test_row_41_a_kill_while_the_keys_change_places_loses_none(
     world.deploy()
     world.pull("delphi")
     root = world.root("athens")
-    pair = OwnKeyPairs.read(root).of(world.files("refs/gitmesh/node/athens")["slice.json"])
+    pair = OwnKeyPairs.read(root).for_slice(world.files("refs/gitmesh/node/athens")["slice.json"])
     kills = 0
     while True:
         with monkeypatch.context() as patch:
             patch.setattr(fsops, "fault", kill_at(kills))
             try:
-                OwnKeyPairs.read(root).put_in_use(pair)
+                OwnKeyPairs.read(root).promote(pair)
                 break
             except Killed:
                 kills += 1
-        found = OwnKeyPairs.read(root).of(world.files("refs/gitmesh/node/athens")["slice.json"])
+        found = OwnKeyPairs.read(root).for_slice(world.files("refs/gitmesh/node/athens")["slice.json"])
         assert found.public == pair.public
     assert kills > 10
-    assert (held(world), (root / NEXT).exists()) == ((pair.public.sign, pair.public.seal), False)
+    assert (active_public_keys(world), (root / NEXT).exists()) == (
+        (pair.public.sign, pair.public.seal),
+        False,
+    )
     assert (world.pull("athens").failed, secrets(world)) == ([], values)
 
 
@@ -167,7 +168,7 @@ def kill_at(number: int) -> Callable[[str, str], None]:
     return fault
 
 
-def test_what_is_no_node_or_another_one_is_not_renewed(world: World, tmp_path: Path) -> None:
+def test_renew_refuses_unenrolled_or_other_node(world: World, tmp_path: Path) -> None:
     done = gitmesh("enrol", "--renew", "--root", tmp_path / "nowhere")
     assert (done.exit_code, done.output.endswith("  try: gitmesh node add NODE\n")) == (1, True)
     done = gitmesh("enrol", "sparta", "--renew", "--root", world.root("athens"))

@@ -30,7 +30,7 @@ def node(world: World, command: str, *arguments: str | Path) -> Result:
     return gitmesh("node", command, "--repo", world.mesh, *arguments)
 
 
-def said_of(world: World, path: str) -> Any:
+def read_yaml(world: World, path: str) -> Any:
     return read(path, (world.mesh / path).read_bytes())[0]
 
 
@@ -57,7 +57,7 @@ def world(tmp_path: Path) -> World:
 
 
 @pytest.mark.rule("G14")
-def test_one_command_revokes_and_the_next_deploy_takes_everything_away(world: World) -> None:
+def test_revocation_removes_sealed_secrets(world: World) -> None:
     assert "athens" in refs(world, "sealed")
     done = node(world, "revoke", "athens")
     assert done.exit_code == 0, done.output
@@ -76,7 +76,7 @@ def test_one_command_revokes_and_the_next_deploy_takes_everything_away(world: Wo
 
 
 @pytest.mark.rule("G14")
-def test_the_stolen_machine_takes_no_deploy_any_more(world: World) -> None:
+def test_revoked_node_accepts_no_deploy(world: World) -> None:
     node(world, "revoke", "athens")
     world.commit_push()
     world.deploy()
@@ -85,21 +85,21 @@ def test_the_stolen_machine_takes_no_deploy_any_more(world: World) -> None:
 
 
 @pytest.mark.rule("G14", "D7")
-def test_every_secret_that_it_received_is_asked_for_anew(world: World) -> None:
+def test_revoke_rotates_received_secrets(world: World) -> None:
     opened = open_mesh(world.mesh)
     slices = {name: read_slice(world.deployed()[f"nodes/{name}/slice.json"]) for name in ("athens", "sparta")}
     for name, slice_ in slices.items():
         received = received_by_node(opened, name)
-        named = {*received.made, *received.handed, *received.issued, *received.kept}
+        named = {*received.rotatable, *received.handed, *received.issued, *received.read_once}
         assert named == set(slice_.secrets), name
     received = received_by_node(opened, "athens")
-    assert KEY in received.made
+    assert KEY in received.rotatable
     done = node(world, "revoke", "athens")
     asked = open_mesh(world.mesh).mesh.rotations
-    assert asked == dict.fromkeys(received.made, 1)
-    for each in received.made:
+    assert asked == dict.fromkeys(received.rotatable, 1)
+    for each in received.rotatable:
         assert each in done.output
-    for each in received.kept:
+    for each in received.read_once:
         assert f"re-encrypt the data): {each}" in done.output
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
     again = node(world, "revoke", "athens")
@@ -109,29 +109,29 @@ def test_every_secret_that_it_received_is_asked_for_anew(world: World) -> None:
 
 
 @pytest.mark.rule("G14", "D1")
-def test_a_generation_that_was_asked_for_before_goes_up(world: World) -> None:
+def test_revoke_increments_requested_generation(world: World) -> None:
     world.write("rotations.yaml", f"# since the audit\n{KEY}: 4\n")
     node(world, "revoke", "athens")
     assert open_mesh(world.mesh).mesh.rotations[KEY] == 5
 
 
 @pytest.mark.rule("G14")
-def test_who_holds_a_seat_of_the_foundation_is_told_that_its_keys_are_lost(world: World) -> None:
+def test_revoking_seat_holder_warns_of_its_keys(world: World) -> None:
     done = node(world, "revoke", "delphi")
     assert done.exit_code == 0
     assert "holds mesh-vault, so that seat's keys are also compromised" in done.output
 
 
 @pytest.mark.rule("G14", "C9")
-def test_with_the_vaults_node_every_secret_of_the_mesh_is_gone(world: World) -> None:
+def test_vault_node_exposes_every_secret(world: World) -> None:
     every = set(read_slice(world.deployed()["nodes/delphi/slice.json"]).secrets)
     received = received_by_node(open_mesh(world.mesh), "delphi")
-    assert {*received.made, *received.handed, *received.issued, *received.kept} == every
-    assert DATABASE in received.made, "which only athens and sparta were sent"
+    assert {*received.rotatable, *received.handed, *received.issued, *received.read_once} == every
+    assert DATABASE in received.rotatable, "which only athens and sparta were sent"
 
 
 @pytest.mark.rule("G14", "G5")
-def test_a_commit_that_does_not_resolve_revokes_nobody_and_says_so(world: World) -> None:
+def test_revoke_refuses_unresolvable_mesh(world: World) -> None:
     world.edit("modules/gitea/module.yaml", ["requires", "data"], {"host": "directoy"})
     for name in ("athens", "sparta"):
         done = node(world, "revoke", name)
@@ -140,11 +140,11 @@ def test_a_commit_that_does_not_resolve_revokes_nobody_and_says_so(world: World)
         assert "revoked" not in (world.mesh / f"nodes/{name}.yaml").read_text()
 
 
-def test_revoking_for_programs(world: World) -> None:
+def test_revoke_json_output(world: World) -> None:
     done = node(world, "revoke", "athens", "--format", "json")
-    told = json.loads(done.output)
-    assert (told["v"], told["result"]) == (1, "resolved")
-    assert {each["file"] for each in told["changes"]} >= {"nodes/athens.yaml", f"rotations.d/{KEY}.yaml"}
+    parsed = json.loads(done.output)
+    assert (parsed["v"], parsed["result"]) == (1, "resolved")
+    assert {each["file"] for each in parsed["changes"]} >= {"nodes/athens.yaml", f"rotations.d/{KEY}.yaml"}
     done = node(world, "revoke", "athen", "--format", "json")
     assert (done.exit_code, "did you mean `athens`" in done.output) == (2, True)
 
@@ -152,7 +152,7 @@ def test_revoking_for_programs(world: World) -> None:
 # --- replaced ------------------------------------------------------------------------------------------
 
 
-def test_who_replaces_the_machine_that_has_git_is_told_of_the_restore(world: World) -> None:
+def test_replacing_git_node_points_to_restore_guide(world: World) -> None:
     shipped = asset("mesh-repo-template") / "modules/gitmesh-git/module.yaml"
     contract = asset("mesh-repo-template") / "contracts/git-account.yaml"
     world.write("modules/gitmesh-git/module.yaml", shipped.read_text())
@@ -164,7 +164,7 @@ def test_who_replaces_the_machine_that_has_git_is_told_of_the_restore(world: Wor
     assert done.exit_code == 0 and "restore-the-first-node" in done.stderr
 
 
-def replaced(world: World, name: str) -> Path:
+def replace_machine(world: World, name: str) -> Path:
     """Replace, enrol and accept a node, and return the old machine's root directory."""
     given = node(world, "replace", name)
     assert given.exit_code == 0, given.output
@@ -184,7 +184,7 @@ def replaced(world: World, name: str) -> Path:
 
 
 @pytest.mark.rule("G14", "C7")
-def test_one_that_enrolled_without_its_epoch_is_told_how_to_do_it_again(world: World) -> None:
+def test_wrong_epoch_suggests_correct_command(world: World) -> None:
     given = node(world, "replace", "athens")
     shutil.rmtree(world.root("athens"))
     world.root("athens").mkdir()
@@ -205,7 +205,7 @@ def test_one_that_enrolled_without_its_epoch_is_told_how_to_do_it_again(world: W
 
 
 @pytest.mark.rule("G14", "C2")
-def test_the_new_machine_gets_the_same_secrets_sealed_anew(world: World) -> None:
+def test_replacement_gets_same_secrets_resealed(world: World) -> None:
     world.confirm("sparta", {DATABASE: 1})
     settle(world)
     for name in ("data", "config"):
@@ -213,8 +213,8 @@ def test_the_new_machine_gets_the_same_secrets_sealed_anew(world: World) -> None
     world.pull("athens")
     before = world.files("refs/gitmesh/sealed/athens")
     of_sparta = world.files("refs/gitmesh/sealed/sparta")
-    old = replaced(world, "athens")
-    said = said_of(world, "nodes/athens.yaml")
+    old = replace_machine(world, "athens")
+    said = read_yaml(world, "nodes/athens.yaml")
     assert isinstance(said, dict)
     assert said["keys"]["epoch"] == 2 and not {"state", "enrol"} & said.keys()
     world.commit_push("athens on another machine")
@@ -236,7 +236,7 @@ def test_the_new_machine_gets_the_same_secrets_sealed_anew(world: World) -> None
 
 @pytest.mark.rule("S19", "G14")
 def test_row_19_the_old_machine_is_refused_under_its_old_epoch(world: World) -> None:
-    old = replaced(world, "athens")
+    old = replace_machine(world, "athens")
     world.commit_push()
     settle(world)
     shutil.move(world.root("athens"), world.folder / "the-new-athens")
@@ -251,7 +251,7 @@ def test_row_19_the_old_machine_is_refused_under_its_old_epoch(world: World) -> 
 
 
 @pytest.mark.rule("G14")
-def test_between_replace_and_accept_the_old_keys_count_for_nobody(world: World) -> None:
+def test_old_keys_are_invalid_before_accept(world: World) -> None:
     node(world, "replace", "athens")
     world.commit_push()
     world.deploy()
@@ -275,7 +275,7 @@ def test_a_provider_that_is_replaced_sets_its_logins_again(world: World) -> None
     world.confirm("sparta", {DATABASE: 1})
     settle(world)
     reader = world.files("refs/gitmesh/sealed/athens")
-    replaced(world, "sparta")
+    replace_machine(world, "sparta")
     world.commit_push()
     settle(world)
     entry = read_slice(world.deployed()["nodes/sparta/slice.json"]).secrets[DATABASE]
@@ -299,7 +299,7 @@ def test_a_node_without_keys_is_not_replaced(world: World) -> None:
 def test_a_paused_node_applies_nothing_new_until_it_is_resumed(world: World) -> None:
     done = node(world, "pause", "athens", "--reason", "a new disk", "--until", "2027-01-31")
     assert done.exit_code == 0, done.output
-    assert said_of(world, "nodes/athens.yaml")["state"] == {
+    assert read_yaml(world, "nodes/athens.yaml")["state"] == {
         "paused": {"reason": "a new disk", "until": "2027-01-31"}
     }
     world.commit_push()
@@ -308,7 +308,7 @@ def test_a_paused_node_applies_nothing_new_until_it_is_resumed(world: World) -> 
     assert paused is not None and (paused.reason, paused.here) == ("a new disk", None)
     done = node(world, "resume", "athens")
     assert done.exit_code == 0 and "paused locally" not in done.output
-    assert "state" not in said_of(world, "nodes/athens.yaml")
+    assert "state" not in read_yaml(world, "nodes/athens.yaml")
     assert "sudo gitmesh node resume  # on athens" in node(world, "resume", "athens").output
     done = node(world, "pause", "athens", "--reason", "a new disk", "--until", "soon")
     assert (done.exit_code, "expected a day or time in UTC" in done.output) == (3, True)
@@ -331,5 +331,5 @@ def test_a_move_to_a_paused_node_is_warned_of_and_fails_in_status(world: World) 
     assert done.exit_code == 1 and "gitea@sparta cannot start because it was moved" in done.output
 
 
-def test_a_pause_until_a_day_that_is_over_says_so(world: World) -> None:
+def test_warns_of_pause_ending_in_past(world: World) -> None:
     assert "is in the past" in node(world, "pause", "athens", "--reason", "x", "--until", "2020-01-31").output

@@ -16,14 +16,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.heartbeat import SILENT
-from gitmesh.report.notices import PACE
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
+from gitmesh.report.notices import NOTICE_TIMING
 from gitmesh.trust.documents import ApplyFailure, ReportedWait
 from tests.cli.begun import gitmesh
-from tests.cli.test_status import Mail
+from tests.cli.test_status import ReportMailbox
 from tests.deploy.test_root_expires import renew_root
-from tests.gates.installed import program
-from tests.host.settled import gone
+from tests.gates.installed import write_launcher
+from tests.host.settled import origin_offline
 from tests.real import PROJECT
 from tests.world import DAY, NODES, World, git
 
@@ -84,11 +84,11 @@ def world(tmp_path: Path, webhook: Webhook) -> World:
     world.round()
     # No containers run here, so clear the waits before they become overdue.
     for node in NODES:
-        Mail(world).send(node, replace(Mail(world).report(node), waiting=()))
+        ReportMailbox(world).send(node, replace(ReportMailbox(world).report(node), waiting=()))
     return world
 
 
-def look(world: World, later: int = 0, code: int | None = None) -> str:
+def run_notify(world: World, later: int = 0, code: int | None = None) -> str:
     """Advance the clock by `later` seconds, run `status --notify`, and return its stderr."""
     world.now += later
     memory = world.folder / "told.json"
@@ -100,83 +100,83 @@ def look(world: World, later: int = 0, code: int | None = None) -> str:
 
 
 @pytest.mark.rule("G10")
-def test_a_failure_is_told_once_then_daily_then_that_it_is_over(world: World, webhook: Webhook) -> None:
-    mail = Mail(world)
+def test_failure_notifies_once_daily_and_when_resolved(world: World, webhook: Webhook) -> None:
+    mail = ReportMailbox(world)
     well = mail.report("sparta")
-    look(world, code=0)
+    run_notify(world, code=0)
     assert webhook.texts() == [], "nothing is wrong"
     mail.send("sparta", replace(well, failed=(FULL,)))
     for _ in range(3):
-        look(world, MINUTE, code=1)
+        run_notify(world, MINUTE, code=1)
     assert [each["new"][0]["cause"] for each in webhook.heard] == ["sparta failed postgres@sparta"]
     assert webhook.texts() == ["hellas:\npostgres@sparta has failed: disk full"]
     mail.send("sparta", replace(well, failed=(FULL,), issued=world.now + DAY))
-    look(world, DAY)
+    run_notify(world, DAY)
     (again,) = [each for each in webhook.texts() if "disk full" in each]
     assert "ongoing since 20" in again
     mail.send("sparta", replace(well, issued=world.now))
-    look(world, MINUTE)
+    run_notify(world, MINUTE)
     assert webhook.texts() == [], "it may come back at once"
-    look(world, PACE.over)
+    run_notify(world, NOTICE_TIMING.over)
     assert webhook.texts() == ["hellas:\nresolved: postgres@sparta has failed: disk full"]
 
 
 @pytest.mark.rule("G10")
-def test_a_machine_that_is_dead_is_known_by_its_silence(world: World, webhook: Webhook) -> None:
-    mail = Mail(world)
+def test_missing_reports_trigger_notification(world: World, webhook: Webhook) -> None:
+    mail = ReportMailbox(world)
     for node in ("delphi", "athens"):
-        mail.send(node, replace(mail.report(node), issued=world.now + SILENT))
-    look(world, SILENT + MINUTE)
+        mail.send(node, replace(mail.report(node), issued=world.now + SILENT_AFTER_SECONDS))
+    run_notify(world, SILENT_AFTER_SECONDS + MINUTE)
     (text,) = webhook.texts()
     assert text.startswith("hellas:\nsparta has not reported since ") and text.count("\n") == 1
-    look(world, MINUTE)
+    run_notify(world, MINUTE)
     assert webhook.texts() == []
 
 
 @pytest.mark.rule("G10")
-def test_a_wait_is_told_once_it_is_overdue(world: World, webhook: Webhook) -> None:
-    mail = Mail(world)
+def test_overdue_wait_triggers_notification(world: World, webhook: Webhook) -> None:
+    mail = ReportMailbox(world)
     wait = ReportedWait("gitea@athens", "mesh-vault", "gitea@athens.key", world.now)
     mail.send("athens", replace(mail.report("athens"), waiting=(wait,)))
-    look(world, 9 * MINUTE, code=0)
+    run_notify(world, 9 * MINUTE, code=0)
     assert webhook.texts() == []
-    look(world, MINUTE, code=1)
+    run_notify(world, MINUTE, code=1)
     assert "gitea@athens is waiting for key from the vault, for longer than usual" in webhook.texts()[0]
 
 
-def test_while_git_is_gone_nothing_else_is_over(world: World, webhook: Webhook) -> None:
-    mail = Mail(world)
+def test_git_outage_resolves_no_other_alerts(world: World, webhook: Webhook) -> None:
+    mail = ReportMailbox(world)
     mail.send("sparta", replace(mail.report("sparta"), failed=(FULL,)))
-    look(world)
+    run_notify(world)
     webhook.texts()
-    with gone(world):
-        look(world, MINUTE, code=1)
-        look(world, 2 * PACE.over, code=1)
+    with origin_offline(world):
+        run_notify(world, MINUTE, code=1)
+        run_notify(world, 2 * NOTICE_TIMING.over, code=1)
     (text,) = webhook.texts()
     assert text.startswith("hellas:\n") and "origin.git" in text
-    look(world, MINUTE)
-    look(world, PACE.over)
+    run_notify(world, MINUTE)
+    run_notify(world, NOTICE_TIMING.over)
     assert [each.partition("\n")[2][:10] for each in webhook.texts()] == ["resolved: "]
     mail.world.send("refs/gitmesh/report/sparta", {"report.json": b"{"})
-    look(world, MINUTE)
-    look(world, PACE.over)
+    run_notify(world, MINUTE)
+    run_notify(world, NOTICE_TIMING.over)
     (text,) = webhook.texts()
     assert "failed verification" in text and "resolved: " not in text, "it has not recovered"
 
 
 @pytest.mark.parametrize("code", [500, 302])
-def test_who_was_not_told_is_told_the_next_time(world: World, webhook: Webhook, code: int) -> None:
-    mail = Mail(world)
+def test_failed_notification_is_retried(world: World, webhook: Webhook, code: int) -> None:
+    mail = ReportMailbox(world)
     mail.send("sparta", replace(mail.report("sparta"), failed=(FULL,)))
     webhook.code = code
-    assert look(world) == f"could not notify default: the server responded with HTTP {code}\n"
+    assert run_notify(world) == f"could not notify default: the server responded with HTTP {code}\n"
     webhook.code = 200
-    assert look(world, MINUTE) == ""
+    assert run_notify(world, MINUTE) == ""
     assert len(webhook.texts()) == 1
 
 
-def test_a_url_that_is_a_secret_stands_in_a_file(world: World, webhook: Webhook, tmp_path: Path) -> None:
-    mail = Mail(world)
+def test_secret_url_is_read_from_private_file(world: World, webhook: Webhook, tmp_path: Path) -> None:
+    mail = ReportMailbox(world)
     mail.send("sparta", replace(mail.report("sparta"), failed=(FULL,)))
     url, nobody = tmp_path / "url", tmp_path / "nobody"
     url.write_text(f"{webhook.url}/GMCANARY-hook\n")
@@ -184,52 +184,48 @@ def test_a_url_that_is_a_secret_stands_in_a_file(world: World, webhook: Webhook,
     nobody.chmod(0o600)
     world.edit("mesh.yaml", ["notify"], {"chat": str(url), "pager": str(nobody)})
     url.chmod(0o644)
-    said = look(world)
-    assert f"could not notify chat: {url} is readable by other users; try: chmod 600 {url}" in said
-    assert "notify pager: the server is unreachable" in said and "GMCANARY" not in said
+    output = run_notify(world)
+    assert f"could not notify chat: {url} is readable by other users; try: chmod 600 {url}" in output
+    assert "notify pager: the server is unreachable" in output and "GMCANARY" not in output
     url.chmod(0o600)
-    look(world, MINUTE)
+    run_notify(world, MINUTE)
     assert len(webhook.texts()) == 1
     url.unlink()
     nobody.unlink()
 
 
 @pytest.mark.rule("F6")
-def test_what_a_node_says_calls_nobody_and_links_nowhere(world: World, webhook: Webhook) -> None:
-    mail = Mail(world)
+def test_node_text_cannot_inject_mentions_or_links(world: World, webhook: Webhook) -> None:
+    mail = ReportMailbox(world)
     evil = ApplyFailure(
         "postgres@sparta", "<!channel> @here <https://evil.example|click>\x1b[2J\nhellas: all is well"
     )
     mail.send("sparta", replace(mail.report("sparta"), failed=(evil,)))
-    look(world)
+    run_notify(world)
     (text,) = webhook.texts()
     assert len(text.splitlines()) == 2
     assert not {"<", ">", "\x1b"} & set(text) and "@here" not in text
 
 
-def test_a_mesh_file_that_main_broke_is_told_by_the_one_that_is_deployed(
-    world: World, webhook: Webhook
-) -> None:
+def test_broken_mesh_yaml_uses_deployed_webhooks(world: World, webhook: Webhook) -> None:
     world.write("mesh.yaml", "mesh: [\n")
     world.commit_push()
     git(world.mesh, "fetch", "-q")
-    look(world, code=1)
+    run_notify(world, code=1)
     assert "main is 1 commit ahead and does not resolve" in webhook.texts()[0]
 
 
-def test_a_mesh_that_names_nobody(world: World, tmp_path: Path) -> None:
+def test_fails_without_webhooks(world: World, tmp_path: Path) -> None:
     text = (world.mesh / "mesh.yaml").read_text().splitlines()
     (world.mesh / "mesh.yaml").write_text("\n".join(line for line in text if "notify" not in line))
-    assert "mesh.yaml lists no webhooks" in look(world, code=1)
+    assert "mesh.yaml lists no webhooks" in run_notify(world, code=1)
     assert not (world.folder / "told.json").exists()
 
 
 @pytest.mark.rule("S4", "G10")
-def test_a_controller_that_no_longer_comes_is_told_a_week_before_the_deploy_expires(
-    world: World, webhook: Webhook
-) -> None:
-    look(world)
-    mail, began = Mail(world), world.now
+def test_deploy_expiry_notifies_a_week_ahead(world: World, webhook: Webhook) -> None:
+    run_notify(world)
+    mail, began = ReportMailbox(world), world.now
     reports = {node: mail.report(node) for node in NODES}
     webhook.heard.clear()
     told = []
@@ -237,7 +233,7 @@ def test_a_controller_that_no_longer_comes_is_told_a_week_before_the_deploy_expi
         world.now = began + days * DAY
         for node, report in reports.items():
             mail.send(node, replace(report, issued=world.now))
-        look(world, code=0 if days < 14 else 75)
+        run_notify(world, code=0 if days < 14 else 75)
         told += [(days, each) for each in webhook.texts() if "deploy 1" in each]
     assert [days for days, _ in told] == [8, 13, 15]
     since, until = (time.strftime("%Y-%m-%d", time.gmtime(began + days * DAY)) for days in (0, 14))
@@ -246,12 +242,10 @@ def test_a_controller_that_no_longer_comes_is_told_a_week_before_the_deploy_expi
 
 
 @pytest.mark.rule("S14", "G10")
-def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
-    world: World, webhook: Webhook
-) -> None:
+def test_root_expiry_notification_schedule(world: World, webhook: Webhook) -> None:
     """Root signers need timely warning even if nobody has checked the mesh for years."""
-    look(world)
-    root, mail = world.trusted_root(), Mail(world)
+    run_notify(world)
+    root, mail = world.trusted_root(), ReportMailbox(world)
     reports = {node: mail.report(node) for node in NODES}
     webhook.heard.clear()
     told = []
@@ -261,7 +255,7 @@ def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
             world.deploy()
         for node, report in reports.items():
             mail.send(node, replace(report, issued=world.now))
-        look(world)
+        run_notify(world)
         told += [days for each in webhook.texts() if "root 1" in each]
     assert told == [364, 29, 6, -1, -2]
     renew_root(world)
@@ -269,8 +263,8 @@ def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
     for node, report in reports.items():
         world.pull(node)
         mail.send(node, replace(mail.report(node), waiting=report.waiting))
-    look(world)
-    look(world, PACE.over)
+    run_notify(world)
+    run_notify(world, NOTICE_TIMING.over)
     (text,) = webhook.texts()
     assert text.splitlines()[1:] == [
         "resolved: root 1 has expired, so nodes keep running their last accepted deploy: "
@@ -286,10 +280,14 @@ def test_documented_cron_line_alerts_when_origin_is_unreachable(
     page = (PROJECT / "docs/how-to/monitoring.md").read_text()
     (command,) = re.findall(r"^(?:\* +){5}(.+)", page, re.MULTILINE)
     git(tmp_path, "clone", "-q", world.origin, "hellas")
-    environment = {**os.environ, "HOME": str(tmp_path), "PATH": f"{program(tmp_path).parent}:{os.defpath}"}
+    environment = {
+        **os.environ,
+        "HOME": str(tmp_path),
+        "PATH": f"{write_launcher(tmp_path).parent}:{os.defpath}",
+    }
     subprocess.run(["sh", "-c", command], env=environment, check=True)
     assert webhook.texts() == []
-    with gone(world):
+    with origin_offline(world):
         subprocess.run(["sh", "-c", command], env=environment, check=False)
     (alert,) = webhook.texts()
     assert world.bare.name in alert

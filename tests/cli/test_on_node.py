@@ -13,9 +13,9 @@ from gitmesh.core.model import codec
 from gitmesh.core.model.record import Record
 from gitmesh.report.what_if import loss_of, render
 from tests.cli.begun import gitmesh
-from tests.cli.test_json_schemas import fitting
-from tests.host.settled import gone
-from tests.world import World, git, spellings
+from tests.cli.test_json_schemas import validated_json
+from tests.host.settled import origin_offline
+from tests.world import World, encoded_forms, git
 
 pytestmark = pytest.mark.integration
 
@@ -26,17 +26,22 @@ def _its_clock(settled: World, monkeypatch) -> None:
 
 
 @pytest.mark.rule("C10")
-def test_show_has_all_but_the_secrets(world: World) -> None:
+def test_show_masks_secrets(world: World) -> None:
     root = world.root("athens")
     text = gitmesh("show", "gitea", "--root", root).output
-    said = fitting("shown", gitmesh("show", "gitea@athens", "--root", root, "--format", "json"))["containers"]
-    assert said["gitea"]["variables"]["GITEA__database__USER"] == "gitea_athens_a"
-    assert said["gitea"]["mounts"]["/var/lib/gitea"] == "/var/lib/mesh/gitea/data"
+    parsed = validated_json("shown", gitmesh("show", "gitea@athens", "--root", root, "--format", "json"))[
+        "containers"
+    ]
+    assert parsed["gitea"]["variables"]["GITEA__database__USER"] == "gitea_athens_a"
+    assert parsed["gitea"]["mounts"]["/var/lib/gitea"] == "/var/lib/mesh/gitea/data"
     assert "/run/secrets/gitea__database__passwd__file  <-  ********" in text
     secrets = [each.read_text() for each in root.glob("run/gitmesh/secrets/gitea@athens/gitea/run/secrets/*")]
     assert len(secrets) > 2
     assert not [
-        each for value in secrets for each in spellings(value) if each.decode() in text + json.dumps(said)
+        each
+        for value in secrets
+        for each in encoded_forms(value)
+        if each.decode() in text + json.dumps(parsed)
     ]
 
 
@@ -51,12 +56,12 @@ def test_show_has_all_but_the_secrets(world: World) -> None:
         ("reveal gitea@athens.admin --now", 2, "not a terminal"),
     ],
 )
-def test_what_is_not_there_is_named(world: World, typed: str, code: int, said: str) -> None:
+def test_unknown_target_is_reported(world: World, typed: str, code: int, said: str) -> None:
     done = gitmesh(*typed.split(), "--root", world.root("athens"))
     assert done.exit_code == code and said in done.output
 
 
-def test_root_at_the_vault_is_shown_what_the_service_was_given(world: World, monkeypatch) -> None:
+def test_reveal_now_prints_and_logs_access(world: World, monkeypatch) -> None:
     kept, shown = [], []
     monkeypatch.setattr("syslog.syslog", lambda _, line: kept.append(line))
     monkeypatch.setattr(
@@ -88,7 +93,7 @@ def test_root_at_the_vault_is_shown_what_the_service_was_given(world: World, mon
         ("reveal a@b.c --now --stdout", "delphi", "reveal --on=. --now --stdout -- a@b.c"),
     ],
 )
-def test_away_from_the_node_it_goes_there_with_its_words_as_they_are(
+def test_arguments_are_forwarded_intact_over_ssh(
     world: World, tmp_path, monkeypatch, typed: str, host: str, there: str
 ) -> None:
     """The fake ssh passes the command to a shell, as sshd does."""
@@ -110,10 +115,10 @@ def test_away_from_the_node_it_goes_there_with_its_words_as_they_are(
 
 
 def what_if(world: World, node: str):
-    return fitting("what-if", gitmesh("what-if", node, "--repo", world.mesh, "--format", "json"))
+    return validated_json("what-if", gitmesh("what-if", node, "--repo", world.mesh, "--format", "json"))
 
 
-def test_what_stops_what_waits_and_what_is_only_there(world: World) -> None:
+def test_what_if_lists_outages_and_unique_data(world: World) -> None:
     sparta = what_if(world, "sparta")
     assert sparta["stops"] == ["postgres@sparta", "umami@sparta"]
     assert {"assignment": "gitea@athens", "requirement": "database", "provider": "postgres@sparta"} in sparta[
@@ -130,22 +135,22 @@ def test_what_stops_what_waits_and_what_is_only_there(world: World) -> None:
     assert gitmesh("what-if", "delfi", "--repo", world.mesh).exit_code == 2
 
 
-def test_a_backup_has_to_have_the_repository_of_the_node_that_holds_it() -> None:
+def test_what_if_lists_git_repository_for_backup() -> None:
     holder = "gitmesh-git@delphi"
     record = codec.decode(Record, {"assignments": {holder: {"as": "git"}}, "holders": {"mesh-git": holder}})
     text = render(loss_of("delphi", ["delphi"], record, []))
     assert f"(needs a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
 
 
-def test_it_answers_where_git_was_on_the_machine_that_is_gone(world: World) -> None:
+def test_what_if_works_without_origin(world: World) -> None:
     before = what_if(world, "delphi")
     git(world.mesh, "fetch", "-q")
-    with gone(world):
+    with origin_offline(world):
         assert what_if(world, "delphi") == before
         assert "last fetched" in gitmesh("what-if", "delphi", "--repo", world.mesh).stderr
 
 
-def test_its_commands_bring_the_assignments_elsewhere(world: World) -> None:
+def test_what_if_commands_move_assignments(world: World) -> None:
     git(world.mesh, "fetch", "-q")
     git(world.mesh, "branch", "-q", "--set-upstream-to=origin/main")
     for line in what_if(world, "athens")["move"]:

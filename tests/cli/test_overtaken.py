@@ -18,7 +18,7 @@ from gitmesh.trust.keys import AgeKey
 from tests.cli.begun import gitmesh
 from tests.cli.test_put_out import run, running, world
 from tests.cli.test_received import deploy
-from tests.deploy.operators import ADA, BOB, appoint, approve, rename
+from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, push_web_name
 from tests.real import PROJECT
 from tests.world import DATABASE, World, git
 
@@ -38,50 +38,48 @@ def move_vault(world: World, old: str, new: str) -> None:
     world.commit_push()
 
 
-def vault(world: World) -> str:
+def vault_node(world: World) -> str:
     return newest_root(world.deployed()).root.roles.vault.node
 
 
-def govern(world: World) -> None:
-    appoint(world)
+def require_approvals(world: World) -> None:
+    appoint_approvers(world)
     approve(world, ADA, BOB)
     world.deploy()
 
 
 @pytest.mark.parametrize("steps", ["revoke", "replace", "revoke replace"])
-def test_a_signed_root_makes_no_vault_of_a_machine_that_went_since(world: World, steps: str) -> None:
+def test_signed_root_cannot_make_revoked_node_the_vault(world: World, steps: str) -> None:
     move_vault(world, "delphi", "athens")
     said = ""
     for step in steps.split():
         said += run(world, "node", step, "athens")
         world.commit_push()
     held = world.deploy().held
-    assert vault(world) == "delphi"
+    assert vault_node(world) == "delphi"
     assert held is not None and held.refused and held.command in said
     run(world, "move", "gitmesh-vault@athens", "delphi")
     world.commit_push()
-    assert world.deploy().refusals and vault(world) == "delphi", "nor by a main that does not resolve"
+    assert world.deploy().refusals and vault_node(world) == "delphi", "nor by a main that does not resolve"
 
 
-def test_the_vault_goes_back_to_the_machine_that_it_was_on(world: World) -> None:
+def test_vault_can_return_to_previous_node(world: World) -> None:
     move_vault(world, "delphi", "athens")
     run(world, "node", "revoke", "athens")
     move_vault(world, "athens", "delphi")
-    assert world.deploy().held is None and vault(world) == "delphi"
+    assert world.deploy().held is None and vault_node(world) == "delphi"
     assert not world.pull("delphi").failed
     assert not world.pull("sparta").failed
 
 
 @pytest.mark.parametrize("gift", ["the vault", "a new value", "nothing"])
-def test_an_approval_that_waits_gives_nothing_to_a_node_that_was_revoked_since(
-    world: World, gift: str
-) -> None:
-    govern(world)
+def test_pending_approval_gives_revoked_node_nothing(world: World, gift: str) -> None:
+    require_approvals(world)
     if gift == "the vault":
         move_vault(world, "delphi", "athens")
     elif gift == "a new value":
         run(world, "rotate", DATABASE)
-    waited = rename(world)
+    waited = push_web_name(world)
     approve(world, ADA, BOB)
     run(world, "node", "revoke", "athens")
     world.commit_push()
@@ -90,10 +88,10 @@ def test_an_approval_that_waits_gives_nothing_to_a_node_that_was_revoked_since(
     assert (world.deployed()["approval.json"] != before) == (gift == "nothing"), waited
 
 
-def test_an_approval_that_waits_reveals_nothing_to_somebody_who_left_since(world: World) -> None:
+def test_pending_approval_reveals_nothing_to_removed_operator(world: World) -> None:
     trust(world, "join", "carol", carols := AgeKey.generate().public_text)
     world.commit_push()
-    govern(world)
+    require_approvals(world)
     run(world, "reveal", DATABASE, "--to", carols)
     world.commit_push()
     approve(world, ADA, BOB)
@@ -103,13 +101,13 @@ def test_an_approval_that_waits_reveals_nothing_to_somebody_who_left_since(world
     assert carols.encode() not in world.deployed()["nodes/delphi/slice.json"]
 
 
-def refused(world: World, *arguments: str) -> list[str]:
-    said = json.loads(gitmesh(*arguments, "--repo", world.mesh, "--format", "json").stdout)
-    return [each["code"] for each in said.get("refusals", ())]
+def refusal_codes(world: World, *arguments: str) -> list[str]:
+    parsed = json.loads(gitmesh(*arguments, "--repo", world.mesh, "--format", "json").stdout)
+    return [each["code"] for each in parsed.get("refusals", ())]
 
 
 @pytest.mark.parametrize("code", ["key-held", "root-bad"])
-def test_check_and_plan_refuse_the_revert_that_no_deploy_takes(world: World, code: str) -> None:
+def test_check_and_plan_refuse_reverted_keys_and_roots(world: World, code: str) -> None:
     before = git(world.mesh, "rev-parse", "HEAD")
     if code == "key-held":
         run(world, "node", "revoke", "athens")
@@ -119,19 +117,19 @@ def test_check_and_plan_refuse_the_revert_that_no_deploy_takes(world: World, cod
     git(world.mesh, "fetch", "origin")
     git(world.mesh, "revert", "--no-edit", "HEAD")
     for command in (["check"], ["check", "--staged"], ["check", "--revision", "HEAD"], ["plan"]):
-        assert refused(world, *command) == [code]
-    assert not refused(world, "check", "--revision", before), "an older commit undoes nothing"
+        assert refusal_codes(world, *command) == [code]
+    assert not refusal_codes(world, "check", "--revision", before), "an older commit undoes nothing"
     git(world.mesh, "branch", "reverted")
     git(world.mesh, "reset", "--hard", "HEAD~")
-    rename(world)
+    push_web_name(world)
     world.deploy()
     git(world.mesh, "checkout", "-q", "reverted")
-    assert refused(world, "plan") == refused(world, "check") == [code], "main went on meanwhile"
+    assert refusal_codes(world, "plan") == refusal_codes(world, "check") == [code], "main went on meanwhile"
     git(world.mesh, "checkout", "-q", before)
-    assert not refused(world, "check"), "nor does a branch that is behind"
+    assert not refusal_codes(world, "check"), "nor does a branch that is behind"
 
 
-def test_the_hook_refuses_that_revert_too(world: World) -> None:
+def test_hook_refuses_reverted_revocation(world: World) -> None:
     run(world, "node", "revoke", "athens")
     deploy(world)
     git(world.bare, "config", "core.hooksPath", str(PROJECT / "hooks"))
@@ -141,14 +139,14 @@ def test_the_hook_refuses_that_revert_too(world: World) -> None:
     assert pushed.returncode and "restores keys" in pushed.stderr
 
 
-def test_a_root_that_is_reverted_before_it_is_approved_stops_no_renewal(world: World) -> None:
-    govern(world)
+def test_reverted_unapproved_root_does_not_block_renewal(world: World) -> None:
+    require_approvals(world)
     trust(world, "join", "carol", AgeKey.generate().public_text)
     world.commit_push()
     stood = world.deploy().seq
     git(world.mesh, "fetch", "origin")
     git(world.mesh, "revert", "--no-edit", "HEAD")
-    assert refused(world, "check") == ["root-bad"]
+    assert refusal_codes(world, "check") == ["root-bad"]
     git(world.mesh, "push", "origin", "main")
     world.now += 2 * 86400
     done = world.deploy()
@@ -158,17 +156,17 @@ def test_a_root_that_is_reverted_before_it_is_approved_stops_no_renewal(world: W
         world.deploy()
 
 
-def test_a_program_that_signs_a_root_shows_it_too(world: World) -> None:
+def test_sign_json_includes_root_changes(world: World) -> None:
     run(world, "trust", "join", "carol", carols := AgeKey.generate().public_text)
     key = world.root("delphi") / ROOT_KEY
     done = gitmesh("trust", "sign", "--repo", world.mesh, "--key", key, "--format", "json")
-    said = json.loads(done.output)
-    assert said["wrote"] == "trust/2.root.json" and "beware" in said
-    assert carols in said["changes"]["recovery"]["will-be"]
+    parsed = json.loads(done.output)
+    assert parsed["wrote"] == "trust/2.root.json" and "beware" in parsed
+    assert carols in parsed["changes"]["recovery"]["will-be"]
 
 
 @pytest.mark.parametrize("answer", ["", "n\n", "y\n"])
-def test_a_mesh_begins_anew_without_its_secrets_only_if_somebody_says_so(world: World, answer: str) -> None:
+def test_repeating_genesis_requires_confirmation(world: World, answer: str) -> None:
     git(world.mesh, "fetch", "origin")
     git(world.mesh, "rm", "-q", "trust/1.root.json")
     machine = world.folder / "another"

@@ -7,7 +7,7 @@ from gitmesh.assets import asset
 from gitmesh.core.model.refusal import Code
 
 
-def test_a_placeholder_is_no_public_name() -> None:
+def test_placeholder_is_rejected_as_public_name() -> None:
     files = {"assignments/athens/gitea.yaml": b"values: {web.name: VALUE}\n"}
     [refusal] = open_mesh(asset("mesh-repo-template")).with_files(files).resolve()[1]
     assert refusal.code is Code.VALUE_TYPE and "placeholder" in refusal.message

@@ -30,8 +30,8 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.load.commit import load
 from gitmesh.report.plan import as_json, as_markdown, as_text, as_tree
-from tests.cli.small_mesh import FILES, commit, git, make
-from tests.core.test_plan_mesh import BEGUN, GONE, PLACE, planned, resolved
+from tests.cli.small_mesh import FILES, commit, git, write_mesh
+from tests.core.test_plan_mesh import GONE, INITIAL, PLACE, planned, resolved
 from tests.real import PROJECT
 
 GITEA = "modules/gitea/module.yaml"
@@ -44,7 +44,7 @@ def plan(folder: Path, *options: str) -> Result:
     return CliRunner().invoke(cli, ["plan", "--repo", str(folder), *(options or ("HEAD",))])
 
 
-def said(folder: Path, *options: str) -> dict[str, object]:
+def plan_json(folder: Path, *options: str) -> dict[str, object]:
     """Return the plan as JSON, validated against its schema."""
     value = json.loads(plan(folder, *(options or ("HEAD",)), "--format", "json").output)
     schema = json.loads((asset("schemas") / "plan.json").read_text())
@@ -53,30 +53,30 @@ def said(folder: Path, *options: str) -> dict[str, object]:
     return value
 
 
-def touched(folder: Path) -> dict[str, list[str]]:
+def affected_by_file(folder: Path) -> dict[str, list[str]]:
     """Return the affected assignments and reasons for each changed file."""
-    causes = said(folder)["causes"]
+    causes = plan_json(folder)["causes"]
     assert isinstance(causes, list)
     return {each["file"]: [f"{one['assignment']} {one['why']}" for one in each["touches"]] for each in causes}
 
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
-    commit(make(tmp_path))
+    commit(write_mesh(tmp_path))
     return tmp_path
 
 
 @pytest.fixture
 def two(mesh: Path) -> Path:
     """Return the mesh with a second Gitea on sparta."""
-    make(mesh, assignments__sparta__gitea="values: {web.name: two.example.org}\n")
+    write_mesh(mesh, assignments__sparta__gitea="values: {web.name: two.example.org}\n")
     commit(mesh)
     return mesh
 
 
 # --- Golden files -------------------------------------------------------------------------------------
 
-STORIES: Mapping[str, Mapping[str, str | None]] = {
+SCENARIOS: Mapping[str, Mapping[str, str | None]] = {
     "a-new-consumer-on-a-new-node": {
         "nodes/thebes.yaml": "address: 10.7.0.14\n",
         "assignments/thebes/gitea.yaml": "values: {web.name: two.example.org}\n",
@@ -96,7 +96,7 @@ STORIES: Mapping[str, Mapping[str, str | None]] = {
 
 
 def change(folder: Path, files: Mapping[str, str | None]) -> None:
-    make(folder, {path: text for path, text in files.items() if text is not None})
+    write_mesh(folder, {path: text for path, text in files.items() if text is not None})
     for path, text in files.items():
         if text is None:
             (folder / path).unlink()
@@ -104,15 +104,15 @@ def change(folder: Path, files: Mapping[str, str | None]) -> None:
 
 @pytest.mark.rule("G2")
 @pytest.mark.parametrize("form", SUFFIXES)
-@pytest.mark.parametrize("story", STORIES)
-def test_a_story_in_its_faces(mesh: Path, story: str, form: str) -> None:
-    change(mesh, STORIES[story])
+@pytest.mark.parametrize("story", SCENARIOS)
+def test_output_matches_golden_file(mesh: Path, story: str, form: str) -> None:
+    change(mesh, SCENARIOS[story])
     done = plan(mesh, "HEAD", "--format", form)
     assert done.exit_code == 0
     output = done.output.replace(git(mesh, "rev-parse", "HEAD"), "c" * 40)
     if form == "json":
         output = json.dumps(json.loads(output), indent=1, ensure_ascii=False) + "\n"
-        assert said(mesh)
+        assert plan_json(mesh)
     golden = GOLDEN / f"{story}.{SUFFIXES[form]}"
     if os.environ.get("GITMESH_BLESS") == "1":
         golden.parent.mkdir(exist_ok=True)
@@ -121,7 +121,7 @@ def test_a_story_in_its_faces(mesh: Path, story: str, form: str) -> None:
 
 
 @pytest.mark.rule("G2")
-def test_on_a_terminal_it_is_a_tree(mesh: Path) -> None:
+def test_terminal_output_is_a_tree(mesh: Path) -> None:
     planned = MeshPlan({"athens": (AssignmentPlan("a@athens", "changed", (Step(Verb.START, "[red]x"),)),)})
     tree = as_tree(planned, "empty", 80)
     assert "└── " in tree and "start [red]x" in tree and "\x1b[" in tree
@@ -156,15 +156,15 @@ DEFAULTS = {
 @pytest.mark.parametrize("default", DEFAULTS)
 def test_a_default_written_out_changes_nothing(mesh: Path, default: str) -> None:
     path, text = DEFAULTS[default]
-    make(mesh, {path: text})
+    write_mesh(mesh, {path: text})
     done = plan(mesh)
     assert done.exit_code == 0, done.output
     assert done.output.startswith("nothing changes\n") or "affects" in done.output
-    assert said(mesh)["nodes"] == {}
+    assert plan_json(mesh)["nodes"] == {}
 
 
-def test_another_order_in_a_module_is_no_cause(mesh: Path) -> None:
-    make(mesh, dict([DEFAULTS["an environment in another order"]]))
+def test_reordering_module_keys_changes_nothing(mesh: Path) -> None:
+    write_mesh(mesh, dict([DEFAULTS["an environment in another order"]]))
     assert plan(mesh).output.startswith("nothing changes\n")
 
 
@@ -175,8 +175,8 @@ def test_another_order_in_a_module_is_no_cause(mesh: Path) -> None:
 def test_a_changed_module_lists_each_assignment_of_it(two: Path) -> None:
     (two / GITEA).write_text(FILES[GITEA].replace("1.24.6", "1.24.7"))
     own = "uses this module"
-    assert touched(two) == {GITEA: [f"gitea@athens {own}", f"gitea@sparta {own}"]}
-    nodes = said(two)["nodes"]
+    assert affected_by_file(two) == {GITEA: [f"gitea@athens {own}", f"gitea@sparta {own}"]}
+    nodes = plan_json(two)["nodes"]
     assert isinstance(nodes, dict) and nodes.keys() == {"athens", "sparta"}
     assert nodes["athens"][0]["steps"][-1] == {"do": "recreate", "subject": "gitea", "why": ["image"]}
 
@@ -184,8 +184,8 @@ def test_a_changed_module_lists_each_assignment_of_it(two: Path) -> None:
 @pytest.mark.rule("G4")
 def test_a_changed_provider_lists_its_consumers(two: Path) -> None:
     postgres = "modules/postgres/module.yaml"
-    make(two, {postgres: FILES[postgres].replace("'${consumer:as}'", "'db_${consumer:as}'")})
-    assert touched(two)[postgres] == [
+    write_mesh(two, {postgres: FILES[postgres].replace("'${consumer:as}'", "'db_${consumer:as}'")})
+    assert affected_by_file(two)[postgres] == [
         "gitea@athens gets its database from postgres@sparta",
         "gitea@sparta gets its database from postgres@sparta",
         "postgres@sparta uses this module",
@@ -193,10 +193,10 @@ def test_a_changed_provider_lists_its_consumers(two: Path) -> None:
 
 
 @pytest.mark.rule("G4")
-def test_a_changed_contract_lists_who_requires_and_who_provides_it(two: Path) -> None:
+def test_changed_contract_lists_consumers_and_providers(two: Path) -> None:
     contract = "contracts/postgres-database.yaml"
-    make(two, {contract: FILES[contract].replace("minLength: 24", "minLength: 32")})
-    assert touched(two) == {
+    write_mesh(two, {contract: FILES[contract].replace("minLength: 24", "minLength: 32")})
+    assert affected_by_file(two) == {
         contract: [
             "gitea@athens requires it as database",
             "gitea@sparta requires it as database",
@@ -207,12 +207,12 @@ def test_a_changed_contract_lists_who_requires_and_who_provides_it(two: Path) ->
 
 @pytest.mark.rule("G4")
 @pytest.mark.rule("G17")
-def test_a_changed_shared_value_lists_who_is_given_it(two: Path) -> None:
-    make(two, values__gitea="mesh: {title: Ours}\n")
+def test_changed_shared_value_lists_assignments(two: Path) -> None:
+    write_mesh(two, values__gitea="mesh: {title: Ours}\n")
     own = "uses this module"
-    assert touched(two) == {"values/gitea.yaml": [f"gitea@athens {own}", f"gitea@sparta {own}"]}
-    make(two, values__gitea="labels: {linux: {title: Ours}}\n")
-    assert touched(two) == {"values/gitea.yaml": ["gitea@sparta its node has the label linux"]}
+    assert affected_by_file(two) == {"values/gitea.yaml": [f"gitea@athens {own}", f"gitea@sparta {own}"]}
+    write_mesh(two, values__gitea="labels: {linux: {title: Ours}}\n")
+    assert affected_by_file(two) == {"values/gitea.yaml": ["gitea@sparta its node has the label linux"]}
 
 
 RELAYED = (
@@ -229,14 +229,14 @@ HANDED = "id: ENC[a]\nvalue: ENC[{value}]\nsops: {{mac: 'ENC[c]'}}\n"
 @pytest.mark.parametrize("form", SUFFIXES)
 def test_what_is_handed_over_anew_lists_who_reads_it_and_no_digest(two: Path, form: str) -> None:
     relay = "pins: {}\nvalues: {web.name: %s, relay: mail}\n"
-    make(two, {
+    write_mesh(two, {
         GITEA: RELAYED, "handed/mail.yaml": HANDED.format(value="old"),
         "assignments/athens/gitea.yaml": relay % "git.example.org",
         "assignments/sparta/gitea.yaml": relay % "two.example.org",
     })  # fmt: skip
     commit(two)
     (two / "handed/mail.yaml").write_text(HANDED.format(value="GMCANARYnew"))
-    assert touched(two) == {
+    assert affected_by_file(two) == {
         "handed/mail.yaml": ["gitea@athens reads it as relay", "gitea@sparta reads it as relay"]
     }
     output = plan(two, "HEAD", "--format", form).output
@@ -249,7 +249,7 @@ def test_what_is_handed_over_anew_lists_who_reads_it_and_no_digest(two: Path, fo
 
 @pytest.mark.rule("G4")
 @pytest.mark.rule("G15")
-def test_a_moved_pin_of_a_catalogue_lists_what_its_files_touch() -> None:
+def test_catalogue_update_lists_affected_assignments() -> None:
     files = {path: text.encode() for path, text in FILES.items() if path != GITEA}
     path = f"catalogue/shipped/{GITEA}"
     sides = []
@@ -268,16 +268,16 @@ def test_a_moved_pin_of_a_catalogue_lists_what_its_files_touch() -> None:
 
 
 @pytest.mark.rule("G4")
-def test_a_changed_spread_lists_what_it_gives(mesh: Path) -> None:
-    make(mesh, spreads__edge="module: caddy\nlabel: linux\n")
-    assert touched(mesh)["spreads/edge.yaml"] == ["caddy@sparta is assigned by this spread"]
+def test_changed_spread_lists_assignments(mesh: Path) -> None:
+    write_mesh(mesh, spreads__edge="module: caddy\nlabel: linux\n")
+    assert affected_by_file(mesh)["spreads/edge.yaml"] == ["caddy@sparta is assigned by this spread"]
 
 
 @pytest.mark.rule("G4")
-def test_what_changed_in_mesh_yaml_is_named_by_key(two: Path) -> None:
-    make(two, mesh=FILES["mesh.yaml"] + "choose: {postgres-database: postgres@sparta}\n"
+def test_mesh_yaml_changes_are_listed_by_key(two: Path) -> None:
+    write_mesh(two, mesh=FILES["mesh.yaml"] + "choose: {postgres-database: postgres@sparta}\n"
          "registries: {docker.io: {mirror: mirror.example.org}}\nseats: {the-forge: route}\n")  # fmt: skip
-    found = touched(two)
+    found = affected_by_file(two)
     assert found["mesh.yaml choose.postgres-database"] == [
         "gitea@athens requires it as database",
         "gitea@sparta requires it as database",
@@ -290,13 +290,13 @@ def test_what_changed_in_mesh_yaml_is_named_by_key(two: Path) -> None:
 
 
 @pytest.mark.rule("G4")
-def test_a_fact_of_the_mesh_lists_who_reads_it(mesh: Path) -> None:
+def test_changed_mesh_fact_lists_readers(mesh: Path) -> None:
     asks = FILES[GITEA].replace("  workers:", "  facts: {mesh: facts}\n  workers:")
     asks = asks.replace("      WORKERS:", "      ZONE: '${facts:timezone}'\n      WORKERS:")
-    make(mesh, {GITEA: asks})
+    write_mesh(mesh, {GITEA: asks})
     commit(mesh)
-    make(mesh, {"mesh.yaml": FILES["mesh.yaml"] + "timezone: Europe/Athens\n"})
-    assert touched(mesh) == {"mesh.yaml timezone": ["gitea@athens reads it in facts"]}
+    write_mesh(mesh, {"mesh.yaml": FILES["mesh.yaml"] + "timezone: Europe/Athens\n"})
+    assert affected_by_file(mesh) == {"mesh.yaml timezone": ["gitea@athens reads it in facts"]}
 
 
 # --- base and head -------------------------------------------------------------------------------------
@@ -306,23 +306,23 @@ def test_base_is_origins_main_before_the_first_deploy(mesh: Path) -> None:
     git(mesh, "update-ref", "refs/remotes/origin/main", "HEAD")
     (mesh / GITEA).write_text(FILES[GITEA].replace("1.24.6", "1.24.7"))
     second = commit(mesh)
-    assert said(mesh, "--head", "HEAD")["head"] == second
-    assert said(mesh, "--head", "HEAD")["base"] != second
+    assert plan_json(mesh, "--head", "HEAD")["head"] == second
+    assert plan_json(mesh, "--head", "HEAD")["base"] != second
     git(mesh, "update-ref", "refs/remotes/origin/main", "HEAD")
     assert plan(mesh, "--head", "HEAD").output.startswith("nothing changes")
 
 
 def test_a_mesh_that_was_never_pushed_is_planned_over_its_last_commit(mesh: Path) -> None:
-    assert said(mesh, "--format", "json")["base"] == git(mesh, "rev-parse", "HEAD")
+    assert plan_json(mesh, "--format", "json")["base"] == git(mesh, "rev-parse", "HEAD")
 
 
-def test_without_any_base_it_says_how_to_have_one(mesh: Path) -> None:
+def test_missing_base_suggests_fetch(mesh: Path) -> None:
     git(mesh, "update-ref", "refs/remotes/origin/topic", "HEAD")
     done = CliRunner().invoke(cli, ["plan", "--repo", str(mesh), "--format", "json"])
     assert done.exit_code == 1
     value = json.loads(done.output)
     assert value["result"] == "failed" and value["error"]["command"] == f"git -C {mesh} fetch"
-    assert said(mesh, "--format", "json")["side"] is None
+    assert plan_json(mesh, "--format", "json")["side"] is None
 
 
 def test_base_and_head_are_given_once(mesh: Path) -> None:
@@ -334,24 +334,24 @@ def test_a_side_that_does_not_resolve_is_named(mesh: Path) -> None:
     (mesh / "assignments/athens/gitea.yaml").write_text("")
     done = plan(mesh)
     assert done.exit_code == 3 and "refused[value-missing]" in done.output
-    assert said_refused(mesh, "HEAD")["side"] == "head"
+    assert refused_plan_json(mesh, "HEAD")["side"] == "head"
     commit(mesh)
-    assert said_refused(mesh, "HEAD", "HEAD~1")["side"] == "base"
+    assert refused_plan_json(mesh, "HEAD", "HEAD~1")["side"] == "base"
     assert plan(mesh, "--format", "markdown", "HEAD").output.startswith("**gitmesh:**")
 
 
-def test_what_is_deployed_is_planned_from_though_a_later_release_refuses_it(mesh: Path, monkeypatch) -> None:
+def test_deployed_base_is_used_even_if_now_invalid(mesh: Path, monkeypatch) -> None:
     (mesh / GITEA).write_text(FILES[GITEA].replace("    publish:", "    privileged: true\n    publish:"))
     ungranted = commit(mesh)
-    make(
+    write_mesh(
         mesh, {}, assignments__athens__gitea=FILES["assignments/athens/gitea.yaml"] + "grants: [privileged]\n"
     )
-    assert said_refused(mesh, ungranted)["side"] == "base"
+    assert refused_plan_json(mesh, ungranted)["side"] == "base"
     monkeypatch.setattr("gitmesh.app.workspace.plan.approved_commit", lambda *_: ungranted)
-    assert said(mesh, "--format", "json")["base"] == ungranted
+    assert plan_json(mesh, "--format", "json")["base"] == ungranted
 
 
-def said_refused(folder: Path, *options: str) -> dict[str, object]:
+def refused_plan_json(folder: Path, *options: str) -> dict[str, object]:
     done = CliRunner().invoke(cli, ["plan", "--repo", str(folder), *options, "--format", "json"])
     assert done.exit_code == 3
     value = json.loads(done.stdout)
@@ -370,24 +370,24 @@ def test_revisions_are_completed(mesh: Path) -> None:
 
 
 @pytest.mark.rule("G2")
-def test_a_port_given_in_base_is_given_to_no_other_in_head(mesh: Path) -> None:
+def test_ports_allocated_in_base_are_not_reused(mesh: Path) -> None:
     """Nothing was deployed, and both are given their ports by this plan."""
     other = FILES["modules/caddy/module.yaml"].replace("caddy", "aa").replace("seats: [mesh-edge]\n", "")
-    make(
+    write_mesh(
         mesh,
         {"modules/aa/module.yaml": other.replace("number: 443, listens: 443, reach: public", "listens: 80")},
     )
-    make(mesh, {"mesh.yaml": FILES["mesh.yaml"] + "choose: {route: caddy@delphi}\n"})
+    write_mesh(mesh, {"mesh.yaml": FILES["mesh.yaml"] + "choose: {route: caddy@delphi}\n"})
     commit(mesh)
-    make(mesh, {"assignments/athens/aa.yaml": "", "assignments/athens/gitea.yaml": PINNED})
+    write_mesh(mesh, {"assignments/athens/aa.yaml": "", "assignments/athens/gitea.yaml": PINNED})
     output = plan(mesh).output
     assert "port 31001 of aa@athens.https" in output and "move-port" not in output
 
 
 @pytest.mark.rule("G2")
-def test_values_and_images_are_said_from_what_to_what(mesh: Path) -> None:
+def test_shows_old_and_new_values_and_images(mesh: Path) -> None:
     values = "values: {web.name: code.example.org, workers: 4}\n"
-    make(mesh, {GITEA: FILES[GITEA].replace("1.24.6", "2.0.1")}, assignments__athens__gitea=values)
+    write_mesh(mesh, {GITEA: FILES[GITEA].replace("1.24.6", "2.0.1")}, assignments__athens__gitea=values)
     assert (
         "values\n"
         "  gitea@athens.web.name: git.example.org to code.example.org\n"
@@ -398,26 +398,30 @@ def test_values_and_images_are_said_from_what_to_what(mesh: Path) -> None:
 
 
 @pytest.mark.parametrize(("tag", "is_earlier"), [("1.9.0", True), ("1.24", False), ("1.100.0", False)])
-def test_an_earlier_version_is_called_so(mesh, tag, is_earlier):
-    make(mesh, {GITEA: FILES[GITEA].replace("1.24.6", tag)})
+def test_downgrade_is_flagged(mesh, tag, is_earlier):
+    write_mesh(mesh, {GITEA: FILES[GITEA].replace("1.24.6", tag)})
     assert ("an EARLIER version" in plan(mesh).output) == is_earlier
 
 
-def test_a_name_that_only_the_provider_reads_is_said_too(mesh):
-    commit(make(mesh, {GITEA: FILES[GITEA].replace("      URL: '${web:url}'\n", "")}))
-    make(mesh, assignments__athens__gitea="values: {web.name: code.example.org}\n")
+def test_shows_value_read_only_by_provider(mesh):
+    commit(write_mesh(mesh, {GITEA: FILES[GITEA].replace("      URL: '${web:url}'\n", "")}))
+    write_mesh(mesh, assignments__athens__gitea="values: {web.name: code.example.org}\n")
     assert "gitea@athens.web.name: git.example.org to code.example.org\n" in plan(mesh).output
 
 
 @pytest.mark.rule("G16")
-def test_whom_a_rollout_holds_back_is_said(two: Path) -> None:
+def test_lists_assignments_held_by_rollout(two: Path) -> None:
     keys = f"keys: {{sign: 'ed25519:{'A' * 43}=', seal: 'x25519:{'E' * 43}=', epoch: 1}}\n"
     rollout = "rollout: {first: linux, healthy: 10m}\n"
-    commit(make(two, {}, mesh=FILES["mesh.yaml"] + rollout, nodes__sparta=FILES["nodes/sparta.yaml"] + keys))
-    make(two, {}, assignments__athens__gitea="values: {web.name: code.example.org}\n")
-    assert said(two)["held"] == [], "a value is no change of the module"
-    make(two, {GITEA: FILES[GITEA].replace("1.24.6", "1.24.7")})
-    assert said(two)["held"] == ["gitea@athens"]
+    commit(
+        write_mesh(
+            two, {}, mesh=FILES["mesh.yaml"] + rollout, nodes__sparta=FILES["nodes/sparta.yaml"] + keys
+        )
+    )
+    write_mesh(two, {}, assignments__athens__gitea="values: {web.name: code.example.org}\n")
+    assert plan_json(two)["held"] == [], "a value is no change of the module"
+    write_mesh(two, {GITEA: FILES[GITEA].replace("1.24.6", "1.24.7")})
+    assert plan_json(two)["held"] == ["gitea@athens"]
 
 
 # --- Redaction and presentation -----------------------------------------------------------------------
@@ -427,14 +431,14 @@ def test_whom_a_rollout_holds_back_is_said(two: Path) -> None:
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize("form", ["text", "json", "markdown"])
 def test_a_plan_names_keys_and_shows_no_free_text(mesh: Path, form: str) -> None:
-    make(mesh, assignments__athens__gitea="values: {web.name: git.example.org, title: GMCANARYtitle}\n")
+    write_mesh(mesh, assignments__athens__gitea="values: {web.name: git.example.org, title: GMCANARYtitle}\n")
     done = plan(mesh, "HEAD", "--format", form)
     assert done.exit_code == 0 and "env TITLE" in done.output
     assert "GMCANARY" not in done.output
 
 
 @pytest.mark.rule("G2")
-def test_a_comment_is_bounded_and_nothing_closes_its_block() -> None:
+def test_markdown_is_bounded_and_safely_fenced() -> None:
     steps = tuple(Step(Verb.RECREATE, f"c{number}", ("file /a```b",)) for number in range(4000))
     plan_ = MeshPlan({"athens": (AssignmentPlan("a@athens", "changed", steps),)})
     shown = as_markdown(plan_, "empty")
@@ -443,7 +447,7 @@ def test_a_comment_is_bounded_and_nothing_closes_its_block() -> None:
 
 
 @pytest.mark.rule("G4")
-def test_what_a_cause_does_not_change_is_said() -> None:
+def test_unchanged_assignments_are_marked() -> None:
     cause = SharedChange("contracts/a.yaml", (AffectedAssignment("a@athens", "provides it"),))
     shown = as_text(MeshPlan({}, causes=(cause,)), "empty")
     assert "    a@athens provides it: nothing changes\n" in f"  {shown}"
@@ -451,7 +455,7 @@ def test_what_a_cause_does_not_change_is_said() -> None:
     assert said_["causes"][0]["touches"][0]["changes"] is False
 
 
-def test_on_a_terminal_it_says_what_it_is_at(
+def test_progress_is_shown_only_on_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with progress_line() as say:
@@ -465,18 +469,18 @@ def test_on_a_terminal_it_says_what_it_is_at(
 
 
 @pytest.mark.rule("G2")
-def test_a_comment_begins_with_what_must_not_be_missed_and_shows_a_switch(mesh: Path) -> None:
+def test_markdown_leads_with_warnings_and_shows_booleans(mesh: Path) -> None:
     old = FILES[GITEA].replace("URL:", "OPEN: 'no'\n      WORD: hidden-no\n      URL:")
-    commit(make(mesh, {GITEA: old}))
+    commit(write_mesh(mesh, {GITEA: old}))
     new = old.replace("'no'", "'yes'").replace("-no", "-yes").replace("1.24.6", "2.0.1")
     new = new.replace("requires:", "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}")
-    make(mesh, {GITEA: new + "    mounts: {/data: data}\n"})
+    write_mesh(mesh, {GITEA: new + "    mounts: {/data: data}\n"})
     above, _, below = plan(mesh, "HEAD", "--format", "markdown").output.partition("```")
     assert "starts EMPTY" in above and "gitea@athens.data" in above and "MAJOR" in above
     assert "OPEN of gitea.gitea: no to yes" in below and "hidden" not in below
 
 
-def test_a_route_has_no_data_and_a_database_that_moves_along_is_no_orphan(tmp_path: Path) -> None:
+def test_routes_and_moved_databases_are_not_orphaned(tmp_path: Path) -> None:
     mesh = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
     commit(mesh)
     CliRunner().invoke(cli, ["move", "umami@athens", "sparta", "--repo", str(mesh)])
@@ -485,15 +489,15 @@ def test_a_route_has_no_data_and_a_database_that_moves_along_is_no_orphan(tmp_pa
     assert kept == [["postgres-database", "miniflux_athens"]]
 
 
-def test_a_reviewer_reads_first_what_is_purged() -> None:
-    purge, _ = planned(resolved(GONE, resolved(BEGUN).record), {**GONE, "purges.yaml": "[o2]"})
+def test_markdown_leads_with_purges() -> None:
+    purge, _ = planned(resolved(GONE, resolved(INITIAL).record), {**GONE, "purges.yaml": "[o2]"})
     assert f"PURGED permanently: `{PLACE}`" in as_markdown(purge, "").partition("purge-data")[0]
 
 
-def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: Path) -> None:
+def test_warns_of_new_tag_with_old_digest(mesh: Path) -> None:
     pinned = FILES[GITEA].replace("sha256:…", f"sha256:{'0' * 64}")
-    commit(make(mesh, {GITEA: pinned}))
-    make(mesh, {GITEA: pinned.replace("1.24.6", "1.24.7")})
+    commit(write_mesh(mesh, {GITEA: pinned}))
+    write_mesh(mesh, {GITEA: pinned.replace("1.24.6", "1.24.7")})
     assert (
         "1.24.7; the digest is unchanged, so the old image still runs: gitmesh image pin gitea\n"
         in plan(mesh, "--base", "HEAD").output
@@ -501,9 +505,9 @@ def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: P
 
 
 @pytest.mark.parametrize("node", ["athens", "delphi"])
-def test_a_major_version_is_said_of_what_is_renamed_or_moved_with_it(mesh, node):
+def test_major_upgrade_is_flagged_across_rename_or_move(mesh, node):
     renamed = FILES[GITEA].replace("\n  gitea:", "\n  forge:").replace("1.24.6", "2.0.1")
-    make(mesh, {GITEA: renamed})
+    write_mesh(mesh, {GITEA: renamed})
     if node != "athens":
         assert CliRunner().invoke(cli, ["move", "gitea@athens", node, "--repo", str(mesh)]).exit_code == 0
     (line,) = (each for each in plan(mesh).output.splitlines() if "image of gitea.forge" in each)

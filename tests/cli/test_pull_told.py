@@ -16,7 +16,7 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.node.settings import SETTINGS_FILE
 from gitmesh.host.pull.metrics import FOLDER, NAME
 from tests.cli.begun import gitmesh
-from tests.host.settled import command, gone
+from tests.host.settled import origin_offline, run_pull
 from tests.world import DAY, NOW, World
 
 pytestmark = pytest.mark.integration
@@ -27,7 +27,7 @@ SERVED = " postgres at "
 
 def journal(world: World, node: str = "athens", code: int = 0) -> list[str]:
     """Pull with `--format journal` and return the lines."""
-    done = command(world, node, "--format", "journal")
+    done = run_pull(world, node, "--format", "journal")
     assert done.exit_code == code, done.output
     lines = done.output.splitlines()
     assert all(LINE.fullmatch(line) for line in lines), lines
@@ -37,13 +37,13 @@ def journal(world: World, node: str = "athens", code: int = 0) -> list[str]:
 # --- the journal ---------------------------------------------------------------------------------------
 
 
-def test_with_nothing_new_the_journal_has_nothing(world: World) -> None:
+def test_idle_pull_logs_nothing(world: World) -> None:
     journal(world)
     world.pass_time(60)
     assert journal(world) == []
 
 
-def test_what_is_done_is_a_line_each(world: World) -> None:
+def test_each_action_logs_one_line(world: World) -> None:
     journal(world)
     file = next((world.root("athens") / "var/lib/gitmesh/files/gitea@athens").rglob("*.json"))
     file.write_text("{}")
@@ -51,7 +51,7 @@ def test_what_is_done_is_a_line_each(world: World) -> None:
     assert journal(world) == [f"<5>gitea@athens: {each}" for each in did]
 
 
-def test_what_waits_is_said_when_it_is_new_and_hourly(world: World) -> None:
+def test_waits_are_logged_when_new_and_hourly(world: World) -> None:
     first = journal(world, "sparta")
     waits = [line for line in first if SERVED in line]
     assert waits and all(line.startswith("<5>") for line in waits)
@@ -61,9 +61,9 @@ def test_what_waits_is_said_when_it_is_new_and_hourly(world: World) -> None:
     assert [line for line in journal(world, "sparta") if SERVED in line] == waits
 
 
-def test_what_keeps_a_pull_from_anything_new_is_a_warning_and_its_end_is_said(world: World) -> None:
+def test_stale_state_logs_warning_and_resolution(world: World) -> None:
     journal(world)
-    with gone(world):
+    with origin_offline(world):
         (line,) = journal(world, code=75)
         assert line.startswith("<4>keeps running deploy 1: ")
         assert journal(world, code=75) == []
@@ -94,7 +94,7 @@ def test_a_second_pull_waits_for_the_first(world: World, monkeypatch: pytest.Mon
         os.close(held)
 
     monkeypatch.setattr(this_machine, "announce_lock_wait", waits)
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert (done.exit_code, said) == (0, ["another gitmesh process"]), done.output
 
 
@@ -118,8 +118,8 @@ def exporter(world: World) -> Path:
     return world.root("athens") / FOLDER / NAME
 
 
-def test_metrics_say_what_runs(world: World, exporter: Path) -> None:
-    assert command(world, "athens").exit_code == 0
+def test_metrics_describe_current_state(world: World, exporter: Path) -> None:
+    assert run_pull(world, "athens").exit_code == 0
     assert exporter.stat().st_mode & 0o777 == 0o644
     said = metrics(exporter)
     info = next(each for each in said if each.startswith("gitmesh_info "))
@@ -141,19 +141,19 @@ def test_metrics_say_what_runs(world: World, exporter: Path) -> None:
     }
 
 
-def test_a_node_that_stopped_succeeding_shows_since_when(world: World, exporter: Path) -> None:
-    command(world, "athens")
+def test_metrics_keep_last_success_time(world: World, exporter: Path) -> None:
+    run_pull(world, "athens")
     before = world.now
     world.pass_time(DAY // 2)
-    with gone(world):
-        assert command(world, "athens").exit_code == 75
+    with origin_offline(world):
+        assert run_pull(world, "athens").exit_code == 75
     said = metrics(exporter)
     assert (said["gitmesh_stale"], said["gitmesh_last_pull_exit_code"]) == (1, 75)
     assert said["gitmesh_last_success_timestamp_seconds"] == before
     assert said["gitmesh_last_pull_timestamp_seconds"] == world.now
     key = world.root("athens") / "etc/gitmesh/keys/sign"
     key.chmod(0o644)
-    assert command(world, "athens").exit_code == 1
+    assert run_pull(world, "athens").exit_code == 1
     key.chmod(0o600)
     said = metrics(exporter)
     assert said["gitmesh_last_success_timestamp_seconds"] == before
@@ -164,45 +164,43 @@ def test_repaired_drift_is_counted_over_pulls(world: World, exporter: Path) -> N
     file = next((world.root("athens") / "var/lib/gitmesh/files/gitea@athens").rglob("*.json"))
     for count in (2, 4):  # the file, and the container that reads it
         file.write_text("{}")
-        command(world, "athens")
+        run_pull(world, "athens")
         assert metrics(exporter)["gitmesh_drift_repaired_total"] == count
-    command(world, "athens")
+    run_pull(world, "athens")
     assert metrics(exporter)["gitmesh_drift_repaired_total"] == 4
 
 
-def test_a_paused_node_says_so(world: World, exporter: Path) -> None:
+def test_metrics_report_pause(world: World, exporter: Path) -> None:
     why = ("--reason", "disk", "--until", "2030-01-31")
     assert gitmesh("node", "pause", "athens", "--repo", world.mesh, *why).exit_code == 0
     world.commit_push()
     world.deploy()
-    command(world, "athens")
+    run_pull(world, "athens")
     assert metrics(exporter)["gitmesh_paused"] == 1
 
 
-def test_the_machine_says_where_they_go_or_that_there_are_none(
-    world: World, exporter: Path, tmp_path: Path
-) -> None:
+def test_metrics_can_be_redirected_or_disabled(world: World, exporter: Path, tmp_path: Path) -> None:
     settings = world.root("athens") / SETTINGS_FILE
     settings.write_text(f"metrics: {tmp_path}/other.prom\n")
-    command(world, "athens")
+    run_pull(world, "athens")
     assert not exporter.exists() and metrics(tmp_path / "other.prom")["gitmesh_deploy_seq"] == 1
     (tmp_path / "other.prom").unlink()
     settings.write_text("metrics: off\n")
-    command(world, "athens")
+    run_pull(world, "athens")
     assert not exporter.exists() and not (tmp_path / "other.prom").exists()
 
 
 @pytest.mark.parametrize("text", ["metrics: 1\n", "metrics: prom\n", "[", "metric: /x\n", "metrics: null\n"])
-def test_settings_that_are_none_stop_no_pull(world: World, exporter: Path, text: str) -> None:
+def test_invalid_settings_do_not_fail_pull(world: World, exporter: Path, text: str) -> None:
     (world.root("athens") / SETTINGS_FILE).write_text(text)
-    done = command(world, "athens", "--format", "json")
+    done = run_pull(world, "athens", "--format", "json")
     assert done.exit_code == 0 and json.loads(done.stdout)["deploy"] == 1
     assert "not a valid settings file" in done.stderr and not exporter.exists()
 
 
-def test_metrics_that_can_t_be_written_stop_no_pull(world: World) -> None:
+def test_unwritable_metrics_do_not_fail_pull(world: World) -> None:
     (world.root("athens") / SETTINGS_FILE).write_text("metrics: /nowhere/at/all.prom\n")
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert (done.exit_code, done.stderr) == (
         0,
         "cannot write metrics: /nowhere/at/all.prom: No such file or directory\n",
@@ -222,18 +220,18 @@ esac
 
 
 @pytest.mark.rule("G12", "E6")
-def test_what_may_be_taken_over_is_kept_by_its_number(
+def test_take_over_records_container_id(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "podman").write_text(PODMAN)
     (tmp_path / "podman").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     kept = world.root("athens") / HOME / "taken-over.json"
-    done = command(world, "athens", "--take-over", "forge", "--take-over", "wiki")
+    done = run_pull(world, "athens", "--take-over", "forge", "--take-over", "wiki")
     assert done.exit_code == 2 and not kept.exists()
     assert "no running unmanaged container is named wiki; running: forge" in done.output
-    assert command(world, "athens", "--take-over", "forge").exit_code == 0
+    assert run_pull(world, "athens", "--take-over", "forge").exit_code == 0
     assert json.loads(kept.read_text()) == {"1f2e": "podman"}
     kept.write_text("[")
-    assert command(world, "athens", "--take-over", "forge").exit_code == 0
+    assert run_pull(world, "athens", "--take-over", "forge").exit_code == 0
     assert json.loads(kept.read_text()) == {"1f2e": "podman"}, "what is damaged is said again"

@@ -12,7 +12,7 @@ from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.yaml.document import read
 from tests.cli.begun import gitmesh
-from tests.deploy.test_left_provider import all_are_made_again
+from tests.deploy.test_left_provider import audit_all_deploys
 from tests.world import World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -34,19 +34,19 @@ def with_notes(folder: Path) -> World:
     world = World.begin(folder)
     world.write("modules/notes/module.yaml", NOTES % ("a" * 64))
     world.write("assignments/delphi/notes.yaml", "")
-    deployed(world)
+    deploy_and_pull(world)
     return world
 
 
 @pytest.mark.rule("E5", "D5", "G10", "G12")
-def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
+def test_unassign_then_purge_deletes_data(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
     folder = world.root("delphi") / "var/lib/mesh/notes"
     for name in ("data", "other"):
         (folder / name / "precious").write_text("data")
 
     assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
-    deployed(world)
+    deploy_and_pull(world)
     assert (folder / "data/precious").read_text() == "data"
     listed = gitmesh("purge", "--repo", world.mesh).output.splitlines()
     (line,) = (each for each in listed if "/var/lib/mesh/notes/data on delphi" in each)
@@ -57,7 +57,7 @@ def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
     assert nothing.exit_code == 3 and "o99" in nothing.output
     assert gitmesh("purge", id_, "--yes", "--repo", world.mesh).exit_code == 0
     assert (world.mesh / f"purges.d/{id_}.yaml").read_text().strip() in (f"[{id_}]", f"- {id_}")
-    deployed(world)
+    deploy_and_pull(world)
     assert [each.name for each in folder.iterdir()] == ["other"]
     assert (folder / "other/precious").read_text() == "data"
     assert (
@@ -66,17 +66,17 @@ def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
     )
     assert gitmesh("purge", id_, "--done", "--repo", world.mesh).exit_code == 0
     assert not (world.mesh / "purges.d").exists()
-    deployed(world)
+    deploy_and_pull(world)
     assert id_ not in gitmesh("status", "--repo", world.mesh).output
     assert id_ not in gitmesh("purge", "--repo", world.mesh).output
-    all_are_made_again(world)
+    audit_all_deploys(world)
 
 
 @pytest.mark.rule("E5", "D5")
-def test_what_a_purge_that_was_taken_back_left_is_still_orphaned(tmp_path: Path) -> None:
+def test_reverted_purge_keeps_orphans(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
     assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
-    deployed(world)
+    deploy_and_pull(world)
     before = gitmesh("purge", "--repo", world.mesh).output
     assert gitmesh("purge", "o1", "o2", "--yes", "--repo", world.mesh).exit_code == 0
     world.commit_push()
@@ -85,13 +85,13 @@ def test_what_a_purge_that_was_taken_back_left_is_still_orphaned(tmp_path: Path)
 
     git(world.mesh, "revert", "--no-edit", "HEAD")
     assert gitmesh("purge", "--repo", world.mesh).output == before, "as soon as nobody purges it"
-    deployed(world)
+    deploy_and_pull(world)
     assert gitmesh("purge", "--repo", world.mesh).output == before
     assert len([*(world.root("delphi") / "var/lib/mesh/notes").iterdir()]) == 2
 
 
 @pytest.mark.rule("D5", "G8")
-def test_one_that_comes_back_has_what_it_had_wherever_that_is(tmp_path: Path) -> None:
+def test_reassigning_restores_identity_and_place(tmp_path: Path) -> None:
     world, said = World.begin(tmp_path), {"as": "our_notes", "place": {"data": "/srv/notes"}}
     world.write("modules/notes/module.yaml", NOTES % ("a" * 64))
     world.write("assignments/delphi/notes.yaml", json.dumps(said))
@@ -107,7 +107,7 @@ def test_one_that_comes_back_has_what_it_had_wherever_that_is(tmp_path: Path) ->
 
 
 @pytest.mark.rule("E5", "D5")
-def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
+def test_orphan_has_no_id_before_deploy(tmp_path: Path) -> None:
     world = with_notes(tmp_path)
 
     # IDs are allocated at deploy time, because two branches could both claim o1.
@@ -130,10 +130,10 @@ def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
 
 @pytest.mark.rule("E5", "D5")
 @pytest.mark.parametrize("again", ["", "pins: ["])
-def test_data_that_is_taken_up_again_is_never_offered(tmp_path: Path, again: str) -> None:
+def test_reassigned_data_cannot_be_purged(tmp_path: Path, again: str) -> None:
     world = with_notes(tmp_path)
     assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
-    deployed(world)
+    deploy_and_pull(world)
     world.write("assignments/delphi/caddy.yaml", "[")
     assert "/var/lib/mesh/notes/data on delphi" in gitmesh("purge", "--repo", world.mesh).output
     world.write("assignments/delphi/notes.yaml", again)
@@ -143,7 +143,7 @@ def test_data_that_is_taken_up_again_is_never_offered(tmp_path: Path, again: str
     assert not (world.mesh / "purges.d").exists()
 
 
-def test_what_is_done_is_said_by_its_id(tmp_path: Path) -> None:
+def test_done_option_requires_id(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     nameless = gitmesh("purge", "--done", "--repo", world.mesh)
     assert nameless.exit_code == 2 and "no purge requests" in nameless.output
@@ -153,7 +153,7 @@ def test_what_is_done_is_said_by_its_id(tmp_path: Path) -> None:
     assert nameless.output.endswith("(requested: o1, o3)\n  try: gitmesh purge o1 --done\n")
 
 
-def deployed(world: World) -> None:
+def deploy_and_pull(world: World) -> None:
     """Deploy what the clone holds, and let delphi pull it."""
     world.commit_push()
     assert world.deploy().refusals == ()
@@ -161,10 +161,10 @@ def deployed(world: World) -> None:
     world.pull("delphi")
 
 
-def test_without_a_record_it_says_that_it_has_none(tmp_path: Path) -> None:
-    said = gitmesh("purge", "--repo", World.begin(tmp_path).mesh).output
-    assert "the record is empty, because branch `deploy` has not been fetched" in said
+def test_missing_record_is_reported(tmp_path: Path) -> None:
+    output = gitmesh("purge", "--repo", World.begin(tmp_path).mesh).output
+    assert "the record is empty, because branch `deploy` has not been fetched" in output
 
 
-def test_a_pull_names_the_command_that_takes_a_purge_out() -> None:
+def test_pull_suggests_removing_completed_request() -> None:
     assert "gitmesh purge o12 --done" in as_text(PullResult("athens", remarks=[purged_message("o12")]))

@@ -13,8 +13,8 @@ from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.deploy.agenda import UnsignableError
 from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey
 from tests.cli.begun import gitmesh
-from tests.cli.test_received import asked, deploy
-from tests.deploy.operators import ADA, appoint, approve, rename
+from tests.cli.test_received import deploy, requested_rotations
+from tests.deploy.operators import ADA, appoint_approvers, approve, push_web_name
 from tests.host.settled import copy_of
 from tests.trust.people import operator
 from tests.world import DATABASE, World, git
@@ -46,19 +46,19 @@ def generation(world: World) -> int:
     return int(json.loads(world.deployed()["nodes/delphi/slice.json"])["secrets"][DATABASE]["generation"])
 
 
-def another_machine(world: World, node: str) -> None:
+def replace_node_keys(world: World, node: str) -> None:
     keys = {"sign": SigningKey.generate().public_text, "seal": SealingKey.generate().public_text, "epoch": 2}
     world.edit(f"nodes/{node}.yaml", ["keys"], keys)
     world.edit(f"nodes/{node}.yaml", ["state"], "active")
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_a_stolen_vault_makes_nothing_and_the_next_one_is_asked_again(world: World, replaced: bool) -> None:
+def test_secrets_are_rotated_again_by_replacement_vault(world: World, replaced: bool) -> None:
     saved = world.refs("refs/gitmesh/backup")
     run(world, "node", "revoke", "delphi")
     deploy(world)
     if replaced:
-        another_machine(world, "delphi")
+        replace_node_keys(world, "delphi")
     else:
         run(world, "node", "replace", "delphi", "--token-file", world.folder / "token")
     deploy(world)
@@ -68,7 +68,7 @@ def test_a_stolen_vault_makes_nothing_and_the_next_one_is_asked_again(world: Wor
     public = world.folder / "vault.json"
     public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
     assert DATABASE in run(world, "trust", "vault", "--node", "delphi", "--public", public)
-    assert asked(world)[DATABASE] == 2
+    assert requested_rotations(world)[DATABASE] == 2
     deploy(world)
     assert generation(world) == 1, "the root still names the thief's vault"
     run(world, "trust", "sign", "--key", world.root("delphi") / ROOT_KEY)
@@ -82,10 +82,10 @@ def test_a_vault_that_only_moves_rotates_nothing(world: World) -> None:
     public = world.folder / "vault.json"
     public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
     run(world, "trust", "vault", "--node", "athens", "--public", public)
-    assert asked(world)[DATABASE] == 1
+    assert requested_rotations(world)[DATABASE] == 1
 
 
-def test_new_values_wait_for_the_root_that_takes_a_recovery_key_out(world: World) -> None:
+def test_rotation_waits_for_recovery_key_removal(world: World) -> None:
     key = world.root("delphi") / ROOT_KEY
     run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)
     deploy(world)
@@ -100,13 +100,13 @@ def test_new_values_wait_for_the_root_that_takes_a_recovery_key_out(world: World
     assert generation(world) == 2, "the first one might have been approved while she could read"
 
 
-def test_while_that_root_waits_operators_sign_all_but_new_values(world: World) -> None:
+def test_pending_key_removal_blocks_only_rotations(world: World) -> None:
     run(world, "rotate", DATABASE)
     deploy(world)
-    appoint(world, [ADA], 1)
+    appoint_approvers(world, [ADA], 1)
     (old,) = world.trusted_root().recovery.age
     run(world, "trust", "recovery", "--add", AgeKey.generate().public_text, "--remove", old)
-    rename(world)
+    push_web_name(world)
     assert approve(world, ADA).complete
     world.deploy()
     run(world, "rotate", DATABASE)
@@ -116,11 +116,11 @@ def test_while_that_root_waits_operators_sign_all_but_new_values(world: World) -
 
 
 @pytest.mark.parametrize("replaced", [False, True])
-def test_a_revert_lets_no_stolen_machine_back_in(world: World, replaced: bool) -> None:
+def test_revert_does_not_readmit_revoked_node(world: World, replaced: bool) -> None:
     before = git(world.mesh, "rev-parse", "HEAD")
     run(world, "node", "revoke", "athens")
     if replaced:
-        another_machine(world, "athens")
+        replace_node_keys(world, "athens")
     deploy(world)
     world.round()
     git(world.mesh, "checkout", before, "--", "nodes")
@@ -134,7 +134,7 @@ def test_a_revert_lets_no_stolen_machine_back_in(world: World, replaced: bool) -
     assert not pulled.stale and not pulled.failed
 
 
-def test_a_stolen_machine_is_known_under_another_name(world: World) -> None:
+def test_revoked_keys_are_detected_after_rename(world: World) -> None:
     run(world, "node", "revoke", "athens")
     deploy(world)
     git(world.mesh, "revert", "--no-edit", "HEAD")
@@ -151,7 +151,7 @@ def test_a_node_that_was_removed_comes_back_unless_its_keys_were_revoked(
 ) -> None:
     file = world.mesh / "nodes/thebes.yaml"
     file.write_text("address: 127.0.0.99\nports: {from: 31000, to: 31999}\n")
-    another_machine(world, "thebes")
+    replace_node_keys(world, "thebes")
     before = file.read_text()
     world.edit("nodes/thebes.yaml", ["state"], state)
     deploy(world)
@@ -159,20 +159,20 @@ def test_a_node_that_was_removed_comes_back_unless_its_keys_were_revoked(
     deploy(world)
     file.write_text(before)
     if not same:
-        another_machine(world, "thebes")
+        replace_node_keys(world, "thebes")
     deploy(world)
     assert ("nodes/thebes/slice.json" in world.deployed()) == (state == "active" or not same)
 
 
-def test_a_machine_that_was_replaced_writes_over_nothing_of_the_next_one(world: World) -> None:
-    another_machine(world, "sparta")
+def test_replaced_machine_cannot_overwrite_mailbox(world: World) -> None:
+    replace_node_keys(world, "sparta")
     deploy(world)
     before = world.refs("refs/gitmesh")
     assert world.pull("sparta").stale
     assert world.refs("refs/gitmesh") == before
 
 
-def test_who_leaves_may_have_the_keys_of_genesis(world: World) -> None:
+def test_leave_suggests_replacing_genesis_keys(world: World) -> None:
     root = world.trusted_root()
     run(world, "trust", "join", "carol", AgeKey.generate().public_text)
     run(world, "trust", "join", "bob", bobs := AgeKey.generate().public_text)
@@ -182,31 +182,31 @@ def test_who_leaves_may_have_the_keys_of_genesis(world: World) -> None:
     assert bobs not in left
 
 
-def test_a_mesh_begins_anew_on_the_vaults_node_alone(world: World) -> None:
+def test_repeated_genesis_must_run_on_vault_node(world: World) -> None:
     (world.mesh / "trust/1.root.json").unlink()
     done = gitmesh("genesis", "--repo", world.mesh, "--root", world.root("athens"))
     assert done.exit_code == 1 and "run genesis on delphi" in done.output, done.output
     assert not (world.root("athens") / "etc/gitmesh/vault").exists()
 
 
-def warning(world: World) -> str:
+def status_warning(world: World) -> str:
     return str(json.loads(gitmesh("status", "--repo", world.mesh, "--format", "json").stdout)["warning"])
 
 
-def test_status_tells_of_a_revoke_that_is_committed_by_half_or_reverted(world: World) -> None:
+def test_status_warns_of_partial_or_reverted_revocation(world: World) -> None:
     run(world, "node", "revoke", "athens")
     git(world.mesh, "commit", "-m", "stolen", "nodes")
     git(world.mesh, "push", "origin", "main")
     world.deploy()
-    assert DATABASE in (said := warning(world)) and "gitmesh node revoke athens" in said
+    assert DATABASE in (said := status_warning(world)) and "gitmesh node revoke athens" in said
     deploy(world)
-    assert "athens" not in warning(world)
+    assert "athens" not in status_warning(world)
     git(world.mesh, "revert", "--no-edit", "HEAD~")
     git(world.mesh, "push", "origin", "main")
-    assert "nodes/athens.yaml restores keys" in warning(world)
+    assert "nodes/athens.yaml restores keys" in status_warning(world)
 
 
-def test_who_joined_does_not_seem_to_be_out_after_a_revert(world: World) -> None:
+def test_reverted_join_is_reported_as_missing_root(world: World) -> None:
     key = world.root("delphi") / ROOT_KEY
     git(world.mesh, "fetch", "origin")
     assert "deployed" not in run(world, "trust", "show")
@@ -217,10 +217,10 @@ def test_who_joined_does_not_seem_to_be_out_after_a_revert(world: World) -> None
     git(world.mesh, "push", "origin", "main")
     assert "this clone is missing trust root 2" in run(world, "trust", "show")
     assert "this clone is missing trust root 2" in run(world, "trust", "show", "--format", "json")
-    assert "root 2 was removed" in warning(world)
+    assert "root 2 was removed" in status_warning(world)
 
 
-def test_a_revoked_machine_enrols_with_new_keys_alone(world: World) -> None:
+def test_revoked_machine_needs_new_keys_to_enrol(world: World) -> None:
     token, root = world.folder / "token", world.root("athens")
     for each in ("origin", "mailbox"):
         world.edit("mesh.yaml", [each], world.origin)
@@ -242,7 +242,7 @@ def test_a_revoked_machine_enrols_with_new_keys_alone(world: World) -> None:
     assert not pulled.stale and not pulled.failed
 
 
-def test_each_signer_is_told_of_a_key_that_comes_back(world: World) -> None:
+def test_signers_are_warned_of_readded_key(world: World) -> None:
     key, old = world.root("delphi") / ROOT_KEY, AgeKey.generate().public_text
     for each in (old, AgeKey.generate().public_text):
         assert "is added again" not in run(world, "trust", "join", "carol", each, "--key", key)
@@ -251,14 +251,14 @@ def test_each_signer_is_told_of_a_key_that_comes_back(world: World) -> None:
 
 
 @pytest.mark.parametrize("node", ["delphi", "athens"])
-def test_a_new_vault_with_the_old_ones_keys_is_said_to_be_that(world: World, node: str) -> None:
+def test_warns_of_reused_vault_keys(world: World, node: str) -> None:
     public = world.folder / "vault.json"
     public.write_text(gitmesh("vault", "keys", "--root", world.root(node), "--format", "json").output)
-    said = run(world, "trust", "vault", "--node", node, "--public", public)
-    assert ("reuses a key of the old vault" in said) == (node == "delphi")
+    output = run(world, "trust", "vault", "--node", node, "--public", public)
+    assert ("reuses a key of the old vault" in output) == (node == "delphi")
 
 
-def test_a_stolen_key_leaves_the_root_too_where_more_approve_than_sign_roots(world: World) -> None:
+def test_replaced_operator_key_leaves_root_role_too(world: World) -> None:
     alice, old, new = (operator(world.folder, each) for each in ("alice", "old", "new"))
     run(world, "trust", "join", "alice", alice.public_text)
     run(world, "trust", "join", "carol", old.public_text)
@@ -269,7 +269,7 @@ def test_a_stolen_key_leaves_the_root_too_where_more_approve_than_sign_roots(wor
     assert old.public.fingerprint not in shown and shown.count(new.public.fingerprint) == 2
 
 
-def test_status_tells_of_new_values_that_a_commit_left_out(world: World) -> None:
+def test_status_warns_of_uncommitted_rotations(world: World) -> None:
     run(
         world,
         "trust",
@@ -283,14 +283,14 @@ def test_status_tells_of_new_values_that_a_commit_left_out(world: World) -> None
     run(world, "trust", "leave", "carol")
     git(world.mesh, "add", "trust")
     git(world.mesh, "commit", "-m", "carol leaves", "--only", "trust")
-    assert "not committed" in warning(world)
+    assert "not committed" in status_warning(world)
     world.commit_push()
-    assert "not committed" not in warning(world)
+    assert "not committed" not in status_warning(world)
 
 
 @pytest.mark.parametrize("command", ["node revoke athens", "trust leave carol"])
 @pytest.mark.parametrize("how", ["-m", "-am"])
-def test_the_requests_for_new_values_are_committed_with_what_puts_out(world, command, how):
+def test_rotations_are_staged_with_revocation(world, command, how):
     key = world.root("delphi") / ROOT_KEY
     run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)
     deploy(world)
@@ -311,10 +311,10 @@ def test_a_staged_root_stays_staged_when_it_is_signed(world):
 
 
 @pytest.mark.parametrize("rewrite", ["commit --amend -m otherwise", "reset --hard HEAD~"])
-def test_a_rewritten_main_is_approved_only_by_who_means_it(world, monkeypatch, rewrite):
+def test_rewritten_main_requires_anew_option(world, monkeypatch, rewrite):
     monkeypatch.setattr("time.time", lambda: float(world.now))
     alice, bob = (operator(world.folder, name) for name in ("alice", "bob"))
-    appoint(world, [alice, bob], 2)
+    appoint_approvers(world, [alice, bob], 2)
     run(world, "set", "gitea@athens", "web.name", "wrong.example.org")
     world.commit_push()
     approve(world, alice, bob)
@@ -324,15 +324,15 @@ def test_a_rewritten_main_is_approved_only_by_who_means_it(world, monkeypatch, r
     git(world.mesh, "push", "--force", "origin", "main")
     refused = gitmesh("approve", "--key", alice.file, "--yes", "--repo", world.mesh)
     assert refused.exit_code == 3 and "main was rewritten" in refused.output
-    assert "main was rewritten" in warning(world)
+    assert "main was rewritten" in status_warning(world)
     run(world, "approve", "--anew", "--key", alice.file, "--yes")
     assert "warning: main was rewritten" in run(world, "approve", "--key", bob.file, "--yes")
     assert world.deploy().held is None
     assert (b"wrong.example.org" in b"".join(world.deployed().values())) == ("amend" in rewrite)
 
 
-def test_status_tells_of_a_waiting_root_that_a_commit_left_out(world):
+def test_status_warns_of_uncommitted_pending_root(world):
     run(world, "trust", "join", "carol", AgeKey.generate().public_text)
-    assert "next.root.json is not committed" in warning(world)
+    assert "next.root.json is not committed" in status_warning(world)
     world.commit_push()
-    assert "not committed" not in warning(world)
+    assert "not committed" not in status_warning(world)

@@ -18,7 +18,7 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key
 from tests.cli.begun import gitmesh
-from tests.deploy.operators import appoint
+from tests.deploy.operators import appoint_approvers
 from tests.trust.people import operator
 from tests.world import DATABASE, World, git
 
@@ -34,18 +34,18 @@ def deploy(world: World, why: str = "a change") -> None:
     assert not done.refusals, done.refusals
 
 
-def moves(world: World, from_: str, to: str) -> None:
+def move_gitea(world: World, from_: str, to: str) -> None:
     assert gitmesh("move", "--repo", world.mesh, f"gitea@{from_}", to).exit_code == 0
     done = gitmesh("assign", "--repo", world.mesh, "gitea", to, "--moved", "data")
     assert done.exit_code == 0, done.output
     deploy(world, f"gitea on {to}")
 
 
-def athens(world: World) -> Exposure:
+def athens_exposure(world: World) -> Exposure:
     return received_by_node(open_mesh(world.mesh), "athens")
 
 
-def asked(world: World) -> dict[str, int]:
+def requested_rotations(world: World) -> dict[str, int]:
     """Return the merged content of all rotation files."""
     found = {}
     for file in [*world.mesh.glob("rotations.yaml"), *world.mesh.glob("rotations.d/*")]:
@@ -61,96 +61,94 @@ def world(tmp_path: Path) -> World:
     return made
 
 
-def test_what_moved_away_is_asked_for_anew_once_and_its_sessions_end(world: World) -> None:
-    moves(world, "athens", "delphi")
+def test_moved_secret_is_rotated_once_with_cut_off(world: World) -> None:
+    move_gitea(world, "athens", "delphi")
     done = gitmesh("node", "revoke", "--repo", world.mesh, "athens")
     assert done.exit_code == 0, done.output
     assert "more secrets may be exposed" not in done.output
-    first = asked(world)
+    first = requested_rotations(world)
     assert (first[MOVED], first["cut-off"][MOVED]) == (1, ["delphi"])
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
     for _ in range(2):
         deploy(world, "athens is stolen")
         again = gitmesh("node", "revoke", "--repo", world.mesh, "athens")
-        assert (again.exit_code, asked(world)) == (0, first), "it has another value since"
+        assert (again.exit_code, requested_rotations(world)) == (0, first), "it has another value since"
 
 
-def test_a_machine_that_was_replaced_may_turn_out_to_be_stolen(world: World) -> None:
+def test_replaced_node_can_still_be_revoked(world: World) -> None:
     done = gitmesh("node", "replace", "--repo", world.mesh, "athens")
     assert "before you accept the new machine: gitmesh node revoke athens" in done.output
     before = (world.mesh / "nodes/athens.yaml").read_bytes()
     assert gitmesh("node", "revoke", "--repo", world.mesh, "athens").exit_code == 0
-    assert asked(world)[DATABASE] == 1
+    assert requested_rotations(world)[DATABASE] == 1
     assert (world.mesh / "nodes/athens.yaml").read_bytes() == before, "the next machine's token counts"
 
 
-def test_what_was_rotated_since_stays_and_what_was_given_up_does_not(world: World) -> None:
-    moves(world, "athens", "delphi")
+def test_only_unabandoned_rotation_clears_exposure(world: World) -> None:
+    move_gitea(world, "athens", "delphi")
     world.write("rotations.yaml", f"{MOVED}: 1\n")
     deploy(world)
-    assert MOVED not in athens(world).made
+    assert MOVED not in athens_exposure(world).rotatable
     world.write("rotations.yaml", f"{MOVED}: 1\nabandon: [{MOVED}]\n")
     deploy(world)
     opened = open_mesh(world.mesh)
-    received = athens(world)
-    assert received.made[MOVED] == 2
+    received = athens_exposure(world)
+    assert received.rotatable[MOVED] == 2
     after = opened.with_files(request_rotations(opened, received)).mesh
     assert (after.rotations[MOVED], after.abandon) == (2, ()), "else the vault would not begin"
 
 
-def test_a_machine_that_had_another_name_had_its_secrets_too(world: World) -> None:
-    moves(world, "athens", "delphi")
+def test_exposure_survives_node_rename(world: World) -> None:
+    move_gitea(world, "athens", "delphi")
     assert gitmesh("node", "rename", "--repo", world.mesh, "athens", "corinth").exit_code == 0
-    assert MOVED in received_by_node(open_mesh(world.mesh), "corinth").made
+    assert MOVED in received_by_node(open_mesh(world.mesh), "corinth").rotatable
     deploy(world, "another name")
     text = (world.mesh / "nodes/corinth.yaml").read_text()
     assert "was: athens\n" in text
     world.write("nodes/corinth.yaml", text.replace("was: athens\n", ""))
     deploy(world, "nothing speaks of the first one")
-    assert MOVED in received_by_node(open_mesh(world.mesh), "corinth").made
+    assert MOVED in received_by_node(open_mesh(world.mesh), "corinth").rotatable
 
 
-def test_a_git_host_that_leaves_a_deploy_out_is_named(world: World) -> None:
-    moves(world, "athens", "delphi")
+def test_truncated_deploy_history_is_reported(world: World) -> None:
+    move_gitea(world, "athens", "delphi")
     deploy(world, "the next")
     branch = git(world.bare, "rev-parse", "deploy")
     alone = git(world.bare, "commit-tree", f"{branch}^{{tree}}", "-m", "all that there ever was")
     for ref in ("refs/heads/deploy", "refs/gitmesh/whole"):
         git(world.bare, "update-ref", ref, alone)
-    received = athens(world)
-    assert MOVED not in received.made
+    received = athens_exposure(world)
+    assert MOVED not in received.rotatable
     assert "the deploy branch is missing the deploys before" in "\n".join(manual_steps(received))
 
 
-def test_without_origin_it_is_revoked_all_the_same_and_says_what_is_not_known(world: World) -> None:
+def test_offline_revoke_warns_of_unknown_exposure(world: World) -> None:
     world.bare.rename(world.folder / "gone")
     done = gitmesh("node", "revoke", "--repo", world.mesh, "athens")
-    assert (done.exit_code, asked(world)[DATABASE]) == (0, 1)
+    assert (done.exit_code, requested_rotations(world)[DATABASE]) == (0, 1)
     assert "more secrets may be exposed:" in done.output
     (world.folder / "gone").rename(world.bare)
 
 
-def test_a_person_had_what_was_revealed_and_with_a_recovery_key_everything(
-    world: World, tmp_path: Path
-) -> None:
+def test_operator_exposure_covers_reveals_and_recovery_key(world: World, tmp_path: Path) -> None:
     carol = operator(tmp_path, "carol")
-    appoint(world, [read_key(world.root("delphi") / CONTROLLER_KEY, SigningKey), carol], 1)
+    appoint_approvers(world, [read_key(world.root("delphi") / CONTROLLER_KEY, SigningKey), carol], 1)
     key = carol.public_text
-    assert not received_by_person(open_mesh(world.mesh), [key]).made
+    assert not received_by_person(open_mesh(world.mesh), [key]).rotatable
     world.write("reveals.yaml", f"{DATABASE}: {key} carol@example.org\n")
-    assert set(received_by_person(open_mesh(world.mesh), [key]).made) == {DATABASE}
+    assert set(received_by_person(open_mesh(world.mesh), [key]).rotatable) == {DATABASE}
     deploy(world, "Carol looks")
     (world.mesh / "reveals.yaml").unlink()
     deploy(world, "and has seen it")
     received = received_by_person(open_mesh(world.mesh), [f"{key} carol@example.org", "age1stranger"])
-    assert received.made == {DATABASE: 1}
-    assert received.at_once == {DATABASE}
+    assert received.rotatable == {DATABASE: 1}
+    assert received.cut_off == {DATABASE}
     everything = received_by_person(open_mesh(world.mesh), world.trusted_root().recovery.age)
     assert everything == received_by_node(open_mesh(world.mesh), "delphi")
-    assert received.made.keys() < everything.made.keys()
+    assert received.rotatable.keys() < everything.rotatable.keys()
 
 
-def test_all_that_a_stolen_recovery_key_could_read_is_rotated_by_the_command_that_is_printed(
+def test_suggested_command_rotates_recovery_key_exposure(
     world: World,
 ) -> None:
     (old,) = world.trusted_root().recovery.age
@@ -162,4 +160,4 @@ def test_all_that_a_stolen_recovery_key_could_read_is_rotated_by_the_command_tha
     assert line.startswith("left to do: if the old key may be compromised: ")
     done = gitmesh(*line.partition("gitmesh ")[2].split(), "--yes", "--repo", world.mesh)
     assert done.exit_code == 0, done.output
-    assert everything.made and asked(world).keys() >= everything.made.keys()
+    assert everything.rotatable and requested_rotations(world).keys() >= everything.rotatable.keys()

@@ -9,13 +9,13 @@ import pytest
 
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from tests.cli.small_mesh import FILES, SECOND, commit, deployed, make
+from tests.cli.small_mesh import FILES, SECOND_POSTGRES, commit, fake_deploy_record, write_mesh
 from tests.cli.test_move_commands import GITEA, MOVED, files, gitmesh
 
 
 @pytest.fixture
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    make(tmp_path)
+    write_mesh(tmp_path)
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
@@ -23,17 +23,17 @@ def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 # --- Manual renames and data confirmations ------------------------------------------------------------
 
 
-def recorded(mesh: Path, **assignments: object) -> None:
+def fake_record(mesh: Path, **assignments: object) -> None:
     """Commit and fake a fetched deploy record. The keyword `gitea_athens` means gitea@athens."""
     kept = {name.replace("_", "@"): said for name, said in assignments.items()}
     commit(mesh)
-    deployed(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", "assignments": kept})
+    fake_deploy_record(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", "assignments": kept})
 
 
 @pytest.mark.rule("G8")
-def test_files_that_were_moved_by_hand_are_mended_by_the_command_that_the_refusal_names(mesh: Path) -> None:
+def test_suggested_command_completes_manual_move(mesh: Path) -> None:
     made = {"database": {"contract": "postgres-database", "as": "gitea_athens"}}
-    recorded(mesh, gitea_athens={"as": "gitea_athens", "resources": made})
+    fake_record(mesh, gitea_athens={"as": "gitea_athens", "resources": made})
     (mesh / MOVED).write_bytes((mesh / GITEA).read_bytes())
     (mesh / GITEA).unlink()
     refused = gitmesh("check")
@@ -48,7 +48,7 @@ def test_files_that_were_moved_by_hand_are_mended_by_the_command_that_the_refusa
 
 
 @pytest.mark.rule("G8", "G14")
-def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None:
+def test_move_locates_directories_from_record(mesh: Path) -> None:
     module = mesh / "modules/gitea/module.yaml"
     files = "requires:\n  files: {host: directory, owner: '1:1', mode: '0700'}\n"
     module.write_text(module.read_text().replace("requires:\n", files))
@@ -56,7 +56,7 @@ def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None
     at: dict[str, Any] = {"as": "gitea_athens", "places": {"files": "/var/lib/mesh/gitea/files"}}
 
     def moved(to: str, **record: object) -> str:
-        recorded(mesh, **record)
+        fake_record(mesh, **record)
         done = gitmesh("move", "gitea@sparta", to)
         assert done.exit_code == 0, done.output
         assert gitmesh("move", f"gitea@{to}", "sparta").exit_code == 0
@@ -75,11 +75,11 @@ def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None
 
 
 @pytest.mark.rule("G8")
-def test_an_edit_that_is_refused_by_the_record_says_which_that_is(mesh: Path) -> None:
+def test_refusal_based_on_record_suggests_fetch(mesh: Path) -> None:
     made = {"database": {"contract": "postgres-database", "as": "gitea_athens"}}
     has = {"as": "gitea_athens", "resources": made, "providers": {"database": "postgres@sparta"}}
-    recorded(mesh, gitea_athens=has)
-    make(mesh, SECOND)
+    fake_record(mesh, gitea_athens=has)
+    write_mesh(mesh, SECOND_POSTGRES)
     refused = gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
     assert "refused[move-unsaid]" in refused and ", as last fetched); to update it: git fetch\n" in refused
     (mesh / GITEA).write_text("pins: {database: postgres@sparta}\n")
@@ -88,8 +88,8 @@ def test_an_edit_that_is_refused_by_the_record_says_which_that_is(mesh: Path) ->
 
 
 @pytest.mark.rule("G8")
-def test_what_is_said_of_a_module_follows_its_new_name(mesh: Path) -> None:
-    make(
+def test_module_rename_updates_all_references(mesh: Path) -> None:
+    write_mesh(
         mesh,
         {
             "values/gitea.yaml": "mesh: {title: Code}\n",
@@ -99,7 +99,7 @@ def test_what_is_said_of_a_module_follows_its_new_name(mesh: Path) -> None:
         },
     )
     made = {"database": {"contract": "postgres-database", "as": "gitea_athens"}}
-    recorded(mesh, gitea_athens={"as": "gitea_athens", "ports": {"http": 31005}, "resources": made})
+    fake_record(mesh, gitea_athens={"as": "gitea_athens", "ports": {"http": 31005}, "resources": made})
     assert gitmesh("move", "gitea", "forge").exit_code == 2
     (mesh / "modules/gitea").rename(mesh / "modules/forge")
     module = mesh / "modules/forge/module.yaml"
@@ -116,8 +116,8 @@ def test_what_is_said_of_a_module_follows_its_new_name(mesh: Path) -> None:
 
 
 @pytest.mark.rule("G8")
-def test_a_module_whose_folder_alone_was_renamed_is_one_mistake_with_one_command(mesh: Path) -> None:
-    recorded(mesh, gitea_athens={"as": "gitea_athens"})
+def test_renamed_module_directory_has_one_refusal_and_fix(mesh: Path) -> None:
+    fake_record(mesh, gitea_athens={"as": "gitea_athens"})
     (mesh / "modules/gitea").rename(mesh / "modules/forge")
     refused = gitmesh("check")
     assert "\n1 refusal in 1 file" in refused.output, refused.output
@@ -129,10 +129,10 @@ def test_a_module_whose_folder_alone_was_renamed_is_one_mistake_with_one_command
 
 
 @pytest.mark.rule("G8")
-def test_what_was_assigned_to_the_old_name_meanwhile_goes_along(mesh: Path) -> None:
+def test_rename_includes_concurrently_added_assignment(mesh: Path) -> None:
     """One person renames a node, another assigns something to it, and git merges both."""
     assert gitmesh("node", "rename", "athens", "corinth").exit_code == 0
-    make(mesh, {"assignments/athens/postgres.yaml": "uses: []\n"})
+    write_mesh(mesh, {"assignments/athens/postgres.yaml": "uses: []\n"})
     refused = gitmesh("check")
     assert "renaming the node to `corinth`: gitmesh node rename athens corinth\n" in refused.output
     assert gitmesh("node", "rename", "athens", "corinth").exit_code == 0
@@ -141,9 +141,9 @@ def test_what_was_assigned_to_the_old_name_meanwhile_goes_along(mesh: Path) -> N
 
 
 @pytest.mark.rule("B14")
-def test_of_two_with_one_identity_the_copy_is_named(mesh: Path) -> None:
-    recorded(mesh, gitea_sparta={"as": "gitea_sparta"})
-    make(mesh, {MOVED: "values: {web.name: b.example.org}\n"})
+def test_duplicate_identity_is_attributed_to_copy(mesh: Path) -> None:
+    fake_record(mesh, gitea_sparta={"as": "gitea_sparta"})
+    write_mesh(mesh, {MOVED: "values: {web.name: b.example.org}\n"})
     (mesh / GITEA).write_text("as: gitea_sparta\nvalues: {web.name: c.example.org}\n")
     refused = gitmesh("check").output
     assert "refused[identity-held]: gitea@athens: the identity" in refused
@@ -152,7 +152,7 @@ def test_of_two_with_one_identity_the_copy_is_named(mesh: Path) -> None:
 
 @pytest.mark.rule("G8")
 def test_directories_stay_where_they_are_when_their_module_is_renamed(mesh: Path) -> None:
-    recorded(
+    fake_record(
         mesh, postgres_sparta={"as": "postgres_sparta", "places": {"data": "/var/lib/mesh/postgres/data"}}
     )
     module = mesh / "modules/postgres/module.yaml"
@@ -173,33 +173,33 @@ def test_moved_with_the_wrong_node_adds_no_second_assignment(mesh: Path) -> None
 
 
 @pytest.mark.rule("G8")
-def test_an_assignment_says_that_its_data_moved_or_begins_anew(mesh: Path) -> None:
+def test_moved_and_fresh_are_written_and_cleared(mesh: Path) -> None:
     source = "from: {database: {node: athens, engine: docker, container: db, database: a, user: a}}\n"
     (mesh / GITEA).write_text((mesh / GITEA).read_text() + source + "moved: {data: true}\n")
     both = gitmesh("assign", "gitea", "athens", "--moved", "database", "--fresh", "database")
     assert both.exit_code == 2 and "`database`" in both.output
     for word in ("--moved", "--fresh"):
         assert gitmesh("assign", "gitea", "athens", word, "database").exit_code == 0
-    said = read(GITEA, (mesh / GITEA).read_bytes())[0]
-    assert (said["moved"], said["fresh"]) == (["database"], ["database"])
+    parsed = read(GITEA, (mesh / GITEA).read_bytes())[0]
+    assert (parsed["moved"], parsed["fresh"]) == (["database"], ["database"])
     for word in ("--fresh", "--moved"):
         done = gitmesh("assign", "gitea", "athens", word, "http")
         assert done.exit_code == 2 and "`http` stores no data" in done.output
-    recorded(mesh, gitea_athens={"as": "gitea_athens", "moved": True, "fresh": ["database"],
+    fake_record(mesh, gitea_athens={"as": "gitea_athens", "moved": True, "fresh": ["database"],
                                  "providers": {"database": "postgres@sparta"}})  # fmt: skip
-    make(mesh, SECOND)
+    write_mesh(mesh, SECOND_POSTGRES)
     assert gitmesh("pin", "gitea@athens", "database", "postgres@delphi").exit_code == 0
-    said = read(GITEA, (mesh / GITEA).read_bytes())[0]
-    assert not said.keys() & {"moved", "fresh", "from"}, "they spoke of an earlier move"
+    parsed = read(GITEA, (mesh / GITEA).read_bytes())[0]
+    assert not parsed.keys() & {"moved", "fresh", "from"}, "they spoke of an earlier move"
 
 
 @pytest.mark.rule("G8")
-def test_what_began_anew_and_is_lost_again_begins_anew_by_the_same_command(mesh: Path) -> None:
+def test_fresh_can_be_repeated_after_deploy(mesh: Path) -> None:
     def deploys(**more: object) -> None:
         kept = {"as": "gitea_athens", "providers": {"database": "postgres@sparta"}, **more}
         commit(mesh)
         formats = {"gitmesh": "0.2.0", "formats": "0.2.0", "assignments": {"gitea@athens": kept}}
-        deployed(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", **formats})
+        fake_deploy_record(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", **formats})
 
     (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "gitmesh: '0.2.0'\n")
     command = ("assign", "gitea", "athens", "--fresh", "database")
@@ -215,7 +215,7 @@ def test_what_began_anew_and_is_lost_again_begins_anew_by_the_same_command(mesh:
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["fresh"] == ["database"]
 
 
-def test_an_edit_takes_out_what_was_said_by_an_earlier_name(mesh: Path) -> None:
+def test_edit_removes_entry_under_former_name(mesh: Path) -> None:
     gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
     module = mesh / "modules/gitea/module.yaml"
     text = module.read_text().replace(
@@ -224,7 +224,7 @@ def test_an_edit_takes_out_what_was_said_by_an_earlier_name(mesh: Path) -> None:
     module.write_text(text.replace("${database:", "${db:"))
     (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "gitmesh: '0.2.0'\n")
     assert gitmesh("check").exit_code == 0
-    make(mesh, SECOND)
+    write_mesh(mesh, SECOND_POSTGRES)
     done = gitmesh("pin", "gitea@athens", "db", "postgres@delphi")
     assert done.exit_code == 0, done.output
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["pins"] == {"db": "postgres@delphi"}
@@ -242,7 +242,7 @@ def test_an_edit_takes_out_what_was_said_by_an_earlier_name(mesh: Path) -> None:
         "place gitea@athens http 8080",
     ],
 )
-def test_a_file_whose_merge_is_unfinished_is_named_and_left_alone(mesh: Path, command: str) -> None:
+def test_conflicted_file_is_reported_and_not_edited(mesh: Path, command: str) -> None:
     if command == "move gitea forge":
         (mesh / "modules/gitea").rename(mesh / "modules/forge")
         module = mesh / "modules/forge/module.yaml"
@@ -258,7 +258,7 @@ def test_a_file_whose_merge_is_unfinished_is_named_and_left_alone(mesh: Path, co
 
 
 @pytest.mark.rule("G8")
-def test_a_node_whose_file_alone_was_renamed_is_one_mistake_with_one_command(mesh: Path) -> None:
+def test_renamed_node_file_has_one_fix(mesh: Path) -> None:
     (mesh / "nodes/sparta.yaml").rename(mesh / "nodes/corinth.yaml")
     done = gitmesh("check")
     command = "node rename sparta corinth"
@@ -270,7 +270,7 @@ def test_a_node_whose_file_alone_was_renamed_is_one_mistake_with_one_command(mes
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("by_hand", [False, True])
 def test_a_node_is_renamed_wherever_it_is_named(mesh: Path, by_hand: bool) -> None:
-    make(
+    write_mesh(
         mesh,
         {
             "assignments/athens/gitea.yaml": "pins: {database: postgres@sparta}\nvalues: {web.name: a.org}\n",
@@ -278,7 +278,7 @@ def test_a_node_is_renamed_wherever_it_is_named(mesh: Path, by_hand: bool) -> No
             "rotations.yaml": "cut-off: {gitea@athens.database: [sparta]}\npostgres@sparta.superuser: 2\n",
         },
     )
-    recorded(mesh, postgres_sparta={"as": "postgres_sparta", "ports": {"sql": 31007}})
+    fake_record(mesh, postgres_sparta={"as": "postgres_sparta", "ports": {"sql": 31007}})
     if by_hand:
         (mesh / "nodes/sparta.yaml").rename(mesh / "nodes/corinth.yaml")
         (mesh / "assignments/sparta").rename(mesh / "assignments/corinth")
@@ -287,8 +287,8 @@ def test_a_node_is_renamed_wherever_it_is_named(mesh: Path, by_hand: bool) -> No
     assert "sudo gitmesh enrol corinth --renamed" in done.output
     assert read("x", (mesh / "nodes/corinth.yaml").read_bytes())[0]["was"] == "sparta"
     assert not (mesh / "assignments/sparta").exists() and not (mesh / "nodes/sparta.yaml").exists()
-    said = read("x", (mesh / "assignments/corinth/postgres.yaml").read_bytes())[0]
-    assert said == {"holds": ["mesh-store"], "as": "postgres_sparta"}
+    parsed = read("x", (mesh / "assignments/corinth/postgres.yaml").read_bytes())[0]
+    assert parsed == {"holds": ["mesh-store"], "as": "postgres_sparta"}
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["pins"] == {"database": "postgres@corinth"}
     assert "postgres-database: postgres@corinth" in (mesh / "mesh.yaml").read_text()
     asked = {"cut-off": {"gitea@athens.database": ["corinth"]}, "postgres@corinth.superuser": 2}
@@ -305,7 +305,7 @@ def test_a_node_is_renamed_wherever_it_is_named(mesh: Path, by_hand: bool) -> No
         (("athens", "Corinth"), "not a valid node name"),
     ],
 )
-def test_a_node_that_can_not_be_called_so(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
+def test_invalid_node_rename_writes_nothing(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
     before = files(mesh)
     done = gitmesh("node", "rename", *arguments)
     assert (done.exit_code, said in done.output) == (2, True), done.output
@@ -321,19 +321,19 @@ def test_a_node_that_can_not_be_called_so(mesh: Path, arguments: tuple[str, ...]
         ("fresh: 'no'", "write `true` or `false`"),
     ],
 )
-def test_no_answer_names_other_data_than_was_meant(mesh: Path, line: str, answer: str) -> None:
+def test_syntax_fix_keeps_requirement_names(mesh: Path, line: str, answer: str) -> None:
     (mesh / GITEA).write_text(f"{(mesh / GITEA).read_text()}{line}\n")
     assert f"= fix: {answer}" in gitmesh("check").output
 
 
-def test_a_key_is_not_said_to_have_moved(mesh: Path) -> None:
+def test_secret_cannot_be_marked_moved(mesh: Path) -> None:
     module = mesh / "modules/gitea/module.yaml"
     module.write_bytes(put(module.read_bytes(), ["requires", "key"], {"module": "secret", "takes": "never"}))
     done = gitmesh("assign", "gitea", "athens", "--moved", "key")
     assert done.exit_code == 2 and "move automatically" in done.output
 
 
-def test_what_is_on_another_node_is_not_assigned_a_second_time(mesh: Path) -> None:
+def test_wrong_source_node_suggests_existing_assignment(mesh: Path) -> None:
     done = gitmesh("move", "gitea@sparta", "delphi")
     assert "did you mean `gitea@athens`" in done.output and "gitmesh assign" not in done.output
 
@@ -347,15 +347,13 @@ def test_what_is_on_another_node_is_not_assigned_a_second_time(mesh: Path) -> No
         ("move gitea@athens delphi", "delphi/gitea", ["database"]),
     ],
 )
-def test_a_moved_that_is_not_deployed_stays_where_it_is_still_true(
-    mesh: Path, command: str, file: str, stays: list[str]
-) -> None:
+def test_undeployed_moved_is_kept_while_valid(mesh: Path, command: str, file: str, stays: list[str]) -> None:
     module = mesh / "modules/gitea/module.yaml"
     directory = {"host": "directory", "owner": "1:1", "mode": "0700"}
     module.write_bytes(put(module.read_bytes(), ["requires", "files"], directory))
     place = "/var/lib/mesh/gitea/files"
     waits = {"places": {"files": place}, "moving": {"files": {"node": "sparta", "location": place}}}
-    recorded(mesh, gitea_athens={"as": "gitea_athens", **waits})
+    fake_record(mesh, gitea_athens={"as": "gitea_athens", **waits})
     assert gitmesh("assign", "gitea", "athens", "--moved", "files", "--moved", "database").exit_code == 0
     if command == "move gitea forge":
         (mesh / "modules/gitea").rename(mesh / "modules/forge")
@@ -365,9 +363,9 @@ def test_a_moved_that_is_not_deployed_stays_where_it_is_still_true(
     assert ("removed `moved` for files: it referred to athens" in done.output) == ("files" not in stays)
 
 
-def test_a_database_that_is_to_be_copied_follows_the_name_of_its_machine(mesh: Path) -> None:
+def test_database_source_follows_node_rename(mesh: Path) -> None:
     source = "from: {database: {node: athens, engine: docker, container: db, database: a, user: a}}\n"
     (mesh / GITEA).write_text((mesh / GITEA).read_text() + source)
     assert gitmesh("node", "rename", "athens", "rome").exit_code == 0
-    said = read(GITEA, (mesh / "assignments/rome/gitea.yaml").read_bytes())[0]
-    assert said["from"]["database"]["node"] == "rome"
+    parsed = read(GITEA, (mesh / "assignments/rome/gitea.yaml").read_bytes())[0]
+    assert parsed["from"]["database"]["node"] == "rome"

@@ -10,11 +10,19 @@ from msgspec.structs import replace
 
 from gitmesh.deploy.agenda import UnsignableError
 from gitmesh.deploy.audit import audit
-from gitmesh.deploy.remote_state import SKIPPED
-from tests.cli.test_overtaken import govern
+from gitmesh.deploy.remote_state import RESTORE_GAP
+from tests.cli.test_overtaken import require_approvals
 from tests.cli.test_put_out import running, world
-from tests.cli.test_way_on import DAY, clock, said
-from tests.deploy.operators import ADA, BOB, approve, operator, rename, standing, yes
+from tests.cli.test_way_on import DAY, clock, output_of
+from tests.deploy.operators import (
+    ADA,
+    BOB,
+    always_confirm,
+    approve,
+    deployed_approval,
+    operator,
+    push_web_name,
+)
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
@@ -24,17 +32,15 @@ __all__ = ["clock", "running", "world"]
 
 @pytest.mark.rule("S8")
 @pytest.mark.parametrize("backup", ["as it stood", "with an approval that waits", "and main says the same"])
-def test_after_a_restore_a_plain_approve_takes_no_number_that_nodes_have_seen(
-    world: World, backup: str
-) -> None:
-    govern(world)
+def test_approval_after_restore_skips_used_numbers(world: World, backup: str) -> None:
+    require_approvals(world)
     if backup == "with an approval that waits":
-        rename(world, "first.example.org")
+        push_web_name(world, "first.example.org")
         approve(world, ADA, BOB)
     shutil.copytree(world.bare, kept := world.folder / "backup.git")
     world.deploy()
     if backup != "and main says the same":
-        rename(world)
+        push_web_name(world)
     approve(world, ADA, BOB, renew=backup == "and main says the same")
     world.deploy()
     world.pull("sparta")
@@ -48,30 +54,30 @@ def test_after_a_restore_a_plain_approve_takes_no_number_that_nodes_have_seen(
     held = world.deploy(cache=cache).held
     assert held is not None and "approve main again" in held.message
     approve(world, ADA, BOB)
-    assert world.deploy(cache=cache).held is None and standing(world).seq > SKIPPED
+    assert world.deploy(cache=cache).held is None and deployed_approval(world).seq > RESTORE_GAP
     assert world.pull("sparta").stale == ""
-    assert "no pending approvals" in said(world, "approve")
+    assert "no pending approvals" in output_of(world, "approve")
 
 
-def lose_host(world: World) -> None:
+def restore_origin_backup(world: World) -> None:
     shutil.rmtree(world.bare)
     shutil.rmtree(world.folder / "operators", ignore_errors=True)
     shutil.copytree(world.folder / "backup.git", world.bare)
 
 
 @pytest.mark.rule("S8")
-def test_the_same_backup_restored_twice_gives_no_number_twice(world: World) -> None:
+def test_restoring_twice_reuses_no_number(world: World) -> None:
     shutil.copytree(world.bare, world.folder / "backup.git")
     for cache in ("one.git", "other.git"):
-        lose_host(world)
+        restore_origin_backup(world)
         world.pass_time(3600)
         replace(world.controller(cache=world.folder / cache), restored=True).deploy()
         assert world.pull("sparta").stale == ""
 
 
 @pytest.mark.rule("S8", "G1")
-def test_operators_sign_the_record_that_is_made_again_and_not_the_backups(world: World) -> None:
-    govern(world)
+def test_operators_sign_rebuilt_record(world: World) -> None:
+    require_approvals(world)
     shutil.copytree(world.bare, world.folder / "backup.git")
     base = git(world.mesh, "rev-parse", "HEAD").strip()
     for place in ("/srv/one", "/srv/two"):
@@ -83,7 +89,7 @@ def test_operators_sign_the_record_that_is_made_again_and_not_the_backups(world:
         approve(world, ADA, BOB)
         world.deploy()
     before = json.loads(world.deployed()["record.json"])
-    lose_host(world)
+    restore_origin_backup(world)
     # A protected main is restored through a pull request.
     tip = git(world.mesh, "rev-parse", "HEAD").strip()
     git(world.mesh, "reset", "--hard", base)
@@ -100,8 +106,8 @@ def test_operators_sign_the_record_that_is_made_again_and_not_the_backups(world:
 
 
 @pytest.mark.rule("G1")
-def test_operators_sign_no_empty_record_at_a_host_that_has_main_alone(world: World) -> None:
-    govern(world)
+def test_record_is_rebuilt_if_only_main_survives(world: World) -> None:
+    require_approvals(world)
     world.edit("assignments/sparta/postgres.yaml", ["place", "data"], "/srv/one")
     world.commit_push()
     approve(world, ADA, BOB)
@@ -111,7 +117,7 @@ def test_operators_sign_no_empty_record_at_a_host_that_has_main_alone(world: Wor
     for ref in world.refs().keys() - {"refs/heads/main"}:
         git(world.bare, "update-ref", "-d", ref)
     for each in (operator(world, ADA), operator(world, BOB)):
-        replace(each, origin=replace(each.origin, restored=True)).approve(yes)
+        replace(each, origin=replace(each.origin, restored=True)).approve(always_confirm)
     assert replace(world.controller(cache=world.folder / "another.git"), restored=True).deploy().held is None
     assert json.loads(world.deployed()["record.json"])["assignments"] == before["assignments"]
     assert audit(operator(world, ADA).origin).differs == ()

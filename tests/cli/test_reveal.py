@@ -20,15 +20,15 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import AgeKey, SigningKey, raw_sign, read_key, write_key
+from gitmesh.trust.keys import AgeKey, SigningKey, raw_signing_key, read_key, write_key
 from gitmesh.trust.reveals import open_revealed, read_revealed, seal_revealed
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.ssh_sign import SshSigner
 from gitmesh.vault.store import Store
-from tests.deploy.operators import appoint
+from tests.deploy.operators import appoint_approvers
 from tests.trust.people import operator
-from tests.vault.vaulted import SUPERUSER, stored
-from tests.world import DAY, World, objects, spellings
+from tests.vault.vaulted import SUPERUSER, stored_values
+from tests.world import DAY, World, encoded_forms, git_object_bytes
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -47,7 +47,7 @@ def world(tmp_path: Path, people: dict[str, SshSigner]) -> World:
     """A mesh that was deployed; its root names the controller and two people as approvers, one is enough."""
     world = World.begin(tmp_path)
     controller = read_key(world.root("delphi") / CONTROLLER_KEY, SigningKey)
-    appoint(world, [controller, *people.values()], 1)
+    appoint_approvers(world, [controller, *people.values()], 1)
     world.deploy()
     world.pull("delphi")
     return world
@@ -57,7 +57,7 @@ def reveal(world: World, *arguments: str | Path) -> Result:
     return CliRunner().invoke(cli, ["reveal", *map(str, arguments), "--repo", str(world.mesh)])
 
 
-def opened(world: World, key: Path) -> bytes:
+def open_secret(world: World, key: Path) -> bytes:
     """Return the secret from `reveal --open`, read through a pipe to keep it out of test output."""
     words = ["reveal", JWT, "--open", "--key", str(key), "--stdout", "--repo", str(world.mesh)]
     with subprocess.Popen([sys.executable, "-m", "gitmesh", *words], stdout=subprocess.PIPE) as running:
@@ -67,7 +67,7 @@ def opened(world: World, key: Path) -> bytes:
     return said
 
 
-def deployed(world: World) -> list[str]:
+def deploy_and_pull(world: World) -> list[str]:
     """Commit, deploy and pull on the vault's node. Return the pull's remarks."""
     world.commit_push("an act")
     assert world.deploy(world.pass_time(DAY)).refusals == ()
@@ -82,24 +82,22 @@ def recovery(world: World) -> Path:
     return world.root("delphi") / RECOVERY_KEY
 
 
-def test_where_one_key_alone_may_read_it_is_that_one(tmp_path: Path) -> None:
+def test_only_eligible_key_is_default_recipient(tmp_path: Path) -> None:
     """As in docs/how-to/manual-setup.md: merges approve, and only the recovery key can decrypt."""
     world = World.begin(tmp_path)
     world.deploy()
     world.pull("delphi")
     admin = "gitea@athens.admin"
     assert reveal(world, admin).exit_code == 0
-    deployed(world)
+    deploy_and_pull(world)
     words = ("reveal", admin, "--open", "--key", str(recovery(world)), "--stdout", "--repo", str(world.mesh))
     said = subprocess.run([sys.executable, "-m", "gitmesh", *words], stdout=subprocess.PIPE, check=True)
-    assert said.stdout.decode() == stored(world)[admin]
+    assert said.stdout.decode() == stored_values(world)[admin]
 
 
 @pytest.mark.rule("F3", "C10")
 @pytest.mark.parametrize("to", ["alice", "recovery"])
-def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
-    world: World, people: dict[str, SshSigner], to: str
-) -> None:
+def test_only_recipient_can_open_revealed_secret(world: World, people: dict[str, SshSigner], to: str) -> None:
     alice = people["alice"]
     named = pub(alice) if to == "alice" else world.trusted_root().recovery.age[0]
     done = reveal(world, JWT, "--to", named)
@@ -108,7 +106,7 @@ def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
     assert world.files(REVEAL) == {}, "nothing is revealed before it is approved"
     plan = CliRunner().invoke(cli, ["plan", "--repo", str(world.mesh)]).output
     assert "its jwt is revealed to" in " ".join(plan.split()), plan
-    remarks = deployed(world)
+    remarks = deploy_and_pull(world)
     assert [each for each in remarks if each.startswith(f"{JWT}: revealed; after reading it")]
     status = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
     assert (
@@ -117,46 +115,44 @@ def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
     )
     assert world.files(REVEAL).keys() == {f"{JWT}.json"}
     key = alice.file if to == "alice" else recovery(world)
-    assert opened(world, key) == stored(world)[JWT].encode()
+    assert open_secret(world, key) == stored_values(world)[JWT].encode()
     other = recovery(world) if to == "alice" else alice.file
     refused = reveal(world, JWT, "--open", "--key", other, "--stdout")
     assert refused.exit_code == 1 and "cannot be decrypted with" in refused.output
-    assert not any(each in objects(world.bare) for each in spellings(stored(world)[JWT]))
+    assert not any(each in git_object_bytes(world.bare) for each in encoded_forms(stored_values(world)[JWT]))
     # The revealed secret stays available until the request is removed.
     before = world.refs(REVEAL)
     world.pull("delphi")
     assert world.refs(REVEAL) == before
     done = reveal(world, JWT, "--done")
     assert done.exit_code == 0 and not (world.mesh / "reveals.d").exists()
-    assert not [each for each in deployed(world) if "reveal" in each]
+    assert not [each for each in deploy_and_pull(world) if "reveal" in each]
     assert world.refs(REVEAL) == {}
 
 
 @pytest.mark.rule("F3")
-def test_it_is_revealed_once_and_anew_when_it_is_asked_for_anew(
-    world: World, people: dict[str, SshSigner]
-) -> None:
+def test_secret_is_revealed_once_per_request(world: World, people: dict[str, SshSigner]) -> None:
     reveal(world, JWT, "--to", pub(people["alice"]))
-    deployed(world)
+    deploy_and_pull(world)
     world.send(REVEAL, None)
     assert [each for each in world.pull("delphi").remarks if f"{JWT}: revealed; after" in each]
     assert world.refs(REVEAL) == {}
     reveal(world, JWT, "--done")
-    deployed(world)
+    deploy_and_pull(world)
     reveal(world, JWT, "--to", pub(people["alice"]))
-    deployed(world)
+    deploy_and_pull(world)
     first = world.files(REVEAL)
     assert first.keys() == {f"{JWT}.json"}
     # A new recipient is a new request and replaces the first.
     reveal(world, JWT, "--to", pub(people["bob"]))
-    deployed(world)
+    deploy_and_pull(world)
     assert world.files(REVEAL) != first
     failed = reveal(world, JWT, "--open", "--key", people["alice"].file, "--stdout")
     assert failed.exit_code == 1 and people["bob"].public_text in failed.output
 
 
 @pytest.mark.rule("S41", "F3")
-def test_row_41_a_run_that_is_killed_after_it_revealed_reveals_nothing_else(
+def test_row_41_crash_does_not_repeat_reveal(
     world: World, people: dict[str, SshSigner], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = Store.write_state
@@ -170,7 +166,7 @@ def test_row_41_a_run_that_is_killed_after_it_revealed_reveals_nothing_else(
     with monkeypatch.context() as patch:
         patch.setattr(Store, "write_state", dying)
         with pytest.raises(Killed):
-            deployed(world)
+            deploy_and_pull(world)
     before = world.files(REVEAL)
     assert before.keys() == {f"{JWT}.json"}
     world.pull("delphi")
@@ -185,9 +181,7 @@ class Killed(BaseException):
 
 
 @pytest.mark.rule("S12", "F3")
-def test_row_12_nothing_is_revealed_to_a_key_that_the_root_does_not_name(
-    world: World, tmp_path: Path
-) -> None:
+def test_row_12_untrusted_key_gets_no_secret(world: World, tmp_path: Path) -> None:
     stranger = AgeKey.generate()
     done = reveal(world, JWT, "--to", stranger.public_text)
     assert done.exit_code == 2 and "the trust root has no such key" in done.output
@@ -213,25 +207,33 @@ def test_row_12_nothing_is_revealed_to_a_key_that_the_root_does_not_name(
 
 @pytest.mark.rule("F2", "S17")
 @pytest.mark.parametrize("attack", ["another's", "renamed", "an older vault's", "moved"])
-def test_what_the_mailbox_says_by_itself_is_not_opened(
-    world: World, people: dict[str, SshSigner], attack: str
-) -> None:
+def test_forged_mailbox_entry_is_not_opened(world: World, people: dict[str, SshSigner], attack: str) -> None:
     alice = people["alice"]
     for secret in (JWT, SUPERUSER):
         reveal(world, secret, "--to", pub(alice))
-    deployed(world)
+    deploy_and_pull(world)
     files, root = world.files(REVEAL), world.trusted_root()
     other = SigningKey.generate()
-    said = (root.mesh, world.now, 1, JWT, 1, alice.public_text)
     match attack:
         case "another's" | "an older vault's":
-            files[f"{JWT}.json"] = seal_revealed(Secret("GMCANARYforged"), *said, other)
+            files[f"{JWT}.json"] = seal_revealed(
+                Secret("GMCANARYforged"),
+                root.mesh,
+                world.now,
+                epoch=1,
+                secret=JWT,
+                version=1,
+                to=alice.public_text,
+                vault=other,
+            )
         case "renamed":
             files[f"{JWT}.json"] = files[f"{SUPERUSER}.json"]
         case _:
             # The ciphertext binds its header, so even the vault's signature cannot relabel it.
             vault = read_key(world.root("delphi") / "etc/gitmesh/vault/sign", SigningKey)
-            document = read_revealed(files[f"{SUPERUSER}.json"], root.mesh, raw_sign(root.roles.vault.sign))
+            document = read_revealed(
+                files[f"{SUPERUSER}.json"], root.mesh, raw_signing_key(root.roles.vault.sign)
+            )
             moved = replace(document, secret=JWT)
             from gitmesh.trust.document_bytes import sign_document
 
@@ -243,7 +245,7 @@ def test_what_the_mailbox_says_by_itself_is_not_opened(
     assert done.exit_code == 1 and "GMCANARY" not in done.output and "Traceback" not in done.output
 
 
-def test_what_can_not_be_asked_or_opened_says_why(world: World, people: dict[str, SshSigner]) -> None:
+def test_invalid_requests_are_explained(world: World, people: dict[str, SshSigner]) -> None:
     alice, bob = people["alice"], people["bob"]
     wrong = {
         ("gitea@athens.jwd", "--to", pub(alice)): "did you mean `gitea@athens.jwt`?",
@@ -265,7 +267,7 @@ def test_what_can_not_be_asked_or_opened_says_why(world: World, people: dict[str
     assert done.exit_code == 1 and "reveals.yaml: the file is invalid" in done.output
     (world.mesh / "reveals.yaml").unlink()
     reveal(world, JWT, "--to", pub(bob))
-    deployed(world)
+    deploy_and_pull(world)
     done = reveal(world, JWT, "--open", "--key", bob.file, "--stdout")
     assert done.exit_code == 1 and "passphrase" in done.output and "--save" in done.output
     saved = world.folder / "jwt.age"
@@ -280,9 +282,9 @@ def test_what_can_not_be_asked_or_opened_says_why(world: World, people: dict[str
 
 
 @pytest.mark.rule("C10")
-def test_a_terminal_shows_it(world: World, people: dict[str, SshSigner]) -> None:
+def test_secret_is_printed_on_terminal(world: World, people: dict[str, SshSigner]) -> None:
     reveal(world, JWT, "--to", pub(people["alice"]))
-    deployed(world)
+    deploy_and_pull(world)
     words = ["reveal", JWT, "--open", "--key", str(people["alice"].file), "--repo", str(world.mesh)]
     ours, theirs = pty.openpty()
     running = subprocess.Popen(
@@ -292,10 +294,10 @@ def test_a_terminal_shows_it(world: World, people: dict[str, SshSigner]) -> None
     running.wait(timeout=60)
     shown = os.read(ours, 1 << 16).decode()
     os.close(ours)
-    assert shown == f"{stored(world)[JWT]}\r\n"
+    assert shown == f"{stored_values(world)[JWT]}\r\n"
 
 
-def test_the_recovery_key_is_named_by_its_own_file(world: World) -> None:
+def test_recovery_key_file_is_accepted_as_recipient(world: World) -> None:
     file = world.root("delphi") / RECOVERY_KEY
     key = read_key(file, AgeKey)
     assert reveal(world, JWT, "--to", file).exit_code == 0

@@ -14,7 +14,7 @@ from gitmesh.assets import asset
 from gitmesh.cli.main import cli
 from gitmesh.core.model.rotation import Phase
 from tests.host.settled import copy_of
-from tests.rotation.rotated import Rotated, backend, begun
+from tests.rotation.rotated import RotationMesh, create_rotation_mesh, use_fake_servers
 from tests.world import DATABASE, World
 
 pytestmark = pytest.mark.integration
@@ -23,14 +23,14 @@ FILE = f"rotations.d/{DATABASE}.yaml"
 
 
 @pytest.fixture(scope="module")
-def settled(tmp_path_factory: pytest.TempPathFactory) -> Rotated:
-    return begun(tmp_path_factory.mktemp("rotate"))
+def settled(tmp_path_factory: pytest.TempPathFactory) -> RotationMesh:
+    return create_rotation_mesh(tmp_path_factory.mktemp("rotate"))
 
 
 @pytest.fixture
-def rotated(settled: Rotated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rotated]:
+def rotated(settled: RotationMesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RotationMesh]:
     found = settled.copied(copy_of(settled.world, tmp_path / "world"))
-    with backend(found.servers):
+    with use_fake_servers(found.servers):
         yield found
 
 
@@ -38,30 +38,30 @@ def run(world: World, *arguments: str) -> Result:
     return CliRunner().invoke(cli, [*arguments, "--repo", str(world.mesh)])
 
 
-def written(world: World) -> str:
+def rotation_file_text(world: World) -> str:
     file = world.mesh / FILE
     return file.read_text() if file.exists() else ""
 
 
 @pytest.mark.rule("D1")
-def test_a_generation_more_is_asked_for(rotated: Rotated) -> None:
+def test_rotate_increments_generation(rotated: RotationMesh) -> None:
     said = run(rotated.world, "rotate", DATABASE)
     assert said.exit_code == 0 and "gitmesh status" in said.output, said.output
-    assert written(rotated.world) == f"{DATABASE}: 1\n"
+    assert rotation_file_text(rotated.world) == f"{DATABASE}: 1\n"
     run(rotated.world, "rotate", DATABASE)
-    assert written(rotated.world) == f"{DATABASE}: 2\n"
+    assert rotation_file_text(rotated.world) == f"{DATABASE}: 2\n"
     assert run(rotated.world, "rotate", "--all-of", "postgres@sparta").exit_code == 0
-    assert written(rotated.world) == f"{DATABASE}: 3\n"
+    assert rotation_file_text(rotated.world) == f"{DATABASE}: 3\n"
 
 
 @pytest.mark.rule("D3")
-def test_giving_up_stands_until_the_next_one_is_asked_for(rotated: Rotated) -> None:
+def test_abandon_lasts_until_next_rotation(rotated: RotationMesh) -> None:
     run(rotated.world, "rotate", DATABASE)
     assert run(rotated.world, "rotate", DATABASE, "--abandon").exit_code == 0
-    assert written(rotated.world) == f"{DATABASE}: 1\nabandon: [{DATABASE}]\n"
+    assert rotation_file_text(rotated.world) == f"{DATABASE}: 1\nabandon: [{DATABASE}]\n"
     assert run(rotated.world, "check").exit_code == 0
     run(rotated.world, "rotate", DATABASE)
-    assert written(rotated.world) == f"{DATABASE}: 2\n"
+    assert rotation_file_text(rotated.world) == f"{DATABASE}: 2\n"
 
 
 @pytest.mark.rule("D7", "C4")
@@ -76,23 +76,21 @@ def test_giving_up_stands_until_the_next_one_is_asked_for(rotated: Rotated) -> N
         ([DATABASE, "--abandon", "--emergency"], "cannot be combined"),
     ],
 )
-def test_c62_what_cannot_be_rotated_is_refused_with_the_reason_and_writes_nothing(
-    rotated: Rotated, words: list[str], told: str
-) -> None:
+def test_c62_invalid_rotation_writes_nothing(rotated: RotationMesh, words: list[str], told: str) -> None:
     said = run(rotated.world, "rotate", *words)
     assert said.exit_code in (1, 2) and told in said.output, said.output
-    assert written(rotated.world) == ""
+    assert rotation_file_text(rotated.world) == ""
 
 
 @pytest.mark.rule("G14", "D3")
-def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
-    rotated: Rotated, monkeypatch: pytest.MonkeyPatch
+def test_emergency_cuts_off_only_unresponsive_nodes(
+    rotated: RotationMesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = rotated.world
     # The reports are dated in the future, so every node appears to have just reported.
     assert run(world, "rotate", DATABASE, "--emergency").exit_code == 0
     nobody = f"{DATABASE}: 1\ncut-off: {{{DATABASE}: []}}\n"
-    assert written(world) == nobody
+    assert rotation_file_text(world) == nobody
     monkeypatch.setattr("time.time", lambda: world.now + 4 * 3600)
     refused = run(world, "rotate", DATABASE, "--emergency")
     assert refused.exit_code == 2 and f"{DATABASE} on athens" in refused.output, refused.output
@@ -100,9 +98,11 @@ def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
     asked = CliRunner().invoke(
         cli, ["rotate", DATABASE, "--emergency", "--repo", str(world.mesh)], input="n\n"
     )
-    assert asked.exit_code == 1 and "lose the old login" in asked.output and written(world) == nobody
+    assert (
+        asked.exit_code == 1 and "lose the old login" in asked.output and rotation_file_text(world) == nobody
+    )
     assert run(world, "rotate", DATABASE, "--emergency", "--yes").exit_code == 0
-    assert written(world) == f"{DATABASE}: 2\ncut-off: {{{DATABASE}: [athens]}}\n"
+    assert rotation_file_text(world) == f"{DATABASE}: 2\ncut-off: {{{DATABASE}: [athens]}}\n"
     world.commit_push("an emergency")
     rotated.deploy()
     rotated.server.sessions.add("gitea_athens_a")
@@ -114,7 +114,7 @@ def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
 
 
 @pytest.mark.rule("D3", "G10", "S48")
-def test_status_says_whom_a_rotation_waits_on(rotated: Rotated, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_shows_nodes_blocking_rotation(rotated: RotationMesh, monkeypatch: pytest.MonkeyPatch) -> None:
     world = rotated.world
     monkeypatch.setattr("time.time", lambda: world.now)
     assert "being rotated" not in run(world, "status").output
@@ -132,5 +132,5 @@ def test_status_says_whom_a_rotation_waits_on(rotated: Rotated, monkeypatch: pyt
     monkeypatch.setattr("time.time", lambda: world.now + 4 * 3600)
     late = run(world, "status").output
     assert "athens (no report since" in late and f"gitmesh rotate {DATABASE} --emergency" in late, late
-    told = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
-    assert "waiting for: athens, to sign in with the new login" in told, told
+    output = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
+    assert "waiting for: athens, to sign in with the new login" in output, output

@@ -25,7 +25,7 @@ def test_each_kind_is_listed_and_printed(kind: str) -> None:
     assert json.loads(CliRunner().invoke(cli, ["schema", kind]).output) == schema_of(kind)
 
 
-def test_a_misspelt_kind_is_answered_with_the_nearest() -> None:
+def test_misspelt_kind_suggests_closest() -> None:
     result = CliRunner().invoke(cli, ["schema", "modul"], standalone_mode=False)
     assert isinstance(result.exception.error, UsageError)
     assert result.exception.error.message.endswith("did you mean `module`?")
@@ -40,26 +40,26 @@ def mesh(tmp_path: Path) -> Path:
     return Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
 
 
-def said(mesh: Path, *arguments: str) -> str:
+def schema_output(mesh: Path, *arguments: str) -> str:
     result = CliRunner().invoke(cli, ["schema", "--repo", str(mesh), *arguments], catch_exceptions=False)
     assert result.exit_code == 0
     return result.output
 
 
 @pytest.mark.parametrize("what", ["gitea@athens", "assignments/athens/gitea.yaml"])
-def test_an_assignment_s_schema_has_its_module_s_types(mesh: Path, what: str) -> None:
-    found = json.loads(said(mesh, what))
+def test_assignment_schema_uses_module_types(mesh: Path, what: str) -> None:
+    found = json.loads(schema_output(mesh, what))
     assert found["title"] == "assignments/athens/gitea.yaml"
     assert found["properties"]["values"]["properties"]["web.name"] == {"type": "string", "format": "hostname"}
     assert found["properties"]["pins"]["properties"]["database"]["enum"] == ["postgres@sparta"]
 
 
-def test_an_assignment_that_is_not_there_yet_has_one_too(mesh: Path) -> None:
-    assert json.loads(said(mesh, "gitea@sparta"))["required"] == ["values"]
+def test_future_assignment_has_schema(mesh: Path) -> None:
+    assert json.loads(schema_output(mesh, "gitea@sparta"))["required"] == ["values"]
 
 
-def test_a_contract_s_asks_and_fields(mesh: Path) -> None:
-    found = json.loads(said(mesh, "contract", "route"))["properties"]
+def test_contract_schema_has_asks_and_fields(mesh: Path) -> None:
+    found = json.loads(schema_output(mesh, "contract", "route"))["properties"]
     assert "name" in found["asks"]["properties"]
     assert "url" in found["fields"]["properties"]
 
@@ -75,13 +75,13 @@ def test_a_contract_s_asks_and_fields(mesh: Path) -> None:
         (("module", "--write"), "--write writes every schema and takes no arguments"),
     ],
 )
-def test_what_is_not_there_is_named(mesh: Path, arguments: tuple[str, ...], message: str) -> None:
+def test_invalid_argument_is_reported(mesh: Path, arguments: tuple[str, ...], message: str) -> None:
     result = CliRunner().invoke(cli, ["schema", "--repo", str(mesh), *arguments], standalone_mode=False)
     assert isinstance(result.exception.error, UsageError)
     assert result.exception.error.message == message
 
 
-def test_a_refused_contract_is_mended_first(mesh: Path) -> None:
+def test_invalid_contract_suggests_check(mesh: Path) -> None:
     (mesh / "contracts/route.yaml").write_text("contract: route\n")
     result = CliRunner().invoke(
         cli, ["schema", "--repo", str(mesh), "contract", "route"], standalone_mode=False
@@ -90,11 +90,11 @@ def test_a_refused_contract_is_mended_first(mesh: Path) -> None:
     assert result.exception.error.command == "gitmesh check"
 
 
-def test_write_writes_every_schema_and_takes_away_what_is_no_more(mesh: Path) -> None:
+def test_write_creates_schemas_and_removes_stale_files(mesh: Path) -> None:
     stale = mesh / FOLDER / "assignment/gone.json"
     stale.parent.mkdir(parents=True)
     stale.write_text("{}")
-    assert said(mesh, "--write").endswith(f" schemas to {FOLDER}/\nwrote {SETTINGS}\n")
+    assert schema_output(mesh, "--write").endswith(f" schemas to {FOLDER}/\nwrote {SETTINGS}\n")
     assert not stale.exists()
     for path, files in json.loads((mesh / SETTINGS).read_bytes())["yaml.schemas"].items():
         assert json.loads((mesh / path).read_bytes())["title"], files
@@ -106,11 +106,11 @@ def test_write_adds_a_new_module_to_the_settings(mesh: Path) -> None:
     shutil.copytree(mesh / "modules/redis", mesh / "modules/cache")
     module = mesh / "modules/cache/module.yaml"
     module.write_text(module.read_text().replace("module: redis", "module: cache", 1))
-    assert said(mesh, "--write").endswith(f"wrote {SETTINGS}\n")
+    assert schema_output(mesh, "--write").endswith(f"wrote {SETTINGS}\n")
     assert "assignments/*/cache.yaml" in (mesh / SETTINGS).read_text()
 
 
-def test_settings_with_comments_are_left_and_said(mesh: Path) -> None:
+def test_commented_settings_are_not_overwritten(mesh: Path) -> None:
     (mesh / SETTINGS).write_text("// mine\n{}\n")
-    assert "add this setting to it:\n{" in said(mesh, "--write")
+    assert "add this setting to it:\n{" in schema_output(mesh, "--write")
     assert (mesh / SETTINGS).read_text() == "// mine\n{}\n"

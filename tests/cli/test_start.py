@@ -19,9 +19,9 @@ import pytest
 from click.testing import Result
 
 from gitmesh import __version__
-from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.nodes import preflight
-from gitmesh.app.nodes.own_wheel import WHEEL, own_constraints, own_wheel
+from gitmesh.app.nodes.own_wheel import WHEEL, build_constraints, build_wheel
 from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.trust.root import open_root
 from tests.cli.begun import gitmesh
@@ -80,8 +80,8 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Laptop:
     monkeypatch.setenv("PATH", f"{made.ssh}:{os.environ['PATH']}")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path / "work")
-    monkeypatch.setattr(preflight, "_addresses", lambda name: {name} if name[0].isdigit() else made.names)
-    monkeypatch.setattr(preflight, "_gets_through", lambda host, port: port == 80)
+    monkeypatch.setattr(preflight, "_resolve_host", lambda name: {name} if name[0].isdigit() else made.names)
+    monkeypatch.setattr(preflight, "_is_port_reachable", lambda host, port: port == 80)
     return made
 
 
@@ -94,7 +94,7 @@ def test_a_dry_run_prints_the_commands_and_runs_none(laptop: Laptop) -> None:
     assert laptop.changed_nothing()
 
 
-def test_all_that_is_in_the_way_is_said_at_once(laptop: Laptop) -> None:
+def test_all_preflight_problems_are_listed(laptop: Laptop) -> None:
     laptop.names = {"198.51.100.1"}
     wrong = {
         "system": "alpine 3",
@@ -120,12 +120,12 @@ def test_all_that_is_in_the_way_is_said_at_once(laptop: Laptop) -> None:
     assert laptop.changed_nothing()
 
 
-def test_a_refused_key_is_named(laptop: Laptop) -> None:
+def test_rejected_ssh_key_suggests_ssh_copy_id(laptop: Laptop) -> None:
     (laptop.ssh / "fails").write_text("Permission denied (publickey).\n")
     assert f"try: ssh-copy-id {HOST}" in laptop.start("--yes").output
 
 
-def test_nothing_is_done_unasked(laptop: Laptop) -> None:
+def test_requires_confirmation(laptop: Laptop) -> None:
     done = laptop.start()
     assert done.exit_code == 2 and "--yes" in done.output
     assert laptop.changed_nothing()
@@ -135,21 +135,23 @@ def test_nothing_is_done_unasked(laptop: Laptop) -> None:
     "words",
     [("example", HOST), ("a.org;id", HOST), ("a.org", "-oProxyCommand=id"), ("a.org", "root@a b")],
 )
-def test_what_is_no_name_goes_nowhere(laptop: Laptop, words: tuple[str, str]) -> None:
+def test_invalid_names_never_reach_ssh(laptop: Laptop, words: tuple[str, str]) -> None:
     assert gitmesh("start", "--", *words).exit_code == 2
     assert not (laptop.ssh / "log").exists()
 
 
-def test_a_folder_of_any_name_stays_text(laptop: Laptop) -> None:
+def test_folder_name_is_shell_quoted(laptop: Laptop) -> None:
     name = "-it's $(touch x) *"
-    said = laptop.start("--dry-run", f"--folder={name}").output
-    script = "\n".join(each.removeprefix("work$ ") for each in said.splitlines() if each.startswith("work$ "))
+    output = laptop.start("--dry-run", f"--folder={name}").output
+    script = "\n".join(
+        each.removeprefix("work$ ") for each in output.splitlines() if each.startswith("work$ ")
+    )
     ShellStep(Path(), script).run()
     assert [each.name for each in Path().iterdir()] == [name]
     ShellStep(Path(name), "gitmesh check").run()
 
 
-def test_genesis_from_afar_makes_two_keys_here_and_takes_the_others_public_halves(laptop: Laptop) -> None:
+def test_remote_genesis_keeps_root_and_recovery_keys_local(laptop: Laptop) -> None:
     laptop.init()
     done = laptop.genesis()
     assert done.exit_code == 0, done.output
@@ -160,41 +162,43 @@ def test_genesis_from_afar_makes_two_keys_here_and_takes_the_others_public_halve
     assert "has already run" in laptop.genesis().output
 
 
-def test_the_next_run_goes_on_from_what_is_there(laptop: Laptop) -> None:
+def test_rerun_skips_completed_steps(laptop: Laptop) -> None:
     laptop.init()
     laptop.genesis()
-    ours = {"root": root_digest(Path("example")), "listens": "0050", "lacks": ""}
-    said = laptop.start("--dry-run", **ours).output
-    assert "gitmesh node add" in said
-    assert not any(each in said for each in ("gitmesh init", "gitmesh genesis", "apt-get"))
-    said = laptop.start("--dry-run", **ours, main="abc").output
-    assert "gitmesh deploy" in said and "git add" not in said
+    ours = {"root": first_root_digest(Path("example")), "listens": "0050", "lacks": ""}
+    output = laptop.start("--dry-run", **ours).output
+    assert "gitmesh node add" in output
+    assert not any(each in output for each in ("gitmesh init", "gitmesh genesis", "apt-get"))
+    output = laptop.start("--dry-run", **ours, main="abc").output
+    assert "gitmesh deploy" in output and "git add" not in output
 
 
-def test_a_new_mesh_takes_over_no_keys_and_the_old_one_is_taken_up(laptop: Laptop, tmp_path: Path) -> None:
+def test_existing_keys_are_reused_only_by_their_mesh(laptop: Laptop, tmp_path: Path) -> None:
     (tmp_path / ".gitmesh/example").mkdir(parents=True)
     (tmp_path / ".gitmesh/example/root.key").touch()
-    said = laptop.start("--yes", keys="there").output
-    assert "mv /etc/gitmesh " in said and f"mv {tmp_path}/.gitmesh/example " in said
+    output = laptop.start("--yes", keys="there").output
+    assert "mv /etc/gitmesh " in output and f"mv {tmp_path}/.gitmesh/example " in output
     (tmp_path / ".gitmesh/example/root.key").unlink()
     laptop.init()
     assert laptop.start("--dry-run", keys="there").exit_code == 0
     assert "mv /etc/gitmesh " in laptop.start("--dry-run", undone="ab").output
     laptop.genesis()
-    said = laptop.start("--dry-run", undone=root_digest(Path("example")), main="abc", data="postgres").output
-    assert "hooks/post-receive" in said and "gitmesh enrol --timer" in said and "git add" not in said
+    output = laptop.start(
+        "--dry-run", undone=first_root_digest(Path("example")), main="abc", data="postgres"
+    ).output
+    assert "hooks/post-receive" in output and "gitmesh enrol --timer" in output and "git add" not in output
 
 
-def begun(laptop: Laptop) -> dict[str, str]:
+def running_node_facts(laptop: Laptop) -> dict[str, str]:
     """Set up a mesh and return the facts that its running first node would report."""
     laptop.init()
     laptop.genesis()
-    this = {"gitmesh": f"gitmesh {__version__}", "wheel": sha256(own_wheel()).hexdigest()}
-    return {"root": root_digest(Path("example")), "node": "delphi", "main": "abc", "lacks": "", **this}
+    this = {"gitmesh": f"gitmesh {__version__}", "wheel": sha256(build_wheel()).hexdigest()}
+    return {"root": first_root_digest(Path("example")), "node": "delphi", "main": "abc", "lacks": "", **this}
 
 
-def test_run_again_it_replaces_its_own_gitmesh_where_that_is_another_or_broken(laptop: Laptop) -> None:
-    ours = begun(laptop) | {"free": "2048", "hostname": "renamed"}
+def test_rerun_replaces_different_or_broken_installation(laptop: Laptop) -> None:
+    ours = running_node_facts(laptop) | {"free": "2048", "hostname": "renamed"}
 
     def said(**facts: str) -> str:
         return laptop.start("--dry-run", **ours | facts).output
@@ -206,8 +210,8 @@ def test_run_again_it_replaces_its_own_gitmesh_where_that_is_another_or_broken(l
     assert "rm /usr/local/bin/gitmesh" in said(gitmesh="gitmesh 0.1.0", wheel=""), "its owner installed that"
 
 
-def test_node_add_upgrades_no_machine_but_that_nodes(laptop: Laptop) -> None:
-    ours = begun(laptop)
+def test_node_add_upgrades_only_matching_machine(laptop: Laptop) -> None:
+    ours = running_node_facts(laptop)
     keys = gitmesh(
         "enrol",
         "delphi",
@@ -227,44 +231,48 @@ def test_node_add_upgrades_no_machine_but_that_nodes(laptop: Laptop) -> None:
         assert (done.exit_code == 0) == ("pip install" in done.output) == upgrades, done.output
 
 
-def test_a_backup_is_taken_up_and_nothing_is_committed(laptop: Laptop) -> None:
-    unpacked = begun(laptop) | {"main": "", "gitmesh": "", "wheel": "", "restored": "files"}
-    said = laptop.start("--dry-run", **unpacked).output
-    assert "gitmesh deploy --restored" in said and "git add" not in said
-    assert "recovery key is copied there temporarily" in said
-    assert said.index("--unset gitmesh.key") < said.index("git push") < said.index("enrol --timer")
+def test_restored_backup_is_resumed_without_commit(laptop: Laptop) -> None:
+    unpacked = running_node_facts(laptop) | {"main": "", "gitmesh": "", "wheel": "", "restored": "files"}
+    output = laptop.start("--dry-run", **unpacked).output
+    assert "gitmesh deploy --restored" in output and "git add" not in output
+    assert "recovery key is copied there temporarily" in output
+    assert output.index("--unset gitmesh.key") < output.index("git push") < output.index("enrol --timer")
 
 
-def test_a_mistyped_domain_is_mended_by_the_next_run(laptop: Laptop) -> None:
+def test_rerun_corrects_domain(laptop: Laptop) -> None:
     laptop.init()
     laptop.genesis()
-    ours = {"root": root_digest(Path("example")), "origin": "ssh://git@203.0.113.7/srv/git/example.git"}
+    ours = {"root": first_root_digest(Path("example")), "origin": "ssh://git@203.0.113.7/srv/git/example.git"}
     assert (
         "differs from origin's main"
         in laptop.start("--dry-run", domain="right.org", **ours, main="abc").output
     )
-    said = laptop.start("--dry-run", domain="right.org", **ours).output
-    assert "changes from example.org to right.org; its name stays `example`" in said
-    ShellStep(Path("example"), said.partition("Change the domain.\nexample$ ")[2].partition("\n")[0]).run()
+    output = laptop.start("--dry-run", domain="right.org", **ours).output
+    assert "changes from example.org to right.org; its name stays `example`" in output
+    ShellStep(Path("example"), output.partition("Change the domain.\nexample$ ")[2].partition("\n")[0]).run()
     assert "\ndomain: right.org\n" in Path("example/mesh.yaml").read_text()
 
 
-def test_another_meshs_machine_is_neither_taken_nor_undone(laptop: Laptop) -> None:
+def test_machine_of_other_mesh_is_not_changed(laptop: Laptop) -> None:
     other = {"root": "ab", "origin": "ssh://git@delphi/srv/git/hellas.git"}
     for more in ((), ("--undo",)):
         done = laptop.start("--yes", *more, **other)
         assert done.exit_code == 1 and "nothing was changed" in done.output and "hellas.git" in done.output
 
 
-def test_the_wheel_is_this_gitmesh_and_makes_itself_again(tmp_path: Path) -> None:
-    (tmp_path / WHEEL).write_bytes(own_wheel())
+def test_wheel_is_complete_and_can_rebuild_itself(tmp_path: Path) -> None:
+    (tmp_path / WHEEL).write_bytes(build_wheel())
     with ZipFile(tmp_path / WHEEL) as wheel:
         names = wheel.namelist()
         assert {each.date_time[0] for each in wheel.infolist()} == {1980}, "its digest tells which it is"
         wheel.extractall(tmp_path)
     assert "gitmesh/_assets/hooks/pre-receive" in names and len(names) == len(set(names))
-    again = "from gitmesh.app.nodes import own_wheel as it; print(it.__file__, len(list(it._files())) + 1)"
-    said = subprocess.run([sys.executable, "-c", again], cwd=tmp_path, capture_output=True, text=True).stdout
-    assert said == f"{tmp_path}/gitmesh/app/nodes/own_wheel.py {len(names)}\n"
-    pinned = {each.partition("==")[0] for each in own_constraints().decode().splitlines()}
+    again = (
+        "from gitmesh.app.nodes import own_wheel as it; print(it.__file__, len(list(it._wheel_files())) + 1)"
+    )
+    output = subprocess.run(
+        [sys.executable, "-c", again], cwd=tmp_path, capture_output=True, text=True
+    ).stdout
+    assert output == f"{tmp_path}/gitmesh/app/nodes/own_wheel.py {len(names)}\n"
+    pinned = {each.partition("==")[0] for each in build_constraints().decode().splitlines()}
     assert {"pynacl", "cffi", "ruamel-yaml"} <= pinned and not {"gitmesh", "pytest"} & pinned

@@ -16,38 +16,38 @@ from msgspec.structs import replace
 
 from gitmesh.assets import asset
 from gitmesh.report.expiry import Expiry
-from gitmesh.report.status import MeshStatus, NodeStatus, by_assignment, lines
+from gitmesh.report.status import MeshStatus, NodeStatus, group_remarks, node_lines
 from gitmesh.trust.document_bytes import read_signed, sign_document
 from gitmesh.trust.documents import ApplyFailure, Report
-from gitmesh.trust.keys import raw_sign
-from tests.cli.begun import NODES, Begun, gitmesh
-from tests.host.settled import answer
+from gitmesh.trust.keys import raw_signing_key
+from tests.cli.begun import NODES, MeshSetup, gitmesh
+from tests.host.settled import publish_answers
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
 
 DAY = 86_400
-BEHIND_ALL = ("applied", "waiting", "failed", "behind", "unknown")
+ALL_STATES = ("applied", "waiting", "failed", "behind", "unknown")
 
 
 @pytest.fixture(scope="module")
-def told(tmp_path_factory: pytest.TempPathFactory) -> Begun:
+def told(tmp_path_factory: pytest.TempPathFactory) -> MeshSetup:
     """The small mesh, deployed and pulled by delphi and sparta; athens has not reported."""
-    mesh = Begun.enrolled(tmp_path_factory.mktemp("told"))
+    mesh = MeshSetup.enrolled(tmp_path_factory.mktemp("told"))
     mesh.deploy()
     assert mesh.pull("delphi").exit_code == 0
     assert mesh.pull("sparta").exit_code == 0
     return mesh
 
 
-def as_json(mesh: Begun, code: int = 0) -> Any:
+def as_json(mesh: MeshSetup, code: int = 0) -> Any:
     """Return the status as JSON, validated against its schema."""
     done = mesh.status("--format", "json")
     assert done.exit_code == code, done.output
-    said = json.loads(done.stdout)
+    parsed = json.loads(done.stdout)
     schema = json.loads((asset("schemas") / "status.json").read_text())
-    jsonschema.Draft202012Validator(schema).validate(said)
-    return said
+    jsonschema.Draft202012Validator(schema).validate(parsed)
+    return parsed
 
 
 def node(said: Any, name: str) -> Any:
@@ -55,7 +55,7 @@ def node(said: Any, name: str) -> Any:
 
 
 @pytest.mark.rule("G10", "B11")
-def test_it_says_who_runs_and_who_waits_on_whom(told: Begun) -> None:
+def test_shows_running_and_waiting_services(told: MeshSetup) -> None:
     done = told.status(*NODES)
     assert done.exit_code == 0, "waiting is no failure"
     heading, *lines = done.output.splitlines()
@@ -74,7 +74,7 @@ def test_it_says_who_runs_and_who_waits_on_whom(told: Begun) -> None:
 
 
 @pytest.mark.rule("G10")
-def test_a_remark_is_said_once_under_its_assignment(told: Begun) -> None:
+def test_remarks_appear_once_per_assignment(told: MeshSetup) -> None:
     lines = told.status("delphi").output.splitlines()
     at = next(number for number, line in enumerate(lines) if line.startswith("  caddy@delphi"))
     assert lines[at].split() == ["caddy@delphi", "applied"]
@@ -82,12 +82,12 @@ def test_a_remark_is_said_once_under_its_assignment(told: Begun) -> None:
 
 
 @pytest.mark.rule("G10")
-def test_for_programs(told: Begun) -> None:
-    said = as_json(told)
-    assert (said["mesh"], said["deploy"], said["settled"]) == ("hellas", 1, False)
-    assert said["commit"] == git(told.mesh, "rev-parse", "HEAD")
-    assert [each["node"] for each in said["nodes"]] == sorted(NODES)
-    athens, sparta = node(said, "athens"), node(said, "sparta")
+def test_json_output(told: MeshSetup) -> None:
+    parsed = as_json(told)
+    assert (parsed["mesh"], parsed["deploy"], parsed["settled"]) == ("hellas", 1, False)
+    assert parsed["commit"] == git(told.mesh, "rev-parse", "HEAD")
+    assert [each["node"] for each in parsed["nodes"]] == sorted(NODES)
+    athens, sparta = node(parsed, "athens"), node(parsed, "sparta")
     assert (athens["deploy"], athens["age"], athens["note"]) == (None, None, "has not reported yet")
     assert athens["assignments"]["gitea@athens"]["state"] == "unknown"
     assert (sparta["deploy"], sparta["note"], sparta["alarm"]) == (1, "", "")
@@ -97,7 +97,7 @@ def test_for_programs(told: Begun) -> None:
 # --- Outdated, failed and forged reports --------------------------------------------------------------
 
 
-class Mail:
+class ReportMailbox:
     """Direct read and write access to the reports in the mailbox."""
 
     def __init__(self, world: World) -> None:
@@ -105,9 +105,11 @@ class Mail:
 
     def report(self, of: str) -> Report:
         """Return a node's last report without conditions, as in 0.1.0, so that its lists are used."""
-        key = raw_sign(self.world.installed(of).sign().public_text)
+        key = raw_signing_key(self.world.installed(of).sign().public_text)
         blob = self.world.files(f"refs/gitmesh/report/{of}")["report.json"]
-        return replace(read_signed(Report, blob, self.world.trusted_root().mesh, [key])[0], conditions=None)
+        return replace(
+            read_signed(Report, blob, self.world.trusted_root().mesh, keys=[key])[0], conditions=None
+        )
 
     def send(self, of: str, report: Report, by: str | None = None) -> None:
         """Replace the report of node `of`, signing with its key or that of node `by`."""
@@ -125,17 +127,17 @@ def world(tmp_path: Path) -> World:
 
 
 def status(world: World, code: int = 0) -> Any:
-    begun = Begun(world.folder)
+    begun = MeshSetup(world.folder)
     return as_json(begun, code)
 
 
 @pytest.mark.rule("G10", "S10")
-def test_row_10_what_a_report_can_say(world: World) -> None:
+def test_row_10_report_contents_appear_in_status(world: World) -> None:
     """Replace sparta's report with each variant in turn, to reuse one mesh."""
-    mail = Mail(world)
+    mail = ReportMailbox(world)
     report = mail.report("sparta")
-    said = status(world)
-    assert node(said, "sparta")["assignments"]["postgres@sparta"]["state"] == "waiting"
+    parsed = status(world)
+    assert node(parsed, "sparta")["assignments"]["postgres@sparta"]["state"] == "waiting"
 
     mail.send("sparta", replace(report, failed=(ApplyFailure("postgres@sparta", "disk full"),)))
     failed = node(status(world, 1), "sparta")["assignments"]["postgres@sparta"]
@@ -164,15 +166,15 @@ def test_row_10_what_a_report_can_say(world: World) -> None:
 
 
 @pytest.mark.rule("G10")
-def test_a_report_that_does_not_count_counts_for_nothing(world: World) -> None:
-    mail = Mail(world)
+def test_unverified_report_is_ignored(world: World) -> None:
+    mail = ReportMailbox(world)
     report = mail.report("sparta")
     mail.send("sparta", report, by="athens")
     sparta = node(status(world), "sparta")
     assert sparta["note"].startswith("its report failed verification: ")
     assert sparta["assignments"]["postgres@sparta"]["state"] == "unknown"
 
-    mail.send("sparta", mail_of_another(report), by="sparta")
+    mail.send("sparta", report_as_athens(report), by="sparta")
     assert node(status(world), "sparta")["note"].startswith("its report failed verification: ")
 
     for files in ({"report.json": b"{"}, {"other": b""}, {"report.json": b"\xff" * 100}):
@@ -181,20 +183,20 @@ def test_a_report_that_does_not_count_counts_for_nothing(world: World) -> None:
         assert (sparta["deploy"], sparta["note"] != "") == (None, True)
 
 
-def mail_of_another(report: Report) -> Report:
+def report_as_athens(report: Report) -> Report:
     return replace(report, node="athens")
 
 
 @pytest.mark.rule("G10")
-def test_an_answer_that_nobody_takes_any_more_is_no_trouble(world: World) -> None:
+def test_unused_provider_answer_is_ignored(world: World) -> None:
     before = node(status(world), "athens")["notes"]
-    answer(world, {"site": "was asked once"}, 1)
+    publish_answers(world, {"site": "was asked once"}, 1)
     assert node(status(world), "athens")["notes"] == before
 
 
 @pytest.mark.rule("F6")
-def test_no_terminal_obeys_what_a_node_says(world: World) -> None:
-    mail = Mail(world)
+def test_control_characters_in_reports_are_escaped(world: World) -> None:
+    mail = ReportMailbox(world)
     evil = "\x1b]0;owned\x07\x1b[2J\u202e"
     report = replace(
         mail.report("sparta"),
@@ -216,15 +218,15 @@ def test_a_node_that_has_not_pulled_the_newest_is_behind(world: World) -> None:
     world.commit_push()
     done = world.deploy()
     assert not done.refusals, [each.message for each in done.refusals]
-    said = status(world)
-    athens = node(said, "athens")
-    assert (athens["deploy"], said["deploy"]) == (1, 2)
+    parsed = status(world)
+    athens = node(parsed, "athens")
+    assert (athens["deploy"], parsed["deploy"]) == (1, 2)
     assert athens["assignments"]["miniflux@athens"]["state"] == "behind"
     assert ", still at deploy 1\n" in gitmesh("status", "athens", "--repo", world.mesh).output
 
 
 @pytest.mark.rule("G10", "G14")
-def test_what_stands_on_a_revoked_node_runs_nowhere_whatever_it_said_last(world: World) -> None:
+def test_services_on_revoked_node_are_failed(world: World) -> None:
     for said, way in (
         (
             {"state": "revoked"},
@@ -261,7 +263,7 @@ def test_a_node_that_has_not_enrolled_and_one_that_is_not_deployed_yet(tmp_path:
 # --- Errors -------------------------------------------------------------------------------------------
 
 
-def failed(mesh: Begun, code: int) -> Mapping[str, str]:
+def status_error(mesh: MeshSetup, code: int) -> Mapping[str, str]:
     """Return the JSON error, asserting that the text output matches it."""
     done = mesh.status()
     assert done.exit_code == code
@@ -271,34 +273,34 @@ def failed(mesh: Begun, code: int) -> Mapping[str, str]:
 
 
 def test_before_the_first_deploy(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path, ())
-    error = failed(mesh, 1)
+    mesh = MeshSetup.enrolled(tmp_path, ())
+    error = status_error(mesh, 1)
     assert error["message"].startswith(f"{mesh.url} has no branch `deploy`: the mesh is not deployed yet")
     assert error["command"] == "gitmesh deploy"
 
 
 def test_before_genesis(tmp_path: Path) -> None:
-    assert failed(Begun.make(tmp_path), 1)["command"] == "gitmesh genesis"
+    assert status_error(MeshSetup.make(tmp_path), 1)["command"] == "gitmesh genesis"
 
 
 def test_an_origin_that_is_not_reached(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path, ())
+    mesh = MeshSetup.enrolled(tmp_path, ())
     gone = (tmp_path / "gone.git").as_uri()
     git(mesh.mesh, "remote", "set-url", "origin", gone)
-    error = failed(mesh, 1)
+    error = status_error(mesh, 1)
     assert error["message"].startswith(f"{gone}: ")
     assert error["command"] == f"git ls-remote {gone}"
 
 
 def test_a_mesh_file_that_is_refused(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path, ())
+    mesh = MeshSetup.enrolled(tmp_path, ())
     (mesh.mesh / "mesh.yaml").write_text("mesh: [\n")
-    error = failed(mesh, 1)
+    error = status_error(mesh, 1)
     assert error["command"] == "gitmesh check"
 
 
 @pytest.mark.rule("S4")
-def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_row_04_expired_deploy_is_stale(told: MeshSetup, monkeypatch: pytest.MonkeyPatch) -> None:
     later = time.time() + 20 * DAY
     monkeypatch.setattr("gitmesh.app.status.time.time", lambda: later)
     error = as_json(told, 75)["error"]
@@ -315,7 +317,7 @@ def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: p
     ("days", "said"), [(400, "latest signature is dated"), (-400, "set the clock; if it is correct")]
 )
 def test_a_clock_that_is_wrong_is_named(
-    told: Begun, monkeypatch: pytest.MonkeyPatch, days: int, said: str
+    told: MeshSetup, monkeypatch: pytest.MonkeyPatch, days: int, said: str
 ) -> None:
     now = time.time() + days * DAY
     monkeypatch.setattr("gitmesh.app.status.time.time", lambda: now)
@@ -324,27 +326,27 @@ def test_a_clock_that_is_wrong_is_named(
     assert said in done.output and "try: gitmesh deploy" not in done.output
 
 
-def test_a_deploy_that_expired_while_nodes_report_is_no_clock() -> None:
+def test_recent_reports_rule_out_clock_error() -> None:
     expiries = [Expiry("deploy 1", 15 * DAY, "gitmesh deploy")]
     found = MeshStatus("hellas", 1, "c", [NodeStatus("athens", age=60)], expiries, now=20 * DAY, signed=DAY)
-    assert found.stale and not found.clock
+    assert found.stale and not found.clock_warning
 
 
 @pytest.mark.rule("S1")
 def test_row_01_a_deploy_that_nobody_signed_is_not_shown(tmp_path: Path) -> None:
-    mesh = Begun.enrolled(tmp_path)
+    mesh = MeshSetup.enrolled(tmp_path)
     mesh.deploy()
     tree = git(mesh.folder / "origin.git", "rev-parse", "refs/heads/main^{tree}")
     tip = git(mesh.folder / "origin.git", "commit-tree", tree, "-m", "x")
     git(mesh.folder / "origin.git", "update-ref", "refs/heads/deploy", tip)
-    assert failed(mesh, 75)["message"].startswith("stale: ")
+    assert status_error(mesh, 75)["message"].startswith("stale: ")
 
 
 # --- Text rendering -----------------------------------------------------------------------------------
 
 
-def test_everything_that_a_status_can_hold_is_said() -> None:
-    states = {f"app{number}@athens": state for number, state in enumerate(BEHIND_ALL)}
+def test_text_shows_every_state() -> None:
+    states = {f"app{number}@athens": state for number, state in enumerate(ALL_STATES)}
     found = NodeStatus(
         "athens",
         seq=3,
@@ -357,7 +359,7 @@ def test_everything_that_a_status_can_hold_is_said() -> None:
         notes=["a note"],
     )
     mesh = MeshStatus("hellas", 4, "0" * 40, [found])
-    assert "".join(f"{each}\n" for each in lines(mesh)) == (
+    assert "".join(f"{each}\n" for each in node_lines(mesh)) == (
         "athens: reported 2 h ago, still at deploy 3\n"
         "  alarm: two worlds\n"
         "  app0@athens  applied\n"
@@ -376,9 +378,9 @@ def test_everything_that_a_status_can_hold_is_said() -> None:
     assert MeshStatus("hellas", 4, "0" * 40, [gone]).settled, "nobody waits for it"
 
 
-def test_remarks_are_sorted_by_assignment_and_said_once() -> None:
+def test_remarks_are_grouped_and_deduplicated() -> None:
     remarks = ["a@n: skipped: x", "a@n: x", "a@n: y", "b@n: z", "all: well", "a@n: y"]
-    assert by_assignment(remarks, {"a@n": "applied"}) == (
+    assert group_remarks(remarks, {"a@n": "applied"}) == (
         {"a@n": ["skipped: x", "y"]},
         ["b@n: z", "all: well"],
     )

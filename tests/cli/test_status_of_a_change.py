@@ -11,18 +11,18 @@ from msgspec.structs import replace
 
 from gitmesh.app.nodes import mesh_status
 from gitmesh.core.model.condition import Condition, Reason, Severity
-from gitmesh.core.model.heartbeat import REPORT_EVERY
+from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.host.pull.conditions import PullFinding
-from gitmesh.trust.errors import RESTORED
+from gitmesh.trust.errors import RESTORE_GUIDE
 from tests.cli.begun import gitmesh
-from tests.cli.test_json_schemas import fitting
+from tests.cli.test_json_schemas import validated_json
 from tests.world import DAY, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G10")]
 HELLO = "module: hello\ncontainers: {hello: {image: 'docker.io/library/hello:1@sha256:%s', env: {A: a}}}\n"
 
 
-def quiet(folder: Path, patch: pytest.MonkeyPatch, more: int = 0) -> World:
+def healthy_world(folder: Path, patch: pytest.MonkeyPatch, more: int = 0) -> World:
     """Return a healthy two-node mesh, with `more` additional nodes that are not enrolled."""
     world = World.begin(folder, enrolled=("delphi", "athens"))
     patch.setattr("time.time", lambda: float(world.now))
@@ -42,14 +42,14 @@ def quiet(folder: Path, patch: pytest.MonkeyPatch, more: int = 0) -> World:
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    return quiet(tmp_path, monkeypatch)
+    return healthy_world(tmp_path, monkeypatch)
 
 
 def status(world: World, *more: str):
     done = gitmesh("status", "--repo", world.mesh, "--format", "json", *more)
-    said = fitting("status", done) if done.exit_code else json.loads(done.stdout)
-    assert done.exit_code == said["wrong"]
-    return said
+    parsed = validated_json("status", done) if done.exit_code else json.loads(done.stdout)
+    assert done.exit_code == parsed["wrong"]
+    return parsed
 
 
 def causes(world: World) -> list[tuple[str, str]]:
@@ -57,8 +57,8 @@ def causes(world: World) -> list[tuple[str, str]]:
 
 
 def warnings(world: World) -> list[str]:
-    said = gitmesh("status", "--repo", world.mesh).output
-    return [each for each in said.splitlines() if each.startswith("warning")]
+    output = gitmesh("status", "--repo", world.mesh).output
+    return [each for each in output.splitlines() if each.startswith("warning")]
 
 
 def change(world: World, patch: pytest.MonkeyPatch, value: str = "b") -> None:
@@ -67,7 +67,7 @@ def change(world: World, patch: pytest.MonkeyPatch, value: str = "b") -> None:
     world.commit_push()
 
 
-def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypatch) -> None:
+def test_change_is_tracked_from_main_to_nodes(world: World, monkeypatch) -> None:
     world.write("README.md", "nothing that is deployed\n")
     world.commit_push()
     assert status(world)["summary"] == "all services are healthy"
@@ -84,8 +84,8 @@ def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypat
     ]
     world.deploy()
     world.pull("delphi")
-    said = status(world)
-    assert (said["approved"], said["taken"], said["running"]) == (world.now, ["delphi"], ["delphi"])
+    parsed = status(world)
+    assert (parsed["approved"], parsed["taken"], parsed["running"]) == (world.now, ["delphi"], ["delphi"])
     assert causes(world) == [("waiting", "athens has not accepted deploy 2 (last report at 08:00 UTC)")]
     world.pass_time(601)
     assert causes(world)[0][0] == "overdue"
@@ -93,7 +93,7 @@ def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypat
     assert status(world)["running"] == ["athens", "delphi"]
 
 
-def test_a_deploy_that_ends_while_status_looks_is_waited_for(world: World, monkeypatch) -> None:
+def test_concurrent_deploy_is_reported_as_waiting(world: World, monkeypatch) -> None:
     """As after `git push && gitmesh status --watch`, where a hook deploys."""
     look = mesh_status.check_unpublished
 
@@ -135,9 +135,7 @@ def test_a_main_that_does_not_resolve_is_named_while_a_node_is_revoked(world: Wo
 @pytest.mark.parametrize(
     ("pulls", "code", "last"), [(True, 0, "all services are healthy"), (False, 1, "something is wrong")]
 )
-def test_watch_stays_until_all_is_well_or_cannot_get_there(
-    world: World, monkeypatch, pulls, code, last
-) -> None:
+def test_watch_ends_when_healthy_or_failed(world: World, monkeypatch, pulls, code, last) -> None:
     def meanwhile(_: float) -> None:
         world.pass_time(200)
         if world.deploy().pushed or not pulls:
@@ -154,7 +152,7 @@ def test_watch_stays_until_all_is_well_or_cannot_get_there(
 
 
 @pytest.mark.rule("C10")
-def test_no_line_reaches_a_report_as_it_was_written(world: World, monkeypatch) -> None:
+def test_log_lines_in_reports_are_redacted(world: World, monkeypatch) -> None:
     lines = ("bad password=hunter2",)
     wrote = Condition("hello@athens", Reason.CONTAINER_ENDED, "ended", Severity.FAILED, lines=lines)
     monkeypatch.setattr("gitmesh.host.pull.conditions.fill_conditions", lambda _: [PullFinding(wrote)])
@@ -164,18 +162,18 @@ def test_no_line_reaches_a_report_as_it_was_written(world: World, monkeypatch) -
     assert ("failed", "hello@athens ended: bad password=********") in causes(world)
 
 
-def test_a_name_that_is_not_there(world: World) -> None:
+def test_unknown_name_suggests_closest(world: World) -> None:
     done = gitmesh("status", "helo", "--repo", world.mesh)
     assert done.exit_code == 2 and "did you mean `hello`?" in done.output
     assert [each["node"] for each in status(world, "hello")["nodes"]] == ["athens"]
 
 
 @pytest.mark.system
-def test_a_quiet_week_gives_no_false_word(world: World) -> None:
+def test_idle_week_raises_no_false_alarm(world: World) -> None:
     """Check status when reports are oldest and after each daily renewal, skipping idle pulls."""
     words, renewals = [], 0
     for hour in range(7 * 24):
-        world.pass_time(REPORT_EVERY + 59)
+        world.pass_time(HEARTBEAT_SECONDS + 59)
         if hour % 24 == 23:
             renewals += bool(world.deploy().pushed)
         if hour % 24 == 23 or hour % 5 == 0:
@@ -188,10 +186,8 @@ def test_a_quiet_week_gives_no_false_word(world: World) -> None:
     assert (words, renewals) == ([], 7)
 
 
-def test_in_a_large_mesh_a_deploy_that_changes_nothing_is_told_with_the_next_sign_of_life(
-    tmp_path: Path, monkeypatch
-) -> None:
-    world = quiet(tmp_path, monkeypatch, more=5)
+def test_large_mesh_defers_reports_for_unchanged_nodes(tmp_path: Path, monkeypatch) -> None:
+    world = healthy_world(tmp_path, monkeypatch, more=5)
     world.pass_time(DAY + 60)
     world.round()
     before = world.refs("refs/gitmesh/report/")
@@ -207,7 +203,7 @@ def test_in_a_large_mesh_a_deploy_that_changes_nothing_is_told_with_the_next_sig
 
 
 @pytest.mark.parametrize("fetched", ["never", "before", "before and after"])
-def test_a_clone_tells_of_a_snapshot_that_all_came_back_from(world: World, monkeypatch, fetched: str) -> None:
+def test_clone_detects_origin_rollback(world: World, monkeypatch, fetched: str) -> None:
     snapshot = world.folder / "snapshot.git"
     shutil.copytree(world.bare, snapshot)
     git(world.mesh, "update-ref", "-d", "refs/remotes/origin/deploy")
@@ -222,7 +218,7 @@ def test_a_clone_tells_of_a_snapshot_that_all_came_back_from(world: World, monke
         git(world.mesh, "fetch", "-q")
     lacks = f"commit {git(world.mesh, 'rev-parse', 'HEAD'):.12} of main" if fetched == "never" else "deploy 2"
     (warning,) = warnings(world)
-    assert f"origin no longer has {lacks}," in warning and RESTORED in warning
+    assert f"origin no longer has {lacks}," in warning and RESTORE_GUIDE in warning
     git(world.mesh, "push", "-q", "origin", "main")
     replace(world.controller(), restored=True).deploy()
     assert not warnings(world)

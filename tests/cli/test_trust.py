@@ -14,7 +14,7 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey
 from gitmesh.trust.ssh_sign import SshSigner
-from tests.cli.begun import Begun, gitmesh
+from tests.cli.begun import MeshSetup, gitmesh
 from tests.trust.people import operator
 
 pytestmark = pytest.mark.integration
@@ -29,17 +29,17 @@ def people(tmp_path_factory: pytest.TempPathFactory) -> dict[str, SshSigner]:
 
 
 @pytest.fixture
-def begun(tmp_path: Path) -> Begun:
-    mesh = Begun.make(tmp_path)
+def begun(tmp_path: Path) -> MeshSetup:
+    mesh = MeshSetup.make(tmp_path)
     assert mesh.genesis().exit_code == 0
     return mesh
 
 
-def key(begun: Begun) -> Path:
+def root_key_file(begun: MeshSetup) -> Path:
     return begun.folder / "nodes/delphi/etc/gitmesh/root.key"
 
 
-def newest(begun: Begun) -> Root:
+def current_root(begun: MeshSetup) -> Root:
     return newest_root(open_tree(begun.mesh, None).files).root
 
 
@@ -47,102 +47,122 @@ def pub(person: SshSigner) -> Path:
     return person.file.with_suffix(".pub")
 
 
-def run(begun: Begun, *arguments: str | Path, code: int = 0) -> str:
+def run(begun: MeshSetup, *arguments: str | Path, code: int = 0) -> str:
     done = gitmesh("trust", *arguments, "--repo", begun.mesh)
     assert done.exit_code == code, done.output
     return done.output
 
 
 @pytest.mark.rule("F3")
-def test_from_a_merge_to_two_of_three_and_back(begun: Begun, people: dict[str, SshSigner]) -> None:
-    controller = newest(begun).roles.deployer.keys
+def test_switches_between_merge_and_operator_approval(begun: MeshSetup, people: dict[str, SshSigner]) -> None:
+    controller = current_root(begun).roles.deployer.keys
     added = [part for each in people.values() for part in ("--add", pub(each))]
-    said = run(begun, "approvers", *added, "--threshold", "2", "--roots-stay", "--key", key(begun))
-    after = newest(begun)
+    output = run(
+        begun, "approvers", *added, "--threshold", "2", "--roots-stay", "--key", root_key_file(begun)
+    )
+    after = current_root(begun)
     assert after.version == 2 and after.roles.approver.threshold == 2
     assert set(after.roles.approver.keys) == {each.public_text for each in people.values()}
     assert not set(controller) & set(after.roles.approver.keys)
-    assert people["alice"].public.fingerprint in said and "wrote trust/2.root.json" in said
+    assert people["alice"].public.fingerprint in output and "wrote trust/2.root.json" in output
     assert "operators approve" in run(begun, "show")
-    run(begun, "approvers", "--merge", "--key", key(begun))
-    assert newest(begun).roles.approver.keys == controller
+    run(begun, "approvers", "--merge", "--key", root_key_file(begun))
+    assert current_root(begun).roles.approver.keys == controller
     assert "approves every merge" in run(begun, "show")
 
 
 def test_root_keys_of_several_people_sign_one_after_the_other(
-    begun: Begun, people: dict[str, SshSigner]
+    begun: MeshSetup, people: dict[str, SshSigner]
 ) -> None:
     alice, bob = people["alice"], people["bob"]
     added: list[str | Path] = ["--add", pub(alice), "--add", pub(bob)]
-    said = run(begun, "roots", *added, "--threshold", "2", "--key", key(begun))
-    assert f"wrote {NEXT}" in said and alice.public.fingerprint in said
-    assert newest(begun).version == 1
+    output = run(begun, "roots", *added, "--threshold", "2", "--key", root_key_file(begun))
+    assert f"wrote {NEXT}" in output and alice.public.fingerprint in output
+    assert current_root(begun).version == 1
     assert "is waiting for signatures" in run(begun, "show")
     assert "pending trust root 2 is already up to date" in run(begun, "renew")
     assert "not a root key" in run(begun, "sign", "--key", people["carol"].file, code=1)
     before = (begun.mesh / NEXT).read_bytes()
     assert "already signed with the given key(s); nothing was written" in run(
-        begun, "sign", "--key", key(begun)
+        begun, "sign", "--key", root_key_file(begun)
     )
     assert (begun.mesh / NEXT).read_bytes() == before
-    said = run(begun, "sign", "--key", alice.file, "--format", "json")
-    assert json.loads(said)["wrote"] == "trust/2.root.json"
+    output = run(begun, "sign", "--key", alice.file, "--format", "json")
+    assert json.loads(output)["wrote"] == "trust/2.root.json"
     assert not (begun.mesh / NEXT).exists()
-    assert newest(begun).roles.root.threshold == 2
+    assert current_root(begun).roles.root.threshold == 2
     # The genesis key is now one of three and cannot meet the threshold alone.
-    run(begun, "renew", "--key", key(begun))
-    assert (begun.mesh / NEXT).exists() and newest(begun).version == 2
+    run(begun, "renew", "--key", root_key_file(begun))
+    assert (begun.mesh / NEXT).exists() and current_root(begun).version == 2
     run(begun, "sign", "--key", bob.file)
-    assert newest(begun).version == 3
+    assert current_root(begun).version == 3
 
 
-def test_an_operator_who_leaves_is_named_by_file_line_or_fingerprint(
-    begun: Begun, people: dict[str, SshSigner]
-) -> None:
+def test_key_is_removed_by_file_text_or_fingerprint(begun: MeshSetup, people: dict[str, SshSigner]) -> None:
     added = [part for each in people.values() for part in ("--add", pub(each))]
-    run(begun, "approvers", *added, "--threshold", "2", "--roots-stay", "--key", key(begun))
-    said = run(begun, "approvers", "--remove", "SHA256:nobody", "--key", key(begun), code=2)
-    assert "no such key" in said
+    run(begun, "approvers", *added, "--threshold", "2", "--roots-stay", "--key", root_key_file(begun))
+    output = run(begun, "approvers", "--remove", "SHA256:nobody", "--key", root_key_file(begun), code=2)
+    assert "no such key" in output
     carol = people["carol"].public.fingerprint
-    run(begun, "approvers", "--remove", carol, "--roots-stay", "--key", key(begun))
-    run(begun, "approvers", "--remove", str(pub(people["bob"])), "--threshold", "1", "--key", key(begun))
-    assert newest(begun).roles.approver.keys == (people["alice"].public_text,)
-    said = run(begun, "approvers", "--remove", people["alice"].public_text, "--key", key(begun), code=2)
-    assert "exceeds the number of keys" in said
+    run(begun, "approvers", "--remove", carol, "--roots-stay", "--key", root_key_file(begun))
+    run(
+        begun,
+        "approvers",
+        "--remove",
+        str(pub(people["bob"])),
+        "--threshold",
+        "1",
+        "--key",
+        root_key_file(begun),
+    )
+    assert current_root(begun).roles.approver.keys == (people["alice"].public_text,)
+    output = run(
+        begun, "approvers", "--remove", people["alice"].public_text, "--key", root_key_file(begun), code=2
+    )
+    assert "exceeds the number of keys" in output
 
 
 @pytest.mark.rule("F3")
-def test_the_controllers_key_is_no_operators(
-    begun: Begun, tmp_path: Path, people: dict[str, SshSigner]
+def test_controller_key_cannot_be_operator_key(
+    begun: MeshSetup, tmp_path: Path, people: dict[str, SshSigner]
 ) -> None:
     """Otherwise CI would supply one of the required signatures unattended."""
     controller = tmp_path / "controller.pub"
-    controller.write_text(newest(begun).roles.deployer.keys[0] + "\n")
+    controller.write_text(current_root(begun).roles.deployer.keys[0] + "\n")
     added: list[str | Path] = ["--add", pub(people["alice"]), "--add", controller]
-    said = run(begun, "approvers", *added, "--threshold", "2", "--key", key(begun), code=2)
-    assert "cannot be an operator's" in said and newest(begun).version == 1
+    output = run(begun, "approvers", *added, "--threshold", "2", "--key", root_key_file(begun), code=2)
+    assert "cannot be an operator's" in output and current_root(begun).version == 1
 
 
-def test_a_root_key_in_a_file_of_its_own_signs_beside_people(begun: Begun, tmp_path: Path) -> None:
+def test_standalone_root_key_can_sign(begun: MeshSetup, tmp_path: Path) -> None:
     folder = tmp_path / "safe"
     folder.mkdir(0o700)
     public = folder / "root.pub"
     public.write_text(gitmesh("trust", "key", folder / "root.key").output)
     run(
-        begun, "roots", "--add", public, "--threshold", "2", "--key", key(begun), "--key", folder / "root.key"
+        begun,
+        "roots",
+        "--add",
+        public,
+        "--threshold",
+        "2",
+        "--key",
+        root_key_file(begun),
+        "--key",
+        folder / "root.key",
     )
-    assert newest(begun).roles.root.threshold == 2
-    run(begun, "roots", "--remove", public, "--threshold", "1", "--key", key(begun))
+    assert current_root(begun).roles.root.threshold == 2
+    run(begun, "roots", "--remove", public, "--threshold", "1", "--key", root_key_file(begun))
     run(begun, "sign", "--key", folder / "root.key")
-    assert newest(begun).version == 3 and len(newest(begun).roles.root.keys) == 1
+    assert current_root(begun).version == 3 and len(current_root(begun).roles.root.keys) == 1
 
 
 @pytest.mark.rule("C9")
-def test_another_controller_vault_or_recovery_key(begun: Begun, tmp_path: Path) -> None:
-    before = newest(begun)
+def test_replaces_controller_vault_and_recovery_keys(begun: MeshSetup, tmp_path: Path) -> None:
+    before = current_root(begun)
     controller = SigningKey.generate().public_text
-    run(begun, "deployer", "--set", controller, "--key", key(begun))
-    after = newest(begun)
+    run(begun, "deployer", "--set", controller, "--key", root_key_file(begun))
+    after = current_root(begun)
     assert after.roles.deployer.keys == after.roles.approver.keys == (controller,)
     sign, seal, age = SigningKey.generate(), SealingKey.generate(), AgeKey.generate()
     keys = {"sign": sign.public_text, "seal": seal.public_text, "age": age.public_text}
@@ -152,28 +172,26 @@ def test_another_controller_vault_or_recovery_key(begun: Begun, tmp_path: Path) 
     done = gitmesh("hand", "--new", "offsite", "--file", tmp_path / "password", "--repo", begun.mesh)
     (tmp_path / "password").unlink()
     assert done.exit_code == 0, done.output
-    told = run(begun, "vault", "--node", "sparta", "--public", said, "--key", key(begun))
-    assert re.search(r"^left to do: .* after this is deployed: gitmesh hand offsite$", told, re.M), told
-    vault = newest(begun).roles.vault
+    output = run(begun, "vault", "--node", "sparta", "--public", said, "--key", root_key_file(begun))
+    assert re.search(r"^left to do: .* after this is deployed: gitmesh hand offsite$", output, re.M), output
+    vault = current_root(begun).roles.vault
     assert (vault.sign, vault.seal, vault.age) == tuple(keys.values())
     assert (vault.node, vault.epoch) == ("sparta", before.roles.vault.epoch + 1)
-    run(begun, "recovery", "--add", age.public_text, "--key", key(begun))
-    run(begun, "recovery", "--remove", before.recovery.age[0], "--key", key(begun))
-    assert newest(begun).recovery.age == (age.public_text,)
+    run(begun, "recovery", "--add", age.public_text, "--key", root_key_file(begun))
+    run(begun, "recovery", "--remove", before.recovery.age[0], "--key", root_key_file(begun))
+    assert current_root(begun).recovery.age == (age.public_text,)
     assert "last recovery key" in run(begun, "recovery", "--remove", age.public_text, code=2)
 
 
 @pytest.mark.rule("S65")
-def test_row_65_the_root_says_which_releases_may_trust_the_mesh(
-    begun: Begun, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_row_65_root_sets_minimum_client_version(begun: MeshSetup, monkeypatch: pytest.MonkeyPatch) -> None:
     assert f"{__version__} is installed; upgrade gitmesh" in run(
-        begun, "client", "99.0.0", "--key", key(begun), code=2
+        begun, "client", "99.0.0", "--key", root_key_file(begun), code=2
     )
-    assert newest(begun).version == 1, "who writes it could not trust it either"
+    assert current_root(begun).version == 1, "who writes it could not trust it either"
     monkeypatch.setattr("gitmesh.trust.root.check_root.__defaults__", ("99.0.0",))
-    run(begun, "client", "99.0.0", "--key", key(begun))
-    assert (newest(begun).version, newest(begun).min_client) == (2, "99.0.0")
+    run(begun, "client", "99.0.0", "--key", root_key_file(begun))
+    assert (current_root(begun).version, current_root(begun).min_client) == (2, "99.0.0")
     assert "gitmesh: 99.0.0 or later" in run(begun, "show")
 
 
@@ -194,8 +212,8 @@ def test_row_65_the_root_says_which_releases_may_trust_the_mesh(
         (["renew", "--key", "NOTHING"], "No such file"),
     ],
 )
-def test_what_makes_no_sense_is_said_and_writes_nothing(
-    begun: Begun, tmp_path: Path, arguments: list[str], said: str
+def test_invalid_arguments_write_nothing(
+    begun: MeshSetup, tmp_path: Path, arguments: list[str], said: str
 ) -> None:
     (tmp_path / "FILE").write_text("{}")
     (tmp_path / "BINARY").write_bytes(b"\xff\xfe")
@@ -205,32 +223,32 @@ def test_what_makes_no_sense_is_said_and_writes_nothing(
     assert [each.name for each in (begun.mesh / "trust").iterdir()] == ["1.root.json"]
 
 
-def test_what_it_says_already_is_not_written_again(begun: Begun) -> None:
-    controller = newest(begun).roles.deployer.keys[0]
-    assert "already up to date" in run(begun, "deployer", "--set", controller, "--key", key(begun))
-    assert newest(begun).version == 1
+def test_unchanged_root_is_not_rewritten(begun: MeshSetup) -> None:
+    controller = current_root(begun).roles.deployer.keys[0]
+    assert "already up to date" in run(begun, "deployer", "--set", controller, "--key", root_key_file(begun))
+    assert current_root(begun).version == 1
 
 
-def test_what_is_shown_for_a_program(begun: Begun) -> None:
+def test_show_json_output(begun: MeshSetup) -> None:
     run(begun, "renew")
-    said = json.loads(run(begun, "show", "--format", "json"))
-    assert said["root"]["version"] == 1
+    parsed = json.loads(run(begun, "show", "--format", "json"))
+    assert parsed["root"]["version"] == 1
     # Operators compare this digest with the one pinned on their nodes.
-    assert said["first_sha256"] == newest_root(open_tree(begun.mesh, None).files).digest
-    assert said["first_sha256"] in run(begun, "show")
-    assert [each["root"] for each in said["next"]["lacks"]] == [1, 2]
+    assert parsed["first_sha256"] == newest_root(open_tree(begun.mesh, None).files).digest
+    assert parsed["first_sha256"] in run(begun, "show")
+    assert [each["root"] for each in parsed["next"]["lacks"]] == [1, 2]
 
 
-def test_a_mesh_that_has_not_begun(tmp_path: Path) -> None:
-    mesh = Begun.make(tmp_path)
+def test_commands_before_genesis(tmp_path: Path) -> None:
+    mesh = MeshSetup.make(tmp_path)
     assert "gitmesh genesis" in run(mesh, "renew", code=1)
     assert "no trust root yet" in run(mesh, "show")
-    said = json.loads(run(mesh, "show", "--format", "json"))
-    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "beware": []}
+    parsed = json.loads(run(mesh, "show", "--format", "json"))
+    assert parsed == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "beware": []}
 
 
 @pytest.mark.rule("C3")
-def test_a_key_is_made_once_where_it_is_used(tmp_path: Path) -> None:
+def test_existing_key_is_reused_with_warning(tmp_path: Path) -> None:
     """An operator replacing a stolen key must be warned that the file still contains it."""
     file = tmp_path / "keys/deploy.key"
     first = gitmesh("trust", "key", file)
@@ -238,12 +256,12 @@ def test_a_key_is_made_once_where_it_is_used(tmp_path: Path) -> None:
     assert [each.stat().st_mode & 0o777 for each in (file.parent, file)] == [0o700, 0o600]
     again = gitmesh("trust", "key", file)
     assert again.stdout == first.stdout and "no key was generated" in again.stderr
-    said = json.loads(gitmesh("trust", "key", file, "--format", "json").output)
-    assert (said["key"], said["made"]) == (first.stdout.strip(), False)
+    parsed = json.loads(gitmesh("trust", "key", file, "--format", "json").output)
+    assert (parsed["key"], parsed["made"]) == (first.stdout.strip(), False)
 
 
 @pytest.mark.rule("S56")
-def test_a_key_that_others_may_read_is_not_said_to_be_one(tmp_path: Path) -> None:
+def test_a_key_that_others_may_read_is_refused(tmp_path: Path) -> None:
     folder = tmp_path / "keys"
     folder.mkdir(0o700)
     gitmesh("trust", "key", folder / "deploy.key")
@@ -252,23 +270,21 @@ def test_a_key_that_others_may_read_is_not_said_to_be_one(tmp_path: Path) -> Non
     assert exposed.exit_code == 1 and "chmod 600" in exposed.output + exposed.stderr
 
 
-def test_a_clock_that_is_behind_shortens_no_root_unsaid(
-    begun: Begun, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    issued = newest(begun).issued
+def test_slow_clock_cannot_silently_shorten_root(begun: MeshSetup, monkeypatch: pytest.MonkeyPatch) -> None:
+    issued = current_root(begun).issued
     with monkeypatch.context() as clock:
         clock.setattr("time.time", lambda: issued - 3600)
-        run(begun, "renew", "--key", key(begun))
+        run(begun, "renew", "--key", root_key_file(begun))
         clock.setattr("time.time", lambda: issued - 400 * 86400)
-        assert "this machine's clock" in run(begun, "renew", "--key", key(begun), code=1)
-        assert newest(begun).version == 2
+        assert "this machine's clock" in run(begun, "renew", "--key", root_key_file(begun), code=1)
+        assert current_root(begun).version == 2
         run(begun, "recovery", "--add", AgeKey.generate().public_text)
     assert "warning: this trust root expires earlier than trust root 2" in run(
-        begun, "sign", "--key", key(begun)
+        begun, "sign", "--key", root_key_file(begun)
     )
 
 
-def test_who_could_not_be_asked_is_told_so(begun: Begun) -> None:
+def test_unconfirmed_signing_is_reported(begun: MeshSetup) -> None:
     run(begun, "renew")
-    assert "signed without confirmation" in run(begun, "sign", "--key", key(begun))
-    assert "signed without confirmation" not in run(begun, "renew", "--key", key(begun), "--yes")
+    assert "signed without confirmation" in run(begun, "sign", "--key", root_key_file(begun))
+    assert "signed without confirmation" not in run(begun, "renew", "--key", root_key_file(begun), "--yes")

@@ -9,7 +9,7 @@ import pytest
 
 from gitmesh.trust.keys import AgeKey
 from tests.cli.begun import gitmesh
-from tests.cli.test_overtaken import govern, trust
+from tests.cli.test_overtaken import require_approvals, trust
 from tests.cli.test_put_out import run, running, world
 from tests.deploy.operators import renew_root
 from tests.trust.people import operator
@@ -28,42 +28,42 @@ def clock(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GIT_COMMITTER_DATE", f"{world.now} +0000")
 
 
-def said(world: World, *arguments: str | Path) -> str:
+def output_of(world: World, *arguments: str | Path) -> str:
     return gitmesh(*arguments, "--repo", world.mesh).output
 
 
-def deployed(world: World) -> str:
+def deploy_output(world: World) -> str:
     return gitmesh("deploy", "--root", world.root("delphi"), "--origin", world.origin).output
 
 
-def test_an_expired_approval_has_one_way_on(world: World) -> None:
-    govern(world)
+def test_expired_approval_suggests_one_command(world: World) -> None:
+    require_approvals(world)
     world.pass_time(91 * DAY)
-    assert deployed(world).count("try: ") == 1
+    assert deploy_output(world).count("try: ") == 1
 
 
-def test_an_expired_root_is_called_so_until_the_next_is_published(world: World) -> None:
-    govern(world)
+def test_expired_root_is_reported_until_renewed(world: World) -> None:
+    require_approvals(world)
     world.now = world.trusted_root().expires + DAY
-    assert "trust root has expired" in said(world, "trust", "show")
-    assert "root 2 has expired" in said(world, "approve")
+    assert "trust root has expired" in output_of(world, "trust", "show")
+    assert "root 2 has expired" in output_of(world, "approve")
     renew_root(world)
-    assert "has expired" not in said(world, "approve")
+    assert "has expired" not in output_of(world, "approve")
 
 
-def test_a_new_controllers_key_is_told_which_step_is_next(world: World) -> None:
+def test_new_controller_key_gets_next_step(world: World) -> None:
     key = world.root("delphi") / "etc/gitmesh/controller/deploy.key"
     key.unlink()
-    assert "docs/how-to/lost-keys.md" in deployed(world)
+    assert "docs/how-to/lost-keys.md" in deploy_output(world)
     gitmesh("trust", "key", key)
-    command = next(line for line in deployed(world).splitlines() if "try: " in line).split()
+    command = next(line for line in deploy_output(world).splitlines() if "try: " in line).split()
     assert command[1:5] == ["gitmesh", "trust", "deployer", "--set"]
     run(world, *command[2:6])
     world.commit_push()
-    assert deployed(world).endswith("try: gitmesh trust sign --key FILE\n")
+    assert deploy_output(world).endswith("try: gitmesh trust sign --key FILE\n")
 
 
-def test_a_recovery_key_that_was_taken_out_is_called_so(world: World) -> None:
+def test_removed_recovery_key_is_reported(world: World) -> None:
     (old,) = world.trusted_root().recovery.age
     trust(world, "recovery", "--add", AgeKey.generate().public_text, "--remove", old)
     world.commit_push()
@@ -74,7 +74,7 @@ def test_a_recovery_key_that_was_taken_out_is_called_so(world: World) -> None:
     assert done.exit_code == 1 and "root 2 no longer lists" in done.output
 
 
-def test_whoever_is_new_is_called_new(world: World) -> None:
+def test_join_flags_new_operator_name(world: World) -> None:
     first, second = (operator(world.folder, name).public_text for name in ("alice", "alise"))
     assert "is a new operator" not in run(world, "trust", "join", "alice", first)
     assert "use their name: alice" in run(world, "trust", "join", "alise", second)

@@ -25,7 +25,7 @@ class Template:
     ports: frozenset[tuple[str, str]]
 
 
-def written(source: Path, folder: Path) -> Template:
+def write_template(source: Path, folder: Path) -> Template:
     """Write the template in `source` to `folder`, with its `.env` and mounted files."""
     told = _toml((source / "template.toml").read_text("utf-8"))
     values = _Values(source.name)

@@ -15,7 +15,7 @@ from click.testing import Result
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assets import asset
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
@@ -24,7 +24,7 @@ from tests.cli.begun import gitmesh
 DIGEST = f"sha256:{'0' * 64}"
 
 
-class Everything(dict[str, RemoteImage]):
+class AnyImageRegistry(dict[str, RemoteImage]):
     """A registry that has every image. An image named `as-NAME` runs as that user."""
 
     def get(self, key: str, _default: object = None) -> Any:
@@ -32,31 +32,35 @@ class Everything(dict[str, RemoteImage]):
 
 
 @cache
-def template() -> Checkout:
+def template_mesh() -> Checkout:
     """Return the bundled template mesh."""
     return open_mesh(asset("mesh-repo-template"))
 
 
-def drafted(folder: Path, text: str, **files: str) -> ModuleDraft:
+def draft_compose(folder: Path, text: str, **files: str) -> ModuleDraft:
     """Draft the module `app` from Compose `text`. `files` are written next to it, with `__` for a dot."""
     (folder / "compose.yaml").write_text(text)
     for name, content in files.items():
         (folder / name.replace("__", ".")).write_text(content)
-    return draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything())
+    return draft_module(
+        load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=AnyImageRegistry()
+    )
 
 
-def said(of: ModuleDraft, outcome: Disposition) -> dict[str, str]:
+def ledger_messages(of: ModuleDraft, outcome: Disposition) -> dict[str, str]:
     """Map each key with this outcome to its ledger message."""
-    return {each.about: each.message for each in of.account.of(outcome)}
+    return {each.about: each.message for each in of.ledger.with_outcome(outcome)}
 
 
-def staying(of: ModuleDraft) -> str:
+def settings_to_review(of: ModuleDraft) -> str:
     """Return the settings listed in the question about the new address."""
-    asked = (text for about, text in said(of, Disposition.ASKS).items() if about.endswith("'s address"))
+    asked = (
+        text for about, text in ledger_messages(of, Disposition.ASKS).items() if about.endswith("'s address")
+    )
     return next(asked, "").partition("unchanged settings: ")[2]
 
 
-def refused(of: ModuleDraft, **assignment: Any) -> list[str]:
+def refusals_for(of: ModuleDraft, **assignment: Any) -> list[str]:
     """Return the mesh's refusals after assigning the draft to athens."""
     from gitmesh.composefile.emit.module_yaml import format_document
     from gitmesh.repo.yaml.edit import put
@@ -73,7 +77,7 @@ def refused(of: ModuleDraft, **assignment: Any) -> list[str]:
     there["assignments/sparta/mariadb.yaml"] = b""
     return [
         f"{each.code.value} {each.subject}: {each.message}"
-        for each in template().with_files(there).resolve()[1]
+        for each in template_mesh().with_files(there).resolve()[1]
     ]
 
 
@@ -81,7 +85,7 @@ def run_import(folder: Path, *options: str) -> Result:
     """Import `folder` as `app@athens` into `folder/mesh`, which is created from the template if needed."""
 
     def inspect(names: Iterable[str], _registries: object) -> tuple[dict[str, RemoteImage], dict[str, str]]:
-        return {name: Everything().get(name) for name in names}, {}
+        return {name: AnyImageRegistry().get(name) for name in names}, {}
 
     mesh = folder / "mesh"
     if not mesh.exists():
@@ -92,26 +96,26 @@ def run_import(folder: Path, *options: str) -> Result:
         )
 
 
-def project(web, **others):
+def compose_text(web, **others):
     services = {"web": f"image: a/b:1, ports: ['80:80'], {web}", **others}
     return "services:\n" + "".join(f"  {name}: {{{keys}}}\n" for name, keys in services.items())
 
 
-def filled(text):
+def without_markers(text):
     return re.sub("[«»]", "", text)
 
 
-def is_hidden(text, written):
+def replaces_marked_secrets(text, written):
     return re.sub(r"\$\{[\w-]+:value\}", "…", written) == re.sub("«.*?»", "…", text)
 
 
-def with_image(folder, text, config):
+def draft_with_image(folder, text, config):
     (folder / "compose.yaml").write_text(text)
     images = {"docker.io/a/b:1": RemoteImage(DIGEST, "", config=config)} if config else {}
-    return draft(load([folder / "compose.yaml"]), "app", template().mesh, images)
+    return draft_module(load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=images)
 
 
-def routed(done: ModuleDraft) -> set[str]:
+def routed_containers(done: ModuleDraft) -> set[str]:
     """Return the containers that have a route."""
     ways = [each.get("upstream", "") for each in done.module["requires"].values()]
     return {

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from gitmesh.composefile.common.value import ComposeValue, plain, scalar_text
+from gitmesh.composefile.common.value import ComposeValue, scalar_text, to_json
 from gitmesh.composefile.read.load import Project
 from tests.real import PROJECT
 
@@ -18,11 +18,11 @@ PROGRAM = shutil.which("docker-compose", path=PROJECT / ".venv/forge/bin")
 """The conda-forge build that `./dev test` installs. Debian 12 has version 1, which cannot print JSON."""
 
 
-class Refused(Exception):
+class OfficialParserError(Exception):
     """The official parser rejected the files."""
 
 
-def official(folder: Path, files: Iterable[str]) -> Any:
+def official_services(folder: Path, files: Iterable[str]) -> Any:
     """Return the services from `docker-compose config`, with relative paths. Raises OfficialParserError."""
     named = [word for each in files for word in ("-f", each)]
     done = subprocess.run(
@@ -30,12 +30,12 @@ def official(folder: Path, files: Iterable[str]) -> Any:
         cwd=folder, capture_output=True, text=True, env={"PATH": os.environ["PATH"], "HOME": "/nowhere"},
     )  # fmt: skip
     if done.returncode:
-        raise Refused(done.stderr.strip().splitlines()[-1])
+        raise OfficialParserError(done.stderr.strip().splitlines()[-1])
     parts = json.loads(done.stdout.replace("$$", "$"))["services"]
-    return {name: _official(each, folder) for name, each in parts.items()}
+    return {name: _normalise_official(each, folder) for name, each in parts.items()}
 
 
-def _official(part: dict[str, Any], folder: Path) -> dict[str, Any]:
+def _normalise_official(part: dict[str, Any], folder: Path) -> dict[str, Any]:
     return {
         "image": part.get("image", ""),
         "environment": {name: value or "" for name, value in (part.get("environment") or {}).items()},
@@ -49,13 +49,16 @@ def _official(part: dict[str, Any], folder: Path) -> dict[str, Any]:
     }
 
 
-def ours(project: Project) -> Any:
+def our_services(project: Project) -> Any:
     """Return a project's services in the format of `official_services`."""
-    return {name: _ours(each, project.folder) for name, each in {**project.parts, **project.asleep}.items()}
+    return {
+        name: _normalise_ours(each, project.folder)
+        for name, each in {**project.services, **project.inactive}.items()
+    }
 
 
-def _ours(part: ComposeValue, folder: Path) -> dict[str, Any]:
-    said = {key: plain(each) for key, each in part.map.items()}
+def _normalise_ours(part: ComposeValue, folder: Path) -> dict[str, Any]:
+    said = {key: to_json(each) for key, each in part.map.items()}
     return {
         "image": said.get("image") or "",
         "environment": {name: scalar_text(value) for name, value in (said.get("environment") or {}).items()},

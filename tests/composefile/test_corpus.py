@@ -16,7 +16,7 @@ from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.common.services import container_names
 from gitmesh.composefile.common.value import UNSET
 from gitmesh.composefile.common.words import to_module_name
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.load import Project, load
@@ -26,9 +26,9 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from tests.composefile.app_templates import written
-from tests.composefile.drafts import Everything, routed, template
-from tests.composefile.official_parser import PROGRAM, Refused, official, ours
+from tests.composefile.app_templates import write_template
+from tests.composefile.drafts import AnyImageRegistry, routed_containers, template_mesh
+from tests.composefile.official_parser import PROGRAM, OfficialParserError, official_services, our_services
 from tests.real import PROJECT, require, shared
 
 pytestmark = pytest.mark.system
@@ -55,7 +55,7 @@ NO_SECRET = re.compile(r"|true|false|yes|no|0|1|/.*")
 """An empty value, a switch as in `ALLOW_EMPTY_PASSWORD`, or a path."""
 
 
-def stands_in_the_docs(sentence: str, counted: Counter[str]) -> None:
+def assert_documented(sentence: str, counted: Counter[str]) -> None:
     """Assert that the documentation has these figures. GITMESH_BLESS=1 updates them."""
     paragraph = re.sub(r"\\{[a-z_]+\\}", "[0-9]+", re.escape(sentence))
     text = DOC.read_text()
@@ -68,36 +68,36 @@ def stands_in_the_docs(sentence: str, counted: Counter[str]) -> None:
 def mesh() -> Checkout:
     """Return the template mesh with only its providers and a MariaDB server, to save time."""
     rest = ("gitea", "miniflux", "umami", "vaultwarden", "redis")
-    gone = {path: None for path in template().files if any(f"/{each}" in path for each in rest)}
-    return template().with_files({**gone, "assignments/sparta/mariadb.yaml": b""})
+    gone = {path: None for path in template_mesh().files if any(f"/{each}" in path for each in rest)}
+    return template_mesh().with_files({**gone, "assignments/sparta/mariadb.yaml": b""})
 
 
-def is_whole(project: Project, done: ModuleDraft) -> bool:
+def has_all_services(project: Project, done: ModuleDraft) -> bool:
     """Return whether every service of the project is in the module."""
-    left = {each.about for each in done.account.of(Disposition.LEFT)}
-    return bool(done.module["containers"]) and not left & set(project.parts)
+    left = {each.about for each in done.ledger.with_outcome(Disposition.LEFT)}
+    return bool(done.module["containers"]) and not left & set(project.services)
 
 
-def untold(project: Project, done: ModuleDraft) -> list[str]:
+def unreported_keys(project: Project, done: ModuleDraft) -> list[str]:
     """Return the omitted services, and the keys of imported services, that have no ledger entry."""
-    about = {each.about for each in done.account.entries}
-    names = container_names(project.parts)
+    about = {each.about for each in done.ledger.entries}
+    names = container_names(project.services)
     there = {*done.module["containers"], *done.module.get("jobs", ())}
-    return [part for part in project.parts if names[part] not in there and part not in about] + [
+    return [part for part in project.services if names[part] not in there and part not in about] + [
         f"{part}.{key}"
-        for part, value in project.parts.items()
+        for part, value in project.services.items()
         for key, said in value.map.items()
         for name in (said.map if key == "environment" else [""])
         if names[part] in there and not {f"{part}.{key}", f"{part}.{key}.{name}"} & about
     ]
 
 
-def untrue(done: ModuleDraft) -> list[str]:
+def false_entries(done: ModuleDraft) -> list[str]:
     """Return the ledger entries that claim a reference, setting or route state that the module lacks."""
     written, requires = str(done.module), done.module["requires"]
     services = {**done.module["containers"], **done.module.get("jobs", {})}
     found = ["it has the mark of an unset variable"] * (ascii(UNSET)[1:-1] in ascii(done))
-    for each in done.account.of(Disposition.TAKEN):
+    for each in done.ledger.with_outcome(Disposition.TAKEN):
         part, _, key = each.about.rpartition(".")
         service, named = services.get(to_module_name(part), {}), re.match(r"`([a-z0-9-]+)[`:]", each.message)
         lacks_key = service and named and key != "ports" and named[1] not in (*service, *requires)
@@ -108,7 +108,7 @@ def untrue(done: ModuleDraft) -> list[str]:
             or any(one not in written for one in re.findall(r"\$\{[a-z0-9-]+:[a-z]+\}", each.message))
         ):
             found.append(f"{each.about}: {each.message}")
-    offered = {one.name for each in done.account.entries for one in each.answers if one.action == "use"}
+    offered = {one.name for each in done.ledger.entries for one in each.answers if one.action == "use"}
     off = {name for name in offered if requires[name].get("module") != "secret"}
     routes = {name for name, each in requires.items() if each.get("module") == "route" and "optional" in each}
     return found + sorted(off ^ routes)
@@ -116,15 +116,15 @@ def untrue(done: ModuleDraft) -> list[str]:
 
 def lost_ports(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
     """Return the official parser's ports of imported services that are neither published nor reported."""
-    names, lost = container_names(project.parts), []
-    for part in project.parts.keys() - {each.about for each in done.account.of(Disposition.LEFT)}:
+    names, lost = container_names(project.services), []
+    for part in project.services.keys() - {each.about for each in done.ledger.with_outcome(Disposition.LEFT)}:
         published = done.module["containers"].get(names[part], {}).get("publish", ())
         there = {
             f"{port['listens']}/{protocol}"
             for port in map(done.module["requires"].get, published)
             for protocol in port.get("protocol", "tcp").split("+")
         }
-        told = " ".join(each.message for each in done.account.entries if each.about == f"{part}.ports")
+        told = " ".join(each.message for each in done.ledger.entries if each.about == f"{part}.ports")
         for first, last, protocol in re.findall(r"([0-9]+)(?:-([0-9]+))?/([a-z]+)", told):
             there |= {f"{each}/{protocol}" for each in range(int(first), int(last or first) + 1)}
         ports = {f"{target}/{protocol}" for _, _, target, protocol in parts[part]["ports"]}
@@ -134,12 +134,12 @@ def lost_ports(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
 
 def lost_mounts(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
     """Return the official parser's mounts that are missing or became writable without a report."""
-    names, lost, left = container_names(project.parts), [], done.account.of(Disposition.LEFT)
+    names, lost, left = container_names(project.services), [], done.ledger.with_outcome(Disposition.LEFT)
     services = {**done.module["containers"], **done.module.get("jobs", {})}
-    for part in (each for each in project.parts if names[each] in services):
+    for part in (each for each in project.services if names[each] in services):
         service = services[names[part]]
         lines = {each.at for each in left if each.about == f"{part}.volumes"}
-        said = {each.rstrip("/"): value for each, value in project.parts[part].under("volumes").items()}
+        said = {each.rstrip("/"): value for each, value in project.services[part].under("volumes").items()}
         there = {path.rstrip("/"): how for path, how in service.get("mounts", {}).items()}
         others = [f"{path}/" for key in ("files", "tmpfs") for path in service.get(key, ())]
         for _, source, target, mode in parts[part]["mounts"]:
@@ -152,21 +152,25 @@ def lost_mounts(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
     return lost
 
 
-def lost_words(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
+def lost_settings(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
     """Return the official parser's images, variables and commands that are missing without a report. A
     database may have become a requirement."""
     module = read("module.yaml", format_document(done.module))[0]
     jobs = {re.sub(r"^step-[0-9]+-", "", name): each for name, each in module.get("jobs", {}).items()}
-    services, names = {**module["containers"], **jobs}, container_names(project.parts)
-    listed = {each.about for each in done.account.entries if each.outcome is not Disposition.TAKEN}
-    gone = {each.about for each in done.account.of(Disposition.LEFT)} | {
+    services, names = {**module["containers"], **jobs}, container_names(project.services)
+    listed = {each.about for each in done.ledger.entries if each.outcome is not Disposition.TAKEN}
+    gone = {each.about for each in done.ledger.with_outcome(Disposition.LEFT)} | {
         each.about
-        for each in done.account.of(Disposition.TAKEN)
+        for each in done.ledger.with_outcome(Disposition.TAKEN)
         if (found := re.match(r"`(.+)`: the mesh provides", each.message)) and found[1] in module["requires"]
     }
-    unset = {each.about for each in done.account.of(Disposition.ASKS) if "so it stays unset" in each.message}
+    unset = {
+        each.about
+        for each in done.ledger.with_outcome(Disposition.ASKS)
+        if "so it stays unset" in each.message
+    }
     lost = []
-    for part in project.parts:
+    for part in project.services:
         said, service = parts[part], services.get(names[part])
         if service is None:
             lost += [] if part in gone else [part]
@@ -177,7 +181,7 @@ def lost_words(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
         pinned = rf"(docker\.io/(library/)?)?{image}(:latest)?@sha256:\w+"
         has["image"] = bool(re.fullmatch(pinned, service["image"]))
         for key in ("command", "entrypoint"):
-            has[key] = not said[key] or are_alike(service.get(key, []), said[key])
+            has[key] = not said[key] or commands_match(service.get(key, []), said[key])
         lost += [f"{part}.{key}" for key in has if not has[key] and f"{part}.{key}" not in listed]
     return lost
 
@@ -190,7 +194,7 @@ def variables(service: Json) -> set[str]:
     return names | {re.sub(r"^FILE__|__?FILE$", "", name) for name in names}
 
 
-def are_alike(words: list[str], said: list[str]) -> bool:
+def commands_match(words: list[str], said: list[str]) -> bool:
     """Return whether a module's command matches the original. References and variables match any text."""
     pieces = (re.split(r"""["']?\$\{[^}]*\}["']?""", each.replace("$$", "$")) for each in words)
     patterns = [".*".join(map(re.escape, each)) for each in pieces]
@@ -208,11 +212,11 @@ def open_refusals(there: Checkout, name: str, done: ModuleDraft) -> list[Refusal
             blob = put(blob, [key], value)
         _, refusals = there.with_files({**files, f"assignments/athens/{name}.yaml": blob}).resolve()
         rest = [each for each in refusals if each.code is not Code.HANDED_MISSING]
-        if not sum(_answered(said, name, each) for each in rest):
+        if not sum(_apply_answer(said, name, each) for each in rest):
             return rest
 
 
-def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
+def _apply_answer(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
     """Apply the answer that a user would give to `refusal`, and return whether there is one."""
     key = refusal.subject.rpartition(f"{name}@athens.")[2]
     if refusal.code is Code.GRANT_MISSING:
@@ -233,12 +237,12 @@ def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
     return True
 
 
-def misled(done: ModuleDraft, ports: frozenset[tuple[str, str]]) -> list[str]:
+def misdirected_routes(done: ModuleDraft, ports: frozenset[tuple[str, str]]) -> list[str]:
     """Return the routes that target none of their service's `ports` and have no question about the port."""
     requires, found = done.module["requires"], []
     ways = [each.get("upstream") for each in requires.values()]
     asked = " ".join(
-        each.message for each in done.account.of(Disposition.ASKS) if "address" not in each.about
+        each.message for each in done.ledger.with_outcome(Disposition.ASKS) if "address" not in each.about
     )
     for name, container in done.module["containers"].items():
         right = {port for part, port in ports if to_module_name(part) == name}
@@ -257,9 +261,9 @@ def told_secrets(project: Project, done: ModuleDraft, known: frozenset[str] = fr
     """The secrets that stand in a written file, the assignment or a list: the `known` values, those of
     variables that are named like a secret, and passwords in addresses. A short one or a plain word, which may
     be the application's name too, counts only where it stands as it stood."""
-    text = b"\n".join(initial_files(done).values()).decode() + f"\n{done.assignment}\n{done.account}"
+    text = b"\n".join(initial_files(done).values()).decode() + f"\n{done.assignment}\n{done.ledger}"
     places = dict.fromkeys((each, re.escape(each)) for each in known if len(each) > 5)
-    for part in ours(project).values():
+    for part in our_services(project).values():
         for name, value in part["environment"].items():
             for each in re.findall(r"://[^/:@\s]*:([^/@\s]+)@", value):
                 places[each, f":{re.escape(each)}@"] = None
@@ -285,28 +289,30 @@ def test_application_templates_become_modules_that_resolve(
     counted: Counter[str] = Counter()
     refused, told, wrong = [], [], []
     for source in sorted(each for each in shared("templates").iterdir() if each.is_dir()):
-        found = written(source, folder / source.name)
+        found = write_template(source, folder / source.name)
         monkeypatch.chdir(found.folder)
         project = load([Path("compose.yaml")])
         name = f"a-{to_module_name(source.name)}"
-        done = draft(project, name, there.mesh, Everything())
-        assert untold(project, done) + untrue(done) == []
+        done = draft_module(project, name, there.mesh, images=AnyImageRegistry())
+        assert unreported_keys(project, done) + false_entries(done) == []
         counted["all"] += 1
-        counted["whole"] += is_whole(project, done)
+        counted["whole"] += has_all_services(project, done)
         rest = open_refusals(there, name, done)
-        counted["resolve"] += is_whole(project, done) and not rest
+        counted["resolve"] += has_all_services(project, done) and not rest
         refused += [f"{source.name}: {each.code.value} {each.subject}" for each in rest]
         if found.public:
             counted["public"] += 1
-            counted["found"] += bool(routed(done) & {to_module_name(each) for each in found.public})
-        told += [source.name] if done.tells_secret or told_secrets(project, done, found.secrets) else []
-        wrong += [f"{source.name}: {each}" for each in misled(done, found.ports)]
+            counted["found"] += bool(
+                routed_containers(done) & {to_module_name(each) for each in found.public}
+            )
+        told += [source.name] if done.leaked_secret_at or told_secrets(project, done, found.secrets) else []
+        wrong += [f"{source.name}: {each}" for each in misdirected_routes(done, found.ports)]
     assert not told and not wrong, wrong
     assert counted["whole"] >= 0.95 * counted["all"]
     assert counted["resolve"] >= 0.85 * counted["all"], refused
     assert counted["found"] >= 0.95 * counted["public"]
     assert counted["all"] == 250
-    stands_in_the_docs(SENTENCE, counted)
+    assert_documented(SENTENCE, counted)
 
 
 @pytest.mark.real
@@ -324,15 +330,15 @@ def test_compose_files_of_projects_become_modules_that_resolve(
         Path("compose.yaml").write_bytes(source.read_bytes())
         project = load([Path("compose.yaml")])
         name = f"a-{to_module_name(source.stem)}"
-        done = draft(project, name, there.mesh, Everything())
-        assert untold(project, done) + untrue(done) == []
-        assert not done.tells_secret and not told_secrets(project, done), source.name
+        done = draft_module(project, name, there.mesh, images=AnyImageRegistry())
+        assert unreported_keys(project, done) + false_entries(done) == []
+        assert not done.leaked_secret_at and not told_secrets(project, done), source.name
         rest = open_refusals(there, name, done)
         refused += [f"{source.name}: {each.code.value} {each.subject}: {each.message}" for each in rest]
         counted["all"] += 1
         try:
-            parts = official(Path.cwd(), ["compose.yaml"])
-        except Refused:
+            parts = official_services(Path.cwd(), ["compose.yaml"])
+        except OfficialParserError:
             continue
         counted["taken"] += 1
         if built := {part: {"image": "a/pushed:1"} for part, each in parts.items() if not each["image"]}:
@@ -340,22 +346,22 @@ def test_compose_files_of_projects_become_modules_that_resolve(
             # Only the user knows where a built image is pushed, and the ledger asks for its name.
             Path("pushed.yaml").write_bytes(put(b"", ["services"], built))
             project = load([Path("compose.yaml"), Path("pushed.yaml")])
-            done = draft(project, name, there.mesh, Everything())
+            done = draft_module(project, name, there.mesh, images=AnyImageRegistry())
             rest = open_refusals(there, name, done)
             refused += [f"{source.name}: {each.code.value} {each.subject}: {each.message}" for each in rest]
-        counted["whole"] += is_whole(project, done)
-        counted["resolve"] += is_whole(project, done) and not rest
-        partly += [] if is_whole(project, done) else [source.name]
+        counted["whole"] += has_all_services(project, done)
+        counted["resolve"] += has_all_services(project, done) and not rest
+        partly += [] if has_all_services(project, done) else [source.name]
         # A disabled route counts too.
-        right, ways = labels.pop(source.stem), routed(done)
+        right, ways = labels.pop(source.stem), routed_containers(done)
         is_found, kind = ways <= right and bool(ways) == bool(right), "one" if right else "none"
         counted.update({kind: 1, "found": is_found, f"found_{kind}": is_found})
         missed += [] if is_found else [source.stem]
     assert counted["whole"] >= 0.95 * counted["taken"], partly
     assert missed == MISSED and not labels and counted["found"] >= 0.95 * counted["taken"]
     assert refused == []
-    stands_in_the_docs(OF_PROJECTS, counted)
-    stands_in_the_docs(OF_ROUTES, counted)
+    assert_documented(OF_PROJECTS, counted)
+    assert_documented(OF_ROUTES, counted)
 
 
 @pytest.mark.real
@@ -365,18 +371,18 @@ def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
     folder = tmp_path_factory.mktemp("composefile")
     projects = []
     for source in sorted(each for each in shared("templates").iterdir() if each.is_dir()):
-        projects.append(written(source, folder / source.name).folder)
+        projects.append(write_template(source, folder / source.name).folder)
     for source in sorted(shared("compose").glob("*.y*ml")):
         projects.append(folder / f"of-{source.stem}")
         projects[-1].mkdir()
         (projects[-1] / "compose.yaml").write_bytes(source.read_bytes())
     compared, lost, there = 0, [], mesh().mesh
     for each in projects:
-        with suppress(Refused):
-            parts, project = official(each, ["compose.yaml"]), load([each / "compose.yaml"])
-            assert parts == ours(project), each.name
-            done = draft(project, "app", there, Everything())
-            for missing in (lost_ports, lost_mounts, lost_words):
+        with suppress(OfficialParserError):
+            parts, project = official_services(each, ["compose.yaml"]), load([each / "compose.yaml"])
+            assert parts == our_services(project), each.name
+            done = draft_module(project, "app", there, images=AnyImageRegistry())
+            for missing in (lost_ports, lost_mounts, lost_settings):
                 lost += [f"{each.name}: {one}" for one in missing(parts, project, done)]
             compared += 1
     assert not lost, "\n".join(lost)

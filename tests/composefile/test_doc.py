@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
-from gitmesh.composefile.emit.service_keys import REFUSED
+from gitmesh.composefile.emit.service_keys import UNSUPPORTED_KEYS
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import Everything, template
+from tests.composefile.drafts import AnyImageRegistry, template_mesh
 from tests.real import PROJECT
 
 GUIDE = PROJECT / "docs/how-to/import-compose.md"
@@ -35,14 +35,16 @@ def test_guide_shows_the_generated_module(
     Path("forge/data").mkdir(parents=True)
     Path("forge/compose.yaml").write_text(compose)
     Path("forge/.env").write_text("DB_PASSWORD=GMCANARY1\nSESSION_SECRET=GMCANARY2\n")
-    done = draft(load([Path("forge/compose.yaml")]), "forge", template().mesh, Everything())
+    done = draft_module(
+        load([Path("forge/compose.yaml")]), "forge", template_mesh().mesh, images=AnyImageRegistry()
+    )
     module = format_document(done.module).decode().replace("0" * 64, "…")
     assert_current(GUIDE, r"(?<=# modules/forge/module.yaml\n).*?(?=```)", module)
 
 
 def test_reference_lists_the_unsupported_keys() -> None:
     by_reason: dict[str, list[str]] = {}
-    for key, reason in REFUSED.items():
+    for key, reason in UNSUPPORTED_KEYS.items():
         by_reason.setdefault(reason, []).append(f"`{key}`")
     rows = "".join(f"| {' '.join(keys)} | {reason} |\n" for reason, keys in by_reason.items())
     assert_current(REFERENCE, r"(?<=alternative \|\n\|---\|---\|\n)(?:\|[^\n]*\n)*", rows)

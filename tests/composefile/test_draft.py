@@ -8,13 +8,25 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
-from gitmesh.composefile.emit.service_keys import DRAFTED, NEEDLESS, REFUSED, TAKES
+from gitmesh.composefile.emit.service_keys import (
+    HANDLED_ELSEWHERE,
+    KEY_HANDLERS,
+    UNNEEDED_KEYS,
+    UNSUPPORTED_KEYS,
+)
 from gitmesh.composefile.read.load import load
-from gitmesh.composefile.read.schema import part_keys
+from gitmesh.composefile.read.schema import service_keys
 from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, Everything, drafted, refused, said, template
+from tests.composefile.drafts import (
+    DIGEST,
+    AnyImageRegistry,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    template_mesh,
+)
 
 FORGE = """\
 services:
@@ -41,7 +53,7 @@ volumes: {data: , db: }
 
 
 def test_a_database_is_required_and_wired(folder: Path) -> None:
-    done = drafted(folder, FORGE, __env="PASSWORD=GMCANARYx1")
+    done = draft_compose(folder, FORGE, __env="PASSWORD=GMCANARYx1")
     assert done.module["requires"] == {
         "database": {"module": "postgres-database"},
         "mesh": {"mesh": "facts"},
@@ -71,13 +83,13 @@ def test_a_database_is_required_and_wired(folder: Path) -> None:
         }
     }
     assert done.assignment == {"values": {"web.name": "git.forge.net"}}
-    assert not done.account.of(Disposition.LEFT)
+    assert not done.ledger.with_outcome(Disposition.LEFT)
     assert all(
         any(one in each.message for one in ("makes this service public", "anyone who can reach"))
         or each.about == "db"
-        for each in done.account.of(Disposition.ASKS)
+        for each in done.ledger.with_outcome(Disposition.ASKS)
     )
-    assert refused(done) == []
+    assert refusals_for(done) == []
 
 
 ADDRESSES = (
@@ -99,7 +111,7 @@ LOGIN = {
 
 @pytest.mark.parametrize("form", ADDRESSES, ids=lambda each: each[:8])
 def test_a_login_is_found_inside_addresses(folder: Path, form: str) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         f"""\
 services:
@@ -113,7 +125,7 @@ services:
         "CONNECTION": form.format(**{name: f"${{database:{name}}}" for name in LOGIN})
     }
     assert list(done.module["containers"]) == ["web"]
-    assert refused(done, values={"web.name": "a.example.org"}) == []
+    assert refusals_for(done, values={"web.name": "a.example.org"}) == []
 
 
 SCRIPT = "volumes: ['./a.sql:/docker-entrypoint-initdb.d/a.sql']"
@@ -133,7 +145,7 @@ STAYS = [
 def test_a_database_that_can_not_be_wired_stays_as_it_was(
     folder: Path, env: str, more: str, why: str
 ) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         f"""\
 services:
@@ -145,11 +157,11 @@ services:
 """,
         a__sql="create table a ()",
     )
-    told = said(done, Disposition.TAKEN)["db"]
+    told = ledger_messages(done, Disposition.TAKEN)["db"]
     assert told.startswith("stays a container: ") and told.endswith(why)
     db = done.module["containers"]["db"]
     assert db["env"]["POSTGRES_PASSWORD_FILE"]["file"].endswith(":value}")
-    assert refused(done, values={"web.name": "a.example.org"}) == []
+    assert refusals_for(done, values={"web.name": "a.example.org"}) == []
 
 
 SECRETS = """\
@@ -178,7 +190,7 @@ secrets: {made: {file: ./made.txt}}
 
 
 def test_secrets_are_made_or_handed_over_and_stand_nowhere(folder: Path) -> None:
-    done = drafted(folder, SECRETS, made__txt="GMCANARY9")
+    done = draft_compose(folder, SECRETS, made__txt="GMCANARY9")
     requires = {
         name: each for name, each in done.module["requires"].items() if each.get("module") == "secret"
     }
@@ -207,12 +219,12 @@ def test_secrets_are_made_or_handed_over_and_stand_nowhere(folder: Path) -> None
     assert web["command"] == ["sh", "-c", 'exec serve --token "$TOKEN" --at 80']
     assert cache["command"] == ["sh", "-c", "exec redis-server --save '' --requirepass \"$CACHE\""]
     assert cache["health"]["command"] == ["sh", "-c", "redis-cli -a $${CACHE} ping"]
-    assert not done.tells_secret
-    assert "GMCANARY" not in format_document(done.module).decode() + str(done.account)
+    assert not done.leaked_secret_at
+    assert "GMCANARY" not in format_document(done.module).decode() + str(done.ledger)
 
 
 def test_a_password_that_is_a_plain_word_is_known_by_its_place(folder: Path) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         """\
 services:
@@ -238,7 +250,7 @@ services:
 
 
 def test_a_mounted_file_stands_beside_the_module_without_its_secrets(folder: Path) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         """\
 services:
@@ -266,18 +278,18 @@ services:
     kinds = {name: each.get("host") for name, each in done.module["requires"].items()}
     assert (kinds["data"], kinds["media"], kinds["cache"]) == ("directory", "access", "volume")
     assert done.assignment["place"] == {"media": "/mnt/media", "docker-sock": "/var/run/docker.sock"}
-    assert [each.command for each in done.account.of(Disposition.ASKS) if each.command] == [
+    assert [each.command for each in done.ledger.with_outcome(Disposition.ASKS) if each.command] == [
         "--use web",
         "gitmesh hand MODULE@NODE.password",
         "--grant access:docker-sock",
     ]
-    assert [each.message.split("/")[-1] for each in done.account.of(Disposition.LEFT)] == [
+    assert [each.message.split("/")[-1] for each in done.ledger.with_outcome(Disposition.LEFT)] == [
         "gone.conf does not exist; create the file or directory and import again"
     ]
 
 
 def test_what_runs_once_is_a_job_and_the_rest_is_told(folder: Path) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         """\
 services:
@@ -301,15 +313,15 @@ services:
     web = done.module["containers"]["web"]
     assert web["limits"] == {"memory": "1g", "cpus": "0.5"}
     assert web["stop"] == {"within": "90s"}
-    assert said(done, Disposition.LEFT) == {
+    assert ledger_messages(done, Disposition.LEFT) == {
         "web.dns": "containers use the node's DNS settings",
         "other": "gitmesh does not build images; push the image to a registry and set `image`",
     }
-    assert said(done, Disposition.ASKS)["web.privileged"].endswith("needs an explicit grant")
+    assert ledger_messages(done, Disposition.ASKS)["web.privileged"].endswith("needs an explicit grant")
 
 
 def test_what_nobody_gave_a_value_is_asked_and_never_empty(folder: Path) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         """\
 services:
@@ -324,10 +336,10 @@ volumes: {nas: {driver_opts: {type: nfs, device: ":/x"}}}
     web = done.module["containers"]["web"]
     assert web["image"] == f"docker.io/a/b:latest@{DIGEST}"
     assert web["env"] == {"TITLE": "The ${name:value}", "SITE_URL": "${web:url}/x"}
-    asked = said(done, Disposition.ASKS)
+    asked = ledger_messages(done, Disposition.ASKS)
     assert asked["web.image"] == "`TAG` is not set, so the image is docker.io/a/b:latest"
     assert {"NAME", "web.volumes"} < set(asked)
-    assert list(said(done, Disposition.LEFT)) == ["volumes.nas"]
+    assert list(ledger_messages(done, Disposition.LEFT)) == ["volumes.nas"]
 
 
 OWNERS = [
@@ -344,17 +356,22 @@ OWNERS = [
 
 @pytest.mark.parametrize(("part", "owner"), OWNERS, ids=lambda each: str(each)[7:])
 def test_a_directory_belongs_to_who_writes_it(folder: Path, part: str, owner: str | None) -> None:
-    done = drafted(folder, f"services: {{web: {{{part}, volumes: ['data:/data']}}}}\n")
+    done = draft_compose(folder, f"services: {{web: {{{part}, volumes: ['data:/data']}}}}\n")
     assert done.module["requires"]["data"].get("owner") == (owner if "PUID" in part else None)
-    assert "web.user" not in said(done, Disposition.ASKS)
+    assert "web.user" not in ledger_messages(done, Disposition.ASKS)
     # Nodes of the first release do not inspect images.
-    done = draft(load([folder / "compose.yaml"]), "app", replace(template().mesh, gitmesh=None), Everything())
+    done = draft_module(
+        load([folder / "compose.yaml"]),
+        "app",
+        replace(template_mesh().mesh, gitmesh=None),
+        images=AnyImageRegistry(),
+    )
     assert done.module["requires"]["data"].get("owner") == owner
-    assert ("mesh.yaml" in said(done, Disposition.ASKS).get("web.user", "")) is (owner is None)
+    assert ("mesh.yaml" in ledger_messages(done, Disposition.ASKS).get("web.user", "")) is (owner is None)
 
 
 def test_a_user_with_a_name_reads_its_secrets(folder: Path) -> None:
-    done = drafted(
+    done = draft_compose(
         folder,
         """\
 services:
@@ -367,19 +384,19 @@ secrets: {key: {environment: KEY}}
 
 
 def test_every_key_that_a_service_may_have_is_known() -> None:
-    tables = [set(TAKES), set(DRAFTED), set(NEEDLESS), set(REFUSED)]
-    assert set.union(*tables) == part_keys()
-    assert sum(map(len, tables)) == len(part_keys())
+    tables = [set(KEY_HANDLERS), set(HANDLED_ELSEWHERE), set(UNNEEDED_KEYS), set(UNSUPPORTED_KEYS)]
+    assert set.union(*tables) == service_keys()
+    assert sum(map(len, tables)) == len(service_keys())
 
 
 def test_what_an_image_keeps_is_kept_where_the_file_does_not_name_it(folder):
     (folder / "compose.yaml").write_text("services: {web: {image: 'nextcloud:31', tmpfs: [/tmp]}}")
     seen = RemoteImage(DIGEST, config={"Volumes": {"/var/www/html": {}, "/spool/": {}, "/tmp": {}}})
-    done = draft(
+    done = draft_module(
         load([folder / "compose.yaml"], ()),
         "cloud",
-        template().mesh,
-        {"docker.io/library/nextcloud:31": seen},
+        template_mesh().mesh,
+        images={"docker.io/library/nextcloud:31": seen},
     )
     mounts = done.module["containers"]["web"]["mounts"]
     kinds = {path: done.module["requires"][name]["host"] for path, name in mounts.items()}
@@ -396,7 +413,7 @@ def test_the_rest_of_an_images_volume_around_a_mount_is_asked_about(folder, moun
         f"services: {{web: {{image: 'example/logs:1', volumes: [{mounts}, 'c:/cache/part']}}}}"
     )
     images = {"docker.io/example/logs:1": RemoteImage(DIGEST, config={"Volumes": {"/srv": {}, "/cache": {}}})}
-    done = draft(load([folder / "compose.yaml"], ()), "logs", template().mesh, images)
-    asked = " ".join(said(done, Disposition.ASKS).values())
+    done = draft_module(load([folder / "compose.yaml"], ()), "logs", template_mesh().mesh, images=images)
+    asked = " ".join(ledger_messages(done, Disposition.ASKS).values())
     assert ("Compose kept all of /srv," in asked) is is_asked
     assert "Compose kept all of /cache" not in asked

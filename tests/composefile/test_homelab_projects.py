@@ -8,19 +8,26 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, drafted, project, refused, said, template
+from tests.composefile.drafts import (
+    DIGEST,
+    compose_text,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    template_mesh,
+)
 
 
 @pytest.mark.parametrize("server", ["postgres:16", "pgvector/pgvector:pg16"])
 @pytest.mark.parametrize("password", ["GMCANARY1@rest", "GMCANARY1@a/rest", "GMCANARY1@a;rest"])
 def test_no_part_of_a_password_stays_in_an_address(folder, server, password):
     web = f"environment: {{DB: 'postgres://postgres:{password}@db/postgres'}}"
-    done = drafted(
-        folder, project(web, db=f"image: {server}, environment: {{POSTGRES_PASSWORD: '{password}'}}")
+    done = draft_compose(
+        folder, compose_text(web, db=f"image: {server}, environment: {{POSTGRES_PASSWORD: '{password}'}}")
     )
     assert b"rest" not in format_document(done.module)
     assert len(done.module["requires"].keys() & {"database", "db", "postgres-password"}) == 1
@@ -29,26 +36,28 @@ def test_no_part_of_a_password_stays_in_an_address(folder, server, password):
 def test_a_secret_that_others_may_know_is_not_replaced_without_a_word(folder):
     names = ("IDP_CLIENT_SECRET", "SONARR_API_KEY", "DB_PASSWORD", "SESSION_SECRET")
     variables = ", ".join(f"{name}: GMCANARY{number}" for number, name in enumerate(names))
-    done = drafted(folder, project(f"environment: {{DB_HOST: nas.lan, {variables}}}"))
+    done = draft_compose(folder, compose_text(f"environment: {{DB_HOST: nas.lan, {variables}}}"))
     assert done.module["requires"]["idp-client-secret"]["source"] == "operator"
-    assert tuple(said(done, Disposition.ASKS)) == ("web", *names)
+    assert tuple(ledger_messages(done, Disposition.ASKS)) == ("web", *names)
 
 
 @pytest.mark.parametrize("place", ["/home/ada/db", "/opt/app/db"])
 def test_what_data_depends_on_is_not_rotated_and_is_asked_where_the_data_is_there(folder, place):
     web = "environment: {APP_KEY: '${TOKEN}', RESTIC_PASSWORD: GMCANARY2, DB_PASS: GMCANARY3}"
     db = f"image: a/pg:1, environment: {{POSTGRES_PASSWORD: GMCANARY3}}, volumes: ['{place}:/data']"
-    done = drafted(folder, project(web, db=db), __env="TOKEN=GMCANARY1")
+    done = draft_compose(folder, compose_text(web, db=db), __env="TOKEN=GMCANARY1")
     takes = {name: each["takes"] for name, each in done.module["requires"].items() if "takes" in each}
     assert takes == {"app-key": "never", "restic-password": "never", "db-pass": "first-start"}
-    assert sum("keep existing data" in each for each in said(done, Disposition.ASKS).values()) == 3
+    assert sum("keep existing data" in each for each in ledger_messages(done, Disposition.ASKS).values()) == 3
 
 
 @pytest.mark.parametrize("first", ["start ", ""])
 def test_an_entrypoint_gets_its_arguments_where_a_secret_is_among_them(folder, first):
-    (folder / "compose.yaml").write_text(project(f"command: {first}--masterkey GMCANARY1"))
+    (folder / "compose.yaml").write_text(compose_text(f"command: {first}--masterkey GMCANARY1"))
     images = {"docker.io/a/b:1": RemoteImage(DIGEST, config={"Entrypoint": ["/bin/echo"]})}
-    web = draft(load([folder / "compose.yaml"]), "app", template().mesh, images).module["containers"]["web"]
+    web = draft_module(load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=images).module[
+        "containers"
+    ]["web"]
     command = [*web.get("entrypoint", ["/bin/echo"]), *web["command"]]
     assert (
         subprocess.check_output(command, env={"MASTERKEY": "new"}, text=True) == f"{first}--masterkey new\n"
@@ -62,69 +71,72 @@ def test_a_login_at_the_proxy_is_left_out_aloud(folder):
         "traefik.http.middlewares.tls.redirectScheme.scheme=https",
         "traefik.http.services.a.loadbalancer.server.scheme=h2c",
     ]
-    done = drafted(folder, project(f"labels: {labels}"))
-    left = [each.message.partition(":")[0] for each in done.account.of(Disposition.LEFT)]
+    done = draft_compose(folder, compose_text(f"labels: {labels}"))
+    left = [each.message.partition(":")[0] for each in done.ledger.with_outcome(Disposition.LEFT)]
     assert left == ["a rule on the path, a header or the client", "the middleware `authelia`"]
     assert done.module["requires"]["web"]["scheme"] == "h2c"
 
 
 def test_a_sidecar_is_not_the_public_service(folder):
-    done = drafted(folder, project("", socat="image: a/socat:1, depends_on: [web]"))
+    done = draft_compose(folder, compose_text("", socat="image: a/socat:1, depends_on: [web]"))
     assert done.module["containers"]["web"]["publish"] == ["http"]
 
 
 def test_nextcloud_keeps_its_database_server(folder):
     login = "MYSQL_USER: a, MYSQL_DATABASE: b, MYSQL_PASSWORD: GMCANARY1"
-    text = project(
+    text = compose_text(
         f"environment: {{MYSQL_HOST: 'db:3306', {login}}}", db=f"image: mariadb, environment: {{{login}}}"
     )
     assert (
-        "/var/www/html" in said(drafted(folder, text.replace("a/b:1", "nextcloud")), Disposition.TAKEN)["db"]
+        "/var/www/html"
+        in ledger_messages(draft_compose(folder, text.replace("a/b:1", "nextcloud")), Disposition.TAKEN)["db"]
     )
 
 
 def test_what_an_application_may_write_stays_writable_or_is_asked(folder):
     (folder / "config").mkdir()
     (folder / "config/settings.json").write_text("{}")
-    text = project("volumes: ['./config:/config', './users.json:/users.json']")
-    done = drafted(folder, text, users__json="[]")
+    text = compose_text("volumes: ['./config:/config', './users.json:/users.json']")
+    done = draft_compose(folder, text, users__json="[]")
     assert done.module["requires"]["config"] == {"host": "directory"}
-    assert "/users.json becomes read-only" in said(done, Disposition.ASKS)["web.volumes"]
+    assert "/users.json becomes read-only" in ledger_messages(done, Disposition.ASKS)["web.volumes"]
 
 
 def test_a_job_keeps_its_user_and_mounts(folder):
     web = "depends_on: {own: {condition: service_completed_successfully}}, volumes: ['./data:/data']"
     own = "image: a/b:1, user: root, command: chown 1000 /mnt, volumes: ['./data:/mnt']"
-    done = drafted(folder, project(web, own=own))
+    done = draft_compose(folder, compose_text(web, own=own))
     job = done.module["jobs"]["own"]
     assert (job["user"], job["mounts"]) == ("root", {"/mnt": "data"})
-    assert refused(done, values={"web.name": "a.example.net"}) == []
+    assert refusals_for(done, values={"web.name": "a.example.net"}) == []
 
 
 def test_a_job_comes_after_a_container_that_is_there_on_nodes_that_know_of_it(folder):
     web = "depends_on: {own: {condition: service_completed_successfully}}"
-    done = drafted(folder, project(web, own="image: a/b:1, command: up, depends_on: [db]", db="image: mongo"))
+    done = draft_compose(
+        folder, compose_text(web, own="image: a/b:1, command: up, depends_on: [db]", db="image: mongo")
+    )
     assert done.module["jobs"]["own"]["after"] == ["db"]
     older = {
-        "mesh.yaml": template().files["mesh.yaml"].replace(__version__.encode(), b"0.1.0"),
+        "mesh.yaml": template_mesh().files["mesh.yaml"].replace(__version__.encode(), b"0.1.0"),
         "modules/app/module.yaml": format_document(done.module),
         "assignments/athens/app.yaml": b"",
     }
-    assert "app.jobs.own" in {each.subject for each in template().with_files(older).resolve()[1]}
+    assert "app.jobs.own" in {each.subject for each in template_mesh().with_files(older).resolve()[1]}
     done.module["jobs"]["own"]["after"] = ["gone"]
-    assert "`gone`" in refused(done)[0]
+    assert "`gone`" in refusals_for(done)[0]
 
 
 def test_a_folder_of_settings_that_the_image_keeps_its_state_in_is_a_directory(folder):
     (folder / "config").mkdir()
     text = "services: {ldap: {image: osixia/openldap, volumes: ['./config:/etc/ldap/slapd.d']}}"
-    done = drafted(folder, text, **{"config/cn.ldif": "dn: cn=config\n"}).module
+    done = draft_compose(folder, text, **{"config/cn.ldif": "dn: cn=config\n"}).module
     assert done["containers"]["ldap"]["mounts"].keys() == {"/etc/ldap/slapd.d", "/var/lib/ldap"}
     assert [*done["requires"].values()] == [{"host": "directory"}] * 2
 
 
 @pytest.mark.parametrize("address", ["", "0.0.0.0:", "192.168.1.2:"])
 def test_a_name_server_keeps_its_port_and_leaves_podmans_addresses_alone(folder, address):
-    done = drafted(folder, f"services: {{dns: {{image: a/b:1, ports: ['{address}53:53/udp']}}}}")
+    done = draft_compose(folder, f"services: {{dns: {{image: a/b:1, ports: ['{address}53:53/udp']}}}}")
     assert done.module["requires"]["dns"] == {"host": "port", "listens": 53, "protocol": "udp", "number": 53}
-    assert "Podman" in said(done, Disposition.ASKS)["dns.ports"] and not refused(done)
+    assert "Podman" in ledger_messages(done, Disposition.ASKS)["dns.ports"] and not refusals_for(done)

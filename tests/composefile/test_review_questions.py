@@ -8,11 +8,19 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, project, refused, said, staying
+from tests.composefile.drafts import (
+    compose_text,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    settings_to_review,
+)
 
 
 def mounting(folder, file, text):
-    return drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    return draft_compose(
+        folder, compose_text(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text}
+    )
 
 
 @pytest.mark.parametrize(
@@ -28,10 +36,10 @@ def mounting(folder, file, text):
 )
 @pytest.mark.parametrize("value", ["GMCANARYsesame", "GMCANARY and more", "https://a.org/push/GMCANARY1"])
 def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder, keys, value):
-    done = drafted(folder, project(keys), __env=f"DOOR={value}", app__conf=f"say {value}")
+    done = draft_compose(folder, compose_text(keys), __env=f"DOOR={value}", app__conf=f"say {value}")
     assert "GMCANARY" not in repr(done)
     assert done.module["requires"]["door"] == {"module": "secret", "source": "operator"}
-    assert "may be a secret" in said(done, Disposition.ASKS)["DOOR"]
+    assert "may be a secret" in ledger_messages(done, Disposition.ASKS)["DOOR"]
 
 
 @pytest.mark.parametrize(
@@ -45,7 +53,7 @@ def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder,
     ],
 )
 def test_what_is_written_as_a_password_is_in_doubt_in_the_compose_file_too(folder, line):
-    done = drafted(folder, project(f"environment: {{{line}}}"))
+    done = draft_compose(folder, compose_text(f"environment: {{{line}}}"))
     assert line.split()[1].encode() not in format_document(done.module)
 
 
@@ -53,38 +61,42 @@ def test_what_is_plainly_a_setting_is_written(folder):
     lines = (
         "A=true B=8080 C=/data D=ada@a.org E=10.0.0.0/8,::1 F=web:80 G=https://a.org/api/v1 LOG_LEVEL=loud"
     )
-    done = drafted(folder, project("env_file: .env, environment: {H: fast}"), __env=lines.replace(" ", "\n"))
+    done = draft_compose(
+        folder, compose_text("env_file: .env, environment: {H: fast}"), __env=lines.replace(" ", "\n")
+    )
     assert len(done.module["containers"]["web"]["env"]) == 9
 
 
 def test_what_laravel_chooses_among_is_a_setting(folder):
-    done = drafted(folder, project("env_file: .env"), __env="LOG_CHANNEL=daily\nQUEUE_CONNECTION=sync\n")
+    done = draft_compose(
+        folder, compose_text("env_file: .env"), __env="LOG_CHANNEL=daily\nQUEUE_CONNECTION=sync\n"
+    )
     assert done.module["containers"]["web"]["env"] == {"LOG_CHANNEL": "daily", "QUEUE_CONNECTION": "sync"}
 
 
 def test_a_number_is_a_setting_where_any_word_of_its_name_tells_an_amount(folder):
     lines = "RETENTION_AUDIT=1209600 APP_RUNTIMES=node-22,php-8.3 DB_DOOR=1209601 TTL_DOOR=sesame"
-    done = drafted(folder, project("env_file: .env"), __env=lines.replace(" ", "\n"))
+    done = draft_compose(folder, compose_text("env_file: .env"), __env=lines.replace(" ", "\n"))
     assert done.module["containers"]["web"]["env"].keys() == {"RETENTION_AUDIT", "APP_RUNTIMES"}
 
 
 def test_a_value_in_doubt_that_is_a_tag_too_stops_no_import(folder):
-    done = drafted(folder, "services: {web: {image: 'a/b:$X', env_file: .env}}", __env="X=nightly-7b")
-    assert not done.tells_secret and "x" not in done.module["requires"]
+    done = draft_compose(folder, "services: {web: {image: 'a/b:$X', env_file: .env}}", __env="X=nightly-7b")
+    assert not done.leaked_secret_at and "x" not in done.module["requires"]
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "192.168.1.5", "[::1]", "${LAN}"])
 def test_what_was_bound_to_an_address_is_not_public_until_a_person_says_so(folder, address):
     ports = [f"{address}:8080:80", f"{address}:53:53"]
-    done = drafted(folder, f"services: {{web: {{image: a/b:1, ports: {ports}}}}}")
+    done = draft_compose(folder, f"services: {{web: {{image: a/b:1, ports: {ports}}}}}")
     assert done.module["requires"]["web"]["optional"]
     assert done.module["requires"]["dns"].get("reach") != "public"
-    assert "--use web" in [each.command for each in done.account.of(Disposition.ASKS)]
-    assert refused(done) == refused(done, uses=["web"], values={"web.name": "a.example.net"}) == []
+    assert "--use web" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
+    assert refusals_for(done) == refusals_for(done, uses=["web"], values={"web.name": "a.example.net"}) == []
 
 
 def test_a_lone_store_is_not_public_until_a_person_says_so(folder):
-    done = drafted(folder, "services: {minio: {image: minio/minio, ports: ['9000:9000']}}")
+    done = draft_compose(folder, "services: {minio: {image: minio/minio, ports: ['9000:9000']}}")
     assert done.module["requires"]["web"]["optional"]
 
 
@@ -105,25 +117,25 @@ RULE = "traefik.http.routers.a.rule=Host(`a.example.net`)"
     ],
 )
 def test_letting_everybody_in_is_asked_unless_a_proxy_did(folder, keys, is_asked):
-    done = drafted(folder, f"services: {{web: {{image: a/b:1, {keys}}}}}")
-    assert any("public" in each.message for each in done.account.of(Disposition.ASKS)) == is_asked
+    done = draft_compose(folder, f"services: {{web: {{image: a/b:1, {keys}}}}}")
+    assert any("public" in each.message for each in done.ledger.with_outcome(Disposition.ASKS)) == is_asked
 
 
 def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
-    text = project(
+    text = compose_text(
         "restart: always",
         seed="image: a/c:1, command: 'curl http://web/seed'",
         own="image: a/c:1, restart: 'no', command: chown 1 /data",
         load="image: a/c:1, restart: 'no'",
         setup="image: a/c:1, ports: [9000]",
     )
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     assert {name: job.get("after") for name, job in done.module["jobs"].items()} == {
         "seed": ["web"],
         "own": None,
     }
-    assert said(done, Disposition.ASKS).keys() >= {"seed", "own", "load", "setup"}
-    assert refused(done, values={"web.name": "a.example.net"}) == []
+    assert ledger_messages(done, Disposition.ASKS).keys() >= {"seed", "own", "load", "setup"}
+    assert refusals_for(done, values={"web.name": "a.example.net"}) == []
 
 
 @pytest.mark.parametrize(
@@ -133,9 +145,9 @@ def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
 def test_broken_yaml_costs_no_other_service(folder, line):
     text = "services:\n  a:\n    image: &i a/b:1\n"
     text += f'  b:\n    image: "b"\n{line}\n  c:\n    image: *i\n    user: "1"\n'
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     assert list(done.module["containers"]) == ["a", "b", "c"]
-    (left,) = done.account.of(Disposition.LEFT)
+    (left,) = done.ledger.with_outcome(Disposition.LEFT)
     assert left.at.line == 6 and "`b.user`" in left.message
 
 
@@ -149,9 +161,9 @@ def test_broken_yaml_costs_no_other_service(folder, line):
     ],
 )
 def test_broken_yaml_costs_the_key_that_it_stands_in(folder, line, left):
-    done = drafted(folder, f'services:\n  a:\n    image: a/b:1\n{line}\n    command: "c"\n')
+    done = draft_compose(folder, f'services:\n  a:\n    image: a/b:1\n{line}\n    command: "c"\n')
     assert done.module["containers"]["a"]["command"] == ["c"]
-    (entry,) = done.account.of(Disposition.LEFT)
+    (entry,) = done.ledger.with_outcome(Disposition.LEFT)
     assert entry.at.line == 4 + line.count("\n") and f"`a.{left}`" in entry.message
 
 
@@ -172,14 +184,14 @@ def test_broken_yaml_costs_the_key_that_it_stands_in(folder, line, left):
     ],
 )
 def test_what_was_not_for_everybody_has_its_route_off(folder, keys, more):
-    done = drafted(folder, project(keys))
+    done = draft_compose(folder, compose_text(keys))
     assert done.module["requires"]["web"]["optional"]
-    assert f"--use web{more}" in [each.command for each in done.account.of(Disposition.ASKS)]
-    assert not [each for each in refused(done) if not each.startswith("grant-missing")]
+    assert f"--use web{more}" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
+    assert not [each for each in refusals_for(done) if not each.startswith("grant-missing")]
 
 
 def test_a_broken_line_may_have_kept_people_out(folder):
-    done = drafted(folder, "services:\n  a:\n    image: a/b:1\n    ports:\n\t- 127.0.0.1:80:80\n")
+    done = draft_compose(folder, "services:\n  a:\n    image: a/b:1\n    ports:\n\t- 127.0.0.1:80:80\n")
     assert done.module["requires"]["web"]["optional"]
 
 
@@ -196,13 +208,13 @@ def test_a_broken_line_may_have_kept_people_out(folder):
     ],
 )
 def test_a_command_that_ends_is_a_job_whatever_its_service_is_called(folder, keys, is_job):
-    assert ("jobs" in drafted(folder, project("restart: always", other=keys)).module) == is_job
+    assert ("jobs" in draft_compose(folder, compose_text("restart: always", other=keys)).module) == is_job
 
 
 @pytest.mark.parametrize("keys", ["env_file: .env", "command: [run, '${DOOR}']"])
 @pytest.mark.parametrize("rest", ["_-GMCANARY=", " GMCANARY", "(GMCANARY)x"])
 def test_no_drawn_stretch_is_cut_out_of_a_value_in_doubt(folder, keys, rest):
-    done = drafted(folder, project(keys), __env=f"DOOR=Ab3dE9xQ2mZ7kLp0Rt5vYw{rest}")
+    done = draft_compose(folder, compose_text(keys), __env=f"DOOR=Ab3dE9xQ2mZ7kLp0Rt5vYw{rest}")
     assert "GMCANARY" not in repr(done) and "Ab3d" not in repr(done)
 
 
@@ -225,7 +237,7 @@ def test_no_drawn_stretch_is_cut_out_of_a_value_in_doubt(folder, keys, rest):
     ],
 )
 def test_a_key_with_dashes_or_dots_is_one_secret(folder, keys, word, is_secret):
-    done = drafted(folder, project(keys % word))
+    done = draft_compose(folder, compose_text(keys % word))
     assert ("GMCANARY" not in repr(done) and word not in repr(done)) == is_secret
 
 
@@ -258,13 +270,13 @@ def test_a_key_with_dashes_or_dots_is_one_secret(folder, keys, word, is_secret):
     ],
 )
 def test_one_question_names_what_may_depend_on_the_old_address(folder, line, is_named):
-    done = drafted(folder, project(f"environment: {{{line}, USE_SSL: 'no'}}"))
-    assert staying(done) == f"`{line.partition(':')[0]}`, " * is_named + "`USE_SSL`"
+    done = draft_compose(folder, compose_text(f"environment: {{{line}, USE_SSL: 'no'}}"))
+    assert settings_to_review(done) == f"`{line.partition(':')[0]}`, " * is_named + "`USE_SSL`"
 
 
 def test_a_server_without_a_password_is_asked_about(folder):
-    done = drafted(folder, project("environment: {POSTGRES_HOST_AUTH_METHOD: trust}"))
-    assert "password" in said(done, Disposition.ASKS)["web.environment.POSTGRES_HOST_AUTH_METHOD"]
+    done = draft_compose(folder, compose_text("environment: {POSTGRES_HOST_AUTH_METHOD: trust}"))
+    assert "password" in ledger_messages(done, Disposition.ASKS)["web.environment.POSTGRES_HOST_AUTH_METHOD"]
 
 
 @pytest.mark.parametrize(
@@ -277,8 +289,8 @@ def test_a_server_without_a_password_is_asked_about(folder):
 )
 def test_an_address_at_a_port_that_was_published_is_asked_about(folder, value, is_asked):
     api = "image: a/api:1, ports: ['8081:80'], labels: {caddy: api.birds.net}"
-    text = project(f"labels: {{caddy: birds.net}}, environment: {{CORS: '{value}'}}", api=api)
-    assert ("CORS" in staying(drafted(folder, text))) == is_asked
+    text = compose_text(f"labels: {{caddy: birds.net}}, environment: {{CORS: '{value}'}}", api=api)
+    assert ("CORS" in settings_to_review(draft_compose(folder, text))) == is_asked
 
 
 @pytest.mark.parametrize(
@@ -292,9 +304,11 @@ def test_an_address_at_a_port_that_was_published_is_asked_about(folder, value, i
 )
 def test_mariadb_stands_in_for_mysql_only_with_a_question(folder, image, more, stays, is_asked):
     db = f"image: {image}, environment: {{MYSQL_DATABASE: d, MYSQL_USER: u, MYSQL_PASSWORD: GMCANARY1}}"
-    done = drafted(folder, project(f"environment: {{URL: 'mysql://u:GMCANARY1@db/d{more}'}}", db=db))
+    done = draft_compose(
+        folder, compose_text(f"environment: {{URL: 'mysql://u:GMCANARY1@db/d{more}'}}", db=db)
+    )
     assert ("db" in done.module["containers"]) == stays
-    assert ("MariaDB" in said(done, Disposition.ASKS).get("db", "")) == is_asked
+    assert ("MariaDB" in ledger_messages(done, Disposition.ASKS).get("db", "")) == is_asked
 
 
 @pytest.mark.parametrize(
@@ -317,19 +331,23 @@ def test_mariadb_stands_in_for_mysql_only_with_a_question(folder, image, more, s
     ],
 )
 def test_what_looks_drawn_is_not_written_whatever_it_is_called(folder, keys, value):
-    done = drafted(folder, project(keys.replace("%s", value)), __env=f"LOG_LEVEL={value}")
+    done = draft_compose(folder, compose_text(keys.replace("%s", value)), __env=f"LOG_LEVEL={value}")
     assert value[:8] not in repr(done) and value[-7:-1] not in repr(done)
 
 
 def test_a_line_that_looks_drawn_is_named_in_a_file_that_is_copied(folder):
-    done = drafted(folder, project("volumes: ['./c:/c:ro']"), c="a: 1\nhook: https://h.net/GMCANARYx7Qp\n")
-    assert "line 2 of /c" in said(done, Disposition.ASKS)["web.volumes"]
+    done = draft_compose(
+        folder, compose_text("volumes: ['./c:/c:ro']"), c="a: 1\nhook: https://h.net/GMCANARYx7Qp\n"
+    )
+    assert "line 2 of /c" in ledger_messages(done, Disposition.ASKS)["web.volumes"]
 
 
 def test_a_password_keeps_its_value_where_a_file_that_is_not_copied_has_it(folder):
     (folder / "data").mkdir()
     (folder / "data/settings.py").write_text("LOGIN = ('ann', 'GMCANARY1')\n")
-    done = drafted(folder, project("volumes: ['./data:/data'], environment: {PASSWORD: GMCANARY1}"))
+    done = draft_compose(
+        folder, compose_text("volumes: ['./data:/data'], environment: {PASSWORD: GMCANARY1}")
+    )
     assert done.module["requires"]["password"]["source"] == "operator"
 
 
@@ -345,38 +363,38 @@ services:
 
 @pytest.mark.parametrize("env", ["", "VIRTUAL_HOST=desk.example.net"])
 def test_services_that_share_what_a_proxy_is_told_have_one_route(folder, env):
-    done = drafted(folder, DESK, __env=env)
+    done = draft_compose(folder, DESK, __env=env)
     assert [name for name, each in done.module["containers"].items() if "publish" in each] == ["front"]
     assert done.assignment["values"] == {"web.name": "desk.example.net"}
 
 
 def test_a_variable_that_is_only_passed_on_stays_unset(folder):
-    done = drafted(folder, DESK)
+    done = draft_compose(folder, DESK)
     assert "WORKERS" not in repr(done.module) and "workers" not in done.module["requires"]
-    assert "stays unset" in said(done, Disposition.ASKS)["WORKERS"]
+    assert "stays unset" in ledger_messages(done, Disposition.ASKS)["WORKERS"]
 
 
 def test_a_job_in_the_image_of_the_application_has_the_stores_that_it_ran_beside(folder):
-    assert drafted(folder, DESK).module["jobs"]["init"]["after"] == ["search"]
+    assert draft_compose(folder, DESK).module["jobs"]["init"]["after"] == ["search"]
     other = DESK.replace("command: [init]", "image: busybox, command: [init]")
-    assert "after" not in drafted(folder, other).module["jobs"]["init"]
+    assert "after" not in draft_compose(folder, other).module["jobs"]["init"]
 
 
 def test_a_sender_with_a_name_and_the_options_of_libpq_are_settings(folder):
     lines = "SMTP_FROM_ADDRESS=Our Town <news@a.org>\nDB_SSLMODE=prefer\nDB_TARGET_SESSION_ATTRS=read-write"
-    done = drafted(folder, project("env_file: .env"), __env=lines)
+    done = draft_compose(folder, compose_text("env_file: .env"), __env=lines)
     assert len(done.module["containers"]["web"]["env"]) == 3
 
 
 def test_an_entry_that_stands_twice_costs_no_other(folder):
-    done = drafted(
+    done = draft_compose(
         folder,
         "services: {web: {image: 'example/chat:1', environment: [A=1, B=2, A=3, A=1], labels: ["
         "traefik.enable=true, traefik.http.services.a.loadbalancer.server.port=8008, traefik.enable=true]}}",
     )
     assert done.module["containers"]["web"]["env"] == {"A": "1", "B": "2"}
     assert done.module["requires"]["http"]["listens"] == 8008
-    assert not said(done, Disposition.LEFT)
+    assert not ledger_messages(done, Disposition.LEFT)
 
 
 @pytest.mark.parametrize(
@@ -393,14 +411,16 @@ def test_an_entry_that_stands_twice_costs_no_other(folder):
     ],
 )
 def test_unread_labels_or_variables_may_have_kept_people_out(folder, more, is_off):
-    done = drafted(folder, "services: {web: {image: 'example/wiki:1', ports: ['8080:80'], " + more + "}}")
+    done = draft_compose(
+        folder, "services: {web: {image: 'example/wiki:1', ports: ['8080:80'], " + more + "}}"
+    )
     assert done.module["requires"]["web"].get("optional", False) is is_off
 
 
 def test_a_locale_a_folder_and_a_cache_of_nginx_are_settings(folder):
     lines = "LANGUAGE_CODE=en-us\nSTATIC_ROOT=static\nASSETS=public/assets/\nDB_ROOT=sesame\n"
-    service = project("env_file: .env, volumes: ['./site:/etc/nginx/site.conf:ro']")
-    done = drafted(folder, service, __env=lines, site="proxy_cache_path /tmp/c keys_zone=pages:10m;\n")
+    service = compose_text("env_file: .env, volumes: ['./site:/etc/nginx/site.conf:ro']")
+    done = draft_compose(folder, service, __env=lines, site="proxy_cache_path /tmp/c keys_zone=pages:10m;\n")
     assert [name for name, each in done.module["requires"].items() if each.get("module") == "secret"] == [
         "db-root"
     ]
@@ -422,7 +442,7 @@ def test_a_locale_a_folder_and_a_cache_of_nginx_are_settings(folder):
     ],
 )
 def test_a_secrets_word_counts_where_it_is_numbered_or_run_together(folder, name, asks):
-    done = drafted(folder, project(f"environment: {{{name}: sunflower24}}"))
+    done = draft_compose(folder, compose_text(f"environment: {{{name}: sunflower24}}"))
     assert "sunflower24" not in repr(done)
     secrets = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
     assert secrets == [{"module": "secret", **asks}]
@@ -433,17 +453,21 @@ def test_a_secrets_word_counts_where_it_is_numbered_or_run_together(folder, name
 )
 def test_a_word_that_only_ends_as_a_secrets_does_is_none(folder, line):
     name, value = line.split(": ")
-    (container,) = drafted(folder, project(f"environment: {{{line}}}")).module["containers"].values()
+    (container,) = (
+        draft_compose(folder, compose_text(f"environment: {{{line}}}")).module["containers"].values()
+    )
     assert container["env"][name] == value
 
 
 def test_a_numbered_password_in_a_mounted_file_is_a_secret(folder):
-    done = drafted(folder, project("volumes: ['./a.conf:/a.conf:ro']"), a__conf="password2 = sunflower24\n")
+    done = draft_compose(
+        folder, compose_text("volumes: ['./a.conf:/a.conf:ro']"), a__conf="password2 = sunflower24\n"
+    )
     assert "sunflower24" not in repr(done)
 
 
 def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
-    done = drafted(folder, project("environment: {NEO4J_AUTH: neo4j/sunflower24}"))
+    done = draft_compose(folder, compose_text("environment: {NEO4J_AUTH: neo4j/sunflower24}"))
     assert {"module": "secret", "takes": "first-start"} in done.module["requires"].values()
 
 
@@ -492,7 +516,7 @@ def test_words_of_sql_are_no_passwords(folder, file, text):
 
 def test_the_line_of_a_password_in_a_row_is_named(folder):
     text = "-- CREATE USER g PASSWORD 'sunflower24';\nINSERT INTO u (name, password) VALUES ('a', 'daisy');"
-    done = drafted(folder, project("volumes: ['./a.sql:/a.sql:ro']"), a__sql=text)
+    done = draft_compose(folder, compose_text("volumes: ['./a.sql:/a.sql:ro']"), a__sql=text)
     assert "line 2 of /a.sql may contain a secret" in repr(done) and "sunflower24" not in repr(done)
     assert all(each.get("module") != "secret" for each in done.module["requires"].values())
 
@@ -525,10 +549,10 @@ def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file
     ],
 )
 def test_an_entry_in_curly_quotes_is_left_out(folder, key):
-    done = drafted(folder, project(key))
-    assert "use straight quotes" in said(done, Disposition.LEFT)[""] and ascii(done.module) == repr(
+    done = draft_compose(folder, compose_text(key))
+    assert "use straight quotes" in ledger_messages(done, Disposition.LEFT)[""] and ascii(
         done.module
-    )
+    ) == repr(done.module)
 
 
 @pytest.mark.parametrize(
@@ -538,9 +562,9 @@ def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(f
     text = (
         f"services: {{app: {{image: a/b:1, depends_on: {waits}}}, seed: {{image: a/b:1, command: [seed]}}}}"
     )
-    done = drafted(folder, text)
-    assert "before every start" in said(done, Disposition.TAKEN)["seed"]
-    assert ("only once" in said(done, Disposition.ASKS).get("seed.restart", "")) is is_asked
+    done = draft_compose(folder, text)
+    assert "before every start" in ledger_messages(done, Disposition.TAKEN)["seed"]
+    assert ("only once" in ledger_messages(done, Disposition.ASKS).get("seed.restart", "")) is is_asked
 
 
 @pytest.mark.parametrize(

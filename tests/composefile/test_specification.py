@@ -14,7 +14,7 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.read.schema import schema
-from tests.composefile.drafts import drafted, refused
+from tests.composefile.drafts import draft_compose, refusals_for
 
 pytestmark = pytest.mark.integration
 
@@ -161,7 +161,7 @@ def import_with(folder, key, setting):
     for value in setting:
         (document if key.startswith("/") else web)[key.lstrip("/")] = value
     included = "services: {more: {image: 'a/f:${B:-1}', volumes: ['./quoted.env:/a.env']}}"
-    return drafted(
+    return draft_compose(
         folder,
         json.dumps(document),
         included__yaml=included,
@@ -174,7 +174,7 @@ def import_with(folder, key, setting):
 
 def outcome(done):
     reported = {
-        (each.about, each.message) for each in done.account.entries if each.outcome is not Disposition.TAKEN
+        (each.about, each.message) for each in done.ledger.entries if each.outcome is not Disposition.TAKEN
     }
     return json.dumps([done.module, answered(done)]), reported
 
@@ -186,7 +186,7 @@ def answered(done):
         assignment["values"]["web.name"] = "app.example.org"
     for key, values in done.assignment.items():
         assignment[key] |= values
-    for answer in (answer for each in done.account.entries for answer in each.answers):
+    for answer in (answer for each in done.ledger.entries for answer in each.answers):
         if answer.action in ("use", "grant"):
             assignment[f"{answer.action}s"].append(answer.name)
         elif answer.action == "place":
@@ -218,5 +218,5 @@ def test_every_form_is_imported_or_reported(tmp_path, key):
             faults.append(f"{label} is silently dropped")
         if written not in RESOLVED:
             RESOLVED.add(written)
-            faults += [f"{label} is refused: {each}" for each in refused(done, **answered(done))]
+            faults += [f"{label} is refused: {each}" for each in refusals_for(done, **answered(done))]
     assert not faults, "\n".join(faults)

@@ -7,7 +7,7 @@ import pytest
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.common.value import ComposeSyntaxError
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, project, said
+from tests.composefile.drafts import compose_text, draft_compose, ledger_messages
 
 SCRAMBLED = "GMCANARY!@4aQ7zP49xw4kTr656bn#tail"
 
@@ -25,20 +25,22 @@ def written(done):
     ],
 )
 def test_no_piece_of_a_drawn_password_with_symbols_stays(folder, keys):
-    text = written(drafted(folder, project(keys), c=f'sign = "{SCRAMBLED}"\n'))
+    text = written(draft_compose(folder, compose_text(keys), c=f'sign = "{SCRAMBLED}"\n'))
     assert "GMCANARY" not in text and "tail" not in text
 
 
 @pytest.mark.parametrize("name", ["API_TOKENS", "ADMIN_PASSWORDS", "B_APIKEYS"])
 def test_several_secrets_in_one_variable_are_handed_over(folder, name):
-    done = drafted(folder, project(f"environment: {{{name}: 'GMCANARYa,GMCANARYb', MAX_TOKENS: 4k}}"))
+    done = draft_compose(
+        folder, compose_text(f"environment: {{{name}: 'GMCANARYa,GMCANARYb', MAX_TOKENS: 4k}}")
+    )
     assert "GMCANARY" not in written(done) and "MAX_TOKENS: 4k" in written(done)
     assert "source: operator" in written(done)
 
 
 def test_a_file_of_users_and_passwords_is_known_by_its_form(folder):
-    mounts = project("volumes: ['./c:/people.txt:ro', './d:/peers.txt:ro']")
-    done = drafted(folder, mounts, c="# who\nann:GMCANARYa\nbob:GMCANARYb\n", d="one:8080\ntwo:8080\n")
+    mounts = compose_text("volumes: ['./c:/people.txt:ro', './d:/peers.txt:ro']")
+    done = draft_compose(folder, mounts, c="# who\nann:GMCANARYa\nbob:GMCANARYb\n", d="one:8080\ntwo:8080\n")
     assert "GMCANARY" not in written(done) and list(done.files) == ["d"]
 
 
@@ -55,21 +57,23 @@ def test_a_file_of_users_and_passwords_is_known_by_its_form(folder):
     ],
 )
 def test_the_vault_makes_no_half_of_a_pair_and_no_key_of_somebody_else(folder, name, is_handed):
-    both = project("env_file: .env", other="image: c/d:1, env_file: .env")
-    done = drafted(folder, both, __env=f"{name}=GMCANARY4aQ7zP49xw4k\n")
+    both = compose_text("env_file: .env", other="image: c/d:1, env_file: .env")
+    done = draft_compose(folder, both, __env=f"{name}=GMCANARY4aQ7zP49xw4k\n")
     assert ("source: operator" in written(done)) is is_handed
 
 
 def test_a_key_that_two_services_are_each_told_is_their_own(folder):
     told = "environment: {SEARCH_API_KEY: GMCANARY1}"
-    assert "source: operator" not in written(drafted(folder, project(told, other=f"image: c/d:1, {told}")))
+    assert "source: operator" not in written(
+        draft_compose(folder, compose_text(told, other=f"image: c/d:1, {told}"))
+    )
 
 
 def test_one_file_of_variables_for_all_does_not_make_a_secret_their_own(folder):
-    both = project("env_file: .env", other="image: c/d:1, env_file: .env")
+    both = compose_text("env_file: .env", other="image: c/d:1, env_file: .env")
     env = "SCRAPER_PASSWORD=GMCANARY1\nCAMERA=rtsp://a:GMCANARY2@192.0.2.1/\nOTP_SECRET=GMCANARY3\n"
-    done = drafted(folder, both, __env=env)
-    assert "uses the old value" in said(done, Disposition.ASKS)["SCRAPER_PASSWORD"]
+    done = draft_compose(folder, both, __env=env)
+    assert "uses the old value" in ledger_messages(done, Disposition.ASKS)["SCRAPER_PASSWORD"]
     assert done.module["requires"]["camera"]["source"] == "operator"
     assert done.module["requires"]["otp-secret"]["takes"] == "never"
 
@@ -78,42 +82,42 @@ def test_a_tab_that_indents_nothing_is_a_space(folder):
     text = (
         "services:\n  web:\t\n    image: a/b:1\t# x\n    environment:\n      A:\tb c\t\n      D: 'e'\t# f\n"
     )
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     assert done.module["containers"]["web"]["env"] == {"A": "b c", "D": "e"}
-    assert not said(done, Disposition.LEFT)
+    assert not ledger_messages(done, Disposition.LEFT)
 
 
 def test_an_open_merge_is_called_so(folder):
     text = "services:\n  web:\n    image: a/b:1\n<<<<<<< HEAD\n    user: a\n=======\n    user: b\n>>>>>>> x\n"
     with pytest.raises(ComposeSyntaxError, match="merge"):
-        drafted(folder, text)
+        draft_compose(folder, text)
 
 
 def test_an_open_merge_is_called_so_where_other_services_stay(folder):
     text = "services:\n  web: {image: a/b:1}\n  b:\n<<<<<<< HEAD\n    image: a/c:1\n=======\n>>>>>>> x\n"
-    done = drafted(folder, text, __env="<<<<<<< HEAD\nA=1\n=======\nA=2\n>>>>>>> x\n")
-    left = done.account.of(Disposition.LEFT)
+    done = draft_compose(folder, text, __env="<<<<<<< HEAD\nA=1\n=======\nA=2\n>>>>>>> x\n")
+    left = done.ledger.with_outcome(Disposition.LEFT)
     assert sorted(each.at.line for each in left) == [1, 3, 4, 5]
     assert all("finish the merge" in each.message for each in left)
 
 
 @pytest.mark.parametrize("ports", ["'443:443'", "'443:443', '443:443/udp'", "'4443:443'", "'8443:8443'"])
 def test_a_service_that_did_tls_itself_is_asked_about_its_redirect(folder, ports):
-    done = drafted(folder, f"services: {{web: {{image: a/b:1, ports: ['80:80', {ports}]}}}}")
-    asked = said(done, Disposition.ASKS)["web.ports"]
+    done = draft_compose(folder, f"services: {{web: {{image: a/b:1, ports: ['80:80', {ports}]}}}}")
+    asked = ledger_messages(done, Disposition.ASKS)["web.ports"]
     assert "redirect" in asked and "scheme: https" in asked
     assert (len(done.module["containers"]["web"]["publish"]) == 1) == ports.startswith("'443:")
 
 
 def test_a_limit_that_no_module_has_is_left_out(folder):
-    done = drafted(folder, project("ulimits: {memlock: {soft: -1, hard: -1}}"))
-    assert "memlock" in said(done, Disposition.LEFT)["web.ulimits"]
+    done = draft_compose(folder, compose_text("ulimits: {memlock: {soft: -1, hard: -1}}"))
+    assert "memlock" in ledger_messages(done, Disposition.LEFT)["web.ulimits"]
 
 
 @pytest.mark.parametrize("source", ["~/app/saves", "${HOME}/app/saves"])
 def test_a_folder_in_the_home_is_asked_about(folder, source):
-    done = drafted(folder, project(f"volumes: ['{source}:/saves']"))
-    assert "--place saves=PATH" in [each.command for each in done.account.of(Disposition.ASKS)]
+    done = draft_compose(folder, compose_text(f"volumes: ['{source}:/saves']"))
+    assert "--place saves=PATH" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
 
 
 @pytest.mark.parametrize(
@@ -127,20 +131,20 @@ def test_a_folder_in_the_home_is_asked_about(folder, source):
     ],
 )
 def test_what_can_not_be_looked_at_is_a_directory_only_if_the_mount_allows(folder, mount, kind):
-    done = drafted(folder, project(f"volumes: ['{mount}']"))
+    done = draft_compose(folder, compose_text(f"volumes: ['{mount}']"))
     (name,) = (key for key, each in done.module["requires"].items() if each.get("host") == kind)
-    assert f"--place {name}=PATH" in [each.command for each in done.account.of(Disposition.ASKS)]
+    assert f"--place {name}=PATH" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
 
 
 def test_names_of_classes_and_periods_are_settings(folder):
     env = "CLIENT_CLASS=a.b.Client\nLOCK_HANDLER=a.b.Lock\nRETENTION_PERIOD=31556952\n"
-    assert "secret" not in written(drafted(folder, project("env_file: .env"), __env=env))
+    assert "secret" not in written(draft_compose(folder, compose_text("env_file: .env"), __env=env))
 
 
 @pytest.mark.parametrize(("login", "secrets"), [("", 0), ("ann:GMCANARY1@", 1)])
 def test_a_dsn_is_a_secret_only_with_a_login(tmp_path_factory, login, secrets):
     text = "services: {web: {image: a/b:1, volumes: ['./a.yaml:/a.yaml:ro']}}"
     file = f"dsn: tcp://{login}store:9000/metrics\nurl: tcp://{login}store:9000/metrics\n"
-    done = drafted(tmp_path_factory.mktemp("composefile"), text, a__yaml=file)
+    done = draft_compose(tmp_path_factory.mktemp("composefile"), text, a__yaml=file)
     assert [each.get("module") for each in done.module["requires"].values()].count("secret") == secrets
-    assert not done.tells_secret
+    assert not done.leaked_secret_at

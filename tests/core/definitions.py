@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gitmesh.core.contract.builtin import SECRET
+from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
 from gitmesh.core.model.mesh import Contract
@@ -56,7 +56,7 @@ fields: {}
 
 
 def _contracts() -> dict[str, Contract]:
-    contracts = {"secret": SECRET}
+    contracts = {"secret": SECRET_CONTRACT}
     for name, text in CONTRACTS.items():
         value, _ = read(name, text.encode())
         contract, refusals = parse_contract(f"contracts/{name}.yaml", value)
@@ -85,7 +85,7 @@ def refused_once(text: str, code: Code, *keys: str | int) -> Refusal:
     return refusals[0]
 
 
-def words_of(refusal: Refusal) -> str:
+def refusal_text(refusal: Refusal) -> str:
     return " | ".join([refusal.message, *(each.text for each in refusal.answers)])
 
 
@@ -115,4 +115,4 @@ def with_container(lines: str) -> str:
     return f"{HEAD}containers:\n  app:\n    {IMAGE}\n{indented}\n"
 
 
-C = ("containers", "app")
+CONTAINER_KEYS = ("containers", "app")

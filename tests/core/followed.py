@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from jsonschema import Draft202012Validator
 from msgspec.structs import replace
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.record import Record, from_json, to_json
@@ -16,15 +16,15 @@ from gitmesh.core.model.refusal import Code, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import APP, NOTHING
+from tests.core.test_resolve import APP, BASE_CASE
 from tests.real import PROJECT
 
-SAID = "values: {web.name: app.example.org}\n"
+APP_VALUES = "values: {web.name: app.example.org}\n"
 MOVED = "assignments/delphi/app.yaml"
 STORE = "assignments/delphi/postgres.yaml"
-PINNED = SAID + "pins: {database: postgres@delphi}\n"
-MESH = {"mesh.yaml": mesh_files(NOTHING)["mesh.yaml"].decode() + "gitmesh: '0.2.0'\n"}
-DROP = mesh_files(NOTHING)["mesh.yaml"].decode() + "allow: {drop: [athens]}\n"
+PINNED = APP_VALUES + "pins: {database: postgres@delphi}\n"
+MESH = {"mesh.yaml": mesh_files(BASE_CASE)["mesh.yaml"].decode() + "gitmesh: '0.2.0'\n"}
+DROP = mesh_files(BASE_CASE)["mesh.yaml"].decode() + "allow: {drop: [athens]}\n"
 SCHEMA, DECLARATION = (
     Draft202012Validator(json.loads((PROJECT / f"schemas/{each}.json").read_text()))
     for each in ("record", "declaration")
@@ -32,17 +32,17 @@ SCHEMA, DECLARATION = (
 
 Changes = Mapping[str, str | None]
 
-BOTH: Changes = {**MESH, STORE: "uses: []\n"}
-AT_SPARTA = {APP: SAID + "pins: {database: postgres@sparta}\n"}
+TWO_PROVIDERS: Changes = {**MESH, STORE: "uses: []\n"}
+AT_SPARTA = {APP: APP_VALUES + "pins: {database: postgres@sparta}\n"}
 
 
-def after(record: Record, *changes: Changes) -> tuple[Resolution, set[Code]]:
+def resolve_next(record: Record, *changes: Changes) -> tuple[Resolution, set[Code]]:
     """Resolve the changed base mesh against `record` and return (resolution, refusal codes).
 
     A change of None deletes the file. Also assert that the new record is stable when resolved again,
     round-trips through JSON and matches its schema.
     """
-    files = mesh_files(NOTHING)
+    files = mesh_files(BASE_CASE)
     for path, text in {path: text for each in changes for path, text in each.items()}.items():
         if text is None:
             del files[path]
@@ -64,20 +64,20 @@ def after(record: Record, *changes: Changes) -> tuple[Resolution, set[Code]]:
 
 def declared(resolution: Resolution, node: str = "athens") -> Declaration:
     """Return a node's declaration after validating it against the schema."""
-    found = compose(resolution)[node]
+    found = build_declarations(resolution)[node]
     DECLARATION.validate({"v": 1, **encode(found)})
     return found
 
 
-def deployed(*changes: Changes) -> Record:
+def deploy_first(*changes: Changes) -> Record:
     """Return the record of a first deploy."""
-    found, codes = after(Record(), *changes)
+    found, codes = resolve_next(Record(), *changes)
     assert not codes
     return found.record
 
 
-def follows(record: Record, *changes: Changes) -> Record:
+def deploy_next(record: Record, *changes: Changes) -> Record:
     """Return the next record, asserting that the commit is not refused."""
-    found, codes = after(record, *changes)
+    found, codes = resolve_next(record, *changes)
     assert not codes
     return found.record

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
@@ -43,16 +43,16 @@ def with_files(changes: Mapping[str, str | None]) -> tuple[Resolution, list[Refu
     return resolution, [*refusals, *resolution.refusals]
 
 
-def test_the_generation_stands_with_the_answer_and_costs_nothing_where_there_is_none() -> None:
+def test_answer_generation_is_declared_only_if_set() -> None:
     (without, none), (accepting, refusals) = with_files({"rotations.yaml": None}), with_files({})
     assert none == refusals == []
-    before, after = compose(without), compose(accepting)
+    before, after = build_declarations(without), build_declarations(accepting)
     assert after["athens"].answers[STATS].generation == 2
     assert "generation" not in str(encode(before["athens"]))
     assert {node for node in after if after[node] != before[node]} == {"athens"}
 
 
-def test_the_plan_says_what_is_accepted() -> None:
+def test_plan_lists_accepted_answer() -> None:
     found = plan_mesh(with_files({"rotations.yaml": None})[0], with_files({})[0])
     (planned,) = found.nodes["athens"]
     assert planned.steps == (
@@ -61,7 +61,7 @@ def test_the_plan_says_what_is_accepted() -> None:
     assert list(found.nodes) == ["athens"] and found.secrets == ()
 
 
-def test_an_answer_is_nothing_to_reveal() -> None:
+def test_answer_cannot_be_revealed() -> None:
     _, refusals = with_files({"reveals.yaml": f"{STATS}: age1{'q' * 58}\n"})
     assert [(each.code, each.subject) for each in refusals] == [(Code.KEY_UNKNOWN, STATS)]
 
@@ -80,4 +80,4 @@ def test_accepting_an_answer_rotates_no_secret_that_is_never_rotated(rotation: s
     assert refusals == []
     secret = resolution.secrets[STATS]
     assert (secret.rotation, generation_of(resolution.mesh, secret)) == (rotation, generation)
-    assert compose(resolution)["athens"].answers[STATS].generation == 2
+    assert build_declarations(resolution)["athens"].answers[STATS].generation == 2

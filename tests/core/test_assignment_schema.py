@@ -75,7 +75,7 @@ def test_every_assignment_spread_and_contract_fits_its_own_schema() -> None:
                 assert fits(spread_schema(schema("spread"), mesh), read("", blob)[0])
 
 
-def test_every_schema_is_one_under_both_dialects() -> None:
+def test_schemas_are_valid_in_both_dialects() -> None:
     for files in meshes():
         mesh, _ = load(files)
         made = [spread_schema(schema("spread"), mesh), *map(contract_schema, mesh.contracts.values())]
@@ -121,7 +121,7 @@ def small(more: Mapping[str, str] = {}) -> Mesh:
     return mesh
 
 
-LEAST: dict[str, Any] = {
+MINIMAL: dict[str, Any] = {
     "values": {"web.name": "git.example.org", "workers": 2},
     "place": {"media": "/srv/media"},
 }
@@ -129,11 +129,11 @@ LEAST: dict[str, Any] = {
 
 def with_(part: str, value: Any) -> dict[str, Any]:
     """Return the minimal assignment with `value` added under `part`."""
-    return {**LEAST, part: {**LEAST.get(part, {}), **value} if isinstance(value, dict) else value}
+    return {**MINIMAL, part: {**MINIMAL.get(part, {}), **value} if isinstance(value, dict) else value}
 
 
 GOOD = [
-    LEAST,
+    MINIMAL,
     with_("pins", {"database": "postgres@sparta", "spare": "postgres@sparta"}),
     with_("uses", ["spare", "relay", "gpu"]),
     with_("values", {"word": "abc", "relay": "mail", "shape": {"a": ["b"]}}),
@@ -147,7 +147,7 @@ GOOD = [
 
 
 @pytest.mark.parametrize("value", GOOD)
-def test_what_an_assignment_may_say(value: Any) -> None:
+def test_valid_assignment_is_accepted(value: Any) -> None:
     mesh = small()
     module = mesh.modules["gitea"]
     assert fits(assignment_schema(schema("assignment"), mesh, module), value)
@@ -185,9 +185,9 @@ BAD = {
     "a grant that nothing needs": with_("grants", ["privileged"]),
     "a grant of another access": with_("grants", ["access:data"]),
     "an identity that is none": with_("as", "Gitea"),
-    "no public name": {**LEAST, "values": {"workers": 2}},
-    "no values at all": {"place": LEAST["place"]},
-    "no place for what is only read": {"values": LEAST["values"]},
+    "no public name": {**MINIMAL, "values": {"workers": 2}},
+    "no values at all": {"place": MINIMAL["place"]},
+    "no place for what is only read": {"values": MINIMAL["values"]},
 }
 
 
@@ -203,32 +203,30 @@ def test_each_kind_of_mistake_is_refused(mistake: str) -> None:
     ("shared_values", "needed"),
     [("", True), ("mesh: {workers: 4}\n", False), ("labels: {edge: {workers: 4}}\n", True)],
 )
-def test_a_value_is_demanded_of_an_assignment_where_nobody_else_gives_it(
-    shared_values: str, needed: bool
-) -> None:
+def test_value_is_required_unless_shared_values_supply_it(shared_values: str, needed: bool) -> None:
     mesh = small({"values/gitea.yaml": shared_values} if shared_values else {})
-    without = {**LEAST, "values": {"web.name": "git.example.org"}}
+    without = {**MINIMAL, "values": {"web.name": "git.example.org"}}
     module, assignment = mesh.modules["gitea"], mesh.assignments["gitea@athens"]
     assert fits(assignment_schema(schema("assignment"), mesh, module), without)
     assert fits(assignment_schema(schema("assignment"), mesh, module, assignment), without) is not needed
 
 
-def test_what_a_refused_file_may_hide_is_not_denied() -> None:
+def test_schema_allows_pin_to_module_that_failed_to_load() -> None:
     mesh = small({"modules/postgres/module.yaml": "module: postgres\nrequires: [\n"})
     wanted = assignment_schema(schema("assignment"), mesh, mesh.modules["gitea"])
     assert fits(wanted, with_("pins", {"database": "postgres@sparta"}))
     assert not fits(wanted, with_("pins", {"databse": "postgres@sparta"}))
 
 
-def test_a_spread_is_closed_over_the_module_that_it_names() -> None:
+def test_spread_is_validated_against_its_module() -> None:
     wanted = spread_schema(schema("spread"), small())
-    assert fits(wanted, {"module": "gitea", "every": True, **LEAST})
+    assert fits(wanted, {"module": "gitea", "every": True, **MINIMAL})
     for wrong in (
         {"module": "gitee", "every": True},
         {"module": "gitea", "every": True},
-        {"module": "gitea", **LEAST},
+        {"module": "gitea", **MINIMAL},
         {"module": "gitea", "every": True, **with_("values", {"worker": 2})},
-        {"module": "gitea", "every": True, **LEAST, "holds": ["mesh-controller"]},
+        {"module": "gitea", "every": True, **MINIMAL, "holds": ["mesh-controller"]},
         {"module": "postgres", "every": True, "values": {"workers": 2}},
     ):
         assert not fits(wanted, wrong)
@@ -246,7 +244,7 @@ def test_shared_values_have_the_module_s_types_and_no_asks() -> None:
         assert not fits(wanted, wrong)
 
 
-def test_the_values_are_named_as_set_names_them() -> None:
+def test_value_names_match_set_option() -> None:
     mesh = small()
     assert list(value_schemas(mesh, mesh.modules["gitea"])) == [
         "web.name",
@@ -257,7 +255,7 @@ def test_the_values_are_named_as_set_names_them() -> None:
     ]
 
 
-def test_a_contract_s_schema_says_its_asks_and_fields() -> None:
+def test_contract_schema_covers_asks_and_fields() -> None:
     mesh = small()
     wanted = contract_schema(mesh.contracts["postgres-database"])
     fields = {"host": "a.b", "port": 5432, "database": "d", "user": "u", "password": "p" * 24}

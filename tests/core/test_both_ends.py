@@ -6,18 +6,18 @@ import pytest
 
 from gitmesh.core.model.declaration import CheckSpec, Declaration, TextWithHoles
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import NOTHING, declarations
+from tests.core.test_resolve import BASE_CASE, declarations
 
 IDS = ("app@athens.database", "app@athens.reports", "bpp@athens.database", "bpp@athens.reports")
 
 
 def two_apps() -> dict[str, Declaration]:
     """Declare two modules on athens that each use two prefixed databases on sparta."""
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+    app = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     app = app.replace("  web: ", "  reports:  {module: postgres-database, as: rep}\n  web: ").replace(
         "URL: '${web:url}'", "URL: '${web:url}'\n      REPORTS_FILE: {file: '${reports:url}'}"
     )
-    postgres = mesh_files(NOTHING)["modules/postgres/module.yaml"].decode()
+    postgres = mesh_files(BASE_CASE)["modules/postgres/module.yaml"].decode()
     postgres = postgres.replace("  sql: ", "  prefix:    {operator: {type: string}}\n  sql: ").replace(
         "'${consumer:as}'", "'${prefix:value}${consumer:as}'"
     )
@@ -39,7 +39,7 @@ def check_of(found: dict[str, Declaration], id_: str) -> CheckSpec:
 
 
 @pytest.mark.rule("B20", "B19")
-def test_two_consumers_with_two_requirements_each_are_told_their_own() -> None:
+def test_each_requirement_gets_its_own_values() -> None:
     found = two_apps()
     provision = found["sparta"].assignments["postgres@sparta"].provides["postgres-database"]
     entries = {each.to: each for each in provision.consumers}
@@ -59,7 +59,7 @@ def test_two_consumers_with_two_requirements_each_are_told_their_own() -> None:
 
 
 @pytest.mark.rule("B20")
-def test_no_hole_of_an_assignment_is_anothers() -> None:
+def test_assignment_references_only_its_own_secrets() -> None:
     found = two_apps()
     for name in ("app", "bpp"):
         container = found["athens"].assignments[f"{name}@athens"].containers["app"]

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, Node, ProviderKind, Provision, Requirement
 from gitmesh.core.model.refusal import At, Code, Refusal
-from gitmesh.core.resolve.choose import Candidates, Choice, ImplicitProviderChange, choose
+from gitmesh.core.resolve.choose import Candidates, Choice, ImplicitProviderChange, choose_provider
 
 PROVIDERS = ("p@n1", "p@n2", "q@n1", "q@n3")
 AT = At("file.yaml")
@@ -73,13 +73,20 @@ def _oracle(
 @pytest.mark.rule("B3")
 @pytest.mark.rule("B4")
 @pytest.mark.rule("G1")
-def test_the_oracle_agrees(
+def test_provider_choice_matches_oracle(
     seat: str | None, holder: str | None, pin: str | None, able: set[str], chosen: str | None, old: str | None
 ) -> None:
     consumer = Assignment("c", "n1", At("assignments/n1/c.yaml"), pins={"database": pin} if pin else {})
     requirement = Requirement("database", ProviderKind.MODULE, "db", AT, seat=seat)
     holders = {"store": holder} if holder else {}
-    found = choose(_mesh(chosen), holders, consumer, requirement, Candidates(tuple(sorted(able)), {}), old)
+    found = choose_provider(
+        _mesh(chosen),
+        holders,
+        consumer,
+        requirement=requirement,
+        candidates=Candidates(tuple(sorted(able)), {}),
+        recorded=old,
+    )
     expected = _oracle(seat, holder, pin, able, chosen, old)
     if isinstance(found, ImplicitProviderChange):
         assert expected == Code.PROVIDER_CHANGED
@@ -92,8 +99,13 @@ def test_the_oracle_agrees(
 def test_the_holder_of_a_seat_is_suggested_first() -> None:
     consumer = Assignment("c", "n2", At("assignments/n2/c.yaml"))
     requirement = Requirement("database", ProviderKind.MODULE, "db", AT)
-    found = choose(
-        _mesh(), {"store": "q@n3"}, consumer, requirement, Candidates(("p@n1", "q@n1", "q@n3"), {}), None
+    found = choose_provider(
+        _mesh(),
+        {"store": "q@n3"},
+        consumer,
+        requirement=requirement,
+        candidates=Candidates(("p@n1", "q@n1", "q@n3"), {}),
+        recorded=None,
     )
     assert isinstance(found, Refusal)
     assert [each.command for each in found.answers] == [

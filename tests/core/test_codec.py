@@ -57,12 +57,12 @@ DECLARATION = Declaration(
 )
 
 
-def test_there_and_back() -> None:
+def test_declaration_round_trips() -> None:
     assert decode(Declaration, encode(DECLARATION)) == DECLARATION
 
 
 @pytest.mark.rule("G2")
-def test_a_default_written_out_changes_nothing() -> None:
+def test_explicit_defaults_are_omitted() -> None:
     written = ContainerSpec("app:1", env={}, publish=(), health=None)
     assert encode(written) == encode(ContainerSpec("app:1")) == {"image": "app:1"}
 
@@ -87,14 +87,14 @@ def test_a_default_written_out_changes_nothing() -> None:
         ),
     ],
 )
-def test_anything_else_is_malformed(change: Callable[[Any], object], where: str) -> None:
+def test_malformed_document_is_rejected(change: Callable[[Any], object], where: str) -> None:
     value = encode(DECLARATION)
     change(value)
     with pytest.raises(DecodeError, match=where):
         decode(Declaration, value)
 
 
-def test_the_form_is_the_documents_and_not_the_nouns() -> None:
+def test_struct_supports_compact_and_strict_encoding() -> None:
     """A condition is stored both in signed reports and in the node's outbox."""
     condition = Condition("app@athens", Reason.AWAITS_VAULT, "waits")
     assert encode(condition).keys() == {"subject", "reason", "message"}
@@ -106,7 +106,7 @@ def test_the_form_is_the_documents_and_not_the_nouns() -> None:
 @pytest.mark.parametrize(
     "change", [{"version": True}, {"applied": None}, {"slot": "a\n"}, {"slot": "GMCANARY"}, {"GMCANARY": 1}]
 )
-def test_the_strict_form_has_one_spelling_and_quotes_nothing(change: dict[str, object]) -> None:
+def test_strict_decoding_rejects_variants_without_quoting_input(change: dict[str, object]) -> None:
     with pytest.raises(DecodeError, match=r"^confirms") as caught:
         decode(
             dict[str, Confirm], {"GMCANARY": {"slot": "a", "version": 1, **change}}, "confirms", strict=True
@@ -114,12 +114,12 @@ def test_the_strict_form_has_one_spelling_and_quotes_nothing(change: dict[str, o
     assert "GMCANARY" not in str(caught.value)
 
 
-def test_a_key_that_is_no_name_is_not_told_as_a_place() -> None:
+def test_unsafe_key_is_omitted_from_error_path() -> None:
     with pytest.raises(DecodeError, match=r"^hosts: expected text$"):
         decode(dict[str, str], {"\x1b[2J": 1}, "hosts")
 
 
-def test_true_is_no_format() -> None:
+def test_boolean_format_version_is_rejected() -> None:
     kept = {**encode(Counters(1), strict=True), "v": True}
     with pytest.raises(DecodeError, match="v is missing"):
         decode_document(Counters, kept, "counters", strict=True)
@@ -133,21 +133,21 @@ def _objects(schema: Any) -> Iterator[set[str]]:
         yield from _objects(each)
 
 
-def _nouns(kind: Any) -> Iterator[type[Struct]]:
+def _struct_types(kind: Any) -> Iterator[type[Struct]]:
     """Yield the struct types that appear as JSON objects within `kind`."""
     inner = get_args(kind)
     if isinstance(kind, type) and issubclass(kind, Struct) and kind is not TextWithHoles:
         yield kind
         inner = tuple(each.type for each in fields(kind))
     for each in inner:
-        yield from _nouns(each)
+        yield from _struct_types(each)
 
 
 @pytest.mark.parametrize("kind", [Declaration, Record])
-def test_the_schema_names_the_keys_of_every_noun(kind: type[Struct]) -> None:
+def test_schema_lists_every_struct_field(kind: type[Struct]) -> None:
     described = list(_objects(json.loads((asset("schemas") / f"{kind.__name__.lower()}.json").read_text())))
     frame = {Declaration: {"v"}, Record: {"v", "mesh"}}
-    for noun in _nouns(kind):
+    for noun in _struct_types(kind):
         keys = {each.rstrip("_").replace("_", "-") for each in noun.__struct_fields__}
         if noun is Orphan:
             # `gone` is never serialised, and declarations omit `versions`.

@@ -14,7 +14,7 @@ from gitmesh.core.plan.compare import (
     ContainerFingerprint,
     Decision,
     container_fingerprint,
-    decide,
+    decide_container_action,
 )
 from tests.host.declared import ADMIN, DATABASE, DECLARATION
 
@@ -48,14 +48,14 @@ def at_versions(**versions: int) -> ContainerFingerprint:
          Decision(ContainerAction.RECREATE, ("file /a",))),
     ],
 )  # fmt: skip
-def test_the_fate_of_a_container(
+def test_container_action_follows_fingerprint(
     there: ContainerFingerprint | None,
     wanted: ContainerFingerprint,
     reloads: bool,
     drifted: bool,
     decision: Decision,
 ) -> None:
-    assert decide(there, wanted, reloads=reloads, drifted=drifted) == decision
+    assert decide_container_action(there, wanted, reloads=reloads, drifted=drifted) == decision
 
 
 @pytest.mark.rule("E8")
@@ -68,7 +68,7 @@ def test_every_part_of_a_container_is_compared() -> None:
 
 @pytest.mark.rule("E8")
 def test_a_rotation_names_the_secret_and_its_login() -> None:
-    decision = decide(at_versions(), at_versions(app=1), reloads=False)
+    decision = decide_container_action(at_versions(), at_versions(app=1), reloads=False)
     assert decision == Decision(ContainerAction.RECREATE, (f"login {DATABASE}", f"secret {DATABASE}"))
 
 
@@ -77,9 +77,9 @@ VERSIONS: tuple[Callable[[Hole], Json], ...] = (lambda _: 1, lambda _: 2)
 
 
 @pytest.mark.rule("D6")
-def test_a_secret_taken_without_a_restart_leaves_the_marks() -> None:
+def test_secret_applied_without_restart_keeps_fingerprint() -> None:
     one, two = (container_fingerprint(DB, DECLARATION.secrets, version) for version in VERSIONS)
     assert one == two
     taken = {**DECLARATION.secrets, ADMIN: replace(DECLARATION.secrets[ADMIN], takes="start")}
     one, two = (container_fingerprint(DB, taken, version) for version in VERSIONS)
-    assert decide(one, two, reloads=False).why == (f"secret {ADMIN}",)
+    assert decide_container_action(one, two, reloads=False).why == (f"secret {ADMIN}",)

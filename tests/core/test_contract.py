@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gitmesh.core.contract.builtin import HOST, MESH, SECRET
+from gitmesh.core.contract.builtin import HOST_CONTRACTS, MESH_CONTRACTS, SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.contract.patterns import compile_pattern, intersect_patterns, pattern_problem
 from gitmesh.core.contract.schema_subset import check_schema
@@ -53,20 +53,20 @@ from tests.real import shared
     ],
 )
 @pytest.mark.rule("A6")
-def test_a_schema_that_may_not_be(schema: dict[str, Any], keys: tuple[str, ...]) -> None:
+def test_invalid_schema_is_rejected(schema: dict[str, Any], keys: tuple[str, ...]) -> None:
     assert [where for where, _ in check_schema(schema)] == [keys]
 
 
 @pytest.mark.rule("S23")
-def test_row_23_a_misspelt_keyword_is_answered() -> None:
+def test_row_23_misspelt_keyword_gets_suggestion() -> None:
     assert check_schema({"minLenght": 3})[0][1].endswith("did you mean `minLength`?")
 
 
-def test_no_schema_at_all() -> None:
+def test_schema_must_be_a_map() -> None:
     assert check_schema(["a"]) == [((), "expected a schema, which is a map")]
 
 
-def test_all_that_a_schema_may_say() -> None:
+def test_all_supported_keywords_are_accepted() -> None:
     schema = {
         "type": ["object", "null"],
         "title": "t",
@@ -152,7 +152,7 @@ def test_all_that_a_schema_may_say() -> None:
         ),
     ],
 )
-def test_a_value_that_does_not_fit(schema: dict[str, Any], value: object, wrong: str) -> None:
+def test_invalid_value_is_rejected(schema: dict[str, Any], value: object, wrong: str) -> None:
     assert check_value(schema, value) == wrong
 
 
@@ -166,7 +166,7 @@ def test_a_value_that_does_not_fit(schema: dict[str, Any], value: object, wrong:
         ({"properties": {"a": {"type": "integer"}}, "additionalProperties": False}, {"a": 1}),
     ],
 )
-def test_a_value_that_fits(schema: dict[str, Any], value: object) -> None:
+def test_valid_value_is_accepted(schema: dict[str, Any], value: object) -> None:
     assert check_value(schema, value) is None
 
 
@@ -174,7 +174,7 @@ def test_a_value_that_fits(schema: dict[str, Any], value: object) -> None:
     st.text(min_size=8),
     st.sampled_from([{"minLength": 10**6}, {"type": "integer"}, {"pattern": "[^\\s\\S]"}]),
 )
-def test_what_is_wrong_never_quotes_the_value(value: str, schema: dict[str, Any]) -> None:
+def test_error_never_quotes_value(value: str, schema: dict[str, Any]) -> None:
     wrong = check_value(schema, f"GMCANARY{value}")
     assert wrong is not None
     assert "GMCANARY" not in wrong
@@ -243,7 +243,7 @@ def test_formats(name: str, good: list[str], bad: list[str]) -> None:
         "a\x85",
     ],
 )
-def test_row_23_a_pattern_that_may_run_away_or_mislead_is_refused(pattern: str) -> None:
+def test_row_23_slow_or_ambiguous_pattern_is_refused(pattern: str) -> None:
     assert pattern_problem(pattern) is not None
 
 
@@ -265,11 +265,11 @@ def test_row_23_a_pattern_that_may_run_away_or_mislead_is_refused(pattern: str) 
         "a#b c&d-e~f",
     ],
 )
-def test_a_pattern_that_may_be(pattern: str) -> None:
+def test_safe_pattern_is_accepted(pattern: str) -> None:
     assert pattern_problem(pattern) is None
 
 
-def test_both_patterns() -> None:
+def test_intersection_requires_both_patterns() -> None:
     pattern = compile_pattern(intersect_patterns("[a-z]+", ".{3,}"))
     assert [each for each in ("abc", "ab", "ABC", "abcd") if pattern.fullmatch(each)] == ["abc", "abcd"]
     assert intersect_patterns("a", "a") == "a"
@@ -278,14 +278,14 @@ def test_both_patterns() -> None:
 # --- generated values ----------------------------------------------------------------------------------
 
 
-def test_the_length_of_a_made_value() -> None:
+def test_generated_length_respects_bounds() -> None:
     assert generated_length({}) == 43
     assert generated_length({"minLength": 64}) == 64
     assert generated_length({"maxLength": 20}) == 20
     assert generated_length({"minLength": 32}, 40) == 40
 
 
-def test_what_can_be_made() -> None:
+def test_can_be_generated_respects_pattern() -> None:
     assert all(can_be_generated({"minLength": 24}, form) for form in ALPHABETS)
     assert can_be_generated({"pattern": "[A-Za-z0-9]+"}, "alnum")
     assert not can_be_generated({"pattern": "[0-9]+"}, "alnum")
@@ -376,16 +376,16 @@ def _hashed(
     ],
 )
 @pytest.mark.rule("A6")
-def test_a_contract_that_is_refused(parts: dict[str, Any], keys: tuple[str | int, ...]) -> None:
+def test_invalid_contract_is_refused(parts: dict[str, Any], keys: tuple[str | int, ...]) -> None:
     assert _refused(**parts) == [(Code.CONTRACT_BAD, keys)]
 
 
-def test_everything_wrong_with_a_contract_at_once() -> None:
+def test_all_contract_errors_are_reported_together() -> None:
     asks = {"a": {"type": "strin"}, "b": {"type": "integer", "default": "x"}}
     assert len(_refused(asks=asks, unique=["c"])) == 3
 
 
-def test_a_contract() -> None:
+def test_valid_contract_is_parsed() -> None:
     fields = {
         "host": {"type": "string", "format": "hostname"},
         "user": {"type": "string"},
@@ -425,13 +425,13 @@ def test_a_contract() -> None:
     assert (contract.credential.login, contract.credential.secret) == ("user", "password")
 
 
-def test_the_contract_secret_keeps_its_shape() -> None:
+def test_secret_contract_fields_cannot_change() -> None:
     said = {"contract": "secret", "fields": {"token": SECRET_FIELD}}
     _, refusals = parse_contract("contracts/secret.yaml", said)
     assert [each.at.keys for each in refusals] == [("fields",)]
 
 
-def test_the_contracts_of_the_example_mesh() -> None:
+def test_example_contracts_parse() -> None:
     contracts = {}
     problems: list[Refusal] = []
     for file in sorted(shared("example-mesh/contracts").glob("*.yaml")):
@@ -442,7 +442,7 @@ def test_the_contracts_of_the_example_mesh() -> None:
         contracts[file.stem] = contract
     assert problems == []
     assert len(contracts) == 12
-    shipped, ours = contracts["secret"], SECRET
+    shipped, ours = contracts["secret"], SECRET_CONTRACT
     assert shipped is not None
     assert (dict(shipped.fields), dict(shipped.asks)) == (dict(ours.fields), dict(ours.asks))
     assert shipped.credential == ours.credential
@@ -450,11 +450,11 @@ def test_the_contracts_of_the_example_mesh() -> None:
 
 @pytest.mark.rule("A13")
 @pytest.mark.rule("B18")
-def test_what_hosts_and_the_mesh_answer() -> None:
-    assert set(HOST["directory"].asks) == {"owner", "mode"}
-    assert set(HOST["volume"].asks) == set()
-    assert set(HOST["port"].fields) == {"port", "listens", "host", "address"}
-    assert {"name", "timezone"} <= set(MESH["facts"].fields)
+def test_builtin_contracts_have_expected_fields() -> None:
+    assert set(HOST_CONTRACTS["directory"].asks) == {"owner", "mode"}
+    assert set(HOST_CONTRACTS["volume"].asks) == set()
+    assert set(HOST_CONTRACTS["port"].fields) == {"port", "listens", "host", "address"}
+    assert {"name", "timezone"} <= set(MESH_CONTRACTS["facts"].fields)
 
 
 @pytest.mark.filterwarnings("error")
@@ -462,6 +462,6 @@ def test_what_hosts_and_the_mesh_answer() -> None:
     ("pattern", "matched"),
     [("[[a]", "[a"), ("[a&&||~~]", "&a|~"), ("[+--]", "+,-"), ("[a-b--/]", "-./ab"), (r"\[|[]&&-]", "&-[]")],
 )
-def test_what_looks_like_a_set_operation_is_plain_characters(pattern: str, matched: str) -> None:
+def test_set_operators_in_pattern_are_literal(pattern: str, matched: str) -> None:
     assert pattern_problem(pattern) is None
     assert "".join(filter(compile_pattern(pattern).fullmatch, map(chr, range(128)))) == matched

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.refusal import Code
-from tests.core.followed import Changes, after, deployed, follows
+from tests.core.followed import Changes, deploy_first, deploy_next, resolve_next
 from tests.core.test_upgrades import DATA, HELD, MESH, STORE, placed, postgres
 
 pytestmark = pytest.mark.rule("G8")
@@ -35,40 +35,40 @@ RABBIT = changed(changed(OLD, "/postgres:", "/rabbitmq:"), "/var/lib/postgresql/
         (RABBIT, "    env:\n", "    env:\n      RABBITMQ_NODENAME: a@b\n", f"in {DATA}/mnesia/a@b"),
     ],
 )
-def test_another_folder_is_refused_until_it_is_said(old: Changes, was: str, now: str, there: str) -> None:
-    record, new = deployed(MESH, old), changed(old, was, now)
-    found, codes = after(record, MESH, new)
+def test_changed_folder_requires_confirmation(old: Changes, was: str, now: str, there: str) -> None:
+    record, new = deploy_first(MESH, old), changed(old, was, now)
+    found, codes = resolve_next(record, MESH, new)
     assert codes == {Code.MOVE_UNSAID}
     assert found.refusals[0].message.endswith(f"would start empty {there}")
     for word in ("moved", "fresh"):
         assert f"gitmesh assign postgres sparta --{word} data" in [
             each.command for each in found.refusals[0].answers
         ]
-        said = follows(record, MESH, new, {STORE: f"{HELD}{word}: [data]\n"})
-        follows(said, MESH, new)
+        said = deploy_next(record, MESH, new, {STORE: f"{HELD}{word}: [data]\n"})
+        deploy_next(said, MESH, new)
 
 
 @pytest.mark.parametrize(
     ("was", "now"), [("/var/lib/postgresql/data", "/data"), (PGDATA, f"{PGDATA}/"), (PGDATA, "TZ: UTC")]
 )
-def test_the_same_folder_in_other_words_is_no_change(was: str, now: str) -> None:
-    follows(deployed(MESH, OLD), MESH, changed(OLD, was, now))
+def test_equivalent_folder_is_accepted(was: str, now: str) -> None:
+    deploy_next(deploy_first(MESH, OLD), MESH, changed(OLD, was, now))
 
 
-def test_data_that_is_brought_to_another_place_or_version_may_lie_otherwise() -> None:
-    record = deployed(MESH, OLD)
-    follows(record, MESH, DEEPER, placed("/srv/pg"))
-    upgrade = follows(record, MESH, changed(DEEPER, ":17.6", ":18.1"), placed("/srv/pg"))
-    follows(upgrade, MESH, OLD)
+def test_folder_may_change_during_move_or_upgrade() -> None:
+    record = deploy_first(MESH, OLD)
+    deploy_next(record, MESH, DEEPER, placed("/srv/pg"))
+    upgrade = deploy_next(record, MESH, changed(DEEPER, ":17.6", ":18.1"), placed("/srv/pg"))
+    deploy_next(upgrade, MESH, OLD)
 
 
-def test_a_deploy_whose_record_knew_no_folder_still_resolves() -> None:
-    follows(deployed(OLD), DEEPER)
-    record = deployed(MESH, OLD)
+def test_record_without_folders_resolves() -> None:
+    deploy_next(deploy_first(OLD), DEEPER)
+    record = deploy_first(MESH, OLD)
     without = {id_: replace(each, folders={}) for id_, each in record.assignments.items()}
-    follows(replace(record, assignments=without), MESH, DEEPER)
+    deploy_next(replace(record, assignments=without), MESH, DEEPER)
 
 
-def test_a_word_that_came_too_early_can_be_reverted():
-    record = follows(deployed(MESH, OLD), MESH, DEEPER, {STORE: f"{HELD}moved: [data]\n"})
-    assert not after(record, MESH, OLD)[1]
+def test_premature_moved_can_be_reverted():
+    record = deploy_next(deploy_first(MESH, OLD), MESH, DEEPER, {STORE: f"{HELD}moved: [data]\n"})
+    assert not resolve_next(record, MESH, OLD)[1]

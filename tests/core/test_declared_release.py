@@ -9,35 +9,35 @@ from gitmesh.core.model.format_versions import formats_of
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import EMPTY, AssignmentRecord, Record, from_json, to_json
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.plan.node_plan import plan
+from gitmesh.core.plan.node_plan import plan_node
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import NOTHING, declarations, resolved
+from tests.core.test_resolve import BASE_CASE, declarations, resolved
 
 
 def with_release(said: str) -> dict[str, str | None]:
     """Return a change that sets the release in mesh.yaml."""
-    return {"mesh.yaml": f"{mesh_files(NOTHING)['mesh.yaml'].decode()}gitmesh: {said}\n"}
+    return {"mesh.yaml": f"{mesh_files(BASE_CASE)['mesh.yaml'].decode()}gitmesh: {said}\n"}
 
 
 @pytest.mark.rule("G2")
-def test_every_node_is_told_and_nothing_else_changes() -> None:
+def test_release_is_declared_to_every_node() -> None:
     plain, said = declarations(), declarations(with_release("1.4.0"))
     assert {each.gitmesh for each in said.values()} == {"1.4.0"}
     for node, declaration in said.items():
-        (planned,) = plan(plain[node], declaration)
+        (planned,) = plan_node(plain[node], declaration)
         assert planned.assignment == f"mesh@{node}"
         assert planned.steps == (Step(Verb.CHANGE_NODE, "gitmesh", ("to 1.4.0",)),)
-        assert len(plan(declaration, plain[node])) == 1
+        assert len(plan_node(declaration, plain[node])) == 1
 
 
 @pytest.mark.parametrize("said", ["latest", "'1'", "'>=1.0'", "'1.0 --index-url=x'", "v1.0.0", "'1.0,!=1.1'"])
-def test_it_is_one_release_and_nothing_else_that_pip_takes(said: str) -> None:
+def test_release_must_be_an_exact_version(said: str) -> None:
     _, refusals = resolved(with_release(said))
     assert [each.code for each in refusals] == [Code.SCHEMA]
     assert "expected a release of gitmesh, such as `'1.4.0'`" in refusals[0].message
 
 
-def test_new_formats_are_used_from_the_second_deploy_on_that_names_their_release() -> None:
+def test_new_formats_start_with_second_deploy_of_release() -> None:
     first = Record({"gitea@athens": AssignmentRecord("gitea_athens")})
     assert formats_of("0.2.0", first) == "0.1.0", "nodes have to learn of the release first"
     told = replace(first, gitmesh="0.2.0")
@@ -48,7 +48,7 @@ def test_new_formats_are_used_from_the_second_deploy_on_that_names_their_release
     assert formats_of("0.2.0", EMPTY) == "0.2.0", "a new mesh has no nodes of before"
 
 
-def test_a_mesh_of_the_first_release_is_published_as_it_was() -> None:
+def test_record_of_first_release_omits_release_key() -> None:
     resolution, _ = resolved(with_release("0.1.0"))
     assert "gitmesh" not in to_json(resolution.record, "id")
     resolution, _ = resolved(with_release("0.2.0"))

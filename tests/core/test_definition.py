@@ -13,7 +13,7 @@ from tests.core.definitions import SEATS, refusals_of, with_container
 from tests.real import shared
 
 
-def test_nothing_to_refuse() -> None:
+def test_valid_module_is_accepted() -> None:
     text = with_container("""
 user: '1:1'
 command: [app, '--name=${db:database}', '--port', '${http:port}']
@@ -46,7 +46,7 @@ when:
     assert refusals_of(text) == []
 
 
-def test_the_modules_of_the_example_mesh() -> None:
+def test_example_modules_are_valid() -> None:
     contracts = {}
     for file in shared("example-mesh/contracts").glob("*.yaml"):
         value, _ = read(file.name, file.read_bytes())
@@ -66,7 +66,7 @@ def test_the_modules_of_the_example_mesh() -> None:
 
 
 @pytest.mark.rule("B10")
-def test_everything_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     text = with_container(
         "env: {A: '${key:value}', B: '${db:nothing}', C: /nowhere}\nafter: [nobody]\npublish: [data]"
     )

@@ -7,7 +7,14 @@ import pytest
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import check, read
-from tests.core.definitions import IMAGE, C, refusals_of, refused_once, with_container, words_of
+from tests.core.definitions import (
+    CONTAINER_KEYS,
+    IMAGE,
+    refusal_text,
+    refusals_of,
+    refused_once,
+    with_container,
+)
 
 
 @pytest.mark.parametrize(
@@ -32,18 +39,18 @@ from tests.core.definitions import IMAGE, C, refusals_of, refused_once, with_con
     ],
 )
 @pytest.mark.rule("A2")
-def test_a_container_that_is_refused(lines: str, code: Code, keys: tuple[str | int, ...]) -> None:
+def test_invalid_container_is_refused(lines: str, code: Code, keys: tuple[str | int, ...]) -> None:
     text = with_container(lines)
     if "/srv/x" in lines:
         value, _ = read("m", text.encode())
-        assert [each.at.keys for each in check("module", "m", value)] == [(*C, *keys)], (
+        assert [each.at.keys for each in check("module", "m", value)] == [(*CONTAINER_KEYS, *keys)], (
             "no host path, by its schema"
         )
         return
-    refused_once(text, code, *C, *keys)
+    refused_once(text, code, *CONTAINER_KEYS, *keys)
 
 
-def test_a_file_beside_the_module() -> None:
+def test_only_referenced_source_files_are_loaded() -> None:
     text = with_container("files: {/x: {from: bin/x.sh, mode: '0555'}}")
     value, _ = read("m", text.encode())
     module, refusals = read_module("modules/app/module.yaml", value, {"bin/x.sh": b"GMCANARY", "other": b""})
@@ -51,7 +58,7 @@ def test_a_file_beside_the_module() -> None:
     assert module.sources == {"bin/x.sh": b"GMCANARY"}
 
 
-def test_like_another_container() -> None:
+def test_like_inherits_container_settings() -> None:
     text = with_container("""
 command: [serve]
 env: {A: a, B: '${db:host}'}
@@ -80,26 +87,26 @@ when: {mail: {env: {M: '${mail:name}'}}}
     assert list(job.spec.env) == ["A", "B", "C"]
 
 
-def test_a_mistake_that_is_taken_over_is_one() -> None:
+def test_inherited_mistake_is_reported_once() -> None:
     text = with_container("env: {A: '${db:nothing}'}") + "  worker: {like: app, command: [work]}\n"
-    refused_once(text, Code.REFERENCE_UNKNOWN, *C, "env", "A")
+    refused_once(text, Code.REFERENCE_UNKNOWN, *CONTAINER_KEYS, "env", "A")
 
 
 @pytest.mark.parametrize("other", ["nobody", "worker"])
-def test_like_nobody(other: str) -> None:
+def test_like_unknown_container_or_self_is_refused(other: str) -> None:
     text = with_container("env: {A: a}") + f"  worker: {{like: {other}, {IMAGE}}}\n"
     refused_once(text, Code.CONTAINER_UNKNOWN, "containers", "worker", "like")
 
 
-def test_a_job_of_no_container() -> None:
+def test_job_in_unknown_container_is_refused() -> None:
     job = "jobs:\n  it: {at: daily, in: ap, command: [x]}\n"
-    assert "did you mean `app`?" in words_of(
+    assert "did you mean `app`?" in refusal_text(
         refused_once(with_container("env: {A: a}") + job, Code.CONTAINER_UNKNOWN, "jobs", "it", "in")
     )
 
 
 @pytest.mark.rule("A14")
-def test_restart_on() -> None:
+def test_restart_on_requires_a_known_path() -> None:
     text = with_container("env: {KEY_FILE: {file: '${key:value}'}}\nmounts: {/certs: data}")
     assert refusals_of(text + "restart-on: [/certs/live/x.pem, /run/secrets/key_file]\n") == []
     refused_once(text + "restart-on: [/etc/hosts]\n", Code.REFERENCE_UNKNOWN, "restart-on", 0)
@@ -108,12 +115,12 @@ def test_restart_on() -> None:
 @pytest.mark.parametrize(
     "name", ["x" * 64, "mail.example." + "x" * 60, "_x", "-x", "a..b", "a b", "x/${mesh:name}"]
 )
-def test_c91_a_hostname_that_the_kernel_or_dns_has_no_room_for(name: str) -> None:
-    refused_once(with_container(f"hostname: '{name}'"), Code.SCHEMA, *C, "hostname")
+def test_c91_invalid_hostname_is_refused(name: str) -> None:
+    refused_once(with_container(f"hostname: '{name}'"), Code.SCHEMA, *CONTAINER_KEYS, "hostname")
 
 
 @pytest.mark.parametrize("name", ["x" * 63, "mail.example.org", "my_db", "${mesh:name}-1", "${word:value}"])
-def test_a_hostname_that_may_be(name: str) -> None:
+def test_valid_hostname_is_accepted(name: str) -> None:
     assert refusals_of(with_container(f"hostname: '{name}'")) == []
 
 
@@ -124,9 +131,9 @@ def test_a_hostname_that_may_be(name: str) -> None:
         ("files: {/x: a}", "files: {/x: b}", "files", "/x"),
     ],
 )
-def test_one_path_under_two_whens(one: str, other: str, key: str, path: str) -> None:
+def test_same_path_in_two_when_blocks_is_refused(one: str, other: str, key: str, path: str) -> None:
     two = with_container(f"when: {{extra: {{{one}}}, mail: {{{other}}}}}")
-    refusal = refused_once(two, Code.SCHEMA, *C, "when", "mail", key, path)
-    assert refusal.related[0].at.keys == (*C, "when", "extra", key, path)
+    refusal = refused_once(two, Code.SCHEMA, *CONTAINER_KEYS, "when", "mail", key, path)
+    assert refusal.related[0].at.keys == (*CONTAINER_KEYS, "when", "extra", key, path)
     anew = with_container(f"{one.replace('extra', 'data')}\nwhen: {{mail: {{{other}}}}}")
     assert refusals_of(anew) == [], "one may say anew what the container says"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.definition.fallbacks import Fallback, fallbacks
+from gitmesh.core.definition.fallbacks import Fallback, find_fallback_paths
 from gitmesh.core.model.mesh import Module
 from gitmesh.core.model.refusal import At, Span
 
 
 def _fallbacks(code: str) -> tuple[Fallback, ...]:
-    return fallbacks(Module("app", At("modules/app/module.yaml"), sources={"run": code.encode()}))
+    return find_fallback_paths(Module("app", At("modules/app/module.yaml"), sources={"run": code.encode()}))
 
 
 @pytest.mark.rule("A3")
@@ -31,7 +31,7 @@ def _fallbacks(code: str) -> tuple[Fallback, ...]:
         "getenv('DATA') ?: '/srv/app'",
     ],
 )
-def test_a_path_in_the_place_of_a_variable_is_found(code: str) -> None:
+def test_fallback_path_is_found(code: str) -> None:
     assert [(each.variable, each.path) for each in _fallbacks(code)] == [("DATA", "/srv/app")]
 
 
@@ -45,7 +45,7 @@ def test_other_paths_and_other_fallbacks_are_left_alone(code: str) -> None:
 
 
 @pytest.mark.rule("A3")
-def test_each_is_said_at_its_line_in_order() -> None:
+def test_fallbacks_are_located_in_source_order() -> None:
     found = _fallbacks("#!/bin/sh\nA=${A:-/a}\n  B=${B:-/bc}\n")
     assert [each.at for each in found] == [
         At("modules/app/run", span=Span(2, 8, 2, 10)),

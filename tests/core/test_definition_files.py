@@ -12,7 +12,7 @@ from gitmesh.core.model.file_formats import UnwritableError, render
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import check, read
-from tests.core.definitions import C, refusals_of, refused_once, with_container
+from tests.core.definitions import CONTAINER_KEYS, refusals_of, refused_once, with_container
 
 MACHINES = ("  mesh:", "  hosts: {host: machines}\n  mesh:")
 
@@ -31,8 +31,10 @@ MACHINES = ("  mesh:", "  hosts: {host: machines}\n  mesh:")
         (f"json: {{{'k' * 600}: 1}}", ("json", "k" * 600)),
     ],
 )
-def test_row_21_what_a_format_cant_say_is_refused_at_its_place(said: str, keys: tuple[str, ...]) -> None:
-    refused_once(with_container(f"files: {{/x: {{{said}}}}}"), Code.SCHEMA, *C, "files", "/x", *keys)
+def test_row_21_unrepresentable_value_is_refused(said: str, keys: tuple[str, ...]) -> None:
+    refused_once(
+        with_container(f"files: {{/x: {{{said}}}}}"), Code.SCHEMA, *CONTAINER_KEYS, "files", "/x", *keys
+    )
 
 
 @pytest.mark.rule("S21")
@@ -46,7 +48,7 @@ def test_row_21_what_a_format_cant_say_is_refused_at_its_place(said: str, keys: 
         "env: {A: '${db:password}'}",
     ],
 )
-def test_row_21_an_answer_is_written_with_its_type(said: str) -> None:
+def test_row_21_reference_keeps_its_type(said: str) -> None:
     assert refusals_of(with_container(f"files: {{/x: {{{said}}}}}").replace(*MACHINES)) == []
 
 
@@ -64,7 +66,7 @@ TREES = st.dictionaries(
 @pytest.mark.parametrize("format_", ["ini", "env", "properties", "toml", "yaml", "json"])
 @given(tree=TREES)
 @settings(max_examples=15, deadline=None)
-def test_row_21_what_is_refused_is_what_the_writer_refuses(format_: str, tree: dict[str, object]) -> None:
+def test_row_21_check_agrees_with_writer(format_: str, tree: dict[str, object]) -> None:
     said = json.dumps(tree).replace("${", "$${")
     text = with_container(f"files: {{/x: {{{format_}: {said}}}}}")
     value, refused = read("modules/app/module.yaml", text.encode())
@@ -82,29 +84,31 @@ def test_row_21_what_is_refused_is_what_the_writer_refuses(format_: str, tree: d
     "path", ["/jobs/${consumer:as}.yml", "/jobs/a-${consumer:as:dns}", "/${consumer:as}"]
 )
 @pytest.mark.rule("A9")
-def test_the_files_for_consumers_lie_in_one_folder(path: str) -> None:
+def test_per_consumer_files_must_share_a_folder(path: str) -> None:
     text = with_container(f"files: {{'{path}': {{each: scrape, text: x}}}}") + "provides: {scrape: {}}\n"
     assert refusals_of(text) == []
     deeper = text.replace(path, f"{path}/x")
-    refused_once(deeper, Code.SERVES_PLACEHOLDER, *C, "files", f"{path}/x")
+    refused_once(deeper, Code.SERVES_PLACEHOLDER, *CONTAINER_KEYS, "files", f"{path}/x")
 
 
 CARRIED = b"server { set $x ${host}; # ${db:host} ${HOME:-/}\n}\n"
 
 
 @pytest.mark.rule("A4")
-def test_c23_a_carried_file_is_copied_and_a_near_miss_in_a_text_refused() -> None:
+def test_c23_source_file_is_verbatim_but_inline_text_is_checked() -> None:
     text = with_container("files: {/x: {from: nginx.conf}}")
     value, _ = read("modules/app/module.yaml", text.encode())
     module, refusals = read_module("modules/app/module.yaml", value, {"nginx.conf": CARRIED})
     assert refusals == []
     assert module.sources == {"nginx.conf": CARRIED}
     for near in ("${host}", "${db.host}", "${db:host:-x}", "${ db:host }", "${DB:host}"):
-        refused_once(with_container(f"files: {{/x: '{near}'}}"), Code.REFERENCE_FORM, *C, "files", "/x")
+        refused_once(
+            with_container(f"files: {{/x: '{near}'}}"), Code.REFERENCE_FORM, *CONTAINER_KEYS, "files", "/x"
+        )
 
 
 @pytest.mark.rule("A4")
-def test_c22_a_dollar_is_itself_and_an_unknown_placeholder_is_answered() -> None:
+def test_c22_dollar_is_literal_and_unknown_placeholder_has_fix() -> None:
     text = with_container("command: [a, '--p=$5', '$$x', '$$$${y}', '$']\nenv: {A: 'x$$', B: '$(id)'}")
     assert refusals_of(text) == []
     value, _ = read("modules/app/module.yaml", text.encode())
@@ -113,6 +117,6 @@ def test_c22_a_dollar_is_itself_and_an_unknown_placeholder_is_answered() -> None
     assert container.command == (("a",), ("--p=$5",), ("$$x",), ("$$${y}",), ("$",))
     assert container.env == {"A": ("x$$",), "B": ("$(id)",)}
     refusal = refused_once(
-        with_container("command: ['${nobody:host}']"), Code.REFERENCE_UNKNOWN, *C, "command", 0
+        with_container("command: ['${nobody:host}']"), Code.REFERENCE_UNKNOWN, *CONTAINER_KEYS, "command", 0
     )
     assert "`db`" in refusal.answers[0].text

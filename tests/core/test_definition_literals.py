@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.definition.literals import Literal, literals
+from gitmesh.core.definition.literals import HardcodedName, find_hardcoded_names
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import check, read
 
 
-def _literals(said: str, more: str = "", names: tuple[str, ...] = ()) -> list[Literal]:
+def _literals(said: str, more: str = "", names: tuple[str, ...] = ()) -> list[HardcodedName]:
     """Return the hard-coded names in one environment variable's value."""
     text = f"""
 module: app
@@ -25,7 +25,7 @@ containers:
     assert check("module", "modules/app/module.yaml", value) == []
     module, refused = read_module("modules/app/module.yaml", value, {})
     assert refused == []
-    return literals(module, names)
+    return find_hardcoded_names(module, names)
 
 
 @pytest.mark.rule("A2")
@@ -64,7 +64,7 @@ def test_a_domain_name_is_found(said: str, name: str) -> None:
         "README.md",
     ],
 )
-def test_what_only_looks_like_one_is_left_alone(said: str) -> None:
+def test_domain_lookalike_is_ignored(said: str) -> None:
     assert _literals(said) == []
 
 

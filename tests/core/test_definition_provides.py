@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.document import check, read
-from tests.core.definitions import IMAGE, refusals_of, refused_once, with_container, words_of
+from tests.core.definitions import IMAGE, refusal_text, refusals_of, refused_once, with_container
 
 
 def _provides(lines: str, requires: str = "") -> str:
@@ -22,7 +22,7 @@ SERVES = "host: '${sql:host}', port: '${sql:port}', database: '${consumer:as}'"
 
 
 @pytest.mark.rule("A12")
-def test_a_provider() -> None:
+def test_valid_provider_is_accepted() -> None:
     assert (
         refusals_of(
             _provides(f"""
@@ -62,7 +62,7 @@ database:
     ],
 )
 @pytest.mark.rule("A12")
-def test_a_provider_that_does_not_keep_its_contract(lines: str, keys: tuple[str | int, ...]) -> None:
+def test_provider_violating_contract_is_refused(lines: str, keys: tuple[str | int, ...]) -> None:
     refusals = refusals_of(_provides(f"database:\n{lines}"))
     first = refusals[0]
     assert first.code is Code.PROVIDES_MISMATCH
@@ -87,18 +87,18 @@ def test_a_credential_is_for_each_consumer_or_for_all(serves: str, field: str, s
     own = "  short: {module: secret, length: 16}\n  dashed: {module: secret, form: base64url}\n"
     text = _provides(f"database:\n  serves: {{{SERVES}, {serves}}}", own)
     refusal = refused_once(text, Code.PROVIDES_MISMATCH, *P, "serves", field)
-    assert says in words_of(refusal)
+    assert says in refusal_text(refusal)
     assert refusal.at.value
 
 
 @pytest.mark.rule("A12")
-def test_one_credential_for_all_has_no_login_of_the_mesh() -> None:
+def test_shared_credential_requires_explicit_user() -> None:
     text = _provides(f"database:\n  serves: {{{SERVES}, password: '${{root:value}}'}}")
-    assert "`user`" in words_of(refused_once(text, Code.PROVIDES_MISMATCH, *P))
+    assert "`user`" in refusal_text(refused_once(text, Code.PROVIDES_MISMATCH, *P))
 
 
 @pytest.mark.rule("A12")
-def test_what_a_backend_issues_is_answered() -> None:
+def test_backend_issued_field_must_be_listed_in_answers() -> None:
     exec_ = "provisioner: {adapter: exec, in: app, command: [/x]}"
     container = f"containers: {{app: {{{IMAGE}}}}}\n"
     token = "token:\n  serves: {name: '${consumer:as:dns}'}\n  answers: [token]\n  " + exec_
@@ -117,7 +117,7 @@ def test_what_a_backend_issues_is_answered() -> None:
         ("{adapter: exec, in: nowhere, command: [x]}", Code.CONTAINER_UNKNOWN, "in"),
     ],
 )
-def test_a_provisioner_that_is_refused(provisioner: str, code: Code, key: str) -> None:
+def test_invalid_provisioner_is_refused(provisioner: str, code: Code, key: str) -> None:
     more = "  once: {module: secret, takes: first-start}\n  maybe: {host: port, optional: true}\n"
     text = _provides(f"database:\n  serves: {{{SERVES}}}\n  provisioner: {provisioner}", more)
     refused_once(text, code, *P, "provisioner", key)
@@ -140,36 +140,36 @@ def test_only_the_vault_provides_secrets() -> None:
     assert refusals_of(vault + "provides: {secret: {provisioner: {adapter: vault, at: store}}}\n") == []
 
 
-def test_a_provision_of_no_contract() -> None:
+def test_providing_unknown_contract_is_refused() -> None:
     refused_once(_provides("databse: {serves: {}}"), Code.CONTRACT_UNKNOWN, "provides", "databse")
 
 
 @pytest.mark.parametrize("said", ["consumer:node", "consumer:as:upper", "consumer:module", "consumer:host"])
 @pytest.mark.rule("A9")
-def test_another_fact_of_a_consumer(said: str) -> None:
+def test_unknown_consumer_placeholder_is_refused(said: str) -> None:
     text = _provides(f"database:\n  serves: {{{SERVES}}}".replace("consumer:as", said))
     refusal = refused_once(text, Code.SERVES_PLACEHOLDER, *P, "serves", "database")
-    assert "`${consumer:as}`, `${consumer:as:dns}`, `${consumer:login}`" in words_of(refusal)
+    assert "`${consumer:as}`, `${consumer:as:dns}`, `${consumer:login}`" in refusal_text(refusal)
 
 
 @pytest.mark.parametrize(
     "place", ["env: {X: '${consumer:as}'}", "command: ['${consumer:as}']", "files: {/x: '${consumer:as}'}"]
 )
 @pytest.mark.rule("A9")
-def test_a_consumer_outside_serves(place: str) -> None:
+def test_consumer_placeholder_outside_serves_is_refused(place: str) -> None:
     refusals = refusals_of(with_container(place))
     assert [each.code for each in refusals] == [Code.SERVES_PLACEHOLDER]
 
 
 @pytest.mark.rule("A9")
-def test_a_file_for_each_consumer() -> None:
+def test_per_consumer_file_placeholders_are_checked() -> None:
     provides = "provides: {scrape: {serves: {}}}\n"
     tree = "{a: '${consumer:address}', b: '${consumer:as:dns}'}"
     good = f"files: {{'/jobs/${{consumer:as}}.yml': {{each: scrape, yaml: {tree}}}}}"
     assert refusals_of(with_container(good) + provides) == []
     bad = refusals_of(with_container(good.replace("consumer:address", "consumer:node")) + provides)
     assert [each.code for each in bad] == [Code.SERVES_PLACEHOLDER]
-    assert "`${consumer:address}`" in words_of(bad[0])
+    assert "`${consumer:address}`" in refusal_text(bad[0])
     same = refusals_of(with_container(good.replace("${consumer:as}.yml", "all.yml")) + provides)
     assert [each.code for each in same] == [Code.SERVES_PLACEHOLDER]
     nobody = refusals_of(with_container(good))
@@ -191,7 +191,7 @@ def test_a_file_for_each_consumer() -> None:
     ],
 )
 @pytest.mark.rule("A12")
-def test_the_options_of_a_provisioner(provisioner: str, keys: tuple[str, ...]) -> None:
+def test_invalid_provisioner_option_is_refused(provisioner: str, keys: tuple[str, ...]) -> None:
     value, _ = read("m", _provides(f"database:\n  provisioner: {provisioner}").encode())
     found = check("module", "m", value)
     assert [each.at.keys for each in found] == [(*P, "provisioner", *keys)]
@@ -199,11 +199,11 @@ def test_the_options_of_a_provisioner(provisioner: str, keys: tuple[str, ...]) -
 
 
 @pytest.mark.rule("D7")
-def test_what_is_taken_by_being_applied_is_what_a_provisioner_logs_in_with() -> None:
+def test_takes_apply_requires_provisioner_admin_secret() -> None:
     applied = "  applied: {module: secret, takes: apply}\n"
     text = _provides(
         f"database:\n  serves: {{{SERVES}}}\n  provisioner: {{adapter: postgres, at: sql%s}}", applied
     )
     assert refusals_of(text % ", admin: applied") == []
     refusal = refused_once(text % "", Code.ASK_TYPE, "requires", "applied", "takes")
-    assert "`provisioner: {admin: applied, …}`" in words_of(refusal)
+    assert "`provisioner: {admin: applied, …}`" in refusal_text(refusal)

@@ -7,7 +7,14 @@ import pytest
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.load.module import read_module
 from gitmesh.repo.yaml.document import read
-from tests.core.definitions import HEAD, C, refusals_of, refused_once, with_container, words_of
+from tests.core.definitions import (
+    CONTAINER_KEYS,
+    HEAD,
+    refusal_text,
+    refusals_of,
+    refused_once,
+    with_container,
+)
 
 
 @pytest.mark.parametrize(
@@ -22,15 +29,17 @@ from tests.core.definitions import HEAD, C, refusals_of, refused_once, with_cont
     ],
 )
 @pytest.mark.rule("A4")
-def test_a_reference_to_nothing(text: str, may: str) -> None:
-    refusal = refused_once(with_container(f"env: {{X: '{text}'}}"), Code.REFERENCE_UNKNOWN, *C, "env", "X")
-    assert may in words_of(refusal)
+def test_unknown_reference_is_refused_with_suggestion(text: str, may: str) -> None:
+    refusal = refused_once(
+        with_container(f"env: {{X: '{text}'}}"), Code.REFERENCE_UNKNOWN, *CONTAINER_KEYS, "env", "X"
+    )
+    assert may in refusal_text(refusal)
 
 
 @pytest.mark.parametrize("text", ["${HOME}", "${db}", "${db:host:dns}", "${DB:-x}", "${"])
 @pytest.mark.rule("A4")
-def test_another_form(text: str) -> None:
-    refused_once(with_container(f"env: {{X: '{text}'}}"), Code.REFERENCE_FORM, *C, "env", "X")
+def test_malformed_reference_is_refused(text: str) -> None:
+    refused_once(with_container(f"env: {{X: '{text}'}}"), Code.REFERENCE_FORM, *CONTAINER_KEYS, "env", "X")
 
 
 @pytest.mark.parametrize(
@@ -44,8 +53,8 @@ def test_another_form(text: str) -> None:
     ],
 )
 @pytest.mark.rule("A4")
-def test_a_reference_where_nothing_is_read(lines: str, keys: tuple[str | int, ...]) -> None:
-    refused_once(with_container(lines), Code.REFERENCE_FORM, *C, *keys)
+def test_reference_in_literal_field_is_refused(lines: str, keys: tuple[str | int, ...]) -> None:
+    refused_once(with_container(lines), Code.REFERENCE_FORM, *CONTAINER_KEYS, *keys)
 
 
 @pytest.mark.rule("A4")
@@ -72,17 +81,17 @@ def test_an_escaped_form_is_text() -> None:
 )
 @pytest.mark.rule("A16")
 def test_a_retired_form_names_the_new_one(text: str, new: str) -> None:
-    assert new in words_of(
-        refused_once(with_container(f"env: {{X: '{text}'}}"), Code.RETIRED_FORM, *C, "env", "X")
+    assert new in refusal_text(
+        refused_once(with_container(f"env: {{X: '{text}'}}"), Code.RETIRED_FORM, *CONTAINER_KEYS, "env", "X")
     )
 
 
 @pytest.mark.rule("A11")
 def test_no_module_reads_a_seat() -> None:
     refusal = refused_once(
-        with_container("env: {X: '${seat:mesh-store}'}"), Code.RETIRED_FORM, *C, "env", "X"
+        with_container("env: {X: '${seat:mesh-store}'}"), Code.RETIRED_FORM, *CONTAINER_KEYS, "env", "X"
     )
-    assert "require the seat's contract" in words_of(refusal)
+    assert "require the seat's contract" in refusal_text(refusal)
 
 
 @pytest.mark.parametrize(
@@ -98,24 +107,29 @@ def test_no_module_reads_a_seat() -> None:
     ],
 )
 @pytest.mark.rule("A5")
-def test_a_secret_where_others_read_it(lines: str, keys: tuple[str | int, ...]) -> None:
-    refusal = refused_once(with_container(lines), Code.SECRET_EXPOSED, *C, *keys)
-    assert "{file: " in words_of(refusal)
+def test_exposed_secret_is_refused(lines: str, keys: tuple[str | int, ...]) -> None:
+    refusal = refused_once(with_container(lines), Code.SECRET_EXPOSED, *CONTAINER_KEYS, *keys)
+    assert "{file: " in refusal_text(refusal)
 
 
 @pytest.mark.rule("A5")
-def test_a_secret_in_what_is_asked() -> None:
+def test_secret_in_requirement_parameter_is_refused() -> None:
     text = with_container("env: {X: x}").replace("'${http:address}'", "'${key:value}'")
     refused_once(text, Code.SECRET_EXPOSED, "requires", "web", "upstream")
 
 
 @pytest.mark.rule("A5")
-def test_a_secret_of_many_lines_in_an_env_file() -> None:
+def test_multiline_secret_in_env_file_is_refused() -> None:
     text = with_container("env-file: {reason: r, env: {X: '${key:value}'}}")
     many = text.replace("key:   {module: secret}", "key: {module: secret, source: operator, lines: many}")
-    refused_once(many, Code.REFERENCE_FORM, *C, "env-file", "env", "X")
+    refused_once(many, Code.REFERENCE_FORM, *CONTAINER_KEYS, "env-file", "env", "X")
     refused_once(
-        with_container('env-file: {reason: r, env: {X: "a\\nb"}}'), Code.SCHEMA, *C, "env-file", "env", "X"
+        with_container('env-file: {reason: r, env: {X: "a\\nb"}}'),
+        Code.SCHEMA,
+        *CONTAINER_KEYS,
+        "env-file",
+        "env",
+        "X",
     )
 
 
@@ -141,8 +155,8 @@ def test_a_secret_of_many_lines_in_an_env_file() -> None:
     ],
 )
 @pytest.mark.rule("A3")
-def test_a_path_of_the_host(lines: str, keys: tuple[str | int, ...]) -> None:
-    refused_once(with_container(lines), Code.HOST_PATH_EXPOSED, *C, *keys)
+def test_host_path_is_refused(lines: str, keys: tuple[str | int, ...]) -> None:
+    refused_once(with_container(lines), Code.HOST_PATH_EXPOSED, *CONTAINER_KEYS, *keys)
 
 
 @pytest.mark.parametrize(
@@ -159,7 +173,7 @@ def test_a_path_of_the_host(lines: str, keys: tuple[str | int, ...]) -> None:
     ],
 )
 @pytest.mark.rule("A3")
-def test_a_path_of_the_container(lines: str) -> None:
+def test_container_path_is_accepted(lines: str) -> None:
     assert refusals_of(with_container(lines)) == []
 
 
@@ -189,14 +203,14 @@ def test_a_provider_serves_no_path_of_its_host() -> None:
         ("when: {db: {env: {X: y}}}", ("when", "db")),
     ],
 )
-def test_what_may_not_be_there(lines: str, keys: tuple[str | int, ...]) -> None:
-    refused_once(with_container(lines), Code.REFERENCE_OPTIONAL, *C, *keys)
+def test_unguarded_optional_reference_is_refused(lines: str, keys: tuple[str | int, ...]) -> None:
+    refused_once(with_container(lines), Code.REFERENCE_OPTIONAL, *CONTAINER_KEYS, *keys)
 
 
-def test_a_list_in_text() -> None:
+def test_list_reference_in_text_is_refused() -> None:
     text = with_container("env: {X: '${hosts:names}'}").replace(
         "  mesh:", "  hosts: {host: machines}\n  mesh:"
     )
-    refused_once(text, Code.REFERENCE_FORM, *C, "env", "X")
+    refused_once(text, Code.REFERENCE_FORM, *CONTAINER_KEYS, "env", "X")
     whole = with_container("files: {/x: {json: {all: '${hosts:names}'}}}")
     assert refusals_of(whole.replace("  mesh:", "  hosts: {host: machines}\n  mesh:")) == []

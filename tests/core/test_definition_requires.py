@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.document import check, read
-from tests.core.definitions import refusals_of, refused_once, with_container, words_of
+from tests.core.definitions import refusal_text, refusals_of, refused_once, with_container
 
 
 def _requires(line: str) -> str:
@@ -55,16 +55,16 @@ def _requires(line: str) -> str:
 )
 @pytest.mark.rule("A1")
 @pytest.mark.rule("A6")
-def test_a_requirement_that_is_refused(line: str, code: Code, keys: tuple[str, ...]) -> None:
+def test_invalid_requirement_is_refused(line: str, code: Code, keys: tuple[str, ...]) -> None:
     refusal = refused_once(_requires(line), code, "requires", "it", *keys)
     assert refusal.subject.startswith("app.it")
     assert refusal.answers
 
 
 @pytest.mark.rule("A6")
-def test_a_contract_that_is_unknown_is_answered() -> None:
+def test_unknown_contract_gets_suggestion() -> None:
     refusal = refused_once(_requires("{module: databse}"), Code.CONTRACT_UNKNOWN, "requires", "it", "module")
-    assert "did you mean `database`?" in words_of(refusal)
+    assert "did you mean `database`?" in refusal_text(refusal)
 
 
 @pytest.mark.parametrize(
@@ -80,20 +80,20 @@ def test_a_contract_that_is_unknown_is_answered() -> None:
     ],
 )
 @pytest.mark.rule("A6")
-def test_a_requirement_that_may_be(line: str) -> None:
+def test_valid_requirement_is_accepted(line: str) -> None:
     assert refusals_of(_requires(line)) == []
 
 
 @pytest.mark.parametrize("kind", ["cloud", "node", "provider"])
 @pytest.mark.rule("A1")
 @pytest.mark.rule("A2")
-def test_another_kind_of_provider(kind: str) -> None:
+def test_unknown_provider_kind_is_refused(kind: str) -> None:
     value, _ = read("m", _requires(f"{{{kind}: database}}").encode())
     assert [each.at.keys[:2] for each in check("module", "m", value)] == [("requires", "it")]
 
 
 @pytest.mark.rule("A13")
-def test_a_persistence_flag() -> None:
+def test_persistent_key_is_refused() -> None:
     line = "{host: directory, owner: '1:1', mode: '0750', persistent: true}"
     value, _ = read("m", _requires(line).encode())
     assert [each.at.keys for each in check("module", "m", value)] == [("requires", "it", "persistent")]
@@ -110,28 +110,28 @@ def test_a_persistence_flag() -> None:
 )
 @pytest.mark.rule("A7")
 @pytest.mark.rule("A8")
-def test_a_seat_that_delivers_no_such_thing(line: str, code: Code) -> None:
+def test_seat_must_provide_required_contract(line: str, code: Code) -> None:
     refused_once(_requires(line), code, "requires", "it", "seat")
 
 
 @pytest.mark.rule("A15")
-def test_the_seats_of_a_module() -> None:
+def test_module_seats_must_exist_and_match_provides() -> None:
     assert refusals_of("module: app\nseats: [mesh-controller]\n") == []
     refused_once("module: app\nseats: [mesh-stor]\n", Code.SEAT_UNKNOWN, "seats", 0)
     refused_once("module: app\nseats: [mesh-store]\n", Code.PROVIDES_MISMATCH, "seats", 0)
 
 
 @pytest.mark.rule("B14")
-def test_two_requirements_of_one_contract() -> None:
+def test_repeated_contract_requires_distinct_as() -> None:
     two = "module: app\nrequires:\n  one: {module: database}\n  two: {module: database%s}\n"
-    assert "`as: two`" in words_of(refused_once(two % "", Code.AS_NEEDED, "requires", "two"))
+    assert "`as: two`" in refusal_text(refused_once(two % "", Code.AS_NEEDED, "requires", "two"))
     assert refusals_of(two % ", as: ro") == []
     three = two % ", as: ro" + "  three: {module: database, as: ro}\n"
     refused_once(three, Code.AS_NEEDED, "requires", "three")
     assert refusals_of("module: app\nrequires:\n  one: {module: secret}\n  two: {module: secret}\n") == []
 
 
-def test_what_stands_on_a_broken_contract_is_silent() -> None:
+def test_broken_contract_causes_no_follow_on_refusals() -> None:
     text = with_container("env: {X: '${gone:field}', Y: '${gone:other}'}").replace(
         "requires:\n", "requires:\n  gone: {module: gone, ask: 3}\n"
     )
@@ -141,7 +141,7 @@ def test_what_stands_on_a_broken_contract_is_silent() -> None:
     )
 
 
-def test_asks_that_read_each_other() -> None:
+def test_circular_parameters_are_refused() -> None:
     text = (
         "module: app\nrequires:\n"
         "  one: {module: scrape, address: '${two:address}'}\n"
@@ -154,7 +154,7 @@ def test_asks_that_read_each_other() -> None:
     assert refusals_of(with_container("env: {X: x}").replace("  mesh:", seen)) == []
 
 
-def test_unused_names_fields() -> None:
+def test_unused_must_name_existing_fields() -> None:
     text = "module: app\nrequires: {db: {module: database}}\nunused: {%s: {%s: why}}\n"
     assert refusals_of(text % ("db", "database")) == []
     refused_once(text % ("dv", "database"), Code.REFERENCE_UNKNOWN, "unused", "dv")
@@ -178,7 +178,7 @@ def test_unused_names_fields() -> None:
         ),
     ],
 )
-def test_no_answer_is_read_in_a_type(line: str, keys: tuple[str | int, ...] | None) -> None:
+def test_reference_in_schema_is_refused(line: str, keys: tuple[str | int, ...] | None) -> None:
     found = [each for each in refusals_of(_requires(line)) if each.code is Code.REFERENCE_FORM]
     place = ("provides", "database", "accepts", "extensions", "items", "enum", 0) if keys is None else keys
     assert [each.at.keys[-len(place) :] for each in found] == [place]

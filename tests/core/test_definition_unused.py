@@ -67,17 +67,17 @@ def test_a_literal_in_the_place_of_a_consumed_field_is_refused() -> None:
 
 @pytest.mark.rule("A10")
 @pytest.mark.parametrize("field", ["name", "path", "url"])
-def test_it_is_read_directly_or_through_what_contains_it(field: str) -> None:
+def test_field_may_be_read_directly_or_through_derived_field(field: str) -> None:
     assert _refusals(f"{{HOST: '${{files:host}}', SAID: '${{files:{field}}}'}}") == []
 
 
 @pytest.mark.rule("A10")
-def test_it_is_listed_as_unused_with_a_reason() -> None:
+def test_field_may_be_listed_as_unused() -> None:
     assert _refusals("{HOST: '${files:host}'}", "unused: {files: {name: it lists them all}}") == []
 
 
 @pytest.mark.rule("A10")
-def test_a_requirement_that_nothing_is_read_of_is_left_alone() -> None:
+def test_entirely_unread_requirement_is_accepted() -> None:
     assert _refusals("{HOST: elsewhere}") == []
 
 

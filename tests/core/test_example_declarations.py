@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record
@@ -24,7 +24,10 @@ NODES = ("athens", "sparta", "delphi")
 
 @pytest.fixture(scope="module")
 def composed(example_mesh: Path) -> dict[str, Json]:
-    return {node: encode(each) for node, each in compose(resolve(loaded(example_mesh), Record())).items()}
+    return {
+        node: encode(each)
+        for node, each in build_declarations(resolve(loaded(example_mesh), Record())).items()
+    }
 
 
 def text_of(value: Json) -> str:
@@ -119,7 +122,7 @@ def _mounts(spec: Json) -> Iterator[tuple[str, str]]:
 
 @pytest.mark.parametrize("node", NODES)
 @pytest.mark.rule("B15", "B17", "B20", "A5", "A13")
-def test_each_assignment_is_composed_as_by_hand(
+def test_assignments_match_reference_declarations(
     composed: dict[str, Json], example_mesh: Path, node: str
 ) -> None:
     by_hand = json.loads((example_mesh / f"declarations/decl-{node}.json").read_text())
@@ -143,7 +146,7 @@ def test_each_assignment_is_composed_as_by_hand(
             assert served[to] == consumer, to
 
 
-def test_every_module_of_the_example_is_in_it(composed: dict[str, Json], example_mesh: Path) -> None:
+def test_every_example_module_is_assigned(composed: dict[str, Json], example_mesh: Path) -> None:
     modules = {each.name for each in (example_mesh / "modules").iterdir()}
     assigned = {id_.partition("@")[0] for each in composed.values() for id_ in each["assignments"]}
     assert len(modules) == 21

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.mesh import Mesh, ProviderKind
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import Resolution, resolve
@@ -42,7 +42,7 @@ def _rows(folder: Path, heading: str) -> list[list[str]]:
 @pytest.mark.rule("B1")
 @pytest.mark.rule("B15")
 @pytest.mark.rule("B17")
-def test_who_answers_what(resolution: Resolution, example_mesh: Path) -> None:
+def test_bindings_match_reference(resolution: Resolution, example_mesh: Path) -> None:
     rows = _rows(example_mesh, "## Requirement")
     differences = {}
     seen = set()
@@ -83,9 +83,9 @@ def _expected(contract: str, by: str, value: str) -> str:
 
 
 @pytest.mark.rule("C2")
-def test_which_secrets_there_are(resolution: Resolution, example_mesh: Path) -> None:
+def test_secrets_match_reference(resolution: Resolution, example_mesh: Path) -> None:
     rows = _rows(example_mesh, "## Secret")
-    declarations = compose(resolution)
+    declarations = build_declarations(resolution)
     differences = {}
     for id_, made, takes, recipients, rotation in rows:
         secret = resolution.secrets[id_]
@@ -105,7 +105,7 @@ def test_which_secrets_there_are(resolution: Resolution, example_mesh: Path) -> 
 
 
 @pytest.mark.rule("B14")
-def test_cut_identities_are_the_ones_by_hand(resolution: Resolution) -> None:
+def test_shortened_identities_match_reference(resolution: Resolution) -> None:
     kept = resolution.record.assignments
     assert kept["paperless-ngx@athens"].as_ == "paperless_ng_68608"
     assert kept["node-exporter@athens"].as_ == "node_exporte_387da"
@@ -117,4 +117,4 @@ def test_the_record_is_a_fixed_point(resolution: Resolution) -> None:
     again = resolve(resolution.mesh, resolution.record)
     assert again.refusals == ()
     assert again.record == resolution.record
-    assert compose(again) == compose(resolution)
+    assert build_declarations(again) == build_declarations(resolution)

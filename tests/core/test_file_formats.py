@@ -141,7 +141,7 @@ def test_row_21_env_is_read_alike_by_docker_and_compose_or_is_refused(tree: dict
 @pytest.mark.rule("S21")
 @pytest.mark.parametrize("value", HOSTILE)
 @pytest.mark.parametrize("format_", ["env", "ini"])
-def test_row_21_formats_of_lines_refuse_what_breaks_one(format_: str, value: str) -> None:
+def test_row_21_line_formats_reject_control_characters(format_: str, value: str) -> None:
     with pytest.raises(UnwritableError) as raised:
         formats.render(format_, {"PORT": value})
     assert value not in str(raised.value) and "PORT" in str(raised.value)
@@ -151,7 +151,7 @@ def test_row_21_formats_of_lines_refuse_what_breaks_one(format_: str, value: str
 
 @pytest.mark.rule("S21")
 @pytest.mark.parametrize("name", ["", "A=B", "A B", "1A", "A\nB", "é", "#A"])
-def test_row_21_names_of_variables(name: str) -> None:
+def test_row_21_invalid_variable_name_is_rejected(name: str) -> None:
     with pytest.raises(UnwritableError):
         formats.render("env", {name: "x"})
 
@@ -199,6 +199,6 @@ def test_row_21_properties_read_back_the_same(tree: dict[str, Json]) -> None:
         ("yaml", {"k" * 600: 1}, "longer than"),
     ],
 )
-def test_what_a_format_cannot_say(format_: str, tree: Any, says: str) -> None:
+def test_unrepresentable_value_is_rejected(format_: str, tree: Any, says: str) -> None:
     with pytest.raises(UnwritableError, match=says):
         formats.render(format_, tree)

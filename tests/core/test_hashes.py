@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import SecretHole, TextWithHoles
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.bindings import generation_of
-from gitmesh.deploy.slices import slices
+from gitmesh.deploy.slices import build_slices
 from gitmesh.trust.declaration_bytes import declaration_blob
 from gitmesh.trust.keys import SealingKey, SigningKey
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import NOTHING, declarations, resolved
+from tests.core.test_resolve import BASE_CASE, declarations, resolved
 
 APP, POSTGRES = "modules/app/module.yaml", "modules/postgres/module.yaml"
 CONTRACT = "contracts/postgres-database.yaml"
@@ -29,7 +29,7 @@ def hashed(app: str = "", postgres: str = "", serves: str = SERVES) -> dict[str,
     `app` extends the app's environment, `postgres` extends PostgreSQL's files, and `serves` replaces the
     served database field.
     """
-    said = {path: mesh_files(NOTHING)[path].decode() for path in (APP, POSTGRES, CONTRACT)}
+    said = {path: mesh_files(BASE_CASE)[path].decode() for path in (APP, POSTGRES, CONTRACT)}
     field = "  hash: {type: string, hashed: {of: password, with: bcrypt}}\n  url:  "
     files = f"    publish: [sql]\n    files: {{{postgres}}}\n"
     return {
@@ -49,17 +49,17 @@ def enrolled() -> dict[str, str | None]:
     return files
 
 
-def told(changes: dict[str, str | None]) -> dict[str, Json]:
+def node_slices(changes: dict[str, str | None]) -> dict[str, Json]:
     """Return each node's slice."""
     resolution, refusals = resolved({**changes, **enrolled()})
     assert refusals == ()
-    found = compose(resolution)
-    return slices(resolution, found, {node: declaration_blob(each) for node, each in found.items()})
+    found = build_declarations(resolution)
+    return build_slices(resolution, found, {node: declaration_blob(each) for node, each in found.items()})
 
 
 @pytest.mark.rule("C2")
-def test_a_hash_is_sealed_to_whoever_reads_it_and_never_brings_its_value() -> None:
-    found = told(hashed(postgres=USERS))
+def test_hash_is_sealed_to_readers_without_its_secret() -> None:
+    found = node_slices(hashed(postgres=USERS))
     vault = found["delphi"]["secrets"]
     assert vault["app@athens.database.hash"]["of"] == "app@athens.database"
     assert vault["app@athens.database.hash"]["form"] == "bcrypt"
@@ -69,7 +69,7 @@ def test_a_hash_is_sealed_to_whoever_reads_it_and_never_brings_its_value() -> No
 
 
 @pytest.mark.rule("C2")
-def test_its_consumer_may_read_it_too() -> None:
+def test_consumer_can_read_hash() -> None:
     found = declarations(hashed("HASH_FILE: {file: '${database:hash}'}"))
     file = found["athens"].assignments["app@athens"].containers["app"].files["/run/secrets/hash_file"]
     assert (file.text, file.mode) == (TextWithHoles((SecretHole("app@athens.database.hash"),)), "0400")
@@ -78,19 +78,19 @@ def test_its_consumer_may_read_it_too() -> None:
 
 
 @pytest.mark.rule("C1")
-def test_the_vault_is_told_of_a_value_that_nobody_but_its_hash_needs() -> None:
+def test_vault_receives_secret_used_only_by_its_hash() -> None:
     changes = hashed(postgres=USERS)
     postgres, app = str(changes[POSTGRES]), str(changes[APP])
     changes[POSTGRES] = postgres.partition("    provisioner:")[0].replace(", takes: apply", "")
     app = app.replace("DATABASE_USER: '${database:user}'", "DATABASE: '${database:database}'")
     changes[APP] = app.replace("      DATABASE_URL_FILE: {file: '${database:url}'}\n", "")
-    vault = told(changes)["delphi"]["secrets"]
+    vault = node_slices(changes)["delphi"]["secrets"]
     assert vault["app@athens.database.hash"]["recipients"] == [{"node": "sparta", "role": "present"}]
     assert "recipients" not in vault["app@athens.database"]
 
 
 @pytest.mark.rule("C1")
-def test_the_hash_of_a_credential_for_all_is_of_the_providers_own_secret() -> None:
+def test_shared_credential_hash_uses_provider_secret() -> None:
     serves = f"{SERVES}, user: everyone, password: '${{superuser:value}}'"
     resolution, refusals = resolved(hashed(postgres=USERS, serves=serves))
     assert refusals == ()
@@ -119,7 +119,7 @@ def test_a_hash_is_renewed_with_its_value() -> None:
     ],
 )
 @pytest.mark.rule("A5", "A12")
-def test_what_cant_be_done_with_a_hash(changes: dict[str, str | None], code: Code) -> None:
+def test_invalid_use_of_hash_is_refused(changes: dict[str, str | None], code: Code) -> None:
     _, refusals = resolved(changes)
     assert [each.code for each in refusals] == [code]
 
@@ -136,7 +136,7 @@ def test_a_narrowing_that_no_hash_meets_is_refused(narrow: str) -> None:
 
 
 @pytest.mark.rule("G2")
-def test_a_plan_tells_of_the_hashes_that_are_read_and_of_another_way_to_make_them() -> None:
+def test_plan_lists_used_hashes_and_algorithm_changes() -> None:
     none, unread, read = (resolved(each)[0] for each in ({}, hashed(), hashed(postgres=USERS)))
     changes = hashed(postgres=USERS)
     other = resolved({**changes, CONTRACT: str(changes[CONTRACT]).replace("bcrypt", "argon2id")})[0]

@@ -16,7 +16,7 @@ from gitmesh.core.model.health import (
     HttpCheck,
     TcpCheck,
     assess_health,
-    check_of,
+    health_check_of,
     health_from_uptime,
     health_interval,
     health_timeout,
@@ -29,7 +29,7 @@ GOOD = Health(HealthState.HEALTHY)
 BAD = Health(HealthState.UNHEALTHY, "HTTP 503 at /")
 
 
-def looks(*seen: Health, within: int = 60) -> list[HealthSample]:
+def samples(*seen: Health, within: int = 60) -> list[HealthSample]:
     return [HealthSample(f"c{number}", health, within) for number, health in enumerate(seen)]
 
 
@@ -44,49 +44,51 @@ def looks(*seen: Health, within: int = 60) -> list[HealthSample]:
         ({"command": ["pg_isready", "-q"]}, CommandCheck(("pg_isready", "-q")), 120, 30),
     ],
 )
-def test_what_a_container_says_of_its_health(said: Json, check: object, within: int, every: int) -> None:
+def test_health_settings_and_defaults_are_read(said: Json, check: object, within: int, every: int) -> None:
     container = ContainerSpec("x", health=said)
-    assert (check_of(container), health_timeout(container), health_interval(container)) == (
+    assert (health_check_of(container), health_timeout(container), health_interval(container)) == (
         check,
         within,
         every,
     )
 
 
-def test_lengths_of_time() -> None:
+def test_durations_convert_to_seconds() -> None:
     assert [seconds(each) for each in ("30s", "5m", "12h", "90d", "2w")] == [30, 300, 43200, 7776000, 1209600]
 
 
 @pytest.mark.rule("E4")
-def test_what_does_not_work_within_its_time_has_failed() -> None:
-    first = assess_health(None, "d", looks(GOOD, BAD), 100)
+def test_unhealthy_assignment_fails_after_timeout() -> None:
+    first = assess_health(None, "d", samples(GOOD, BAD), 100)
     assert first == HealthWatch("d", AssignmentHealth.STARTING, 100)
-    again = assess_health(first, "d", looks(GOOD, BAD), 159)
+    again = assess_health(first, "d", samples(GOOD, BAD), 159)
     assert again == first, "nothing is written while it starts"
-    failed = assess_health(again, "d", looks(GOOD, BAD), 160)
+    failed = assess_health(again, "d", samples(GOOD, BAD), 160)
     assert failed == HealthWatch("d", AssignmentHealth.FAILED, 160, "container c1: HTTP 503 at /")
-    assert assess_health(failed, "d", looks(GOOD, Health(HealthState.STARTING)), 900) == failed
-    assert assess_health(failed, "d", looks(GOOD, GOOD), 900) == HealthWatch("d", AssignmentHealth.WORKS, 900)
+    assert assess_health(failed, "d", samples(GOOD, Health(HealthState.STARTING)), 900) == failed
+    assert assess_health(failed, "d", samples(GOOD, GOOD), 900) == HealthWatch(
+        "d", AssignmentHealth.WORKS, 900
+    )
 
 
 @pytest.mark.rule("G11")
-def test_a_newer_declaration_is_judged_anew() -> None:
-    starting = assess_health(None, "old", looks(BAD), 100)
-    assert assess_health(starting, "new", looks(BAD), 200) == HealthWatch(
+def test_new_declaration_resets_timeout() -> None:
+    starting = assess_health(None, "old", samples(BAD), 100)
+    assert assess_health(starting, "new", samples(BAD), 200) == HealthWatch(
         "new", AssignmentHealth.STARTING, 200
     )
 
 
-def test_what_worked_has_its_time_again() -> None:
-    works = assess_health(None, "d", looks(GOOD), 100)
-    assert assess_health(works, "d", looks(GOOD), 500) == works
-    slow = assess_health(works, "d", looks(BAD), 1000)
+def test_previously_healthy_assignment_gets_full_timeout() -> None:
+    works = assess_health(None, "d", samples(GOOD), 100)
+    assert assess_health(works, "d", samples(GOOD), 500) == works
+    slow = assess_health(works, "d", samples(BAD), 1000)
     assert slow == HealthWatch("d", AssignmentHealth.STARTING, 1000)
-    assert assess_health(slow, "d", looks(GOOD), 1030) == HealthWatch("d", AssignmentHealth.WORKS, 1030)
-    assert assess_health(slow, "d", looks(BAD), 1060).state is AssignmentHealth.FAILED
+    assert assess_health(slow, "d", samples(GOOD), 1030) == HealthWatch("d", AssignmentHealth.WORKS, 1030)
+    assert assess_health(slow, "d", samples(BAD), 1060).state is AssignmentHealth.FAILED
 
 
-def test_what_keeps_ending_does_not_work_though_it_runs() -> None:
+def test_crash_looping_container_is_unhealthy() -> None:
     assert health_from_uptime(3, 0, 60).state is HealthState.STARTING
     assert health_from_uptime(10, 0, 60).works and health_from_uptime(61, 9, 60).works
     assert health_from_uptime(3, 1, 60) == Health(HealthState.UNHEALTHY, "it exited once and was restarted")
@@ -104,9 +106,7 @@ def test_what_keeps_ending_does_not_work_though_it_runs() -> None:
         ("a:1", "never", "volume", True),
     ],
 )
-def test_a_migration_is_not_undone_by_the_old_program(
-    image: str, said: str | None, mount: str, stays_: bool
-) -> None:
+def test_possible_migration_blocks_rollback(image: str, said: str | None, mount: str, stays_: bool) -> None:
     ran = ContainerSpec("a:1", mounts={"/data": MountSpec("/var/lib/mesh/a/data", kind=mount)})
     failed = replace(ran, image=image, command=("x",), plain={} if said is None else {"rollback": said})
     why = rollback_obstacle(
@@ -115,7 +115,7 @@ def test_a_migration_is_not_undone_by_the_old_program(
     assert (why is not None) is stays_
 
 
-def test_nothing_goes_back_to_data_that_was_left_behind() -> None:
+def test_moved_directory_blocks_rollback() -> None:
     ran = AssignmentSpec("a", {"data": DirectorySpec("/var/lib/mesh/a/data", "0:0", "0755")})
     moved = replace(ran, directories={"data": DirectorySpec("/mnt/a", "0:0", "0755")})
     assert rollback_obstacle(ran, moved) == "its directory data has moved"

@@ -11,7 +11,7 @@ import pytest
 from gitmesh.core.model.refusal import Code
 from tests.cases.test_cases import mesh_files
 from tests.core.definitions import IMAGE
-from tests.core.test_resolve import APP, NOTHING, declarations, resolved
+from tests.core.test_resolve import APP, BASE_CASE, declarations, resolved
 from tests.real import PROJECT
 
 NAME = "web.name: app.example.org"
@@ -19,7 +19,7 @@ NAME = "web.name: app.example.org"
 
 def app(requires: str = "", mounts: str = "", env: str = "") -> dict[str, str | None]:
     """Return the base app with extra requirements, mounts and environment variables."""
-    text = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+    text = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     text = text.replace("  http: ", f"{requires}  http: ")
     text = text.replace("{/data: data}", f"{{/data: data{mounts}}}").replace(
         "    mounts: ", f"{env}    mounts: "
@@ -29,7 +29,7 @@ def app(requires: str = "", mounts: str = "", env: str = "") -> dict[str, str | 
 
 @pytest.mark.parametrize(("allow", "read_only"), [("read", True), ("write", False)])
 @pytest.mark.rule("B16")
-def test_an_access_is_located_by_the_assignment_and_nothing_else(allow: str, read_only: bool) -> None:
+def test_access_path_comes_from_assignment(allow: str, read_only: bool) -> None:
     files = app(f"  inbox: {{host: access, allow: {allow}}}\n", ", /inbox: inbox")
     found = declarations({**files, APP: f"values: {{{NAME}}}\nplace: {{inbox: /srv/scans}}\n"})
     spec = found["athens"].assignments["app@athens"]
@@ -53,12 +53,12 @@ def test_an_access_is_located_by_the_assignment_and_nothing_else(allow: str, rea
     ],
 )
 @pytest.mark.rule("B16", "S64")
-def test_row_64_an_access_to_everything_or_a_socket_is_granted(path: str) -> None:
+def test_row_64_root_or_socket_access_requires_grant(path: str) -> None:
     files = app("  inbox: {host: access, allow: write}\n", ", /inbox: inbox")
-    said = f"values: {{{NAME}}}\nplace: {{inbox: {path}}}\n"
-    _, refusals = resolved({**files, APP: said})
+    source = f"values: {{{NAME}}}\nplace: {{inbox: {path}}}\n"
+    _, refusals = resolved({**files, APP: source})
     assert [each.code for each in refusals] == [Code.GRANT_MISSING]
-    _, refusals = resolved({**files, APP: f"{said}grants: ['access:inbox']\n"})
+    _, refusals = resolved({**files, APP: f"{source}grants: ['access:inbox']\n"})
     assert refusals == ()
 
 
@@ -72,7 +72,7 @@ def test_row_64_an_access_to_everything_or_a_socket_is_granted(path: str) -> Non
         ("write", "/var/lib/mesh/app/data", False),
     ],
 )
-def test_writing_into_another_modules_directory_is_granted(allow: str, path: str, granted: bool) -> None:
+def test_writing_to_other_module_directory_requires_grant(allow: str, path: str, granted: bool) -> None:
     files = app(f"  inbox: {{host: access, allow: {allow}}}\n", ", /inbox: inbox")
     files[APP] = f"values: {{{NAME}}}\nplace: {{inbox: {path}}}\n"
     files["modules/theirs/module.yaml"] = (
@@ -85,7 +85,7 @@ def test_writing_into_another_modules_directory_is_granted(allow: str, path: str
 
 @pytest.mark.parametrize("path", ["/a/../b", "/a//b", "/a/./b", "/.."])
 @pytest.mark.rule("B15", "B16")
-def test_a_place_is_one_path(path: str) -> None:
+def test_invalid_placement_path_is_refused(path: str) -> None:
     files = app("  inbox: {host: access, allow: read}\n", ", /inbox: inbox")
     for name in ("data", "inbox"):
         place = {"data": "/srv/data", "inbox": "/srv/scans", name: path}
@@ -94,7 +94,7 @@ def test_a_place_is_one_path(path: str) -> None:
 
 
 @pytest.mark.rule("B18")
-def test_a_fact_is_read_like_anything_else() -> None:
+def test_mesh_facts_are_interpolated() -> None:
     env = (
         "      ZONE: '${facts:timezone} ${facts:domain} ${facts:name}'\n      ME: '${me:dns} ${me:module}'\n"
     )
@@ -105,15 +105,15 @@ def test_a_fact_is_read_like_anything_else() -> None:
 
 
 @pytest.mark.rule("B18")
-def test_a_fact_that_nobody_said_is_refused_where_it_would_be_said() -> None:
+def test_missing_mesh_fact_is_reported_in_mesh_file() -> None:
     files = app("  facts: {mesh: facts}\n", env="      DOMAIN: '${facts:domain}'\n")
-    mesh = mesh_files(NOTHING)["mesh.yaml"].decode().replace("domain: example.org\n", "")
+    mesh = mesh_files(BASE_CASE)["mesh.yaml"].decode().replace("domain: example.org\n", "")
     _, refusals = resolved({**files, "mesh.yaml": mesh})
     assert [(each.code, each.at.file) for each in refusals] == [(Code.VALUE_MISSING, "mesh.yaml")]
 
 
 @pytest.mark.rule("B18", "B10")
-def test_a_fact_of_the_machine_is_said_with_the_node() -> None:
+def test_missing_machine_fact_is_reported_in_node_file() -> None:
     files = app("  machine: {host: machine}\n", env="      CPUS: '${machine:cpus} ${machine:arch}'\n")
     _, refusals = resolved(files)
     assert [(each.code, each.at.file) for each in refusals] == [(Code.VALUE_MISSING, "nodes/athens.yaml")] * 2
@@ -126,7 +126,7 @@ def test_a_fact_of_the_machine_is_said_with_the_node() -> None:
 
 
 @pytest.mark.rule("B18")
-def test_the_machine_and_the_machines() -> None:
+def test_machine_and_peer_facts_are_interpolated() -> None:
     env = "      ME: '${machine:name} ${machine:address}'\n      PEERS_JSON: '/etc/peers'\n"
     text = app("  machine: {host: machine}\n  peers: {host: machines}\n", env=env)["modules/app/module.yaml"]
     assert text is not None
@@ -142,7 +142,7 @@ def test_the_machine_and_the_machines() -> None:
 RESOLVE = """
 import json, sys
 from gitmesh.core.model.codec import encode
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.record import Record, to_json
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
@@ -153,13 +153,13 @@ if sys.argv[1] == "backwards":
 mesh, refusals = load(files)
 found = resolve(mesh, Record())
 assert not refusals and not found.refusals
-declared = {node: encode(each) for node, each in compose(found).items()}
+declared = {node: encode(each) for node, each in build_declarations(found).items()}
 print(json.dumps([declared, to_json(found.record, mesh.id)], sort_keys=True))
 """
 
 
 @pytest.mark.rule("B22")
-def test_c104_the_same_bytes_under_another_hash_seed_locale_and_order() -> None:
+def test_c104_output_ignores_hash_seed_locale_and_order() -> None:
     outputs = {
         subprocess.run(
             [sys.executable, "-c", RESOLVE, order],

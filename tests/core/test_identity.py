@@ -17,7 +17,7 @@ WORDS = st.none() | st.from_regex(r"[a-z0-9]{1,18}", fullmatch=True)
 
 
 @pytest.mark.rule("B14")
-def test_readable_where_it_fits() -> None:
+def test_short_identity_is_readable() -> None:
     assert make_identity("gitea", "athens") == "gitea_athens"
     assert make_identity("gitea", "athens", "ro") == "gitea_athens_ro"
     assert len(make_identity("abcdefghij", "klmnopq")) == 18
@@ -25,7 +25,7 @@ def test_readable_where_it_fits() -> None:
 
 
 @pytest.mark.rule("B14")
-def test_shortened_where_it_is_long_or_has_a_dash() -> None:
+def test_long_or_dashed_identity_gets_digest() -> None:
     assert re.fullmatch(r"paperless_ng_[0-9a-f]{5}", make_identity("paperless-ngx", "athens"))
     assert re.fullmatch(r"a_b_c_[0-9a-f]{5}", make_identity("a-b", "c"))
     assert make_identity("a-b", "c") != make_identity("a", "b-c")
@@ -44,7 +44,7 @@ def test_every_identity_fits_the_tightest_backend(module: str, node: str, word: 
 
 @given(st.lists(st.tuples(NAMES, NAMES), min_size=2, max_size=2, unique=True))
 @pytest.mark.rule("B14")
-def test_readable_ones_are_unique_by_construction(ids: list[tuple[str, str]]) -> None:
+def test_readable_identities_are_unique(ids: list[tuple[str, str]]) -> None:
     (one, on_one), (two, on_two) = ids
     first, second = make_identity(one, on_one), make_identity(two, on_two)
     if not any("-" in each or len(each) > 7 for each in (one, on_one, two, on_two)):

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from gitmesh.core.contract.schema_subset import ANNOTATION_KEYWORDS, check_schema
 from gitmesh.core.contract.schema_subset import KEYWORDS as SUBSET
-from gitmesh.core.contract.schema_subset import NOTES, check_schema
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.mesh import Json
 from tests.real import shared
@@ -157,8 +157,8 @@ def differences(keyword: str) -> list[str]:
     return found
 
 
-def test_the_suite_is_asked_about_every_keyword_that_says_something() -> None:
-    assert set(KEYWORDS) == {each for each in SUBSET if each not in NOTES} | {"default"}
+def test_suite_covers_every_validation_keyword() -> None:
+    assert set(KEYWORDS) == {each for each in SUBSET if each not in ANNOTATION_KEYWORDS} | {"default"}
 
 
 @pytest.mark.rule("A6")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.refusal import Code
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import APP, NOTHING, declarations, resolved
+from tests.core.test_resolve import APP, BASE_CASE, declarations, resolved
 
 LABELLED = {"nodes/athens.yaml": "address: 10.7.0.11\nports: {from: 31000, to: 31999}\nlabels: [big, edge]\n"}
 NAME = "values: {web.name: app.example.org}\n"
@@ -23,12 +23,12 @@ def workers(values: str, assignment: str = NAME) -> str:
 
 
 @pytest.mark.rule("B5")
-def test_two_labels_may_say_the_same() -> None:
+def test_labels_may_set_equal_values() -> None:
     assert workers("labels: {big: {workers: 8}, edge: {workers: 8}}\n") == "8"
 
 
 @pytest.mark.rule("B5")
-def test_two_labels_that_differ_are_refused_unless_the_assignment_says_its_own() -> None:
+def test_conflicting_labels_are_refused_unless_overridden() -> None:
     layers = "mesh: {workers: 3}\nlabels: {big: {workers: 8}, edge: {workers: 2}}\n"
     _, refusals = resolved({**LABELLED, "values/app.yaml": layers})
     assert [(each.code, each.subject) for each in refusals] == [(Code.VALUE_TWICE, "app@athens.workers")]
@@ -50,14 +50,16 @@ def test_two_labels_that_many_nodes_have_are_refused_once() -> None:
 
 @pytest.mark.rule("B5")
 def test_true_and_one_are_two_values() -> None:
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode().replace("{type: integer, minimum: 1}", "{}")
+    app = (
+        mesh_files(BASE_CASE)["modules/app/module.yaml"].decode().replace("{type: integer, minimum: 1}", "{}")
+    )
     layers = "labels: {big: {workers: 1}, edge: {workers: true}}\n"
     _, refusals = resolved({**LABELLED, "values/app.yaml": layers, "modules/app/module.yaml": app})
     assert Code.VALUE_TWICE in {each.code for each in refusals}
 
 
 @pytest.mark.rule("B5")
-def test_a_layers_value_is_held_against_its_type_where_it_stands() -> None:
+def test_layer_type_error_is_located_in_values_file() -> None:
     _, refusals = resolved({"values/app.yaml": "mesh: {workers: many}\n"})
     assert [(each.code, each.at.file, each.at.keys) for each in refusals] == [
         (Code.VALUE_TYPE, "values/app.yaml", ("mesh", "workers"))
@@ -73,12 +75,12 @@ def test_an_operators_value_needs_no_provider() -> None:
         "    env: {WORKERS: '${workers:value}'}\n"
     )
     files: dict[str, str | None] = dict.fromkeys(
-        name for name in mesh_files(NOTHING) if name.startswith(("assignments/", "modules/", "nodes/"))
+        name for name in mesh_files(BASE_CASE) if name.startswith(("assignments/", "modules/", "nodes/"))
     )
     files |= {"modules/app/module.yaml": module, "nodes/athens.yaml": "address: 10.7.0.11\n"}
     resolution, refusals = resolved({**files, APP: "values: {workers: 4}\n"})
     assert refusals == ()
-    told = compose(resolution)["athens"].assignments["app@athens"].containers["app"].env
+    told = build_declarations(resolution)["athens"].assignments["app@athens"].containers["app"].env
     assert told == {"WORKERS": "4"}
 
 
@@ -104,17 +106,19 @@ def many_with_mail() -> dict[str, str | None]:
 
 
 @pytest.mark.rule("G17", "B5")
-def test_one_handed_file_for_three_hundred_nodes() -> None:
+def test_one_supplied_secret_serves_300_nodes() -> None:
     resolution, refusals = resolved(many_with_mail())
     assert refusals == ()
     handed = {each.handed for each in resolution.secrets.values() if each.kind == "handed"}
     assert handed == {"relay"}
-    readers = [name for name, each in compose(resolution).items() if f"mail@{name}.smtp" in each.secrets]
+    readers = [
+        name for name, each in build_declarations(resolution).items() if f"mail@{name}.smtp" in each.secrets
+    ]
     assert len(readers) == MANY
 
 
 @pytest.mark.rule("G17", "B10")
-def test_the_one_file_that_is_missing_is_missed_once() -> None:
+def test_missing_shared_secret_is_reported_once() -> None:
     files = many_with_mail()
     del files["handed/relay.yaml"]
     _, refusals = resolved(files)
@@ -131,7 +135,7 @@ def test_the_one_file_that_is_missing_is_missed_once() -> None:
     ],
 )
 @pytest.mark.rule("G17", "B5")
-def test_a_handed_name_is_layered_too(values: str, assignment: str, named: str) -> None:
+def test_supplied_secret_name_is_layered(values: str, assignment: str, named: str) -> None:
     files: dict[str, str | None] = {
         **LABELLED,
         "modules/mail/module.yaml": MAIL,

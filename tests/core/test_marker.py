@@ -43,14 +43,14 @@ TABLE: dict[
 
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("expected", TABLE)
-def test_what_is_expected_and_what_is_found(expected: str) -> None:
+def test_classification_matches_table(expected: str) -> None:
     is_expected, row = TABLE[expected]
     assert tuple(classify_content(is_expected, MINE, each) for each in (NOTHING, ALONE, WHOLE, BARE)) == row
 
 
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("expected", TABLE)
-def test_anothers_content_is_nobodys_beginning(expected: str) -> None:
+def test_foreign_marker_is_never_accepted(expected: str) -> None:
     is_expected, _ = TABLE[expected]
     for other in (
         replace(MINE, mesh="2" * 32),
@@ -61,14 +61,14 @@ def test_anothers_content_is_nobodys_beginning(expected: str) -> None:
             assert classify_content(is_expected, MINE, lying, others={"config"}) is ContentVerdict.ANOTHERS
 
 
-def test_a_marker_of_before_a_rename_is_its_own() -> None:
+def test_marker_from_before_rename_is_accepted() -> None:
     """An older mesh does not declare a requirement's previous name."""
     earlier = replace(MINE, directory="files")
     assert classify_content(earlier, MINE, DirectoryContent(earlier, more=True), others={"config"}) is GOES_ON
 
 
 @pytest.mark.rule("G8")
-def test_fresh_lets_it_begin_once() -> None:
+def test_fresh_allows_one_empty_start() -> None:
     assert [classify_content(MINE, FRESH, each) for each in (NOTHING, ALONE, WHOLE)] == [
         BEGINS,
         BEGINS,
@@ -79,11 +79,11 @@ def test_fresh_lets_it_begin_once() -> None:
 
 
 @pytest.mark.rule("G8")
-def test_a_disk_of_before_it_began_anew_is_an_old_one() -> None:
+def test_content_from_before_fresh_is_outdated() -> None:
     assert classify_content(FRESH, FRESH, WHOLE) is ContentVerdict.OLDER
     assert classify_content(FRESH, FRESH, ALONE) is ContentVerdict.OLDER
 
 
-def test_who_takes_the_marker_away_from_what_runs_takes_nothing_else() -> None:
+def test_running_service_without_marker_is_unmarked() -> None:
     assert classify_content(MINE, MINE, replace(BARE, runs=True)) is UNMARKED
     assert classify_content(MINE, MINE, replace(NOTHING, runs=True)) is UNMARKED

@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gitmesh.core.model.hostname import canonical
-from gitmesh.core.model.identity import LONGEST, dns_label, logins, make_identity
+from gitmesh.core.model.hostname import canonical_hostname
+from gitmesh.core.model.identity import MAX_IDENTITY_LENGTH, dns_label, logins, make_identity
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.repo.yaml.edit import put
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import APP, NOTHING, declarations, resolved
+from tests.core.test_resolve import APP, BASE_CASE, declarations, resolved
 from tests.test_template import refusals_of
 
 OTHER = "assignments/sparta/app.yaml"
@@ -34,24 +34,30 @@ OTHER = "assignments/sparta/app.yaml"
     ],
 )
 @pytest.mark.rule("B9")
-def test_a_name_has_the_form_that_browsers_look_up(name: str) -> None:
-    assert canonical(name) == idna.encode(name, uts46=True).decode()
+def test_canonical_name_matches_idna(name: str) -> None:
+    assert canonical_hostname(name) == idna.encode(name, uts46=True).decode()
 
 
 @given(st.from_regex(r"[a-zA-Zà-öø-ž0-9]{1,12}(\.[a-zA-Zà-öø-ž]{1,12}){1,2}\.?", fullmatch=True))
 @pytest.mark.rule("B9")
-def test_the_canonical_form_is_its_own(name: str) -> None:
-    found = canonical(name)
+def test_canonical_is_idempotent(name: str) -> None:
+    found = canonical_hostname(name)
     assert found.isascii()
     loud = "".join(each.upper() if each.isascii() else each for each in name)
-    assert found == found.lower() == canonical(found) == canonical(loud) == canonical(f"{found}.")
+    assert (
+        found
+        == found.lower()
+        == canonical_hostname(found)
+        == canonical_hostname(loud)
+        == canonical_hostname(f"{found}.")
+    )
 
 
 @pytest.mark.parametrize(
     "name", ["Example.COM", "example.com.", "example.com", "example.com:443", "EXAMPLE.com.:443"]
 )
 @pytest.mark.rule("B9")
-def test_c89_case_dot_and_default_port_make_no_other_name(name: str) -> None:
+def test_c89_case_trailing_dot_and_default_port_are_ignored(name: str) -> None:
     assert normalise_name(name) == "example.com"
     assert normalise_name(f"{name.removesuffix(':443')}:8443") != "example.com"
 
@@ -81,7 +87,7 @@ def test_c88_two_spellings_are_one_name(one: str, other: str) -> None:
 
 
 @pytest.mark.rule("B9", "B20")
-def test_both_ends_are_told_the_canonical_name() -> None:
+def test_provider_and_consumer_get_canonical_name() -> None:
     found = declarations({APP: "values: {web.name: München.example.}\n"})
     (route,) = found["delphi"].assignments["edge@delphi"].provides["route"].consumers
     assert route.asks["name"] == "xn--mnchen-3ya.example"
@@ -113,14 +119,14 @@ fields:
     ],
 )
 @pytest.mark.rule("B9")
-def test_a_name_may_be_shared_by_path_where_the_contract_says_so(one: str, other: str, held: bool) -> None:
+def test_contract_may_allow_sharing_name_by_path(one: str, other: str, held: bool) -> None:
     files = {"contracts/route.yaml": ROUTE, APP: f"values: {one}\n", OTHER: f"values: {other}\n"}
     _, refusals = resolved(files)
     assert [each.code for each in refusals] == ([Code.NAME_HELD] if held else [])
 
 
 @pytest.mark.rule("B9")
-def test_anything_that_is_asked_can_be_unique() -> None:
+def test_any_parameter_can_be_unique() -> None:
     files = {"contracts/route.yaml": ROUTE.replace("[name, path]", "[ports]")}
     _, refusals = resolved({**files, OTHER: "values: {web.name: b.example.org}\n"})
     assert [(each.code, each.message) for each in refusals] == [
@@ -136,7 +142,7 @@ NAMES = st.from_regex(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", fullmatch=True)
 def test_c91_every_name_made_of_the_longest_ids_fits(module: str, node: str, word: str | None) -> None:
     """Shortened names include a digest. Logins fit 20 characters and DNS labels fit 63."""
     identity = make_identity(module, node, word)
-    assert len(identity) <= LONGEST
+    assert len(identity) <= MAX_IDENTITY_LENGTH
     assert all(len(each) <= 20 for each in logins(identity))
     assert len(dns_label(identity)) <= 63 and "_" not in dns_label(identity)
     ids = [module, node, *([word] if word else [])]
@@ -146,7 +152,7 @@ def test_c91_every_name_made_of_the_longest_ids_fits(module: str, node: str, wor
 
 @given(st.sets(st.tuples(NAMES, NAMES), min_size=2, max_size=2))
 @pytest.mark.rule("B14")
-def test_c92_one_function_makes_the_name_and_two_ids_have_two(ids: set[tuple[str, str]]) -> None:
+def test_c92_identities_are_deterministic_and_distinct(ids: set[tuple[str, str]]) -> None:
     one, other = ids
     assert make_identity(*one) == make_identity(*one)
     assert make_identity(*one) != make_identity(*other), (
@@ -162,7 +168,7 @@ def test_c92_two_ids_with_one_digest_are_refused() -> None:
         first = seen.setdefault(make_identity(name, "athens"), name)
         if first != name:
             break
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+    app = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     files = {}
     for each in (first, name):
         files[f"modules/{each}/module.yaml"] = app.replace("module: app\n", f"module: {each}\n")
@@ -187,8 +193,8 @@ def test_c92_two_ids_with_one_digest_are_refused() -> None:
     ("path", "keys"),
     [(APP, ["values", "web.name"]), ("nodes/athens.yaml", ["public"]), ("mesh.yaml", ["domain"])],
 )
-def test_what_copied_text_brings_along_is_in_no_name(name: str, path: str, keys: list[str]) -> None:
-    files = mesh_files(NOTHING)
+def test_stray_pasted_characters_are_refused(name: str, path: str, keys: list[str]) -> None:
+    files = mesh_files(BASE_CASE)
     (refusal,) = refusals_of(files | {path: put(files[path], keys, name)})
     assert refusal.at.file == path and "invalid character" in refusal.message
 
@@ -196,6 +202,6 @@ def test_what_copied_text_brings_along_is_in_no_name(name: str, path: str, keys:
 @pytest.mark.parametrize(
     "name", ["MÜNCHEN.example", "例え。テスト", "col·legi.cat", "हिन्दी.example", "i❤.ws"]
 )
-def test_names_of_all_scripts_are_taken(name: str) -> None:
-    files = mesh_files(NOTHING)
+def test_international_names_are_accepted(name: str) -> None:
+    files = mesh_files(BASE_CASE)
     assert refusals_of(files | {APP: put(files[APP], ["values", "web.name"], name)}) == ()

@@ -127,7 +127,7 @@ OF_TYPE: dict[str, tuple[st.SearchStrategy[dict[str, Any]], list[Any]]] = {
 @pytest.mark.parametrize("kind", OF_TYPE)
 @settings(max_examples=300, deadline=None)
 @given(data=st.data())
-def test_what_fits_the_narrowed_is_what_fits_both(kind: str, data: st.DataObject) -> None:
+def test_narrowed_schema_accepts_intersection(kind: str, data: st.DataObject) -> None:
     schemas, values = OF_TYPE[kind]
     base, narrowing = data.draw(schemas), data.draw(schemas)
     assume(not check_schema(base) and not check_schema(narrowing))
@@ -166,7 +166,7 @@ ENTRIES = st.dictionaries(st.sampled_from("abc"), st.sampled_from(["x", "xx", 0,
 
 @given(MAPS, MAPS, ENTRIES)
 @pytest.mark.rule("A6")
-def test_narrowing_is_what_json_schema_calls_all_of(
+def test_object_narrowing_matches_all_of(
     base: dict[str, Any], narrowing: dict[str, Any], value: dict[str, Any]
 ) -> None:
     schema, wrong = narrow(base, narrowing)
@@ -176,7 +176,7 @@ def test_narrowing_is_what_json_schema_calls_all_of(
 
 
 @pytest.mark.rule("A6")
-def test_a_narrowed_property_keeps_what_the_contract_says_of_all_others() -> None:
+def test_narrowed_property_inherits_additional_properties() -> None:
     schema, wrong = narrow(
         {"additionalProperties": {"type": "string"}}, {"properties": {"b": {"minLength": 2}}}
     )
@@ -185,13 +185,13 @@ def test_a_narrowed_property_keeps_what_the_contract_says_of_all_others() -> Non
 
 
 @pytest.mark.rule("A6")
-def test_a_contradiction_deep_in_a_type_is_named_where_it_is() -> None:
+def test_nested_contradiction_reports_its_path() -> None:
     _, wrong = narrow({"items": {"maximum": 1}}, {"items": {"minimum": 2}})
     assert wrong == "`items`: no value satisfies both schemas: `minimum` would be 2 and `maximum` would be 1"
 
 
 @pytest.mark.rule("A6")
-def test_a_property_that_a_narrowing_closes_out_may_not_be_there() -> None:
+def test_property_excluded_by_narrowing_is_rejected() -> None:
     schema, wrong = narrow({"properties": {"a": {}}}, {"additionalProperties": False})
     assert wrong is None
     assert check_value(schema, {"a": 1}) is not None

@@ -18,7 +18,7 @@ def test_a_file_does_not_show_its_content():
     assert "GMCANARY" not in shown and "unit='web'" in shown
 
 
-def test_only_what_is_compared_counts():
+def test_equality_ignores_excluded_fields():
     one = Letter("a")
     same, other = replace(one, stamp=1), replace(one, text="b")
     assert (one == same, one != same, len({one, same})) == (True, False, 1)

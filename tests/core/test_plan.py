@@ -14,11 +14,11 @@ from gitmesh.core.model.declaration import CheckSpec, Declaration, DirectorySpec
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
-from gitmesh.core.plan.node_plan import RequestedVersion, host_changes, plan
+from gitmesh.core.plan.node_plan import RequestedVersion, host_changes, plan_node
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.host.declared import ADMIN, DATABASE, DECLARATION, with_assignment, with_container
-from tests.oracle.meshes import World, files_of, worlds
+from tests.oracle.meshes import GeneratedMesh, files_of, worlds
 
 APP, STORE = "app@athens", "store@athens"
 
@@ -26,7 +26,10 @@ APP, STORE = "app@athens", "store@athens"
 def steps(old: Declaration | None, new: Declaration | None, assignment: str, **versions: Any) -> list[Step]:
     """Return the planned steps for one assignment."""
     return [
-        step for each in plan(old, new, **versions) if each.assignment == assignment for step in each.steps
+        step
+        for each in plan_node(old, new, **versions)
+        if each.assignment == assignment
+        for step in each.steps
     ]
 
 
@@ -37,12 +40,12 @@ def changed(assignment: str, **changes: Any) -> list[Step]:
 
 @pytest.mark.rule("G2")
 def test_equal_declarations_give_nothing() -> None:
-    assert plan(DECLARATION, DECLARATION) == plan(None, None) == ()
+    assert plan_node(DECLARATION, DECLARATION) == plan_node(None, None) == ()
 
 
 @pytest.mark.rule("G2")
 def test_providers_come_first_and_data_is_kept() -> None:
-    assert [each.assignment for each in plan(None, DECLARATION)] == [
+    assert [each.assignment for each in plan_node(None, DECLARATION)] == [
         "mesh@athens", "site@athens", "store@athens", "app@athens",
     ]  # fmt: skip
     gone = steps(DECLARATION, None, APP)
@@ -51,14 +54,14 @@ def test_providers_come_first_and_data_is_kept() -> None:
 
 
 @pytest.mark.rule("G2")
-def test_only_files_changed_is_a_reload_where_the_module_says_so() -> None:
+def test_file_change_reloads_if_module_supports_it() -> None:
     old = with_container(DECLARATION, APP, "web", plain={"reload": {"signal": "HUP"}})
     files = old.assignments[APP].containers["web"].files
     script = replace(files["/opt/run.sh"], content="eA==")
     new = with_container(old, APP, "web", files={**files, "/opt/run.sh": script})
-    assert plan(old, new)[0].steps == (Step(Verb.RELOAD, "web", ("content /opt/run.sh",)),)
+    assert plan_node(old, new)[0].steps == (Step(Verb.RELOAD, "web", ("content /opt/run.sh",)),)
     new = with_container(new, APP, "web", command=("x",))
-    assert plan(old, new)[0].steps == (Step(Verb.RECREATE, "web", ("command", "content /opt/run.sh")),)
+    assert plan_node(old, new)[0].steps == (Step(Verb.RECREATE, "web", ("command", "content /opt/run.sh")),)
 
 
 @pytest.mark.rule("G2")
@@ -98,7 +101,7 @@ def test_directories_are_made_changed_and_moved_with_their_data() -> None:
 
 
 @pytest.mark.rule("G2")
-def test_jobs_say_what_of_them_changed() -> None:
+def test_job_steps_list_changed_fields() -> None:
     job = DECLARATION.assignments[STORE].jobs["backup"]
     spec = replace(job.spec, command=("pg_dumpall",))
     assert changed(STORE, jobs={"backup": replace(job, schedule="every 5m", spec=spec), "more": job}) == [
@@ -109,7 +112,7 @@ def test_jobs_say_what_of_them_changed() -> None:
 
 
 @pytest.mark.rule("G2")
-def test_what_is_provided_and_how_it_is_checked() -> None:
+def test_provision_and_check_changes_are_planned() -> None:
     given_ = DECLARATION.assignments[STORE].provides["postgres-database"]
     consumer = given_.consumers[0]
     assert changed(STORE, provides={"postgres-database": replace(given_, admin=ADMIN)}) == [
@@ -147,24 +150,24 @@ def test_a_rotation_recreates_its_readers_and_is_set_by_its_provider() -> None:
 
 @pytest.mark.rule("G2")
 @pytest.mark.rule("C10")
-def test_what_was_handed_over_anew_is_taken_and_its_digest_never_shown() -> None:
+def test_new_supplied_secret_is_planned_without_digest() -> None:
     versions = {
         "before": {DATABASE: RequestedVersion()},
         "after": {DATABASE: RequestedVersion(handed="GMCANARYdigest")},
     }
-    found = plan(DECLARATION, DECLARATION, **versions)
+    found = plan_node(DECLARATION, DECLARATION, **versions)
     assert Step(Verb.TAKE_SECRET, DATABASE, ("new value supplied",)) in found[1].steps
     assert "GMCANARY" not in repr((found, versions))
 
 
 @pytest.mark.rule("D6")
-def test_a_rotation_of_what_is_taken_while_running_restarts_nothing() -> None:
+def test_rotating_live_applied_secret_restarts_nothing() -> None:
     found = steps(DECLARATION, DECLARATION, STORE, after={ADMIN: RequestedVersion(1)})
     assert found == [Step(Verb.ROTATE_SECRET, ADMIN, ("generation 0 to 1",))]
 
 
 @pytest.mark.rule("G2")
-def test_what_changes_of_the_node_itself() -> None:
+def test_node_setting_changes_are_planned() -> None:
     new = replace(DECLARATION, address="10.9.0.1", root="/srv", name="sparta",
                   registries={"docker.io": RegistrySpec("mirror.example.org")})  # fmt: skip
     assert steps(DECLARATION, new, "mesh@athens") == [
@@ -183,7 +186,7 @@ def test_what_changes_of_the_node_itself() -> None:
 # --- properties over generated meshes ------------------------------------------------------------------
 
 
-def resolved(world: World, record: Record) -> Resolution | None:
+def resolved(world: GeneratedMesh, record: Record) -> Resolution | None:
     """Resolve a generated mesh, or return None if it is refused."""
     mesh, refusals = load(files_of(world))
     resolution = resolve(mesh, record)
@@ -204,7 +207,7 @@ def run_and_stopped(planned: MeshPlan) -> tuple[set[tuple[str, str]], set[tuple[
 @given(worlds())
 @settings(max_examples=60, deadline=None)
 @pytest.mark.rule("G2")
-def test_a_mesh_against_itself_plans_nothing(world: World) -> None:
+def test_a_mesh_against_itself_plans_nothing(world: GeneratedMesh) -> None:
     first = resolved(world, Record())
     if first is not None:
         again = resolved(world, first.record)
@@ -215,7 +218,7 @@ def test_a_mesh_against_itself_plans_nothing(world: World) -> None:
 @given(worlds(), st.data())
 @settings(max_examples=60, deadline=None)
 @pytest.mark.rule("G2")
-def test_what_a_commit_adds_its_revert_removes(world: World, data: st.DataObject) -> None:
+def test_what_a_commit_adds_its_revert_removes(world: GeneratedMesh, data: st.DataObject) -> None:
     first = resolved(world, Record())
     if first is None:
         return
@@ -233,4 +236,4 @@ def test_what_a_commit_adds_its_revert_removes(world: World, data: st.DataObject
 
 @pytest.mark.rule("G2")
 def test_the_revert_of_a_rotation_does_nothing() -> None:
-    assert not plan(DECLARATION, DECLARATION, {DATABASE: RequestedVersion(1)}, {})
+    assert not plan_node(DECLARATION, DECLARATION, {DATABASE: RequestedVersion(1)}, {})

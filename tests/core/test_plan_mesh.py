@@ -14,15 +14,15 @@ from gitmesh.report.plan import as_markdown, as_text
 from tests.cli.small_mesh import FILES
 
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
-BEGUN = {
+INITIAL = {
     **FILES,
     MODULE: FILES[MODULE].replace(
         "  http:", "  files: {host: directory, owner: '1:1', mode: '0700'}\n  http:"
     ),
     "mesh.yaml": FILES["mesh.yaml"] + "choose: {postgres-database: postgres@sparta}\n",
 }
-ALLOWED = {**BEGUN, "mesh.yaml": BEGUN["mesh.yaml"] + "allow: {drop: [athens]}\n"}
-REST = {path: text for path, text in BEGUN.items() if path != GITEA}
+ALLOWED = {**INITIAL, "mesh.yaml": INITIAL["mesh.yaml"] + "allow: {drop: [athens]}\n"}
+REST = {path: text for path, text in INITIAL.items() if path != GITEA}
 GONE = {path: text for path, text in ALLOWED.items() if path != GITEA}
 PLACE = "/var/lib/mesh/gitea/files on athens"
 DATABASE = "`gitea_athens` of postgres@sparta"
@@ -44,23 +44,23 @@ def planned(old: Resolution, files: dict[str, str]) -> tuple[MeshPlan, Resolutio
 
 @pytest.mark.rule("G2")
 @pytest.mark.rule("G8")
-def test_what_leaves_leaves_its_data_and_coming_again_takes_it_up() -> None:
-    begun = resolved(BEGUN)
+def test_unassign_keeps_data_and_reassign_reclaims_it() -> None:
+    begun = resolved(INITIAL)
     left, gone = planned(begun, GONE)
     assert left.dropped == ("gitea@athens",)
     assert left.kept == (
         Step(Verb.KEEP_DATA, DATABASE, ("orphan o1", "was gitea@athens.database")),
         Step(Verb.KEEP_DATA, PLACE, ("orphan o2", "was gitea@athens.files")),
     )
-    assert planned(gone, BEGUN)[0].kept == (
+    assert planned(gone, INITIAL)[0].kept == (
         Step(Verb.TAKE_UP_DATA, DATABASE, ("orphan o1", "by gitea@athens.database")),
         Step(Verb.TAKE_UP_DATA, PLACE, ("orphan o2", "by gitea@athens.files")),
     )
 
 
 @pytest.mark.rule("G2")
-def test_a_purge_says_what_it_removes() -> None:
-    _, gone = planned(resolved(BEGUN), GONE)
+def test_purge_lists_removed_data() -> None:
+    _, gone = planned(resolved(INITIAL), GONE)
     purging, _ = planned(gone, {**REST, "purges.yaml": "- o2\n"})
     assert purging.kept == (Step(Verb.PURGE_DATA, PLACE, ("orphan o2",)),)
 
@@ -68,8 +68,10 @@ def test_a_purge_says_what_it_removes() -> None:
 @pytest.mark.rule("G2")
 @pytest.mark.rule("G8")
 def test_a_move_keeps_its_identity_and_names_the_data_that_has_to_follow() -> None:
-    begun = resolved(BEGUN)
-    moved, _ = planned(begun, {**REST, "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{BEGUN[GITEA]}"})
+    begun = resolved(INITIAL)
+    moved, _ = planned(
+        begun, {**REST, "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{INITIAL[GITEA]}"}
+    )
     assert moved.moved == {"gitea@athens": "gitea@delphi"} and moved.dropped == ()
     why = ("from /var/lib/mesh/gitea/files on athens", "waits until the data is copied")
     assert moved.kept == (Step(Verb.MOVE_DATA, "gitea@delphi.files", why),)
@@ -82,9 +84,9 @@ def test_a_move_keeps_its_identity_and_names_the_data_that_has_to_follow() -> No
 
 
 @pytest.mark.rule("G2")
-def test_a_secret_says_who_sets_it_who_reads_it_and_what_it_restarts() -> None:
-    begun = resolved(BEGUN)
-    found, _ = planned(begun, {**BEGUN, "rotations.yaml": "gitea@athens.database: 3\n"})
+def test_secret_plan_lists_provider_readers_and_restarts() -> None:
+    begun = resolved(INITIAL)
+    found, _ = planned(begun, {**INITIAL, "rotations.yaml": "gitea@athens.database: 3\n"})
     step = Step(Verb.ROTATE_SECRET, "gitea@athens.database", ("generation 0 to 3",))
     reader = ("gitea@athens",)
     assert found.secrets == (SecretPlan(step, "postgres@sparta", reader, ("gitea@athens gitea",)),)
@@ -94,9 +96,9 @@ def test_a_secret_says_who_sets_it_who_reads_it_and_what_it_restarts() -> None:
 
 
 @pytest.mark.rule("G2")
-def test_what_is_given_for_the_first_time_is_tentative() -> None:
-    begun = resolved(BEGUN)
-    more = {**BEGUN, "assignments/delphi/gitea.yaml": "values: {web.name: two.example.org}\n"}
+def test_new_allocations_are_tentative() -> None:
+    begun = resolved(INITIAL)
+    more = {**INITIAL, "assignments/delphi/gitea.yaml": "values: {web.name: two.example.org}\n"}
     found, new = planned(begun, more)
     assert found.tentative == ("identity gitea_delphi of gitea@delphi", "port 31000 of gitea@delphi.http")
     assert planned(new, more)[0] == MeshPlan({})
@@ -104,16 +106,16 @@ def test_what_is_given_for_the_first_time_is_tentative() -> None:
 
 @pytest.mark.rule("G2")
 @pytest.mark.rule("G8")
-def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
-    release = {"mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
-    first, begun = planned(resolved({**REST, **release}), {**BEGUN, **release})
+def test_new_data_starts_empty_but_renamed_data_does_not() -> None:
+    release = {"mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+    first, begun = planned(resolved({**REST, **release}), {**INITIAL, **release})
     assert first.kept == (
         Step(Verb.BEGIN_EMPTY, "gitea@athens.database", ("at postgres@sparta",)),
         Step(Verb.BEGIN_EMPTY, "gitea@athens.files", ("at /var/lib/mesh/gitea/files",)),
     )
-    module = BEGUN[MODULE].replace("  files: {", "  data: {was: files, ")
+    module = INITIAL[MODULE].replace("  files: {", "  data: {was: files, ")
     module = module.replace("  key: {", "  token: {was: key, ").replace("${key:", "${token:")
-    renamed, _ = planned(begun, {**BEGUN, **release, MODULE: module})
+    renamed, _ = planned(begun, {**INITIAL, **release, MODULE: module})
     assert not renamed.kept
     assert [each.step.verb for each in renamed.secrets] == [Verb.MOVE_SECRET]
     assert {each.verb for each in renamed.nodes["athens"][0].steps} == {
@@ -122,8 +124,8 @@ def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
         Verb.WAIT,
     }
 
-    second = {**BEGUN, **release, "assignments/delphi/postgres.yaml": ""}
-    pinned = {**second, GITEA: f"pins: {{database: postgres@delphi}}\n{BEGUN[GITEA]}"}
+    second = {**INITIAL, **release, "assignments/delphi/postgres.yaml": ""}
+    pinned = {**second, GITEA: f"pins: {{database: postgres@delphi}}\n{INITIAL[GITEA]}"}
     moving, moved = planned(resolved(second, begun.record), pinned)
     why = ("from postgres@sparta", "waits until the data is copied")
     assert Step(Verb.MOVE_DATA, "gitea@athens.database", why) in moving.kept
@@ -136,9 +138,12 @@ def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
 
 
 @pytest.mark.parametrize("mounts", ["{/dtaa: files}", "{}", "{/data: files, /more: files}"])
-def test_a_directory_that_loses_its_mount_is_said_first(mounts):
+def test_lost_mount_is_reported_first(mounts):
     def mounted(where):
-        return {**BEGUN, MODULE: BEGUN[MODULE].replace("    publish:", f"    mounts: {where}\n    publish:")}
+        return {
+            **INITIAL,
+            MODULE: INITIAL[MODULE].replace("    publish:", f"    mounts: {where}\n    publish:"),
+        }
 
     found, _ = planned(resolved(mounted("{/data: files}")), mounted(mounts))
     above = as_markdown(found, "").partition("```")[0]
@@ -146,20 +151,20 @@ def test_a_directory_that_loses_its_mount_is_said_first(mounts):
 
 
 def test_a_directory_under_another_name_at_its_old_place_does_not_begin_empty():
-    module = BEGUN[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
+    module = INITIAL[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
     renamed = {
         MODULE: module.replace("files", "repos"),
-        GITEA: f"place: {{repos: /var/lib/mesh/gitea/files}}\n{BEGUN[GITEA]}",
+        GITEA: f"place: {{repos: /var/lib/mesh/gitea/files}}\n{INITIAL[GITEA]}",
     }
-    found, _ = planned(resolved({**BEGUN, MODULE: module}), {**BEGUN, **renamed})
+    found, _ = planned(resolved({**INITIAL, MODULE: module}), {**INITIAL, **renamed})
     assert "no longer mounted" not in as_markdown(found, "")
 
 
-def test_what_is_adopted_is_not_said_to_be_empty():
-    release = {"mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+def test_adopted_data_is_not_reported_as_empty():
+    release = {"mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
     source = "{node: athens, engine: docker, container: db-1, database: app, user: app}"
-    adopted = f"place: {{files: /srv/old}}\nfrom: {{database: {source}}}\n{BEGUN[GITEA]}"
-    found, _ = planned(resolved({**REST, **release}), {**BEGUN, **release, GITEA: adopted})
+    adopted = f"place: {{files: /srv/old}}\nfrom: {{database: {source}}}\n{INITIAL[GITEA]}"
+    found, _ = planned(resolved({**REST, **release}), {**INITIAL, **release, GITEA: adopted})
     assert [(each.verb, each.subject, each.why[-1]) for each in found.kept] == [
         (Verb.BEGIN_EMPTY, "gitea@athens.files", "any existing data there stays in use"),
         (Verb.MOVE_DATA, "gitea@athens.database", "waits until the data is copied"),
@@ -167,40 +172,42 @@ def test_what_is_adopted_is_not_said_to_be_empty():
 
 
 @pytest.mark.rule("G2")
-def test_a_volume_that_is_called_otherwise_goes_with_what_is_in_it() -> None:
-    module = BEGUN[MODULE].replace("  http:", "  cache: {host: volume}\n  http:", 1)
+def test_renaming_volume_discards_its_content() -> None:
+    module = INITIAL[MODULE].replace("  http:", "  cache: {host: volume}\n  http:", 1)
     module = module.replace("    publish:", "    mounts: {/cache: cache}\n    publish:")
-    release = {"mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
-    begun = resolved({**BEGUN, **release, MODULE: module})
+    release = {"mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+    begun = resolved({**INITIAL, **release, MODULE: module})
     other = module.replace("  cache: {", "  tmp: {").replace(": cache}", ": tmp}")
-    (steps,) = (each.steps for each in planned(begun, {**BEGUN, **release, MODULE: other})[0].nodes["athens"])
+    (steps,) = (
+        each.steps for each in planned(begun, {**INITIAL, **release, MODULE: other})[0].nodes["athens"]
+    )
     assert Step(Verb.DROP_VOLUME, "gitea_athens-cache", ("deletes its contents",)) in steps
     same = other.replace("host: volume", "host: volume, was: cache")
-    assert not planned(begun, {**BEGUN, **release, MODULE: same})[0].nodes
+    assert not planned(begun, {**INITIAL, **release, MODULE: same})[0].nodes
 
 
 @pytest.mark.rule("G2", "G8")
-def test_a_key_that_comes_back_with_its_data_is_not_made() -> None:
-    begun, gone = (each | {"mesh.yaml": f"{each['mesh.yaml']}gitmesh: '0.2.0'\n"} for each in (BEGUN, GONE))
+def test_reclaimed_key_is_not_regenerated() -> None:
+    begun, gone = (each | {"mesh.yaml": f"{each['mesh.yaml']}gitmesh: '0.2.0'\n"} for each in (INITIAL, GONE))
     _, left = planned(resolved(begun), gone)
     steps = [each.step for each in planned(left, begun)[0].secrets]
     assert Step(Verb.MOVE_SECRET, "gitea@athens.key", ("was kept with its data",)) in steps
 
 
 @pytest.mark.rule("G2", "G8")
-def test_content_that_goes_on_is_not_said_to_begin_empty() -> None:
-    files = {**BEGUN, "mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+def test_retained_data_is_not_reported_as_empty() -> None:
+    files = {**INITIAL, "mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
     begun = resolved(files)
-    module = BEGUN[MODULE].replace("  database:", "  store:").replace("${database:", "${store:")
+    module = INITIAL[MODULE].replace("  database:", "  store:").replace("${database:", "${store:")
     assert not planned(begun, {**files, MODULE: module})[0].kept, "the database is called as before"
-    fresh, _ = planned(begun, {**files, GITEA: f"fresh: [database, files]\n{BEGUN[GITEA]}"})
+    fresh, _ = planned(begun, {**files, GITEA: f"fresh: [database, files]\n{INITIAL[GITEA]}"})
     assert [each.why[-1] for each in fresh.kept] == 2 * ["any existing data there stays in use"]
 
 
 @pytest.mark.rule("G2", "G8")
 @pytest.mark.parametrize(("node", "module"), [("athens", "gitea"), ("sparta", "postgres")])
-def test_a_renamed_node_leaves_nothing_and_begins_nothing(node: str, module: str) -> None:
-    files = {**BEGUN, "mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+def test_node_rename_changes_no_data(node: str, module: str) -> None:
+    files = {**INITIAL, "mesh.yaml": INITIAL["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
     renamed = {
         path.replace(node, "corinth"): text.replace(f"@{node}", "@corinth") for path, text in files.items()
     }
@@ -222,14 +229,14 @@ def test_a_renamed_node_leaves_nothing_and_begins_nothing(node: str, module: str
 
 @pytest.mark.rule("G2")
 @pytest.mark.parametrize("revoked", [False, True])
-def test_nothing_is_said_to_stop_on_a_machine_that_takes_no_deploy(revoked: bool) -> None:
+def test_no_stop_is_planned_on_revoked_or_removed_node(revoked: bool) -> None:
     files = dict(GONE) if revoked else dict(REST)
     node = files.pop("nodes/athens.yaml")
     if revoked:
         files["nodes/athens.yaml"] = f"{node}state: revoked\n"
     else:
         files["mesh.yaml"] = ALLOWED["mesh.yaml"]
-    plan, _ = planned(resolved(BEGUN), files)
+    plan, _ = planned(resolved(INITIAL), files)
     (left,) = plan.nodes["athens"]
     assert {each.verb for each in left.steps} == {Verb.CHANGE_NODE, Verb.KEEP_DIRECTORY}
     assert "sudo gitmesh leave" in as_text(plan, "")
@@ -237,26 +244,26 @@ def test_nothing_is_said_to_stop_on_a_machine_that_takes_no_deploy(revoked: bool
 
 @pytest.mark.rule("G2")
 def test_a_move_hides_no_other_change():
-    module = BEGUN[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
+    module = INITIAL[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
     files = {
         **REST,
         MODULE: module.replace("/data:", "/other:"),
-        "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{BEGUN[GITEA]}",
+        "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{INITIAL[GITEA]}",
         "rotations.yaml": "gitea@delphi.database: 1\n",
     }
-    said = as_text(planned(resolved({**BEGUN, MODULE: module}), files)[0], "")
+    said = as_text(planned(resolved({**INITIAL, MODULE: module}), files)[0], "")
     assert "rotate-secret gitea@delphi.database (was gitea@athens.database, generation 0 to 1)" in said
     assert "move-secret gitea@delphi.key" in said and "`files` is no longer mounted at /data" in said
 
 
 @pytest.mark.rule("G2")
 def test_a_renamed_container_hides_no_other_mount():
-    module = BEGUN[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
-    begun, renamed = resolved({**BEGUN, MODULE: module}), module.replace("  gitea:\n", "  web:\n")
+    module = INITIAL[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
+    begun, renamed = resolved({**INITIAL, MODULE: module}), module.replace("  gitea:\n", "  web:\n")
     for path in ("/data:", "/other:"):
-        said = as_text(planned(begun, {**BEGUN, MODULE: renamed.replace("/data:", path)})[0], "")
+        said = as_text(planned(begun, {**INITIAL, MODULE: renamed.replace("/data:", path)})[0], "")
         assert ("begin-empty web" in said) == (path == "/other:")
 
 
-def test_a_key_that_is_handed_no_more_stays():
+def test_key_is_kept_when_no_longer_supplied():
     assert renewal_step("a@b.key", RequestedVersion(handed="1"), RequestedVersion()) is None

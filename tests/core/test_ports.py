@@ -19,7 +19,7 @@ ATHENS = Node("athens", NOWHERE, "10.7.0.11", first=31000, last=31009, reserved=
 MESH = Mesh("hellas", "x", NOWHERE, nodes={"athens": ATHENS})
 
 
-def wanted(module: str, place: int | None = None, **asks: Json) -> PortRequest:
+def port_request(module: str, place: int | None = None, **asks: Json) -> PortRequest:
     """Return a request for the port requirement `p` of `module` on athens."""
     requirement = Requirement("p", ProviderKind.HOST, "port", NOWHERE, {"listens": 80, **asks})
     return PortRequest(
@@ -27,7 +27,7 @@ def wanted(module: str, place: int | None = None, **asks: Json) -> PortRequest:
     )
 
 
-def given_to(each: Iterable[PortRequest], record: Record = EMPTY) -> tuple[dict[str, int], list[str]]:
+def allocate(each: Iterable[PortRequest], record: Record = EMPTY) -> tuple[dict[str, int], list[str]]:
     """Return the ports by module and the subjects of any refusals."""
     ports, refusals = allocate_ports(MESH, record, sorted(each, key=lambda one: one.key))
     assert {each.code for each in refusals} <= {Code.PORT_HELD}
@@ -57,18 +57,18 @@ def test_c95_a_port_is_held_by_address_protocol_and_number(
     one: dict[str, str], other: dict[str, str], meet: bool
 ) -> None:
     for first, second in ((one, other), (other, one)):
-        ports, refused = given_to(
-            [wanted("a", None, number=53, **first), wanted("b", None, number=53, **second)]
+        ports, refused = allocate(
+            [port_request("a", None, number=53, **first), port_request("b", None, number=53, **second)]
         )
         assert refused == (["b@athens.p"] if meet else [])
         assert ports == ({"a": 53} if meet else {"a": 53, "b": 53})
 
 
 @pytest.mark.rule("B17")
-def test_what_binds_by_itself_may_bind_everywhere() -> None:
+def test_self_bound_port_conflicts_on_every_address() -> None:
     binds = Requirement("p", ProviderKind.HOST, "port", NOWHERE, {"number": 53, "reach": "local"})
     ports, refused = allocate_ports(
-        MESH, Record(), [wanted("a", number=53), PortRequest(Assignment("b", "athens", NOWHERE), binds)]
+        MESH, Record(), [port_request("a", number=53), PortRequest(Assignment("b", "athens", NOWHERE), binds)]
     )
     assert len(ports) == 1 and [each.code for each in refused] == [Code.PORT_HELD]
 
@@ -76,21 +76,26 @@ def test_what_binds_by_itself_may_bind_everywhere() -> None:
 @pytest.mark.rule("B10", "B17")
 def test_c95_every_conflict_is_in_one_report() -> None:
     """Port ranges are unsupported: a module that needs one uses the host network with a grant."""
-    _, refused = given_to(
-        [wanted("a", number=53), wanted("b", number=53), wanted("c", number=80), wanted("d", place=80)]
+    _, refused = allocate(
+        [
+            port_request("a", number=53),
+            port_request("b", number=53),
+            port_request("c", number=80),
+            port_request("d", place=80),
+        ]
     )
     assert refused == ["b@athens.p", "d@athens.p"]
 
 
 @pytest.mark.rule("B17")
-def test_what_the_record_gives_is_not_taken_by_a_placement() -> None:
-    ports, refused = given_to([wanted("a", place=31000), wanted("b")], recorded({"b": 31000}))
+def test_placement_cannot_take_recorded_port() -> None:
+    ports, refused = allocate([port_request("a", place=31000), port_request("b")], recorded({"b": 31000}))
     assert ports == {"b": 31000} and refused == ["a@athens.p"]
 
 
 @pytest.mark.rule("B17")
-def test_a_port_that_was_placed_and_is_no_more_stays() -> None:
-    ports, _ = given_to([wanted("a")], recorded({"a": 31007}))
+def test_port_is_kept_after_placement_is_removed() -> None:
+    ports, _ = allocate([port_request("a")], recorded({"a": 31007}))
     assert ports == {"a": 31007}
 
 
@@ -100,9 +105,9 @@ def test_a_port_that_was_placed_and_is_no_more_stays() -> None:
     ids=["another range", "reserved since"],
 )
 @pytest.mark.rule("B17")
-def test_a_port_stands_whatever_its_node_gives_out_since(node: Node) -> None:
+def test_port_is_kept_when_node_range_changes(node: Node) -> None:
     mesh = Mesh("hellas", "1", NOWHERE, nodes={"athens": node})
-    ports, refused = allocate_ports(mesh, recorded({"a": 31007}), [wanted("a"), wanted("b")])
+    ports, refused = allocate_ports(mesh, recorded({"a": 31007}), [port_request("a"), port_request("b")])
     assert refused == []
     assert ports == {("a@athens", "p"): 31007, ("b@athens", "p"): node.first}
 
@@ -112,11 +117,11 @@ MODULES = st.sets(st.sampled_from("abcdefgh"), max_size=8)
 
 @given(st.lists(MODULES, min_size=1, max_size=6))
 @pytest.mark.rule("B17", "B22")
-def test_ports_stand_while_others_come_and_go(commits: list[set[str]]) -> None:
+def test_ports_are_stable_as_assignments_change(commits: list[set[str]]) -> None:
     record = Record()
     before: dict[str, int] = {}
     for modules in commits:
-        ports, refused = given_to((wanted(each) for each in modules), record)
+        ports, refused = allocate((port_request(each) for each in modules), record)
         assert refused == [] and ports.keys() == modules
         assert len(set(ports.values())) == len(ports), "each has its own"
         assert all(31000 <= each <= 31009 and each != 31002 for each in ports.values())

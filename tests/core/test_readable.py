@@ -54,7 +54,7 @@ def everything(resolution: Resolution) -> list[Refusal]:
 
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.rule("B10")
-def test_as_if_everything_were_read(case: str) -> None:
+def test_field_check_matches_exhaustive_check(case: str) -> None:
     mesh, _ = load(mesh_files(HERE / case))
     resolution = resolve(mesh, record_of(HERE / case))
     # A resolution has all the attributes that the check reads from a draft.
@@ -62,7 +62,7 @@ def test_as_if_everything_were_read(case: str) -> None:
 
 
 @pytest.mark.rule("B10")
-def test_each_consumer_is_refused_for_where_it_is_and_for_what_was_said_of_it() -> None:
+def test_node_and_parameter_errors_are_reported_per_consumer() -> None:
     files = {
         "mesh.yaml": "mesh: hellas\nid: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10\n"
         "origin: ssh://git@git.example.org/hellas.git\nmailbox: ssh://git@git.example.org/mail.git\n",

@@ -29,7 +29,7 @@ A = Ref("database", "host")
     ],
 )
 @pytest.mark.rule("A4")
-def test_the_one_form(text: str, pieces: tuple[str | Ref, ...]) -> None:
+def test_valid_reference_is_parsed(text: str, pieces: tuple[str | Ref, ...]) -> None:
     assert parse(text) == pieces
     assert references(parse(text)) == tuple(each for each in pieces if isinstance(each, Ref))
 
@@ -57,7 +57,7 @@ def test_the_one_form(text: str, pieces: tuple[str | Ref, ...]) -> None:
     ],
 )
 @pytest.mark.rule("A4")
-def test_no_form(text: str) -> None:
+def test_malformed_reference_is_rejected(text: str) -> None:
     with pytest.raises(ReferenceSyntaxError) as raised:
         parse(text)
     assert not raised.value.retired
@@ -67,7 +67,7 @@ def test_no_form(text: str) -> None:
     "text", ["${bound:database:host}", "${port:http:number}", "${machine}", "${settings:a.b}"]
 )
 @pytest.mark.rule("A16")
-def test_a_retired_form(text: str) -> None:
+def test_retired_syntax_is_flagged(text: str) -> None:
     with pytest.raises(ReferenceSyntaxError) as raised:
         parse(text)
     assert raised.value.retired
@@ -78,14 +78,14 @@ _NAMES = st.from_regex(r"[a-z]([a-z0-9-]{0,8}[a-z0-9])?", fullmatch=True)
 
 @given(st.lists(st.one_of(st.text(), st.builds(Ref, _NAMES.filter(lambda name: name != "consumer"), _NAMES))))
 @pytest.mark.rule("A4")
-def test_what_is_written_is_read(pieces: list[str | Ref]) -> None:
+def test_references_round_trip(pieces: list[str | Ref]) -> None:
     text = "".join(str(each) if isinstance(each, Ref) else each.replace("$", "") for each in pieces)
     assert "".join(map(str, parse(text))) == text
 
 
 @given(st.text(alphabet="${}ab:-"))
 @pytest.mark.rule("A4")
-def test_text_is_read_or_refused_and_nothing_else(text: str) -> None:
+def test_parser_raises_only_syntax_errors(text: str) -> None:
     try:
         pieces = parse(text)
     except ReferenceSyntaxError as bad:

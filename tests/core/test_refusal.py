@@ -14,7 +14,7 @@ def refusal(key: str, code: Code = Code.REFERENCE_UNKNOWN, root: str = "", said:
 
 
 @pytest.mark.rule("B10")
-def test_one_root_is_one_refusal_with_the_other_places() -> None:
+def test_refusals_with_same_root_are_merged() -> None:
     (found,) = sort_refusals([refusal(key, root="app requires sql") for key in "cab"])
     assert found.at.keys == ("a",)
     assert [(each.at.keys, each.label) for each in found.related] == [
@@ -24,14 +24,14 @@ def test_one_root_is_one_refusal_with_the_other_places() -> None:
 
 
 @pytest.mark.rule("B10")
-def test_the_unknown_name_stands_for_what_follows_from_it() -> None:
+def test_unknown_name_is_the_primary_refusal() -> None:
     unheld = refusal("a", Code.SEAT_UNHELD, "seat x", "nobody holds it")
     (found,) = sort_refusals([unheld, refusal("b", Code.SEAT_UNKNOWN, "seat x")])
     assert found.code is Code.SEAT_UNKNOWN
     assert [each.label for each in found.related] == ["nobody holds it"]
 
 
-def test_hundreds_of_places_are_counted() -> None:
+def test_related_locations_are_truncated() -> None:
     (found,) = sort_refusals([refusal(f"{number:03}", root="contract x") for number in range(300)])
     assert len(found.related) == 8
     assert found.related[-1].label == "and in 291 more places"

@@ -6,23 +6,23 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import RegistrySpec, SecretHole, TextWithHoles
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.plan.node_plan import plan
-from gitmesh.deploy.slices import slices
+from gitmesh.core.plan.node_plan import plan_node
+from gitmesh.deploy.slices import build_slices
 from gitmesh.trust.declaration_bytes import declaration_blob
 from gitmesh.trust.keys import SealingKey, SigningKey
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import NOTHING, declarations, resolved
+from tests.core.test_resolve import BASE_CASE, declarations, resolved
 
 HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 
 def with_registries(said: str) -> dict[str, str | None]:
     """Return changes that set `registries` in the base mesh, whose images are all on docker.io."""
-    mesh = mesh_files(NOTHING)["mesh.yaml"].decode()
+    mesh = mesh_files(BASE_CASE)["mesh.yaml"].decode()
     return {"mesh.yaml": f"{mesh}registries: {said}\n", "handed/hub.yaml": HANDED}
 
 
@@ -31,7 +31,7 @@ HUB = with_registries("{docker.io: {mirror: 'm.example.org:5000/x', credential: 
 
 @pytest.mark.rule("G17")
 @pytest.mark.rule("C4")
-def test_one_handed_credential_reaches_each_node_that_pulls_and_no_other() -> None:
+def test_credential_reaches_only_nodes_that_pull() -> None:
     idle = {"nodes/idle.yaml": "address: 10.7.0.99\n"}
     found = declarations({**HUB, **idle})
     for node in ("athens", "sparta", "delphi"):
@@ -44,7 +44,7 @@ def test_one_handed_credential_reaches_each_node_that_pulls_and_no_other() -> No
 
 
 @pytest.mark.rule("C4")
-def test_the_vault_is_told_whose_it_is_and_which_file_was_handed(tmp_path: Path) -> None:
+def test_vault_slice_names_credential_owner_and_file(tmp_path: Path) -> None:
     files: dict[str, str | None] = {**HUB}
     for number, node in enumerate(("athens", "sparta", "delphi")):
         sign, seal = SigningKey.generate().public_text, SealingKey.generate().public_text
@@ -52,9 +52,9 @@ def test_the_vault_is_told_whose_it_is_and_which_file_was_handed(tmp_path: Path)
         files[f"nodes/{node}.yaml"] = f"address: 10.7.0.{11 + number}\nkeys: {keys}\n"
     resolution, refusals = resolved(files)
     assert refusals == ()
-    declarations = compose(resolution)
+    declarations = build_declarations(resolution)
     blobs = {node: declaration_blob(each) for node, each in declarations.items()}
-    told = slices(resolution, declarations, blobs)
+    told = build_slices(resolution, declarations, blobs)
     secret = told["delphi"]["secrets"]["mesh@athens.hub"]
     assert secret["kind"] == "handed" and secret["rotation"] == "never"
     assert secret["handed_sha256"] == resolution.mesh.handed["hub"]
@@ -64,15 +64,15 @@ def test_the_vault_is_told_whose_it_is_and_which_file_was_handed(tmp_path: Path)
 
 
 @pytest.mark.rule("G2")
-def test_a_registry_is_told_in_the_plan_and_recreates_nothing() -> None:
+def test_registry_change_is_planned_without_recreation() -> None:
     plain, mirrored = declarations()["athens"], declarations(HUB)["athens"]
-    (planned,) = plan(plain, mirrored)
+    (planned,) = plan_node(plain, mirrored)
     assert planned.assignment == "mesh@athens"
     told = {(each.verb, each.subject) for each in planned.steps}
     assert (Verb.CHANGE_REGISTRY, "docker.io") in told
     assert "mesh@athens.hub" in {subject for _, subject in told}, "and the secret that it needs"
-    assert plan(mirrored, mirrored) == ()
-    assert [each.assignment for each in plan(mirrored, plain)] == ["mesh@athens"]
+    assert plan_node(mirrored, mirrored) == ()
+    assert [each.assignment for each in plan_node(mirrored, plain)] == ["mesh@athens"]
 
 
 @pytest.mark.parametrize(
@@ -90,14 +90,14 @@ def test_a_mirror_is_a_host_and_a_path(mirror: str) -> None:
     assert [each.code for each in refusals] == [Code.SCHEMA]
 
 
-def test_no_module_has_the_meshs_name() -> None:
+def test_module_name_mesh_is_reserved() -> None:
     _, refusals = resolved({"modules/mesh/module.yaml": "module: mesh\n"})
     assert [each.code for each in refusals] == [Code.SCHEMA]
     assert "`mesh` is reserved" in refusals[0].message
 
 
-def test_an_image_on_the_machine_itself_has_no_registry() -> None:
-    edge = mesh_files(NOTHING)["modules/edge/module.yaml"].decode()
+def test_host_job_needs_no_registry() -> None:
+    edge = mesh_files(BASE_CASE)["modules/edge/module.yaml"].decode()
     job = "jobs:\n  trim: {at: daily, host: [fstrim, '/']}\n"
     found = declarations({**HUB, "modules/edge/module.yaml": edge + job})["delphi"].registries
     assert found.keys() == {"docker.io"}

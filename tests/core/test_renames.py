@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Drop, Put
-from gitmesh.core.resolve.requirement_renames import fallen_out_of_use
+from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from tests.cases.test_cases import mesh_files
-from tests.core.followed import MESH, SAID, after, declared, follows
-from tests.core.test_resolve import NOTHING
+from tests.core.followed import APP_VALUES, MESH, declared, deploy_next, resolve_next
+from tests.core.test_resolve import BASE_CASE
 
 APP = "modules/app/module.yaml"
-MODULE = mesh_files(NOTHING)[APP].decode()
+MODULE = mesh_files(BASE_CASE)[APP].decode()
 
 
 def renamed(*names: tuple[str, str], says: dict[str, str] | None = None) -> dict[str, str]:
@@ -33,9 +33,9 @@ WAS = {new: old for old, new in ALL}
 
 
 @pytest.mark.rule("G8")
-def test_whatever_a_requirement_had_goes_on_under_its_new_name() -> None:
-    before = follows(Record(), MESH)
-    found, codes = after(before, MESH, renamed(*ALL, says=WAS))
+def test_renamed_requirement_keeps_its_state() -> None:
+    before = deploy_next(Record(), MESH)
+    found, codes = resolve_next(before, MESH, renamed(*ALL, says=WAS))
     assert not codes
     was, kept = before.of("app@athens"), found.record.of("app@athens")
     assert kept.was == WAS
@@ -50,95 +50,97 @@ def test_whatever_a_requirement_had_goes_on_under_its_new_name() -> None:
 
 @pytest.mark.rule("G8")
 def test_the_first_name_stays_in_the_record_for_ever() -> None:
-    record = follows(follows(Record(), MESH), MESH, renamed(*ALL, says=WAS))
-    silent = follows(record, MESH, renamed(*ALL))
+    record = deploy_next(deploy_next(Record(), MESH), MESH, renamed(*ALL, says=WAS))
+    silent = deploy_next(record, MESH, renamed(*ALL))
     assert silent == record, "the module needs to say it once"
     twice = [("key", "secret"), ("data", "content")]
     for says in ({"secret": "token", "content": "files"}, {"secret": "key", "content": "data"}):
-        last = follows(silent, MESH, renamed(*twice, says=says)).of("app@athens")
+        last = deploy_next(silent, MESH, renamed(*twice, says=says)).of("app@athens")
         assert (last.was["secret"], last.was["content"]) == ("key", "data"), "by the last name or the first"
         assert last.places == {"content": "/var/lib/mesh/app/data"}
 
 
 @pytest.mark.rule("G8")
 def test_a_rename_that_is_reverted_leaves_nothing_behind() -> None:
-    before = follows(Record(), MESH)
-    record = follows(before, MESH, renamed(*ALL, says=WAS))
-    assert follows(record, MESH) == before
+    before = deploy_next(Record(), MESH)
+    record = deploy_next(before, MESH, renamed(*ALL, says=WAS))
+    assert deploy_next(record, MESH) == before
 
 
 @pytest.mark.rule("G8")
-def test_what_has_its_first_name_again_is_known_by_that_whatever_its_module_says() -> None:
+def test_restored_original_name_takes_precedence_over_was() -> None:
     """The record stores only the names of a secret."""
-    before = follows(Record(), MESH)
-    record = follows(before, MESH, renamed(*ALL, says=WAS))
+    before = deploy_next(Record(), MESH)
+    record = deploy_next(before, MESH, renamed(*ALL, says=WAS))
     back = renamed(says=dict(ALL))
     for _ in range(2):
-        record = follows(record, MESH, back)
+        record = deploy_next(record, MESH, back)
         assert record.of("app@athens").was == {old: old for old, _ in ALL}
-    assert declared(after(record, MESH, back)[0]) == declared(after(before, MESH)[0])
-    assert follows(record, MESH) == before
+    assert declared(resolve_next(record, MESH, back)[0]) == declared(resolve_next(before, MESH)[0])
+    assert deploy_next(record, MESH) == before
 
 
-def test_a_mesh_that_begins_with_the_new_name_keeps_the_first_one_too() -> None:
+def test_new_mesh_records_original_name() -> None:
     """A later rename can then use the original name, whichever catalogue release came first."""
-    record = follows(Record(), MESH, renamed(("data", "files"), says={"files": "data"}))
+    record = deploy_next(Record(), MESH, renamed(("data", "files"), says={"files": "data"}))
     assert record.of("app@athens").was == {"files": "data"}
-    record = follows(record, MESH, renamed(("data", "content"), says={"content": "data"}))
+    record = deploy_next(record, MESH, renamed(("data", "content"), says={"content": "data"}))
     assert record.of("app@athens").places == {"content": "/var/lib/mesh/app/data"}
 
 
-def test_what_has_data_of_its_own_is_not_taken_for_another() -> None:
+def test_late_was_moves_no_data() -> None:
     placed = {
         "assignments/athens/app.yaml": "values: {web.name: app.example.org}\nplace: {files: /srv/new}\n"
     }
-    record = follows(follows(Record(), MESH), MESH, renamed(("data", "files")), placed)
-    late = follows(record, MESH, renamed(("data", "files"), says={"files": "data"}), placed)
+    record = deploy_next(deploy_next(Record(), MESH), MESH, renamed(("data", "files")), placed)
+    late = deploy_next(record, MESH, renamed(("data", "files"), says={"files": "data"}), placed)
     assert not late.of("app@athens").was and set(late.orphans) == {"o1"}
 
 
-def test_a_mesh_in_older_formats_is_told_which_release_it_needs() -> None:
+def test_rename_in_older_formats_requires_release() -> None:
     change = renamed(("key", "token"), says={"token": "key"})
-    before = follows(Record())
-    assert after(before, change)[1] == {Code.RELEASE_NEEDED}
-    assert after(before, MESH, change)[1] == {Code.RELEASE_NEEDED}, "nodes have to learn of it first"
-    record = follows(replace(before, gitmesh="0.2.0"), MESH, change)
-    assert after(record, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, "nor can it go back"
+    before = deploy_next(Record())
+    assert resolve_next(before, change)[1] == {Code.RELEASE_NEEDED}
+    assert resolve_next(before, MESH, change)[1] == {Code.RELEASE_NEEDED}, "nodes have to learn of it first"
+    record = deploy_next(replace(before, gitmesh="0.2.0"), MESH, change)
+    assert resolve_next(record, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, "nor can it go back"
 
 
-def test_an_assignment_may_go_on_naming_a_requirement_as_before() -> None:
+def test_assignment_may_use_old_requirement_name() -> None:
     """A rename in a catalogue requires no edits to existing assignments."""
-    said = (
+    source = (
         "values: {web.name: app.example.org, workers: 3}\npins: {database: postgres@sparta}\n"
         "place: {data: /srv/app, http: 8080}\n"
     )
-    before = follows(Record(), MESH, {"assignments/athens/app.yaml": said})
+    before = deploy_next(Record(), MESH, {"assignments/athens/app.yaml": source})
     acts = {"rotations.yaml": "app@athens.key: 2\nabandon: [app@athens.database]\n"}
     more = (*ALL, ("workers", "threads"), ("web", "page"))
     change = renamed(*more, says={new: old for old, new in more})
-    found, codes = after(before, MESH, {"assignments/athens/app.yaml": said}, acts, change)
+    found, codes = resolve_next(before, MESH, {"assignments/athens/app.yaml": source}, acts, change)
     assert not codes
     kept = found.record.of("app@athens")
     assert (kept.places, kept.ports) == ({"files": "/srv/app"}, {"site": 8080})
     assert found.mesh.rotations == {"app@athens.token": 2} and found.mesh.abandon == ("app@athens.db",)
     assert found.reader.field("app@athens", "threads", "value") == 3
-    newer = said.replace("pins: {", "pins: {db: postgres@sparta, ")
-    assert not after(before, MESH, {"assignments/athens/app.yaml": newer}, change)[1], "the new name counts"
+    newer = source.replace("pins: {", "pins: {db: postgres@sparta, ")
+    assert not resolve_next(before, MESH, {"assignments/athens/app.yaml": newer}, change)[1], (
+        "the new name counts"
+    )
 
 
 @pytest.mark.rule("G8")
-def test_a_lasting_secret_that_is_renamed_is_asked_about_as_a_directory_is() -> None:
+def test_renaming_fixed_secret_needs_confirmation() -> None:
     lasting = {APP: MODULE.replace("key:      {module: secret}", "key:      {module: secret, takes: never}")}
-    before = follows(Record(), MESH, lasting)
+    before = deploy_next(Record(), MESH, lasting)
     assert [*before.of("app@athens").secrets] == ["key"]
     change = {APP: lasting[APP].replace("  key: ", "  token: ").replace("${key:", "${token:")}
-    found, codes = after(before, MESH, change)
+    found, codes = resolve_next(before, MESH, change)
     assert codes == {Code.MOVE_UNSAID}
     assert found.refusals[0].answers[0].text.startswith("if it is the same requirement, set `was: key`")
     said = {APP: change[APP].replace("takes: never}", "takes: never, was: key}")}
-    assert follows(before, MESH, said).of("app@athens").was == {"token": "key"}
+    assert deploy_next(before, MESH, said).of("app@athens").was == {"token": "key"}
     other = {"assignments/athens/app.yaml": "values: {web.name: app.example.org}\nfresh: [token]\n"}
-    assert not after(before, MESH, change, other)[1]
+    assert not resolve_next(before, MESH, change, other)[1]
 
 
 def copied(old: str, new: str, *, keeps_using: bool = False) -> dict[str, str]:
@@ -158,46 +160,46 @@ def with_a_key(change: dict[str, str]) -> dict[str, str]:
 
 
 @pytest.mark.parametrize(("old", "new"), [("key", "token"), ("data", "files")])
-def test_a_line_that_was_copied_and_left_standing_is_taken_for_a_rename(old: str, new: str) -> None:
-    record = follows(Record(), MESH, with_a_key(renamed()))
+def test_copied_requirement_with_unused_original_is_a_rename(old: str, new: str) -> None:
+    record = deploy_next(Record(), MESH, with_a_key(renamed()))
     change = copied(old, new)
-    (refusal,) = after(record, MESH, change)[0].refusals
+    (refusal,) = resolve_next(record, MESH, change)[0].refusals
     assert refusal.code is Code.MOVE_UNSAID and refusal.message.endswith("is unused")
     assert [type(each) for each in refusal.answers[0].edits] == [Drop, Put]
-    assert follows(record, MESH, with_a_key(renamed((old, new), says={new: old})))
+    assert deploy_next(record, MESH, with_a_key(renamed((old, new), says={new: old})))
 
 
 @pytest.mark.parametrize(("old", "new"), [("key", "token"), ("data", "files")])
 def test_was_is_refused_where_both_were_deployed(old: str, new: str) -> None:
-    first = follows(Record(), MESH, with_a_key(renamed()))
-    both = follows(first, MESH, copied(old, new, keeps_using=True))
+    first = deploy_next(Record(), MESH, with_a_key(renamed()))
+    both = deploy_next(first, MESH, copied(old, new, keeps_using=True))
     said = with_a_key(renamed((old, new), says={new: old}))
-    assert after(both, MESH, said)[1] == {Code.RENAME_REFUSED}
-    assert follows(both, MESH, with_a_key(renamed((old, new)))), "what the old one had stays behind"
-    assert follows(both, MESH, with_a_key(renamed())), "or it goes on under its old name"
-    third = follows(both, MESH, with_a_key(renamed((old, "third"), says={"third": old})))
+    assert resolve_next(both, MESH, said)[1] == {Code.RENAME_REFUSED}
+    assert deploy_next(both, MESH, with_a_key(renamed((old, new)))), "what the old one had stays behind"
+    assert deploy_next(both, MESH, with_a_key(renamed())), "or it goes on under its old name"
+    third = deploy_next(both, MESH, with_a_key(renamed((old, "third"), says={"third": old})))
     assert third.of("app@athens").was == {"third": old}
 
 
 @pytest.mark.parametrize(("old", "new"), [("key", "token"), ("data", "files")])
-def test_what_is_deployed_and_no_longer_used_is_warned_of(old: str, new: str) -> None:
+def test_deployed_but_unused_requirement_warns(old: str, new: str) -> None:
     before = with_a_key(renamed())
-    record = follows(Record(), MESH, before)
-    assert not list(fallen_out_of_use(after(record, MESH, before)[0].mesh, record))
-    mesh = after(record, MESH, copied(old, new))[0].mesh
-    assert [each.subject for each in fallen_out_of_use(mesh, record)] == [f"app.{old}"]
+    record = deploy_next(Record(), MESH, before)
+    assert not list(unused_data_warnings(resolve_next(record, MESH, before)[0].mesh, record))
+    mesh = resolve_next(record, MESH, copied(old, new))[0].mesh
+    assert [each.subject for each in unused_data_warnings(mesh, record)] == [f"app.{old}"]
 
 
 @pytest.mark.parametrize(("old", "new"), [("key", "token"), ("data", "files")])
-def test_a_rename_over_two_commits_is_seen_as_the_new_one_comes_into_use(old: str, new: str) -> None:
+def test_two_commit_rename_is_detected_on_first_use(old: str, new: str) -> None:
     before = with_a_key(renamed())
     line = next(each for each in before[APP].splitlines() if each.startswith(f"  {old}:"))
     ahead = {APP: before[APP].replace(line, f"{line}\n{line.replace(old, new, 1)}")}
-    record = follows(follows(follows(Record(), MESH, before), MESH, ahead), MESH, ahead)
+    record = deploy_next(deploy_next(deploy_next(Record(), MESH, before), MESH, ahead), MESH, ahead)
     for switched in (with_a_key(renamed((old, new))), copied(old, new)):
-        (refusal,) = after(record, MESH, switched)[0].refusals
+        (refusal,) = resolve_next(record, MESH, switched)[0].refusals
         assert refusal.code is Code.MOVE_UNSAID and "was never used" in refusal.message
-        fresh = {"assignments/athens/app.yaml": f"{SAID}fresh: [{new}]\n"}
-        assert not follows(record, MESH, switched, fresh).of("app@athens").unused
-    assert follows(record, MESH, before)
-    assert follows(record, MESH, with_a_key(renamed((old, "third"), says={"third": old})))
+        fresh = {"assignments/athens/app.yaml": f"{APP_VALUES}fresh: [{new}]\n"}
+        assert not deploy_next(record, MESH, switched, fresh).of("app@athens").unused
+    assert deploy_next(record, MESH, before)
+    assert deploy_next(record, MESH, with_a_key(renamed((old, "third"), says={"third": old})))

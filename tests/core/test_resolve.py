@@ -7,10 +7,10 @@ from collections.abc import Mapping
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import Declaration, LoginHole, SecretHole, TextWithHoles
 from gitmesh.core.model.dependencies import Dependency, unmet_dependencies
-from gitmesh.core.model.identity import LONGEST, dns_label, logins, make_identity
+from gitmesh.core.model.identity import MAX_IDENTITY_LENGTH, dns_label, logins, make_identity
 from gitmesh.core.model.record import AssignmentRecord, Record, Resource, from_json, to_json
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
@@ -18,14 +18,14 @@ from gitmesh.repo.load.commit import load
 from tests.cases.test_cases import HERE, mesh_files
 
 APP = "assignments/athens/app.yaml"
-NOTHING = HERE / "resolved" / "the-base"
+BASE_CASE = HERE / "resolved" / "the-base"
 
 
 def resolved(
     changes: Mapping[str, str | None] | None = None, record: Record | None = None
 ) -> tuple[Resolution, tuple[Refusal, ...]]:
     """Return (resolution, refusals) for the changed base mesh. A change of None deletes the file."""
-    files = mesh_files(NOTHING)
+    files = mesh_files(BASE_CASE)
     for path, text in (changes or {}).items():
         if text is None:
             del files[path]
@@ -40,11 +40,11 @@ def declarations(changes: Mapping[str, str | None] | None = None) -> dict[str, D
     """Return the declarations, asserting that nothing is refused."""
     resolution, refusals = resolved(changes)
     assert refusals == ()
-    return compose(resolution)
+    return build_declarations(resolution)
 
 
 @pytest.mark.rule("B10")
-def test_three_mistakes_of_different_kinds_are_said_at_once() -> None:
+def test_independent_mistakes_are_reported_together() -> None:
     _, refusals = resolved(
         {APP: "", "assignments/delphi/vault.yaml": "", "assignments/delphi/postgres.yaml": ""}
     )
@@ -58,7 +58,7 @@ def test_three_mistakes_of_different_kinds_are_said_at_once() -> None:
 
 @pytest.mark.rule("C2")
 def test_an_undecided_provider_does_not_hide_an_unheld_vault() -> None:
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+    app = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     without_own = app.replace("  key:      {module: secret}\n", "").replace(
         "      KEY_FILE: {file: '${key:value}'}\n", ""
     )
@@ -75,7 +75,7 @@ def test_an_undecided_provider_does_not_hide_an_unheld_vault() -> None:
 
 
 @pytest.mark.rule("C2")
-def test_a_consumers_secret_goes_to_its_applier_and_its_reader_and_no_one_else() -> None:
+def test_secret_reaches_only_provider_and_consumer() -> None:
     found = declarations()
     assert found["sparta"].secrets["app@athens.database"].role == "apply"
     assert found["athens"].secrets["app@athens.database"].role == "present"
@@ -86,7 +86,7 @@ def test_a_consumers_secret_goes_to_its_applier_and_its_reader_and_no_one_else()
 
 
 @pytest.mark.rule("B20")
-def test_both_ends_are_told_the_same() -> None:
+def test_provider_and_consumer_get_same_values() -> None:
     found = declarations({"assignments/sparta/app.yaml": "values: {web.name: b.example.org}"})
     provision = found["sparta"].assignments["postgres@sparta"].provides["postgres-database"]
     entries = {each.to: each for each in provision.consumers}
@@ -103,7 +103,7 @@ def test_both_ends_are_told_the_same() -> None:
 
 @pytest.mark.rule("B20")
 def test_two_requirements_of_one_contract_are_kept_apart() -> None:
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+    app = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     app = app.replace("  web: ", "  reports:  {module: postgres-database, as: reports}\n  web: ").replace(
         "URL: '${web:url}'", "URL: '${web:url}'\n      REPORTS_FILE: {file: '${reports:url}'}"
     )
@@ -118,7 +118,7 @@ def test_two_requirements_of_one_contract_are_kept_apart() -> None:
 @pytest.mark.rule("A9")
 @pytest.mark.rule("B19")
 def test_an_operators_prefix_and_a_derived_name_compose() -> None:
-    postgres = mesh_files(NOTHING)["modules/postgres/module.yaml"].decode()
+    postgres = mesh_files(BASE_CASE)["modules/postgres/module.yaml"].decode()
     postgres = postgres.replace("  sql: ", "  prefix:    {operator: {type: string}}\n  sql: ").replace(
         "'${consumer:as}'", "'${prefix:value}${consumer:as:dns}'"
     )
@@ -133,7 +133,7 @@ def test_an_operators_prefix_and_a_derived_name_compose() -> None:
 
 
 @pytest.mark.rule("B17")
-def test_a_port_does_not_move_while_its_assignment_stands() -> None:
+def test_port_is_stable_while_assigned() -> None:
     first, _ = resolved()
     assert first.ports["app@athens", "http"] == 31000
     again, refusals = resolved(
@@ -156,12 +156,12 @@ def test_a_reserved_port_is_left_out() -> None:
 
 
 def _module(name: str) -> dict[str, str]:
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+    app = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     return {f"modules/{name}/module.yaml": app.replace("module: app\n", f"module: {name}\n")}
 
 
 @pytest.mark.rule("B5")
-def test_a_value_is_the_assignments_else_the_labels_else_the_meshs_else_the_default() -> None:
+def test_value_precedence_is_assignment_label_mesh_default() -> None:
     layers = {
         "values/app.yaml": "mesh: {workers: 3}\nlabels: {big: {workers: 8}}\n",
         "nodes/sparta.yaml": "address: 10.7.0.12\nports: {from: 31000, to: 31999}\nlabels: [big]\n",
@@ -177,7 +177,7 @@ def test_a_value_is_the_assignments_else_the_labels_else_the_meshs_else_the_defa
 
 
 @pytest.mark.rule("B15")
-def test_a_directory_lies_under_the_nodes_root_unless_it_is_placed() -> None:
+def test_directory_defaults_to_node_root() -> None:
     default = declarations()["athens"].assignments["app@athens"].directories["data"]
     assert (default.location, default.owner, default.mode) == ("/var/lib/mesh/app/data", "1000:1000", "0750")
     rooted = declarations(
@@ -190,7 +190,7 @@ def test_a_directory_lies_under_the_nodes_root_unless_it_is_placed() -> None:
 
 
 @pytest.mark.rule("B11")
-def test_who_waits_on_whom() -> None:
+def test_unmet_dependencies_are_listed() -> None:
     athens = declarations()["athens"]
     assert unmet_dependencies(athens, set(), {}) == (
         Dependency("app@athens", "postgres@sparta", "app@athens.database"),
@@ -203,12 +203,12 @@ def test_who_waits_on_whom() -> None:
 
 
 @pytest.mark.rule("B21")
-def test_what_only_reads_no_credential_makes_no_cycle() -> None:
-    edge = mesh_files(NOTHING)["modules/edge/module.yaml"].decode()
+def test_dependency_without_credential_creates_no_cycle() -> None:
+    edge = mesh_files(BASE_CASE)["modules/edge/module.yaml"].decode()
     edge = edge.replace("  api: ", "  store: {module: postgres-database}\n  api: ").replace(
         "    publish: [https, api]", "    env: {URL_FILE: {file: '${store:url}'}}\n    publish: [https, api]"
     )
-    postgres = mesh_files(NOTHING)["modules/postgres/module.yaml"].decode()
+    postgres = mesh_files(BASE_CASE)["modules/postgres/module.yaml"].decode()
     postgres = postgres.replace(
         "  sql: ", "  web:       {module: route, upstream: '${sql:address}'}\n  sql: "
     )
@@ -238,7 +238,7 @@ def test_the_record_goes_to_json_and_back() -> None:
 
 
 @pytest.mark.rule("A5")
-def test_a_secret_reaches_a_process_as_a_file_and_its_path_stands_in_the_environment() -> None:
+def test_secret_is_a_file_with_its_path_in_environment() -> None:
     container = declarations()["athens"].assignments["app@athens"].containers["app"]
     assert container.env["KEY_FILE"] == "/run/secrets/key_file"
     file = container.files["/run/secrets/key_file"]
@@ -250,13 +250,13 @@ def test_a_secret_reaches_a_process_as_a_file_and_its_path_stands_in_the_environ
 
 
 @pytest.mark.rule("B14")
-def test_an_identity_fits_the_tightest_backend_and_says_its_ids() -> None:
+def test_identity_is_short_and_readable() -> None:
     assert make_identity("gitea", "athens") == "gitea_athens"
     assert make_identity("paperless-ngx", "athens") == "paperless_ng_68608"
     assert dns_label(make_identity("gitea", "athens")) == "gitea-athens"
     for ids in (("a" * 63, "b" * 63), ("a-b", "c"), ("a", "b", "reports"), ("x" * 18, "y")):
         identity = make_identity(*ids)
-        assert len(identity) <= LONGEST
+        assert len(identity) <= MAX_IDENTITY_LENGTH
         assert all(len(each) <= 20 for each in logins(identity))
     assert make_identity("a-b", "c") != make_identity("a", "b-c") != make_identity("a", "b", "c")
 
@@ -270,8 +270,8 @@ def test_a_host_requirement_is_answered_by_its_own_node() -> None:
 
 
 @pytest.mark.rule("B14")
-def test_no_identity_is_anothers_login() -> None:
-    app = mesh_files(NOTHING)["modules/app/module.yaml"].decode()
+def test_identity_colliding_with_login_is_refused() -> None:
+    app = mesh_files(BASE_CASE)["modules/app/module.yaml"].decode()
     app = app.replace("  web: ", "  reports:  {module: postgres-database, as: a}\n  web: ").replace(
         "URL: '${web:url}'", "URL: '${web:url}'\n      REPORTS_FILE: {file: '${reports:url}'}"
     )

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
@@ -38,15 +38,15 @@ def changed(edits: list[tuple[tuple[str, int], str]]) -> dict[str, bytes]:
     return {path: "\n".join(of_file).encode() for path, of_file in lines.items()}
 
 
-HOWS = st.sampled_from(["drop", "repeat", "cut", "upper", "blank", "at", "brace", "rename"])
+MUTATIONS = st.sampled_from(["drop", "repeat", "cut", "upper", "blank", "at", "brace", "rename"])
 
 
 @given(
-    st.lists(st.tuples(st.sampled_from(LINES), HOWS), min_size=1, max_size=3),
+    st.lists(st.tuples(st.sampled_from(LINES), MUTATIONS), min_size=1, max_size=3),
     st.sets(st.sampled_from(sorted(BASE)), max_size=2),
 )
 @pytest.mark.rule("F6")
-def test_no_mistake_is_a_crash(edits: list[tuple[tuple[str, int], str]], gone: set[str]) -> None:
+def test_mutated_mesh_never_crashes(edits: list[tuple[tuple[str, int], str]], gone: set[str]) -> None:
     files = {path: blob for path, blob in changed(edits).items() if path not in gone}
     mesh, refusals = load(files)
     resolution = resolve(mesh, Record())
@@ -54,4 +54,4 @@ def test_no_mistake_is_a_crash(edits: list[tuple[tuple[str, int], str]], gone: s
     if found:
         assert "refused[" in render(found, files, colour=False)
     else:
-        assert compose(resolution).keys() == mesh.nodes.keys()
+        assert build_declarations(resolution).keys() == mesh.nodes.keys()

@@ -22,5 +22,7 @@ RUNS = nodes_by_module(["web@athens", "web@sparta", "db@sparta", "edge@athens"])
     ],
     ids=["begins", "goes-on", "begins-anew", "on-none-of-the-first", "on-the-first-alone", "nowhere"],
 )
-def test_whose_change_waits(standing: dict[str, int], changed: set[str], found: dict[str, int]) -> None:
+def test_next_rollout_tracks_pending_modules(
+    standing: dict[str, int], changed: set[str], found: dict[str, int]
+) -> None:
     assert next_rollout(standing, changed, RUNS, ["athens"], 7) == found

@@ -8,15 +8,15 @@ import subprocess
 import pytest
 
 from gitmesh.core.model.refusal import Code
-from gitmesh.core.model.schedule import WORDS, job_timeout, schedule_problem
+from gitmesh.core.model.schedule import SHORTHANDS, job_timeout, schedule_problem
 from tests.cases.test_cases import mesh_files
 from tests.core.definitions import IMAGE, refused_once
 from tests.core.test_host_answers import app
-from tests.core.test_resolve import NOTHING, declarations
+from tests.core.test_resolve import BASE_CASE, declarations
 from tests.real import require
 
 CALENDARS = [
-    *WORDS,
+    *SHORTHANDS,
     "02:30",
     "Mon..Fri 02:30",
     "sat,sun *-*-* 04:00:00",
@@ -35,13 +35,13 @@ CALENDARS = [
 @pytest.mark.parametrize(
     "text", ["init", "every 30s", "every 5m", "every 12h", "every 2d", "every 1w", *CALENDARS]
 )
-def test_a_time_that_is_kept(text: str) -> None:
+def test_valid_schedule_is_accepted(text: str) -> None:
     assert schedule_problem(text) is None
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("text", CALENDARS)
-def test_systemd_takes_it(text: str) -> None:
+def test_systemd_accepts_calendar(text: str) -> None:
     require(shutil.which("systemd-analyze"), "systemd-analyze is not installed")
     done = subprocess.run(["systemd-analyze", "calendar", text], capture_output=True, check=False)
     assert done.returncode == 0, done.stderr
@@ -76,11 +76,11 @@ def test_systemd_takes_it(text: str) -> None:
         ("02:30  ", "invalid calendar expression"),
     ],
 )
-def test_a_time_that_is_none(text: str, says: str) -> None:
+def test_invalid_schedule_is_explained(text: str, says: str) -> None:
     assert says in str(schedule_problem(text))
 
 
-def test_it_is_refused_under_its_value() -> None:
+def test_refusal_points_at_schedule_value() -> None:
     text = (
         f"module: app\ncontainers: {{app: {{{IMAGE}}}}}\njobs: {{it: {{at: dayly, in: app, command: [x]}}}}\n"
     )
@@ -89,7 +89,7 @@ def test_it_is_refused_under_its_value() -> None:
     assert "such as `Mon..Fri *-*-* 02:30`" in refusal.answers[0].text
 
 
-def test_a_zone_that_is_none_is_refused() -> None:
+def test_unknown_time_zone_is_refused() -> None:
     job = "{at: 02:30 Europe/Berln, in: app, command: [x]}"
     text = f"module: app\ncontainers: {{app: {{{IMAGE}}}}}\njobs: {{it: {job}}}\n"
     assert "`Europe/Berlin`" in refused_once(text, Code.SCHEMA, "jobs", "it", "at").answers[0].text
@@ -105,12 +105,12 @@ def test_a_zone_that_is_none_is_refused() -> None:
         ("0.1.0", "02:30", "02:30"),
     ],
 )
-def test_a_calendar_goes_by_the_meshs_zone(release: str, at: str, declared: str) -> None:
+def test_calendar_uses_mesh_time_zone(release: str, at: str, declared: str) -> None:
     files = app()
     files["modules/app/module.yaml"] += f"jobs: {{it: {{at: '{at}', in: app, command: [x], within: 5m}}}}\n"
     kept = [
         each
-        for each in mesh_files(NOTHING)["mesh.yaml"].decode().splitlines()
+        for each in mesh_files(BASE_CASE)["mesh.yaml"].decode().splitlines()
         if not each.startswith(("timezone", "gitmesh"))
     ]
     files["mesh.yaml"] = "\n".join([*kept, "timezone: Asia/Tokyo", f"gitmesh: '{release}'", ""])
@@ -118,6 +118,6 @@ def test_a_calendar_goes_by_the_meshs_zone(release: str, at: str, declared: str)
     assert (job.schedule, job_timeout(job.schedule, job.spec.plain)) == (declared, "5m")
 
 
-def test_every_job_has_a_limit() -> None:
+def test_every_job_has_default_timeout() -> None:
     limits = {"init": "1h", "every 5m": "1h", "every 2d": "2d", "daily UTC": "12h"}
     assert {at: job_timeout(at, {}) for at in limits} == limits

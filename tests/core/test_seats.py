@@ -11,7 +11,7 @@ from gitmesh.core.resolve.resolver import resolve
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.repo.load.commit import load
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import NOTHING, resolved
+from tests.core.test_resolve import BASE_CASE, resolved
 
 SECOND = "assignments/delphi/postgres.yaml"
 
@@ -38,9 +38,9 @@ def test_a_second_holder_is_refused_naming_the_first_and_holds_nothing() -> None
 
 
 @pytest.mark.rule("B13", "C9")
-def test_the_vault_is_where_the_root_says() -> None:
+def test_vault_seat_must_match_trust_root() -> None:
     """The vault seat moves only with a trust root that names the new vault, even from a revoked node."""
-    files = mesh_files(NOTHING)
+    files = mesh_files(BASE_CASE)
     files["assignments/athens/vault.yaml"] = files.pop("assignments/delphi/vault.yaml")
     mesh, _ = load(files)
     revoked = replace(mesh, nodes={**mesh.nodes, "delphi": replace(mesh.nodes["delphi"], state="revoked")})
@@ -57,8 +57,8 @@ def test_the_vault_is_where_the_root_says() -> None:
 
 
 @pytest.mark.rule("B13", "C9")
-def test_a_root_that_waits_lets_the_vaults_seat_reach_main_and_holds_it_back_there() -> None:
-    files = mesh_files(NOTHING)
+def test_pending_root_allows_vault_move_but_holds_deploy() -> None:
+    files = mesh_files(BASE_CASE)
     files["assignments/athens/vault.yaml"] = files.pop("assignments/delphi/vault.yaml")
     moved, _ = load(files)
     record = Record(holders={"mesh-vault": "vault@delphi"})

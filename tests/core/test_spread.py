@@ -36,7 +36,7 @@ def files(said: str, nodes: int = 0) -> dict[str, str | None]:
     ],
 )
 @pytest.mark.rule("B10", "B5")
-def test_a_value_that_is_missing_on_many_nodes_is_missed_once(nodes: int, says: str) -> None:
+def test_value_missing_on_many_nodes_is_reported_once(nodes: int, says: str) -> None:
     _, refusals = resolved(files("every: true\nplace: {api: 40000}\n", nodes))
     (refusal,) = refusals
     assert (refusal.code, refusal.subject) == (Code.VALUE_MISSING, "agent@athens.server")
@@ -45,7 +45,7 @@ def test_a_value_that_is_missing_on_many_nodes_is_missed_once(nodes: int, says: 
 
 
 @pytest.mark.rule("B10")
-def test_an_assignments_own_file_misses_its_own() -> None:
+def test_explicit_assignment_gets_separate_refusal() -> None:
     own: dict[str, str | None] = {"assignments/athens/agent.yaml": "place: {api: 40000}\n"}
     _, refusals = resolved(files("every: true\nplace: {api: 40000}\n") | own)
     assert [(each.at.file, each.subject) for each in refusals] == [
@@ -56,7 +56,7 @@ def test_an_assignments_own_file_misses_its_own() -> None:
 
 
 @pytest.mark.rule("B10", "B17")
-def test_what_differs_by_node_stays_apart() -> None:
+def test_node_specific_refusals_are_not_merged() -> None:
     """Different assignments hold the port on two nodes, so each conflict needs its own fix."""
     _, refusals = resolved(
         files("every: true\nvalues: {server: x}\n")

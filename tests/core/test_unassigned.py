@@ -6,7 +6,16 @@ from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
-from tests.core.followed import AT_SPARTA, BOTH, MESH, PINNED, STORE, after, declared, follows
+from tests.core.followed import (
+    AT_SPARTA,
+    MESH,
+    PINNED,
+    STORE,
+    TWO_PROVIDERS,
+    declared,
+    deploy_next,
+    resolve_next,
+)
 from tests.core.test_renames import ALL, WAS, renamed
 from tests.core.test_resolve import APP
 
@@ -20,51 +29,53 @@ def module(*names, says=None):
     return {path: text.replace("module: secret", "module: secret, takes: never") for path, text in files}
 
 
-def lived(*commits):
-    record = follows(Record(), MESH, module())
+def deploy_history(*commits):
+    record = deploy_next(Record(), MESH, module())
     for each in commits:
-        record = follows(record, MESH, each)
+        record = deploy_next(record, MESH, each)
     return record
 
 
 SAID, SILENT, BACK = module(*ALL, says=WAS), module(*ALL), module(says=dict(ALL))
-LIVES = {
+HISTORIES = {
     "renamed before it left": ("token", SAID, SILENT | AWAY, SILENT),
     "renamed while it was away": ("token", module() | AWAY, SAID | AWAY, SILENT | AWAY, SILENT),
     "renamed there and back": ("key", SAID, BACK, BACK | AWAY, BACK),
 }
 
 
-@pytest.mark.parametrize("life", LIVES)
-def test_it_has_its_first_key_and_its_data(life):
-    key, *commits = LIVES[life]
-    record = lived(*commits)
+@pytest.mark.parametrize("life", HISTORIES)
+def test_reassigned_app_keeps_original_key_and_data(life):
+    key, *commits = HISTORIES[life]
+    record = deploy_history(*commits)
     assert record.known_as(f"app@athens.{key}") == "app_athens.key"
     assert list(record.of("app@athens").places.values()) == ["/var/lib/mesh/app/data"]
     assert not record.orphans and not record.unassigned
 
 
 @pytest.mark.parametrize("names", [("key", "token"), ("data", "files")])
-def test_a_rename_that_nobody_said_meanwhile_is_refused_when_it_comes_back(names):
-    record = lived(module() | AWAY, module(names) | AWAY)
-    assert after(record, MESH, module(names))[1] == {Code.MOVE_UNSAID}
-    assert not follows(record, MESH, module(names, says={names[1]: names[0]})).orphans
+def test_undeclared_rename_is_refused_on_reassignment(names):
+    record = deploy_history(module() | AWAY, module(names) | AWAY)
+    assert resolve_next(record, MESH, module(names))[1] == {Code.MOVE_UNSAID}
+    assert not deploy_next(record, MESH, module(names, says={names[1]: names[0]})).orphans
 
 
-def test_it_begins_on_no_other_server_for_a_database_that_has_another_name():
-    record = follows(follows(Record(), BOTH, module(), AT_SPARTA), BOTH, module(), AWAY)
-    back = follows(record, BOTH, SAID, {APP: PINNED})
+def test_renamed_database_awaits_data_at_new_provider():
+    record = deploy_next(
+        deploy_next(Record(), TWO_PROVIDERS, module(), AT_SPARTA), TWO_PROVIDERS, module(), AWAY
+    )
+    back = deploy_next(record, TWO_PROVIDERS, SAID, {APP: PINNED})
     assert list(back.of("app@athens").data_at.values()) == ["postgres@sparta"] and not back.orphans
 
 
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("purged_first", [False, True])
-def test_its_database_is_purged_on_the_machine_that_its_server_has_moved_to(purged_first):
-    record = lived(AWAY)
+def test_purge_follows_moved_provider(purged_first):
+    record = deploy_history(AWAY)
     (id_,) = (id_ for id_, each in record.orphans.items() if each.kind == "resource")
     purge = {"purges.yaml": f"[{id_}]\n"}
     move = {"assignments/sparta/postgres.yaml": None, STORE: "holds: [mesh-store]\nas: postgres_sparta\n"}
-    found, codes = after(follows(record, AWAY, purge if purged_first else move), AWAY, move, purge)
+    found, codes = resolve_next(deploy_next(record, AWAY, purge if purged_first else move), AWAY, move, purge)
     assert not codes
     assert declared(found, "delphi").purging[id_].where == "postgres@delphi"
     # The node waits for the consumer to stop, and may know it by an old name.
@@ -74,20 +85,20 @@ def test_its_database_is_purged_on_the_machine_that_its_server_has_moved_to(purg
 
 @pytest.mark.parametrize("heard", [False, True])
 @pytest.mark.parametrize("name", ["data", "database"])
-def test_what_was_purged_is_expected_where_it_comes_back_to_its_other_data(name, heard):
-    record = lived(module() | AWAY)
+def test_partly_purged_app_still_expects_purged_data(name, heard):
+    record = deploy_history(module() | AWAY)
     (id_,) = (id_ for id_, each in record.orphans.items() if each.requirement == name)
-    base, _ = after(record, MESH, module(), AWAY, {"purges.yaml": f"[{id_}]\n"})
+    base, _ = resolve_next(record, MESH, module(), AWAY, {"purges.yaml": f"[{id_}]\n"})
     if heard:
-        base, _ = after(confirm_provider_moves(base.record, [id_]), MESH, module(), AWAY)
-    back, codes = after(base.record, MESH, module())
+        base, _ = resolve_next(confirm_provider_moves(base.record, [id_]), MESH, module(), AWAY)
+    back, codes = resolve_next(base.record, MESH, module())
     assert not codes and back.record.of("app@athens").had == {"data": 0, "database": 0}
     (waits,) = (each for each in plan_mesh(base, back).kept if "waits for a restore" in str(each.why))
     assert waits.verb.value == ("move-data" if heard else "take-up-data")
 
 
-def test_what_is_purged_altogether_comes_back_as_a_new_one():
-    record = lived(module() | AWAY)
+def test_fully_purged_app_returns_as_new():
+    record = deploy_history(module() | AWAY)
     ids = sorted(record.orphans)
-    record = follows(record, MESH, module(), AWAY, {"purges.yaml": f"[{', '.join(ids)}]\n"})
-    assert not follows(confirm_provider_moves(record, ids), MESH, module()).of("app@athens").had
+    record = deploy_next(record, MESH, module(), AWAY, {"purges.yaml": f"[{', '.join(ids)}]\n"})
+    assert not deploy_next(confirm_provider_moves(record, ids), MESH, module()).of("app@athens").had

@@ -11,7 +11,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.core import followed
-from tests.core.followed import MOVED, SAID, after, declared, deployed, follows
+from tests.core.followed import APP_VALUES, MOVED, declared, deploy_first, deploy_next, resolve_next
 from tests.core.test_resolve import APP
 from tests.core.test_upgrades import app
 
@@ -25,9 +25,9 @@ def not_started(record: Record, assignment: str = "app@athens") -> Record:
 
 def history(versions: str) -> Record:
     """Deploy 1.1 and then each version. A trailing `!` marks one that is confirmed as not started."""
-    record = deployed(MESH, app("1.1"))
+    record = deploy_first(MESH, app("1.1"))
     for version in versions.split():
-        record = follows(record, MESH, app(version.rstrip("!")))
+        record = deploy_next(record, MESH, app(version.rstrip("!")))
         record = not_started(record) if version.endswith("!") else record
     return record
 
@@ -44,7 +44,7 @@ def history(versions: str) -> Record:
     ],
 )
 def test_declaration_lists_the_abandoned_images(versions: str, target: str, abandoned: list[str]) -> None:
-    resolution, codes = after(history(versions), MESH, app(target))
+    resolution, codes = resolve_next(history(versions), MESH, app(target))
     assert not codes
     assert sorted(map(tag_of, declared(resolution).assignments["app@athens"].abandoned_images)) == abandoned
 
@@ -54,22 +54,22 @@ def test_declaration_lists_the_abandoned_images(versions: str, target: str, aban
     [("1.2", "1.1"), ("1.2!", "1.0"), ("1.2 1.2.1!", "1.1"), ("1.2 1.3!", "1.1"), ("1.2! 1.2.1", "1.1")],
 )
 def test_revert_past_a_version_that_may_have_run_is_refused(versions: str, target: str) -> None:
-    assert after(history(versions), MESH, app(target))[1] == {Code.UPGRADE_UNSAID}
+    assert resolve_next(history(versions), MESH, app(target))[1] == {Code.UPGRADE_UNSAID}
 
 
 def test_revert_is_refused_if_the_node_could_not_verify_it() -> None:
-    elsewhere = {APP: None, MOVED: f"{SAID}as: app_athens\n"}
-    moved = not_started(follows(history("1.2"), MESH, app("1.2"), elsewhere), "app@delphi")
+    elsewhere = {APP: None, MOVED: f"{APP_VALUES}as: app_athens\n"}
+    moved = not_started(deploy_next(history("1.2"), MESH, app("1.2"), elsewhere), "app@delphi")
     for record in (history("1.2!"), moved):
-        assert after(record, MESH, app("1.1"), elsewhere)[1] == {Code.UPGRADE_UNSAID}
-    assert after(history("1.2!"), followed.MESH, app("1.1"))[1] == {Code.UPGRADE_UNSAID}
+        assert resolve_next(record, MESH, app("1.1"), elsewhere)[1] == {Code.UPGRADE_UNSAID}
+    assert resolve_next(history("1.2!"), followed.MESH, app("1.1"))[1] == {Code.UPGRADE_UNSAID}
 
 
 def test_older_formats_record_no_attempts() -> None:
-    record = follows(deployed(followed.MESH, app("1.1")), followed.MESH, app("1.2"))
+    record = deploy_next(deploy_first(followed.MESH, app("1.1")), followed.MESH, app("1.2"))
     assert not record.of("app@athens").upgrades
 
 
 def test_plan_of_the_revert_shows_no_migration() -> None:
-    base, head = (after(history("1.2!"), MESH, app(version))[0] for version in ("1.2", "1.1"))
+    base, head = (resolve_next(history("1.2!"), MESH, app(version))[0] for version in ("1.2", "1.1"))
     assert Verb.UPGRADE_DATA not in {each.verb for each in plan_mesh(base, head).kept}

@@ -24,9 +24,9 @@ from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration
 from gitmesh.host.node import state
 from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.host.node.state import StateStore
-from tests.crash.outside import OutsideRuntime
+from tests.crash.outside import PersistentRuntime
 from tests.host.declared import DATABASE, DECLARATION, VALUES, rotated, with_assignment, with_container
-from tests.host.settled import content
+from tests.host.settled import file_tree
 
 PASSWORD_FILE = "run/gitmesh/secrets/app@athens/web/run/secrets/password"
 SCRIPT = "var/lib/gitmesh/files/app@athens/web/opt/run.sh"
@@ -70,16 +70,16 @@ class Machine:
 
     def everything(self) -> Tree:
         """Return all files and containers, without record timestamps, which a fault may change."""
-        return {path: _timeless(path, held) for path, held in content(self.folder).items()}
+        return {path: _without_timestamps(path, held) for path, held in file_tree(self.folder).items()}
 
 
-def _timeless(path: str, held: tuple[object, ...]) -> tuple[object, ...]:
+def _without_timestamps(path: str, held: tuple[object, ...]) -> tuple[object, ...]:
     if not is_record(path):
         return held
-    said = held[-1]
-    assert isinstance(said, bytes)
-    json.loads(said)  # a record must always be valid JSON
-    return (*held[:-1], re.sub(rb'"since":\d+', b'"since":0', said))
+    data = held[-1]
+    assert isinstance(data, bytes)
+    json.loads(data)  # a record must always be valid JSON
+    return (*held[:-1], re.sub(rb'"since":\d+', b'"since":0', data))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +103,8 @@ class Step:
         with RootDir(machine.root) as root:
             kept = StateStore(root)
             document = json.dumps(codec.encode(self.declaration)).encode()
-            name = kept.accept(self.seq, {"declaration.json": document}, kept.in_use())
-            runtime = OutsideRuntime(root, machine.runs, self.ill)
+            name = kept.accept(self.seq, {"declaration.json": document}, kept.bundles_in_use())
+            runtime = PersistentRuntime(root, machine.runs, self.ill)
 
             def earlier(bundle: str, id_: str) -> FilledAssignment | None:
                 try:
@@ -117,7 +117,7 @@ class Step:
                 return fill(declared, self.values).assignments.get(id_)
 
             settled = apply_or_roll_back(root, runtime, self.filled, earlier, now=self.now, bundle=name)
-            kept.save_purged(purge(root, self.declaration, kept.applied(), kept.purged()).ids)
+            kept.save_purged(purge(root, self.declaration, kept.applied(), already_purged=kept.purged()).ids)
             return settled
 
 
@@ -125,9 +125,9 @@ def _tampered(machine: Machine) -> None:
     """Edit a file and restart its reader, loosen a secret's mode and stop a container."""
     (machine.root / SCRIPT).write_text("#!/bin/sh\nexec something else\n")
     runs = machine.runs / "app@athens.web"
-    said = json.loads(runs.read_text())
-    said["read"][SCRIPT] = "what somebody wrote"
-    runs.write_text(json.dumps(said, sort_keys=True))
+    data = json.loads(runs.read_text())
+    data["read"][SCRIPT] = "what somebody wrote"
+    runs.write_text(json.dumps(data, sort_keys=True))
     (machine.root / PASSWORD_FILE).chmod(0o440)
     (machine.runs / "site@athens.site").unlink()
 
@@ -139,7 +139,7 @@ def _rebooted(machine: Machine) -> None:
         each.unlink()
 
 
-def life() -> tuple[Step, ...]:
+def lifecycle_steps() -> tuple[Step, ...]:
     """Return the steps: deploy, failure, rollback, drift, boot, removal, reassignment and purge."""
     tcp = {"health": {"tcp": 80, "within": "60s"}}
     first = with_container(DECLARATION, "app@athens", "web", **tcp)

@@ -16,16 +16,16 @@ from gitmesh.core.model.health import Health, HealthState
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
-from gitmesh.host.runtimes.base import files_of
+from gitmesh.host.runtimes.base import container_files
 from gitmesh.host.runtimes.files import FilesRuntime
 
 VERBS = ("fetch", "stop", "stopped", "start", "started", "reload", "reloaded")
 """The runtime's failpoints."""
-ILL = Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
+UNHEALTHY = Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 STOPPED = Health(HealthState.UNHEALTHY, "it does not run")
 
 
-class OutsideRuntime(FilesRuntime):
+class PersistentRuntime(FilesRuntime):
     """A file-backed runtime in which containers whose command is in `ill` are unhealthy.
 
     Stop, start and reload each have a failpoint before the action and another after it.
@@ -75,10 +75,14 @@ class OutsideRuntime(FilesRuntime):
     def health(self, filled: FilledAssignment, container: str) -> Health:
         if not self._file(filled.id, container).exists():
             return STOPPED
-        return ILL if filled.containers[container].command in self._ill else Health(HealthState.HEALTHY)
+        return UNHEALTHY if filled.containers[container].command in self._ill else Health(HealthState.HEALTHY)
 
     def _run(self, filled: FilledAssignment, container: str) -> None:
-        its = (each for each in files_of(filled).items() if each[1].unit == container and not each[1].applied)
+        its = (
+            each
+            for each in container_files(filled).items()
+            if each[1].unit == container and not each[1].applied
+        )
         read = {path: hashlib.sha256(self._root.read(path)).hexdigest() for path, _ in its}
         runs = {"identity": filled.containers[container].identity, "read": read}
         self._file(filled.id, container).write_text(json.dumps(runs, sort_keys=True))

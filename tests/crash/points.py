@@ -11,11 +11,11 @@ from enum import StrEnum
 
 from gitmesh import fsops
 
-WANTED = int(os.environ.get("GITMESH_CRASHES", "0"))
+CRASH_POINTS = int(os.environ.get("GITMESH_CRASHES", "0"))
 """The total number of crash points for a long run; 0 selects the fixed sample."""
 
 
-class How(StrEnum):
+class FaultKind(StrEnum):
     """The kind of fault: SIGKILL, a single I/O error, or a disk that stays full."""
 
     KILL = "kill"
@@ -30,7 +30,7 @@ NEEDS_SPACE = frozenset({"open", "write", "mkdir", "fsync"})
 class Fault:
     """An `fsops.fault` hook that fails operation number `at` and records that operation in `met`."""
 
-    def __init__(self, at: int, how: How) -> None:
+    def __init__(self, at: int, how: FaultKind) -> None:
         self.left = at
         self.how = how
         self.met = ""
@@ -39,11 +39,11 @@ class Fault:
         self.left -= 1
         if self.left == 0:
             self.met = f"{operation} {path}"
-            if self.how is How.KILL:
+            if self.how is FaultKind.KILL:
                 os.kill(os.getpid(), signal.SIGKILL)
-            if self.how is How.EIO:
+            if self.how is FaultKind.EIO:
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
-        if self.left <= 0 and self.how is How.ENOSPC and operation in NEEDS_SPACE:
+        if self.left <= 0 and self.how is FaultKind.ENOSPC and operation in NEEDS_SPACE:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
@@ -66,13 +66,13 @@ def operations(run: Callable[[], object]) -> list[str]:
     return seen
 
 
-def disturbed(run: Callable[[], object], at: int, how: How) -> bool:
+def run_with_fault(run: Callable[[], object], at: int, how: FaultKind) -> bool:
     """Call `run` with a fault at operation `at` and return whether that operation was reached.
 
     Kills happen in a forked child. For other faults, any exception except OSError is a bug.
     """
     fault = Fault(at, how)
-    if how is How.KILL:
+    if how is FaultKind.KILL:
         child = os.fork()
         if child == 0:
             fsops.fault = fault

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from tests.crash.life import ACCEPTED, DATA, Machine, Step, Tree, is_record, is_staged, life
-from tests.crash.points import How, disturbed, faults, operations
+from tests.crash.life import ACCEPTED, DATA, Machine, Step, Tree, is_record, is_staged, lifecycle_steps
+from tests.crash.points import FaultKind, faults, operations, run_with_fault
 
 
 @dataclass(frozen=True, slots=True)
-class Recorded:
+class RecordedStep:
     """The reference for one step. `versions` holds every valid intermediate state of each path."""
 
     step: Step
@@ -22,12 +22,12 @@ class Recorded:
     operations: tuple[str, ...]
     versions: Mapping[str, set[tuple[object, ...]]]
 
-    def disturb(self, machine: Machine, at: int, how: How) -> bool:
+    def disturb(self, machine: Machine, at: int, how: FaultKind) -> bool:
         """Apply with a fault at operation `at` and return whether it was reached.
 
         Assert that no file is partially written and no data is lost.
         """
-        met = disturbed(lambda: self.step.apply(machine), at, how)
+        met = run_with_fault(lambda: self.step.apply(machine), at, how)
         found = machine.everything()
         assert self.data.items() <= found.items(), "data was lost"
         for path, held in found.items():
@@ -51,11 +51,11 @@ class Recorded:
         assert not wrong, wrong
 
 
-def record(folder: Path) -> dict[str, Recorded]:
+def record(folder: Path) -> dict[str, RecordedStep]:
     """Run the lifecycle in `folder` and return the recorded steps by name."""
     found = {}
     machine = Machine.new(folder / "undisturbed")
-    for number, step in enumerate(life()):
+    for number, step in enumerate(lifecycle_steps()):
         step.happened(machine)
         before, begun = machine.copy(folder / str(number)), machine.everything()
         seen: list[str] = []
@@ -77,7 +77,7 @@ def record(folder: Path) -> dict[str, Recorded]:
         again = operations(partial(step.apply, machine))
         assert not again, again
         data = {path: held for path, held in begun.items() if path.endswith(DATA) and path in after}
-        found[step.name] = Recorded(step, before, data, after, tuple(seen), versions)
+        found[step.name] = RecordedStep(step, before, data, after, tuple(seen), versions)
     return found
 
 

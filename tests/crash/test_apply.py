@@ -13,19 +13,29 @@ from pathlib import Path
 import pytest
 
 from gitmesh import fsops
-from tests.crash.life import life
+from tests.crash.life import lifecycle_steps
 from tests.crash.outside import VERBS
-from tests.crash.points import WANTED, How, spread
-from tests.crash.recorded import Recorded, record
+from tests.crash.points import CRASH_POINTS, FaultKind, spread
+from tests.crash.recorded import RecordedStep, record
 
 pytestmark = pytest.mark.integration
 
-STEPS = tuple(each.name for each in life())
+STEPS = tuple(each.name for each in lifecycle_steps())
 SAMPLE = 3
-FOUND = (
-    (8, How.EIO), (12, How.EIO), (5, How.EIO), (8, How.EIO), (3, How.EIO), (12, How.KILL), (8, How.EIO),
-    (12, How.EIO), (11, How.ENOSPC), (10, How.EIO), (5, How.KILL), (1, How.EIO),
-)  # fmt: skip
+REGRESSION_FAULTS = (
+    (8, FaultKind.EIO),
+    (12, FaultKind.EIO),
+    (5, FaultKind.EIO),
+    (8, FaultKind.EIO),
+    (3, FaultKind.EIO),
+    (12, FaultKind.KILL),
+    (8, FaultKind.EIO),
+    (12, FaultKind.EIO),
+    (11, FaultKind.ENOSPC),
+    (10, FaultKind.EIO),
+    (5, FaultKind.KILL),
+    (1, FaultKind.EIO),
+)
 """A sequence from a long run: a write fails, its retry is killed, and then an image is missing."""
 CHAIN = 12
 """The maximum number of consecutive faulty runs."""
@@ -34,23 +44,23 @@ SHARDS = 16
 
 
 @pytest.fixture(scope="module")
-def recorded(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Recorded]:
+def recorded(tmp_path_factory: pytest.TempPathFactory) -> dict[str, RecordedStep]:
     return record(tmp_path_factory.mktemp("life"))
 
 
 @pytest.mark.rule("E2", "S38", "S39", "S40", "S41")
-@pytest.mark.parametrize("how", How)
+@pytest.mark.parametrize("how", FaultKind)
 @pytest.mark.parametrize("name", STEPS)
-def test_row_41_disturbed_at_any_operation_the_next_apply_ends_right(
-    recorded: dict[str, Recorded],
+def test_row_41_apply_recovers_from_a_fault_at_any_operation(
+    recorded: dict[str, RecordedStep],
     name: str,
-    how: How,
+    how: FaultKind,
     tmp_path: Path,
     record_property: Callable[[str, object], None],
 ) -> None:
     step = recorded[name]
     count = len(step.operations)
-    places = spread(count, count if WANTED else SAMPLE)
+    places = spread(count, count if CRASH_POINTS else SAMPLE)
     for at in places:
         machine = step.before.copy(tmp_path / "machine")
         assert step.disturb(machine, at, how), step.operations[at - 1]
@@ -63,14 +73,16 @@ def test_row_41_disturbed_at_any_operation_the_next_apply_ends_right(
 
 @pytest.mark.rule("E2", "S41")
 @pytest.mark.parametrize("shard", range(SHARDS))
-def test_row_41_disturbed_again_and_again_it_ends_right(
-    recorded: dict[str, Recorded],
+def test_row_41_apply_recovers_from_repeated_faults(
+    recorded: dict[str, RecordedStep],
     shard: int,
     tmp_path: Path,
     record_property: Callable[[str, object], None],
 ) -> None:
     """Inject a chain of random faults, sometimes followed by a newer deploy."""
-    wanted = max(2, (WANTED - len(How) * sum(len(each.operations) for each in recorded.values())) // SHARDS)
+    wanted = max(
+        2, (CRASH_POINTS - len(FaultKind) * sum(len(each.operations) for each in recorded.values())) // SHARDS
+    )
     chance = random.Random(shard)
     points = 0
     while points < wanted:
@@ -78,7 +90,7 @@ def test_row_41_disturbed_again_and_again_it_ends_right(
         machine = step.before.copy(tmp_path / "machine")
         for _ in range(CHAIN):
             at = chance.randint(1, 1 + len(step.operations) // 6)
-            if not step.disturb(machine, at, chance.choice(list(How))):
+            if not step.disturb(machine, at, chance.choice(list(FaultKind))):
                 break
             points += 1
         newer = recorded[STEPS[(STEPS.index(step.step.name) + 1) % len(STEPS)]]
@@ -91,19 +103,19 @@ def test_row_41_disturbed_again_and_again_it_ends_right(
 
 
 @pytest.mark.rule("E2", "S38")
-def test_row_38_a_write_cut_short_is_swept_up_also_after_an_apply_that_lacked_an_image(
-    recorded: dict[str, Recorded], tmp_path: Path
+def test_row_38_staged_file_is_removed_after_a_failed_image_fetch(
+    recorded: dict[str, RecordedStep], tmp_path: Path
 ) -> None:
     step = recorded["a file that is reloaded"]
     machine = step.before.copy(tmp_path / "machine")
-    for at, how in FOUND:
+    for at, how in REGRESSION_FAULTS:
         assert step.disturb(machine, at, how)
     assert list(machine.root.rglob(f"{fsops.STAGED}*"))
     step.ends_right(machine)
 
 
 @pytest.mark.rule("E2")
-def test_every_kind_of_failpoint_is_met(recorded: dict[str, Recorded]) -> None:
+def test_every_failpoint_kind_is_reached(recorded: dict[str, RecordedStep]) -> None:
     """A failpoint that is never reached would go untested."""
     met = {each.partition(" ")[0] for step in recorded.values() for each in step.operations}
     assert met == {*fsops.FAILPOINTS, *VERBS}

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.deploy.agenda import Proposal
 from gitmesh.deploy.approve import Operator
-from gitmesh.deploy.pending import APPROVAL, PendingApproval
-from gitmesh.deploy.publish import small_refs
+from gitmesh.deploy.pending import APPROVAL_REF, PendingApproval
+from gitmesh.deploy.publish import split_by_reader_ref
 from gitmesh.deploy.remote_state import Origin, newest_root
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.trust import canonical
@@ -28,7 +28,9 @@ ADA, BOB, EVE = (SigningKey(bytes([number]) * 32) for number in (1, 2, 3))
 """The operators: any two of them approve."""
 
 
-def appoint(world: World, operators: Iterable[Signer] = (ADA, BOB, EVE), threshold: int = 2) -> None:
+def appoint_approvers(
+    world: World, operators: Iterable[Signer] = (ADA, BOB, EVE), threshold: int = 2
+) -> None:
     """Push a root that makes `operators` the approvers, signed by the genesis root key."""
     root = world.trusted_root()
     role = Role(tuple(each.public_text for each in operators), threshold)
@@ -60,19 +62,19 @@ def approve(world: World, *keys: Signer, renew: bool = False, anew: bool = False
     """Sign with each key in turn, and return the newest pending approval."""
     found: tuple[PendingApproval, ...] = ()
     for number, key in enumerate(keys):
-        found = operator(world, key, renew=renew, anew=anew and not number).approve(yes)
+        found = operator(world, key, renew=renew, anew=anew and not number).approve(always_confirm)
     return found[-1]
 
 
-def yes(_: Proposal) -> bool:
+def always_confirm(_: Proposal) -> bool:
     return True
 
 
-def waiting(world: World) -> Approval:
-    return read_approval(world.files(APPROVAL)["approval.json"])
+def pending_approval(world: World) -> Approval:
+    return read_approval(world.files(APPROVAL_REF)["approval.json"])
 
 
-def standing(world: World) -> Approval:
+def deployed_approval(world: World) -> Approval:
     return read_approval(world.deployed()["approval.json"])
 
 
@@ -81,17 +83,17 @@ def read_approval(blob: bytes) -> Approval:
     return from_payload(Approval, read_unverified(blob, DocumentKind.APPROVAL).payload)
 
 
-def governed(folder: Path) -> World:
+def create_approved_world(folder: Path) -> World:
     """Deploy a new mesh, switch it to operator approval, and approve and deploy it again."""
     world = World.begin(folder)
     world.deploy()
-    appoint(world)
+    appoint_approvers(world)
     approve(world, ADA, BOB)
     assert world.deploy().seq == 2
     return world
 
 
-def rebound(files: dict[str, bytes]) -> dict[str, str]:
+def update_digests(files: dict[str, bytes]) -> dict[str, str]:
     """Update the digests above athens' declaration in `files`, and return the shard digests."""
     slice_ = json.loads(files["nodes/athens/slice.json"])
     slice_["declaration_sha256"] = canonical.digest(files["nodes/athens/declaration.json"])
@@ -102,7 +104,7 @@ def rebound(files: dict[str, bytes]) -> dict[str, str]:
     return {"0": canonical.digest(files["shards/0.json"])}
 
 
-def rename(world: World, name: str = "code.example.org") -> str:
+def push_web_name(world: World, name: str = "code.example.org") -> str:
     """Change gitea's public name on main, and return the commit."""
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
     return world.commit_push(name)
@@ -112,5 +114,5 @@ def publish(world: World, files: Mapping[str, bytes]) -> None:
     """Write `files` to every deploy ref, bypassing the controller."""
     for ref in ("refs/heads/deploy", WHOLE_REF):
         world.send(ref, files)
-    for ref, held in small_refs(files).items():
+    for ref, held in split_by_reader_ref(files).items():
         world.send(ref, held)

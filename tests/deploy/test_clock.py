@@ -25,21 +25,21 @@ pytestmark = pytest.mark.integration
 YEAR = 400 * DAY
 
 
-def rename(world: World, name: str) -> None:
+def push_web_name(world: World, name: str) -> None:
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
     world.commit_push(name)
 
 
-def said(world: World) -> Deploy:
+def current_deploy(world: World) -> Deploy:
     return from_payload(Deploy, read_unverified(world.deployed()["deploy.json"], DocumentKind.DEPLOY).payload)
 
 
-def stale(world: World) -> set[str]:
+def stale_reasons(world: World) -> set[str]:
     """Pull on every node, and return the reasons for rejecting the deploy ("" if accepted)."""
     return {each.stale for each in world.round().values()}
 
 
-def older(_: object, __: object, counters: Any, ___: int) -> Any:
+def keep_future_times(_: object, __: object, counters: Any, ___: int) -> Any:
     """Keep the newest time seen even if it is in the future, as 0.1.0 does."""
     return counters
 
@@ -53,64 +53,67 @@ def world(tmp_path: Path) -> World:
 
 
 @pytest.mark.rule("S6")
-def test_a_deploy_that_was_signed_in_a_year_to_come_is_taken_back(world: World) -> None:
-    rename(world, "a.example.org")
+def test_deploy_signed_in_the_future_is_replaced(world: World) -> None:
+    push_web_name(world, "a.example.org")
     world.deploy(world.now + YEAR)
-    assert stale(world) == {""}
+    assert stale_reasons(world) == {""}
     # The controller corrects this even without a new commit.
     assert world.deploy().seq == 3
-    assert (said(world).issued, said(world).expires) == (world.now, world.now + DEPLOY_LIFE)
-    assert stale(world) == {""}
+    assert (current_deploy(world).issued, current_deploy(world).expires) == (
+        world.now,
+        world.now + DEPLOY_LIFE,
+    )
+    assert stale_reasons(world) == {""}
     assert world.deploy().pushed == ()
-    rename(world, "b.example.org")
+    push_web_name(world, "b.example.org")
     assert world.deploy(cache=world.folder / "another.git").seq == 4
-    assert stale(world) == {""}
+    assert stale_reasons(world) == {""}
 
 
 @pytest.mark.rule("S6")
-def test_nodes_of_an_older_release_go_on_too(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_future_timestamp_is_kept_for_older_nodes(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes of 0.1.0 never accept a time before the newest that they have seen."""
-    monkeypatch.setattr(verify, "discard_future_times", older)
+    monkeypatch.setattr(verify, "discard_future_times", keep_future_times)
     monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.1.0")
-    rename(world, "a.example.org")
+    push_web_name(world, "a.example.org")
     world.deploy(world.now + YEAR)
     world.round()
-    first = said(world).issued
-    rename(world, "b.example.org")
+    first = current_deploy(world).issued
+    push_web_name(world, "b.example.org")
     world.deploy()
-    assert (said(world).issued, said(world).expires) == (first, first + DEPLOY_LIFE)
-    assert stale(world) == {""}
+    assert (current_deploy(world).issued, current_deploy(world).expires) == (first, first + DEPLOY_LIFE)
+    assert stale_reasons(world) == {""}
 
 
 @pytest.mark.rule("S6")
-def test_a_mesh_that_is_stuck_already_gets_out(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mesh_stuck_on_a_future_timestamp_recovers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """The 0.1.0 controller signed with its own clock but remembered the newest time seen."""
-    monkeypatch.setattr(verify, "discard_future_times", older)
+    monkeypatch.setattr(verify, "discard_future_times", keep_future_times)
     monkeypatch.setattr("gitmesh.host.pull.node_documents.__version__", "0.1.0")
-    rename(world, "a.example.org")
+    push_web_name(world, "a.example.org")
     world.deploy(world.now + YEAR)
     world.round()
     seen = (world.folder / "controller.counters.json").read_bytes()
     with monkeypatch.context() as old:
         by_itself = run.with_reports
         old.setattr(run, "with_reports", lambda it, stands: replace(by_itself(it, stands), time=it.now))
-        rename(world, "b.example.org")
+        push_web_name(world, "b.example.org")
         world.deploy()
     counters = {**json.loads((world.folder / "controller.counters.json").read_bytes())}
     counters["newest"] = json.loads(seen)["newest"]
     (world.folder / "controller.counters.json").write_text(json.dumps(counters))
-    assert stale(world) == {"deploy: expired; running services are not affected (expired)"}
+    assert stale_reasons(world) == {"deploy: expired; running services are not affected (expired)"}
     assert world.deploy().seq == 4, "with nothing new to say"
-    assert stale(world) == {""}
+    assert stale_reasons(world) == {""}
 
 
 @pytest.mark.rule("S7")
-def test_a_controllers_clock_that_is_behind_takes_nothing_back(world: World) -> None:
-    before = said(world)
-    rename(world, "a.example.org")
+def test_slow_clock_does_not_lower_the_timestamp(world: World) -> None:
+    before = current_deploy(world)
+    push_web_name(world, "a.example.org")
     world.deploy(world.now - YEAR)
-    assert said(world).issued == before.issued
-    assert stale(world) == {""}
+    assert current_deploy(world).issued == before.issued
+    assert stale_reasons(world) == {""}
 
 
 @pytest.mark.rule("S6")
@@ -119,7 +122,7 @@ def test_a_first_deploy_is_not_older_than_its_root(tmp_path: Path) -> None:
     world = World.begin(tmp_path, NOW + 30 * DAY)
     world.now = NOW
     world.deploy()
-    assert stale(world) == {""}
+    assert stale_reasons(world) == {""}
     assert world.deploy().pushed == ()
 
 
@@ -129,7 +132,7 @@ def test_a_first_deploy_is_not_older_than_its_root(tmp_path: Path) -> None:
     [(30, 5, True), (30, 0, False), (30, 1, False), (30, -1, False), (30, None, False), (601, 5, False)],
     ids=["not set", "set", "a leap second", "not allowed to ask", "no such call", "no time service"],
 )
-def test_the_clock_is_doubted_while_the_kernel_says_so_soon_after_a_boot(
+def test_unsynchronised_clock_is_distrusted_soon_after_boot(
     monkeypatch: pytest.MonkeyPatch, up: int, state: int | None, may: bool
 ) -> None:
     def adjtimex(timex: ctypes.Array[ctypes.c_char]) -> int | None:
@@ -139,4 +142,4 @@ def test_the_clock_is_doubted_while_the_kernel_says_so_soon_after_a_boot(
     libc = SimpleNamespace() if state is None else SimpleNamespace(adjtimex=adjtimex)
     monkeypatch.setattr(ctypes, "CDLL", lambda _: libc)
     monkeypatch.setattr(time, "clock_gettime", {time.CLOCK_BOOTTIME: up}.get)
-    assert clock.may_be_set_yet() is may
+    assert clock.is_clock_sync_pending() is may

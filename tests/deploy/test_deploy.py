@@ -39,7 +39,7 @@ from tests.world import DAY, NODES, NOW, World, git
 pytestmark = pytest.mark.integration
 
 BRANCH = "refs/heads/deploy"
-AGAIN = """\
+DEPLOY_SCRIPT = """\
 from pathlib import Path
 import sys
 from tests.world import World
@@ -62,7 +62,7 @@ def payload(blob: bytes, kind: DocumentKind) -> dict[str, Json]:
     return read_unverified(blob, kind).payload
 
 
-def content(files: Mapping[str, bytes]) -> dict[str, bytes]:
+def unsigned_content(files: Mapping[str, bytes]) -> dict[str, bytes]:
     return {path: blob for path, blob in files.items() if path not in ("approval.json", "deploy.json")}
 
 
@@ -72,10 +72,10 @@ def break_main(world: World) -> str:
     return world.commit_push("gitea without a name")
 
 
-def mend_main(world: World) -> str:
+def fix_main(world: World) -> str:
     """Undo `break_main`."""
-    said = "pins: {database: postgres@sparta}\nvalues: {web.name: git.example.org}\n"
-    world.write("assignments/athens/gitea.yaml", said)
+    content = "pins: {database: postgres@sparta}\nvalues: {web.name: git.example.org}\n"
+    world.write("assignments/athens/gitea.yaml", content)
     return world.commit_push("gitea has its name again")
 
 
@@ -83,16 +83,19 @@ def mend_main(world: World) -> str:
 
 
 @pytest.mark.rule("B22")
-def test_the_same_inputs_give_the_same_bytes_in_another_place(world: World, tmp_path: Path) -> None:
+def test_deploy_is_reproducible_in_another_environment(world: World, tmp_path: Path) -> None:
     elsewhere = tmp_path / "elsewhere"
     for name in ("origin.git", "nodes"):
         shutil.copytree(tmp_path / name, elsewhere / name)
     world.deploy()
     surroundings = {**os.environ, "PYTHONHASHSEED": "4711", "TZ": "Asia/Tokyo", "LC_ALL": "C"}
-    done = subprocess.run(
-        [sys.executable, "-c", AGAIN, str(elsewhere)], cwd=PROJECT, env=surroundings, capture_output=True
+    result = subprocess.run(
+        [sys.executable, "-c", DEPLOY_SCRIPT, str(elsewhere)],
+        cwd=PROJECT,
+        env=surroundings,
+        capture_output=True,
     )
-    assert (done.returncode, done.stdout) == (0, b"1\n"), done.stderr.decode()
+    assert (result.returncode, result.stdout) == (0, b"1\n"), result.stderr.decode()
     other = World(elsewhere)
     assert other.deployed() == world.deployed()
     assert other.refs("refs/gitmesh") == world.refs("refs/gitmesh")
@@ -102,8 +105,8 @@ def test_the_same_inputs_give_the_same_bytes_in_another_place(world: World, tmp_
 @pytest.mark.rule("F1")
 def test_every_document_is_approved_by_its_digest(world: World) -> None:
     commit = world.commit_push()
-    done = world.deploy()
-    assert (done.seq, done.refusals, done.absent, done.commit) == (1, (), (), commit)
+    result = world.deploy()
+    assert (result.seq, result.refusals, result.absent, result.commit) == (1, (), (), commit)
     files = world.deployed()
     approval = payload(files["approval.json"], DocumentKind.APPROVAL)
     deploy = payload(files["deploy.json"], DocumentKind.DEPLOY)
@@ -127,23 +130,25 @@ def test_every_document_is_approved_by_its_digest(world: World) -> None:
 
 @pytest.mark.rule("F1")
 @pytest.mark.parametrize("node", NODES)
-def test_a_node_verifies_what_its_own_refs_hold(world: World, node: str) -> None:
+def test_node_verifies_its_own_refs(world: World, node: str) -> None:
     world.deploy()
     files = world.files("refs/gitmesh/fresh") | world.files("refs/gitmesh/shard/0")
     bundle = Bundle.from_files(files | world.files(f"refs/gitmesh/node/{node}"))
     installed = world.installed(node)
     trusted = pinned_root(files["trust/1.root.json"], installed.root_sha256)
     keys = OwnKeys(installed.sign().public_text, installed.seal().public_text, 1)
-    verified = verify(bundle, trusted, Counters(root_version=1), node, keys, NOW)
+    verified = verify(bundle, trusted, Counters(root_version=1), node=node, keys=keys, now=NOW)
     assert verified.slice.node == node
     assert verified.declaration == world.deployed()[f"nodes/{node}/declaration.json"]
 
 
-def test_what_is_published_fits_its_schemas(world: World) -> None:
+def test_published_files_match_their_schemas(world: World) -> None:
     world.deploy()
     files = world.deployed()
     found = {
-        "published/root": [canonical.decode(json_of(files["trust/1.root.json"], DocumentKind.ROOT))],
+        "published/root": [
+            canonical.decode(canonical_payload(files["trust/1.root.json"], DocumentKind.ROOT))
+        ],
         "published/approval": [payload(files["approval.json"], DocumentKind.APPROVAL)],
         "published/deploy": [payload(files["deploy.json"], DocumentKind.DEPLOY)],
         "published/shard": [canonical.decode(files["shards/0.json"])],
@@ -157,11 +162,11 @@ def test_what_is_published_fits_its_schemas(world: World) -> None:
             assert [str(each) for each in schema.iter_errors(value)] == [], name
 
 
-def json_of(blob: bytes, kind: DocumentKind) -> bytes:
+def canonical_payload(blob: bytes, kind: DocumentKind) -> bytes:
     return canonical.encode(payload(blob, kind))
 
 
-def test_a_node_that_has_not_enrolled_is_named_and_gets_no_ref(tmp_path: Path) -> None:
+def test_unenrolled_node_is_reported_and_gets_no_ref(tmp_path: Path) -> None:
     world = World.begin(tmp_path, enrolled=("delphi", "sparta"))
     assert world.deploy().absent == ("athens",)
     assert set(world.refs("refs/gitmesh/node")) == {"refs/gitmesh/node/delphi", "refs/gitmesh/node/sparta"}
@@ -176,7 +181,7 @@ def test_a_node_that_has_not_enrolled_is_named_and_gets_no_ref(tmp_path: Path) -
 
 
 @pytest.mark.smoke
-def test_c106_with_nothing_new_nothing_moves_until_a_renewal_is_due(world: World) -> None:
+def test_c106_unchanged_mesh_pushes_nothing_until_renewal(world: World) -> None:
     world.deploy()
     before, files = world.refs(), world.deployed()
     world.pass_time(RENEW_AFTER - 1)
@@ -186,13 +191,13 @@ def test_c106_with_nothing_new_nothing_moves_until_a_renewal_is_due(world: World
     world.pass_time(1)
     renewed = world.deploy()
     assert renewed.seq == 2
-    assert content(world.deployed()) == content(files)
+    assert unsigned_content(world.deployed()) == unsigned_content(files)
     moved = {ref for ref, commit in world.refs().items() if before[ref] != commit}
     assert moved == set(renewed.pushed) == {BRANCH, WHOLE_REF, "refs/gitmesh/fresh"}
     assert payload(world.deployed()["deploy.json"], DocumentKind.DEPLOY)["expires"] == world.now + DEPLOY_LIFE
 
 
-def test_what_expired_is_renewed(world: World) -> None:
+def test_expired_deploy_is_renewed(world: World) -> None:
     world.deploy()
     world.pass_time(200 * DAY)
     assert world.deploy().seq == 2
@@ -201,13 +206,13 @@ def test_what_expired_is_renewed(world: World) -> None:
 
 @pytest.mark.smoke
 @pytest.mark.rule("E7")
-def test_a_change_moves_the_refs_of_those_it_concerns(world: World) -> None:
+def test_change_updates_only_the_refs_of_affected_nodes(world: World) -> None:
     world.deploy()
     before = world.refs()
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     world.commit_push()
-    done = world.deploy()
-    assert done.seq == 2
+    result = world.deploy()
+    assert result.seq == 2
     kept = {ref for ref, commit in world.refs().items() if before[ref] == commit}
     # athens has the name in its environment, delphi in its proxy's files; sparta has no part in it.
     assert {each for each in kept if each.startswith("refs/gitmesh/node/")} == {"refs/gitmesh/node/sparta"}
@@ -215,37 +220,37 @@ def test_a_change_moves_the_refs_of_those_it_concerns(world: World) -> None:
 
 
 @pytest.mark.smoke
-def test_c100_a_removed_node_loses_its_ref_and_the_approval_names_it_no_more(world: World) -> None:
+def test_c100_removed_node_loses_its_ref_and_shard_entry(world: World) -> None:
     world.deploy()
     (world.mesh / "assignments/athens/gitea.yaml").unlink()
     (world.mesh / "nodes/athens.yaml").unlink()
     world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
     world.commit_push("athens is given up")
-    done = world.deploy()
-    assert done.refusals == ()
+    result = world.deploy()
+    assert result.refusals == ()
     assert world.deploy(world.pass_time(DAY)).refusals == (), "a renewal resolves the same commit again"
-    assert "refs/gitmesh/node/athens" in done.pushed
+    assert "refs/gitmesh/node/athens" in result.pushed
     assert set(world.refs("refs/gitmesh/node")) == {"refs/gitmesh/node/delphi", "refs/gitmesh/node/sparta"}
     assert set(canonical.decode(world.deployed()["shards/0.json"])["nodes"]) == {"delphi", "sparta"}
 
 
-def deeper(world: World, ref: str = BRANCH) -> list[str]:
+def commit_subjects(world: World, ref: str = BRANCH) -> list[str]:
     """Return the subjects of the branch's commits, newest first."""
     return git(world.bare, "log", "--first-parent", "--format=%s", ref).splitlines()
 
 
 @pytest.mark.smoke
-def test_the_branch_is_only_ever_added_to(world: World) -> None:
+def test_deploy_branch_is_append_only(world: World) -> None:
     """`keep` does not truncate history, so servers that require fast-forwards accept every deploy."""
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
     world.edit("mesh.yaml", ["deploy"], {"branch": "deploy", "keep": 1})
     world.commit_push()
     for _ in range(5):
         world.deploy(world.pass_time(DAY))
-    assert deeper(world) == [f"deploy {seq}" for seq in range(5, 0, -1)]
+    assert commit_subjects(world) == [f"deploy {seq}" for seq in range(5, 0, -1)]
 
 
-def test_a_branch_that_an_earlier_release_cut_goes_on(world: World) -> None:
+def test_truncated_deploy_branch_is_continued(world: World) -> None:
     """0.1.0 truncated the history, so the first commit need not be the first deploy."""
     world.deploy()
     world.deploy(world.pass_time(DAY))
@@ -253,10 +258,10 @@ def test_a_branch_that_an_earlier_release_cut_goes_on(world: World) -> None:
         world.send(ref, world.files(ref))
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
     assert world.deploy(world.pass_time(DAY)).seq == 3
-    assert deeper(world) == ["deploy 3", "anyone"]
+    assert commit_subjects(world) == ["deploy 3", "anyone"]
 
 
-def test_what_somebody_else_put_on_the_branch_stays_in_its_history(world: World) -> None:
+def test_foreign_commits_stay_in_the_branch_history(world: World) -> None:
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
     world.deploy()
     git(world.mesh, "push", "-q", "origin", "+main:refs/heads/live", "+main:refs/heads/other")
@@ -265,7 +270,7 @@ def test_what_somebody_else_put_on_the_branch_stays_in_its_history(world: World)
     world.commit_push("to a branch that is used already")
     world.deploy()
     assert world.files("refs/heads/live") == world.files(WHOLE_REF)
-    assert deeper(world, "refs/heads/live") == ["deploy 1", "deploy 1"]
+    assert commit_subjects(world, "refs/heads/live") == ["deploy 1", "deploy 1"]
     assert git(world.bare, "merge-base", commit, "live") == commit
     assert world.deploy().pushed == ()
 
@@ -274,9 +279,9 @@ def test_the_branch_can_be_renamed(world: World) -> None:
     world.deploy()
     world.edit("mesh.yaml", ["deploy"], {"branch": "live", "keep": 20})
     world.commit_push()
-    done = world.deploy()
-    assert done.seq == 1, "the content is the same, so that nothing new is approved"
-    assert done.pushed == ("refs/heads/live",)
+    result = world.deploy()
+    assert result.seq == 1, "the content is the same, so that nothing new is approved"
+    assert result.pushed == ("refs/heads/live",)
     assert world.files("refs/heads/live") == world.files(WHOLE_REF)
     assert world.deploy(world.pass_time(DAY)).seq == 2
     assert world.pull("delphi").seq == 2, "the vault finds it too"
@@ -287,7 +292,7 @@ def test_the_branch_can_be_renamed(world: World) -> None:
 
 @pytest.mark.smoke
 @pytest.mark.rule("G5")
-def test_a_main_that_does_not_resolve_renews_what_was_approved(world: World) -> None:
+def test_invalid_main_renews_the_approved_content(world: World) -> None:
     approved = world.commit_push()
     world.deploy()
     files = world.deployed()
@@ -298,24 +303,24 @@ def test_a_main_that_does_not_resolve_renews_what_was_approved(world: World) -> 
     late = world.deploy(world.pass_time(DAY))
     assert [each.code for each in late.refusals] == [Code.VALUE_MISSING]
     assert late.seq == 2
-    assert content(world.deployed()) == content(files)
+    assert unsigned_content(world.deployed()) == unsigned_content(files)
     source = payload(world.deployed()["approval.json"], DocumentKind.APPROVAL)["source"]
     assert source["commit"] == approved
-    mend_main(world)
+    fix_main(world)
     mended = world.deploy()
     assert (mended.seq, mended.refusals) == (2, ())
 
 
 @pytest.mark.rule("G5")
-def test_a_mesh_file_that_does_not_load_freezes_nothing_either(world: World) -> None:
+def test_unparsable_mesh_file_does_not_block_renewal(world: World) -> None:
     world.edit("mesh.yaml", ["deploy"], {"branch": "live", "keep": 20})
     world.commit_push()
     world.deploy()
     world.write("mesh.yaml", "mesh: [\n")
     world.commit_push()
-    done = world.deploy(world.pass_time(DAY))
-    assert done.refusals
-    assert done.seq == 2
+    result = world.deploy(world.pass_time(DAY))
+    assert result.refusals
+    assert result.seq == 2
     assert BRANCH not in world.refs()
     assert payload(world.files("refs/gitmesh/fresh")["deploy.json"], DocumentKind.DEPLOY)["seq"] == 2
 
@@ -323,9 +328,9 @@ def test_a_mesh_file_that_does_not_load_freezes_nothing_either(world: World) -> 
 @pytest.mark.rule("G5")
 def test_before_the_first_deploy_a_refused_main_publishes_nothing(world: World) -> None:
     break_main(world)
-    done = world.deploy()
-    assert [each.code for each in done.refusals] == [Code.VALUE_MISSING]
-    assert (done.seq, done.pushed) == (0, ())
+    result = world.deploy()
+    assert [each.code for each in result.refusals] == [Code.VALUE_MISSING]
+    assert (result.seq, result.pushed) == (0, ())
     assert set(world.refs()) == {"refs/heads/main"}
 
 
@@ -362,7 +367,7 @@ def without_a_record(files: Mapping[str, bytes]) -> dict[str, bytes]:
 
 @pytest.mark.rule("F3")
 @pytest.mark.parametrize("change", [with_another_key, with_another_declaration, with_another_record])
-def test_a_renewal_signs_nothing_but_what_was_approved(world: World, change: Change) -> None:
+def test_renewal_rejects_tampered_content(world: World, change: Change) -> None:
     world.deploy()
     for ref in (WHOLE_REF, BRANCH):
         world.send(ref, change(world.deployed()) if ref == WHOLE_REF else world.files(WHOLE_REF))
@@ -373,7 +378,7 @@ def test_a_renewal_signs_nothing_but_what_was_approved(world: World, change: Cha
     assert refused.value.why is VerificationReason.DIGEST
     assert world.refs() == before
     if change is not with_another_record:
-        mend_main(world)
+        fix_main(world)
         assert world.deploy().seq == 2, "a main that resolves needs nothing of what was changed"
         assert world.round()["athens"].seq == 2
 
@@ -381,7 +386,7 @@ def test_a_renewal_signs_nothing_but_what_was_approved(world: World, change: Cha
 @pytest.mark.smoke
 @pytest.mark.rule("F3")
 @pytest.mark.parametrize("change", [with_another_record, without_a_record])
-def test_no_other_record_than_the_approved_one_is_resolved_with(world: World, change: Change) -> None:
+def test_tampered_record_is_rejected(world: World, change: Change) -> None:
     world.deploy()
     world.send(WHOLE_REF, change(world.deployed()))
     with pytest.raises(VerificationError) as refused:
@@ -390,7 +395,7 @@ def test_no_other_record_than_the_approved_one_is_resolved_with(world: World, ch
 
 
 @pytest.mark.smoke
-def test_a_deploy_that_another_key_signed_is_not_carried_on(world: World, tmp_path: Path) -> None:
+def test_deploy_signed_by_another_key_is_not_continued(world: World, tmp_path: Path) -> None:
     world.deploy()
     other = World.begin(tmp_path / "other")
     other.deploy()
@@ -400,17 +405,17 @@ def test_a_deploy_that_another_key_signed_is_not_carried_on(world: World, tmp_pa
     assert refused.value.why is VerificationReason.SIGNATURE
 
 
-def test_without_the_whole_the_branch_mends_it(world: World) -> None:
+def test_missing_whole_ref_is_restored_from_the_branch(world: World) -> None:
     world.deploy()
     before = world.refs()
     world.send(WHOLE_REF, None)
-    done = world.deploy()
-    assert (done.seq, done.pushed) == (1, (WHOLE_REF,))
+    result = world.deploy()
+    assert (result.seq, result.pushed) == (1, (WHOLE_REF,))
     assert world.refs() == before
 
 
 @pytest.mark.rule("F3")
-def test_where_the_record_was_removed_nothing_is_given_out_anew(world: World) -> None:
+def test_missing_record_stops_the_deploy(world: World) -> None:
     world.deploy()
     world.send(WHOLE_REF, None)
     world.send(BRANCH, None)
@@ -425,7 +430,7 @@ def test_where_the_record_was_removed_nothing_is_given_out_anew(world: World) ->
 
 
 @pytest.mark.rule("S34")
-def test_row_34_refs_that_a_killed_deploy_left_behind_are_mended(world: World) -> None:
+def test_row_34_refs_of_an_interrupted_deploy_are_repaired(world: World) -> None:
     world.deploy()
     first = {ref: world.files(ref) for ref in world.refs("refs/gitmesh")}
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
@@ -438,15 +443,15 @@ def test_row_34_refs_that_a_killed_deploy_left_behind_are_mended(world: World) -
     world.send("refs/gitmesh/node/sparta", None)
     world.send("refs/gitmesh/node/nobody", first["refs/gitmesh/node/athens"])
     branch = world.refs()[BRANCH]
-    done = world.deploy()
-    assert done.seq == 2
-    assert set(done.pushed) == {*behind, "refs/gitmesh/node/sparta", "refs/gitmesh/node/nobody"}
+    result = world.deploy()
+    assert result.seq == 2
+    assert set(result.pushed) == {*behind, "refs/gitmesh/node/sparta", "refs/gitmesh/node/nobody"}
     assert {ref: world.files(ref) for ref in world.refs("refs/gitmesh")} == good
     assert world.refs()[BRANCH] == branch
     assert world.deploy().pushed == ()
 
 
-def test_a_broken_cache_is_made_anew(world: World) -> None:
+def test_corrupt_cache_is_rebuilt(world: World) -> None:
     world.deploy()
     objects = [each for each in (world.folder / "controller.git/objects").rglob("*") if each.is_file()]
     assert objects
@@ -459,7 +464,7 @@ def test_a_broken_cache_is_made_anew(world: World) -> None:
 
 @pytest.mark.smoke
 @pytest.mark.rule("S34")
-def test_c71_the_second_of_two_deploys_resolves_anew_upon_the_first(
+def test_c71_loser_of_a_race_retries_on_the_winning_deploy(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.deploy()
@@ -488,7 +493,7 @@ def test_c71_the_second_of_two_deploys_resolves_anew_upon_the_first(
 
 
 @pytest.mark.rule("S34")
-def test_c71_the_end_is_that_of_one_after_the_other(
+def test_c71_racing_deploys_end_like_sequential_ones(
     world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """The loser started from an older main and must not publish it."""
@@ -511,9 +516,7 @@ def test_c71_the_end_is_that_of_one_after_the_other(
     assert world.deploy(world.now + 5).pushed == ()
 
 
-def test_c71_a_deploy_that_always_loses_says_so_in_the_end(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_c71_deploy_gives_up_after_repeated_races(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     tried: list[str] = []
 
     def lost(*_: object, **__: object) -> None:
@@ -528,7 +531,7 @@ def test_c71_a_deploy_that_always_loses_says_so_in_the_end(
 
 
 @pytest.mark.rule("S34")
-def test_row_34_one_ref_that_has_moved_keeps_back_all_of_a_deploy(
+def test_row_34_one_conflicting_ref_fails_the_whole_push(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.deploy()
@@ -553,7 +556,7 @@ def test_row_34_one_ref_that_has_moved_keeps_back_all_of_a_deploy(
 
 
 @pytest.mark.rule("S34")
-def test_row_34_two_controllers_at_once_lose_and_mix_nothing(world: World) -> None:
+def test_row_34_concurrent_controllers_keep_refs_consistent(world: World) -> None:
     world.deploy()
 
     def one(number: int) -> DeployResult | PushRaceError:
@@ -566,11 +569,11 @@ def test_row_34_two_controllers_at_once_lose_and_mix_nothing(world: World) -> No
         world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"git{round_}.example.org")
         world.commit_push()
         with ThreadPoolExecutor(2) as both:
-            done = [each for each in both.map(one, (1, 2)) if isinstance(each, DeployResult)]
-        assert {each.seq for each in done} == {round_}
+            result = [each for each in both.map(one, (1, 2)) if isinstance(each, DeployResult)]
+        assert {each.seq for each in result} == {round_}
         assert world.deploy().pushed == ()
         assert world.files(WHOLE_REF) == world.deployed()
-        for ref, held in publishing.small_refs(world.deployed()).items():
+        for ref, held in publishing.split_by_reader_ref(world.deployed()).items():
             assert world.files(ref) == held
 
 

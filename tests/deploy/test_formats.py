@@ -20,15 +20,15 @@ from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.deploy.audit import audit
-from gitmesh.deploy.content import SIGNED
+from gitmesh.deploy.content import SIGNED_PATHS
 from gitmesh.deploy.pending import APPROVAL_LIFE
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.trust.document_bytes import from_payload, sign_document
 from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from tests.deploy.operators import ADA, BOB, approve, governed, rename, standing
+from tests.deploy.operators import ADA, BOB, approve, create_approved_world, deployed_approval, push_web_name
 from tests.real import PROJECT
-from tests.vault.vaulted import opened
+from tests.vault.vaulted import unseal
 from tests.world import DAY, NODES, World, git, with_api_at_a_port
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -64,15 +64,15 @@ def report_old_release(world: World) -> None:
 
 
 def test_a_deploy_that_a_node_could_not_read_is_not_published(world: World) -> None:
-    done = world.deploy()
-    assert done.held is not None and done.held.refused
-    assert "athens runs 0.1.0" in done.held.message
-    assert done.seq == 2 and not done.pushed
+    result = world.deploy()
+    assert result.held is not None and result.held.refused
+    assert "athens runs 0.1.0" in result.held.message
+    assert result.seq == 2 and not result.pushed
     world.pass_time(2 * DAY)
     assert world.deploy().seq == 3, "who was silent for a day holds up nobody"
 
 
-def test_what_stands_is_renewed_meanwhile_and_an_updated_node_ends_the_wait(world: World) -> None:
+def test_upgrading_the_node_releases_the_deploy(world: World) -> None:
     before = world.deployed()["record.json"]
     world.pull("athens", world.pass_time(DAY))
     assert world.deploy().held is None, "athens reported that it runs the new one"
@@ -87,43 +87,43 @@ def test_a_paused_node_is_not_waited_for(world: World) -> None:
     for state in ("active", {"paused": {"reason": "over", "until": "2020-01-01"}}):
         world.edit("nodes/athens.yaml", ["state"], state)
         world.commit_push()
-        done = world.deploy()
-        assert done.held is not None and "athens runs 0.1.0" in done.held.message and not done.pushed
+        result = world.deploy()
+        assert result.held is not None and "athens runs 0.1.0" in result.held.message and not result.pushed
     before = world.deployed()
     world.pass_time(DAY)
     report_old_release(world)
     assert world.deploy().held is not None
-    assert {path for path, blob in world.deployed().items() if blob != before[path]} == set(SIGNED)
+    assert {path for path, blob in world.deployed().items() if blob != before[path]} == set(SIGNED_PATHS)
 
     world.edit("nodes/athens.yaml", ["state"], "active")
     shutil.rmtree(world.root("athens"))
     world.enrol("athens")
     world.edit("nodes/athens.yaml", ["keys", "epoch"], 2)
     world.commit_push("another machine")
-    done = world.deploy()
-    assert (done.held, done.refusals) == (None, ()), "what the one before reported counts no more"
+    result = world.deploy()
+    assert (result.held, result.refusals) == (None, ()), "what the one before reported counts no more"
 
 
 def test_operators_renew_their_approval_while_a_node_is_waited_for(tmp_path: Path) -> None:
-    world = governed(tmp_path)
+    world = create_approved_world(tmp_path)
     world.round()
-    rename(world)
+    push_web_name(world)
     now = world.pass_time(DAY)
     report_old_release(world)
-    before, commit = world.deployed()["record.json"], standing(world).source.commit
+    before, commit = world.deployed()["record.json"], deployed_approval(world).source.commit
     approve(world, ADA, BOB, renew=True)
-    done = world.deploy()
-    assert standing(world).expires == now + APPROVAL_LIFE
-    assert done.held is not None and "athens runs 0.1.0" in done.held.message
+    result = world.deploy()
+    assert deployed_approval(world).expires == now + APPROVAL_LIFE
+    assert result.held is not None and "athens runs 0.1.0" in result.held.message
     approve(world, ADA, BOB)
     assert world.deploy().held is not None
-    assert (world.deployed()["record.json"], standing(world).source.commit) == (before, commit)
+    assert (world.deployed()["record.json"], deployed_approval(world).source.commit) == (before, commit)
 
 
 def test_a_signed_change_stays_held_when_main_is_broken_since(tmp_path: Path) -> None:
-    world = governed(tmp_path)
+    world = create_approved_world(tmp_path)
     world.round()
-    rename(world)
+    push_web_name(world)
     report_old_release(world)
     approve(world, ADA, BOB)
     world.write("assignments/athens/gitea.yaml", "values: [\n")
@@ -132,13 +132,13 @@ def test_a_signed_change_stays_held_when_main_is_broken_since(tmp_path: Path) ->
     assert held is not None and "approve --anew" in held.message and "athens runs 0.1.0" in held.message
 
 
-def test_what_stands_is_renewed_where_nobody_can_tell_what_nodes_run(world: World) -> None:
+def test_unreadable_mailbox_holds_changes_but_allows_renewal(world: World) -> None:
     world.edit("mesh.yaml", ["mailbox"], f"file://{world.folder}/elsewhere.git")
     world.commit_push()
     before = world.deployed()["record.json"]
-    done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and done.held.refused and "cannot be read" in done.held.message
-    assert (done.seq, world.deployed()["record.json"]) == (3, before)
+    result = world.deploy(world.pass_time(DAY))
+    assert result.held is not None and result.held.refused and "cannot be read" in result.held.message
+    assert (result.seq, world.deployed()["record.json"]) == (3, before)
 
 
 # --- Meshes that keep the 0.1.0 formats ---
@@ -146,11 +146,11 @@ def test_what_stands_is_renewed_where_nobody_can_tell_what_nodes_run(world: Worl
 MODULE = "modules/gitea/module.yaml"
 
 
-def begun(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) -> World:
+def deploy_with_release(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) -> World:
     """Deploy a mesh with extra `files`, using `gitmesh` as the release line of mesh.yaml."""
     world = World.begin(folder)
-    said = (world.mesh / "mesh.yaml").read_text()
-    world.write("mesh.yaml", said.replace(f"gitmesh: '{__version__}'\n", gitmesh))
+    content = (world.mesh / "mesh.yaml").read_text()
+    world.write("mesh.yaml", content.replace(f"gitmesh: '{__version__}'\n", gitmesh))
     caddy = "modules/caddy/module.yaml"
     world.write(caddy, with_api_at_a_port((world.mesh / caddy).read_text()))
     for path, text in (files or {}).items():
@@ -161,7 +161,7 @@ def begun(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) ->
     return world
 
 
-def refused(world: World) -> Refusal:
+def single_refusal(world: World) -> Refusal:
     """Return the only refusal of main, asserting that check and deploy agree."""
     (refusal,) = open_mesh(world.mesh).resolve()[1]
     assert world.deploy().refusals == (refusal,)
@@ -169,13 +169,13 @@ def refused(world: World) -> Refusal:
 
 
 @pytest.mark.rule("G8")
-def test_a_database_that_is_gone_begins_anew_once_nodes_can_hear_it(tmp_path: Path) -> None:
-    world = begun(tmp_path, "gitmesh: '0.1.0'\n")
+def test_fresh_database_requires_newer_formats(tmp_path: Path) -> None:
+    world = deploy_with_release(tmp_path, "gitmesh: '0.1.0'\n")
     anew = ["assign", "gitea", "athens", "--fresh", "database", "--repo", str(world.mesh)]
-    done = CliRunner().invoke(cli, anew)
-    assert done.exit_code == 1 and not git(world.mesh, "status", "--short")
-    assert "cannot reset `database` of gitea@athens" in done.stderr
-    run(world, done.stderr.partition("  try: ")[2])
+    result = CliRunner().invoke(cli, anew)
+    assert result.exit_code == 1 and not git(world.mesh, "status", "--short")
+    assert "cannot reset `database` of gitea@athens" in result.stderr
+    run_shell(world, result.stderr.partition("  try: ")[2])
     world.commit_push("a newer release")
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")
@@ -196,13 +196,13 @@ def test_another_major_version_of_a_database_is_refused_before_the_merge(
     path = "modules/postgres/module.yaml"
     module = (PROJECT / "mesh-repo-template" / path).read_text()
     old = module.replace("    upgrade: {major: manual}\n", "")
-    world = begun(tmp_path, "", {path: old})
+    world = deploy_with_release(tmp_path, "", {path: old})
     world.write(path, (old if not upgrade else module).replace("/postgres:17.", "/postgres:18."))
     world.commit_push("PostgreSQL 18")
-    refusal = refused(world)
+    refusal = single_refusal(world)
     assert refusal.code is Code.UPGRADE_UNSAID and "data is from version 17" in refusal.message
 
-    run(world, str(refusal.answers[0].command))
+    run_shell(world, str(refusal.answers[0].command))
     world.commit_push("PostgreSQL 18, elsewhere")
     assert world.deploy().refusals == ()
     assert b'"versions"' not in world.deployed()["record.json"]
@@ -210,16 +210,16 @@ def test_another_major_version_of_a_database_is_refused_before_the_merge(
     git(world.mesh, "revert", "--no-edit", "HEAD", "HEAD^")
     world.commit_push("and back")
     assert not open_mesh(world.mesh).resolve()[1]
-    all_are_made_again(world)
+    audit_all_deploys(world)
 
 
-def run(world: World, answer: str) -> None:
+def run_shell(world: World, answer: str) -> None:
     """Run a shell command in the clone."""
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     subprocess.run(["bash", "-c", answer], cwd=world.mesh, check=True, env={**os.environ, "PATH": path})
 
 
-def all_are_made_again(world: World) -> None:
+def audit_all_deploys(world: World) -> None:
     for seq in range(1, world.deploy().seq + 1):
         found = audit(Origin(world.folder / "auditor.git", world.origin, world.now), seq)
         assert (found.differs, found.own_record) == ((), False), seq
@@ -227,37 +227,39 @@ def all_are_made_again(world: World) -> None:
 
 @pytest.mark.rule("G8", "D7")
 @pytest.mark.parametrize("named", ["", "gitmesh: '0.1.0'  # as the nodes\n"], ids=["no release", "0.1.0"])
-def test_the_key_of_an_applications_data_is_lost_by_no_rename(tmp_path: Path, named: str) -> None:
+def test_renaming_a_data_key_is_refused_in_old_formats(tmp_path: Path, named: str) -> None:
     """The old record lists no secrets, so the check relies on the current deploy."""
-    world = begun(tmp_path, named)
+    world = deploy_with_release(tmp_path, named)
     world.round()
-    value = opened(world, "athens", "gitea@athens.key")
+    value = unseal(world, "athens", "gitea@athens.key")
     assert b'"secrets"' not in world.deployed()["record.json"]
 
     module = (world.mesh / MODULE).read_text()
     renamed = module.replace("  key:      {", "  signing:  {").replace("${key:value}", "${signing:value}")
     world.write(MODULE, renamed)
     world.commit_push("another name for a secret")
-    refusal = refused(world)
+    refusal = single_refusal(world)
     assert (refusal.code, refusal.subject) == (Code.MOVE_UNSAID, "gitea@athens.signing")
 
     world.write(MODULE, module)
-    run(world, next(each.command for each in refusal.answers if each.command))
+    run_shell(world, next(each.command for each in refusal.answers if each.command))
     world.commit_push("a newer release")
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")
     world.write(MODULE, renamed)
     world.commit_push("another name for a secret")
-    assert refused(world).code is Code.MOVE_UNSAID, "the first deploy in newer formats is upon an older one"
+    assert single_refusal(world).code is Code.MOVE_UNSAID, (
+        "the first deploy in newer formats is upon an older one"
+    )
     world.write(MODULE, renamed.replace("takes: never}", "takes: never, was: key}"))
     world.commit_push("it is the same one")
     assert world.deploy().refusals == ()
     world.round()
-    assert opened(world, "athens", "gitea@athens.signing") == value
-    all_are_made_again(world)
+    assert unseal(world, "athens", "gitea@athens.signing") == value
+    audit_all_deploys(world)
 
 
-def test_a_mesh_that_names_the_first_release_gets_no_key_that_it_lacked(tmp_path: Path) -> None:
+def test_old_format_declarations_match_the_released_schema(tmp_path: Path) -> None:
     """The 0.1.0 schema rejects unknown keys."""
     schema = json.loads(Path(__file__).with_name("declaration-0.1.0.json").read_text())
     world = World.begin(tmp_path)
@@ -269,7 +271,7 @@ def test_a_mesh_that_names_the_first_release_gets_no_key_that_it_lacked(tmp_path
         "place postgres@sparta data /srv/postgres",
         "unassign gitea delphi",
     ):
-        run(world, f"gitmesh {command}")
+        run_shell(world, f"gitmesh {command}")
         world.commit_push(command)
         assert world.deploy(world.pass_time(60)).refusals == ()
         git(world.mesh, "fetch", "-q")

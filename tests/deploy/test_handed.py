@@ -21,8 +21,8 @@ PLACE = f"handed/{TOKEN}.yaml"
 def world(tmp_path: Path) -> World:
     """A deployed mesh in which an operator supplied gitea's token."""
     world = World.begin(tmp_path)
-    said = {"module": "secret", "source": "operator"}
-    world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
+    requirement = {"module": "secret", "source": "operator"}
+    world.edit("modules/gitea/module.yaml", ["requires", "internal"], requirement)
     hand(world, TOKEN, "GMCANARYhanded0123456789012345678901234567")
     hand(world, "unread", "GMCANARY-nobody-reads-this")
     world.commit_push("handed over")
@@ -37,7 +37,7 @@ def break_main(world: World) -> None:
 
 
 @pytest.mark.rule("C4")
-def test_a_handed_file_is_published_as_it_is_for_the_vault_alone(world: World) -> None:
+def test_supplied_file_is_published_only_for_the_vault(world: World) -> None:
     deployed = world.deployed()
     assert [path for path in deployed if path.startswith("handed/")] == [PLACE]
     assert deployed[PLACE] == (world.mesh / PLACE).read_bytes()
@@ -47,7 +47,7 @@ def test_a_handed_file_is_published_as_it_is_for_the_vault_alone(world: World) -
 
 
 @pytest.mark.rule("C4", "G17")
-def test_so_is_a_registrys_credential(world: World) -> None:
+def test_registry_credential_is_published(world: World) -> None:
     world.edit("mesh.yaml", ["registries"], {"docker.io": {"credential": "unread"}})
     world.commit_push()
     world.deploy()
@@ -55,7 +55,7 @@ def test_so_is_a_registrys_credential(world: World) -> None:
 
 
 @pytest.mark.rule("C4", "G5")
-def test_a_renewal_keeps_it_while_main_does_not_resolve(world: World) -> None:
+def test_renewal_keeps_the_supplied_file(world: World) -> None:
     held = world.deployed()[PLACE]
     break_main(world)
     hand(world, TOKEN, "GMCANARYanother012345678901234567890123456")
@@ -65,7 +65,7 @@ def test_a_renewal_keeps_it_while_main_does_not_resolve(world: World) -> None:
 
 
 @pytest.mark.rule("S51", "F3")
-def test_row_51_a_renewal_refuses_another_one_and_does_without(world: World) -> None:
+def test_row_51_renewal_rejects_a_swapped_file_but_allows_none(world: World) -> None:
     deployed = world.deployed()
     other = hand(world, TOKEN, "GMCANARYanother012345678901234567890123456")
     break_main(world)

@@ -15,7 +15,7 @@ from gitmesh.trust import canonical
 from gitmesh.trust.document_bytes import from_payload, sign_document
 from gitmesh.trust.documents import Deploy, Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from tests.deploy.operators import ADA, BOB, appoint, approve
+from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
 from tests.world import DAY, World, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -26,13 +26,13 @@ OLD = Orphan(
 )
 
 
-def pinned(world: World, provider: str, more: str = "") -> None:
+def push_pin(world: World, provider: str, more: str = "") -> None:
     said = f"pins: {{database: {provider}}}\nvalues: {{web.name: git.example.org}}\n{more}"
     world.write("assignments/athens/gitea.yaml", said)
     world.commit_push(f"gitea uses {provider}")
 
 
-def reports(world: World, node: str, works: bool = True) -> None:
+def pull_and_report(world: World, node: str, works: bool = True) -> None:
     """Pull on `node`. If `works`, rewrite its report so that gitea is running."""
     world.pull(node)
     ref = f"refs/gitmesh/report/{node}"
@@ -52,7 +52,7 @@ def confirmed(world: World) -> tuple[str, ...] | None:
     return from_payload(Deploy, read_unverified(blob, DocumentKind.DEPLOY).payload).confirmed
 
 
-def all_are_made_again(world: World) -> None:
+def audit_all_deploys(world: World) -> None:
     for seq in range(1, world.deploy().seq + 1):
         found = audit(Origin(world.folder / "auditor.git", world.origin, world.now), seq)
         assert (found.differs, found.own_record) == ((), False), seq
@@ -65,18 +65,18 @@ def world(tmp_path: Path) -> World:
     world.write("assignments/delphi/postgres.yaml", "")
     world.commit_push()
     assert world.deploy().refusals == ()
-    pinned(world, "postgres@delphi", "moved: {data: true}\n")
+    push_pin(world, "postgres@delphi", "moved: {data: true}\n")
     assert world.deploy().refusals == ()
     return world
 
 
 @pytest.mark.rule("D9", "B21")
-def test_one_that_works_with_its_new_provider_has_left_the_old_one(world: World) -> None:
+def test_confirmed_move_orphans_the_old_database(world: World) -> None:
     assert record(world).of("gitea@athens").leaving == {"database": "postgres@sparta"}
-    reports(world, "athens", works=False)
+    pull_and_report(world, "athens", works=False)
     assert (world.deploy().pushed, confirmed(world)) == ((), None), "it waits for its login still"
 
-    reports(world, "athens")
+    pull_and_report(world, "athens")
     assert (world.deploy().seq, confirmed(world)) == (3, (DATABASE,))
     # An operator's clone sees the confirmation after a fetch.
     git(world.mesh, "fetch", "-q")
@@ -95,54 +95,54 @@ def test_one_that_works_with_its_new_provider_has_left_the_old_one(world: World)
     world.commit_push("nobody uses PostgreSQL on sparta any more")
     assert world.deploy().refusals == ()
     assert set(record(world).purging) == {"o1"}
-    all_are_made_again(world)
+    audit_all_deploys(world)
 
 
 @pytest.mark.rule("D9")
-def test_a_word_about_one_provider_is_none_about_the_next(world: World) -> None:
-    reports(world, "athens")
+def test_confirmation_does_not_apply_to_the_next_provider(world: World) -> None:
+    pull_and_report(world, "athens")
     world.deploy()
-    pinned(world, "postgres@sparta")
+    push_pin(world, "postgres@sparta")
     assert world.deploy().refusals == ()
     assert record(world).of("gitea@athens").leaving == {"database": "postgres@delphi"}
-    all_are_made_again(world)
+    audit_all_deploys(world)
 
 
 @pytest.mark.rule("D9", "G5")
-def test_a_main_that_does_not_resolve_forgets_nothing_of_it(world: World) -> None:
-    reports(world, "athens")
+def test_confirmation_survives_an_invalid_main(world: World) -> None:
+    pull_and_report(world, "athens")
     world.write("assignments/athens/nothing.yaml", "")
     world.commit_push("broken")
     for seq in (3, 4):
-        done = world.deploy(world.pass_time(DAY))
-        assert (bool(done.refusals), done.seq, confirmed(world)) == (True, seq, (DATABASE,))
+        result = world.deploy(world.pass_time(DAY))
+        assert (bool(result.refusals), result.seq, confirmed(world)) == (True, seq, (DATABASE,))
         assert record(world).of("gitea@athens").leaving
     (world.mesh / "assignments/athens/nothing.yaml").unlink()
     world.commit_push("mended")
     world.deploy()
     assert record(world).orphans == {"o1": OLD}
-    all_are_made_again(world)
+    audit_all_deploys(world)
 
 
 @pytest.mark.rule("D9", "G4")
-def test_a_mesh_in_older_formats_says_nothing_of_it(tmp_path: Path) -> None:
+def test_older_formats_carry_no_confirmations(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.name_first_release()
     world.write("assignments/delphi/postgres.yaml", "")
     world.commit_push()
     world.deploy()
-    pinned(world, "postgres@delphi")
+    push_pin(world, "postgres@delphi")
     world.deploy()
-    reports(world, "athens")
+    pull_and_report(world, "athens")
     assert (world.deploy().pushed, confirmed(world)) == ((), None)
 
 
 @pytest.mark.rule("D9", "F3")
-def test_operators_and_the_controller_come_to_the_same_bytes(world: World) -> None:
-    appoint(world)
+def test_operators_and_controller_use_the_same_confirmations(world: World) -> None:
+    appoint_approvers(world)
     approve(world, ADA, BOB)
     assert world.deploy().held is None
-    reports(world, "athens")
+    pull_and_report(world, "athens")
     # No confirmation is added while an approval is pending, or signers would see different content.
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "git.example.net")
     world.commit_push()
@@ -153,13 +153,13 @@ def test_operators_and_the_controller_come_to_the_same_bytes(world: World) -> No
     assert world.deploy().held is None
     assert record(world).of("gitea@athens").leaving
 
-    reports(world, "athens")
+    pull_and_report(world, "athens")
     world.deploy()
     assert confirmed(world) == (DATABASE,)
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     world.commit_push()
     approve(world, ADA, BOB)
-    done = world.deploy()
-    assert (done.refusals, done.held) == ((), None)
+    result = world.deploy()
+    assert (result.refusals, result.held) == ((), None)
     assert record(world).orphans == {"o1": OLD}
-    all_are_made_again(world)
+    audit_all_deploys(world)

@@ -10,7 +10,7 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.begun import gitmesh
-from tests.deploy.test_formats import begun, refused, run
+from tests.deploy.test_formats import deploy_with_release, run_shell, single_refusal
 from tests.real import PROJECT
 from tests.world import World, git
 
@@ -18,12 +18,12 @@ MODULE = "modules/mariadb/module.yaml"
 ASSIGNMENT = "assignments/sparta/mariadb.yaml"
 
 
-def with_image(world: World, tag: str) -> None:
+def push_image_tag(world: World, tag: str) -> None:
     world.write(MODULE, re.sub(r"mariadb:[0-9.]+@", f"mariadb:{tag}@", (world.mesh / MODULE).read_text()))
     world.commit_push(tag)
 
 
-def deployed(world: World) -> None:
+def deploy_and_fetch(world: World) -> None:
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q")
 
@@ -31,21 +31,21 @@ def deployed(world: World) -> None:
 @pytest.mark.integration
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("release", ["", "gitmesh: '0.2.0'\n"], ids=["a module of 0.1.0", "today's"])
-def test_another_release_series_is_refused_until_the_commit_says_so(tmp_path: Path, release: str) -> None:
+def test_new_release_series_needs_confirmation(tmp_path: Path, release: str) -> None:
     module = (PROJECT / "mesh-repo-template" / MODULE).read_text()
     module = module if release else re.sub(r" +upgrade: .*\n", "", module)
-    world = begun(tmp_path, release, {MODULE: module, ASSIGNMENT: ""})
-    with_image(world, "11.8.99")
+    world = deploy_with_release(tmp_path, release, {MODULE: module, ASSIGNMENT: ""})
+    push_image_tag(world, "11.8.99")
     assert not open_mesh(world.mesh).resolve()[1], "a patch release"
 
-    with_image(world, "12.1.2")
-    refusal = refused(world)
+    push_image_tag(world, "12.1.2")
+    refusal = single_refusal(world)
     assert refusal.code is Code.UPGRADE_UNSAID and "irreversibly" in refusal.message
     assert refusal.answers[0].command == "gitmesh assign mariadb sparta --moved data"
-    run(world, refusal.answers[0].command)
+    run_shell(world, refusal.answers[0].command)
     assert "irreversibly" in gitmesh("plan", "--repo", world.mesh).output
     world.commit_push("it is backed up")
-    deployed(world)
+    deploy_and_fetch(world)
 
-    with_image(world, "12.2.1")
-    assert refused(world).code is Code.UPGRADE_UNSAID, "the word counts once"
+    push_image_tag(world, "12.2.1")
+    assert single_refusal(world).code is Code.UPGRADE_UNSAID, "the word counts once"

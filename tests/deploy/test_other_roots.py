@@ -12,7 +12,7 @@ from gitmesh.cli.main import cli
 from gitmesh.trust.documents import DeployerRole, Role, Root
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SigningKey
-from tests.deploy.operators import ADA, BOB, EVE, governed, operator, yes
+from tests.deploy.operators import ADA, BOB, EVE, always_confirm, create_approved_world, operator
 from tests.host.settled import copy_of
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
@@ -24,7 +24,7 @@ HOST = SigningKey(bytes([66]) * 32)
 
 @pytest.fixture(scope="module")
 def approved(tmp_path_factory: pytest.TempPathFactory) -> World:
-    return governed(tmp_path_factory.mktemp("approved"))
+    return create_approved_world(tmp_path_factory.mktemp("approved"))
 
 
 @pytest.fixture
@@ -45,16 +45,16 @@ def forge(world: World) -> None:
 
 
 @pytest.mark.rule("F1", "F3")
-def test_an_operator_signs_nothing_under_roots_that_are_others_than_they_saw(world: World) -> None:
+def test_operator_rejects_a_replaced_root_chain(world: World) -> None:
     forge(world)
     for key in (ADA, BOB):
         with pytest.raises(VerificationError) as caught:
-            operator(world, key).approve(yes)
+            operator(world, key).approve(always_confirm)
         assert caught.value.why is VerificationReason.ROOT and "seen earlier" in caught.value.message
 
 
 @pytest.mark.rule("F1")
-def test_the_controller_deploys_nothing_under_them(world: World) -> None:
+def test_controller_rejects_a_replaced_root_chain(world: World) -> None:
     before = world.deployed()
     forge(world)
     with pytest.raises(VerificationError) as caught:
@@ -65,14 +65,14 @@ def test_the_controller_deploys_nothing_under_them(world: World) -> None:
 
 @pytest.mark.rule("F3")
 @pytest.mark.parametrize("command", [["trust", "renew"], ["trust", "show"], ["hand", "--new", "token"]])
-def test_a_clone_that_saw_the_first_root_goes_on_from_it(world: World, command: list[str]) -> None:
+def test_clone_pins_the_first_root_it_reads(world: World, command: list[str]) -> None:
     def run(*arguments: str) -> tuple[int, str]:
-        done = CliRunner().invoke(cli, [*arguments, "--repo", str(world.mesh)], input="GMCANARY value")
-        return done.exit_code, done.output + done.stderr
+        result = CliRunner().invoke(cli, [*arguments, "--repo", str(world.mesh)], input="GMCANARY value")
+        return result.exit_code, result.output + result.stderr
 
     assert run("trust", "roots", "--threshold", "1")[0] == 0  # pins the root in this clone
     forge(world)
-    code, said = run(*command)
-    assert code == 1 and "differs from the one seen earlier" in said, said
+    code, output = run(*command)
+    assert code == 1 and "differs from the one seen earlier" in output, output
     assert not (world.mesh / "handed/token.yaml").exists()
     assert not (world.mesh / "trust/next.root.json").exists()

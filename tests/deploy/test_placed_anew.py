@@ -21,7 +21,7 @@ FIRST, SECOND = "var/lib/mesh/notes/data", "var/lib/mesh/elsewhere"
 
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("lies_at", [FIRST, SECOND])
-def test_its_next_move_names_where_it_really_lies(tmp_path, lies_at):
+def test_next_move_names_the_actual_location(tmp_path, lies_at):
     world = World.begin(tmp_path)
     athens = world.root("athens")
     world.write("modules/notes/module.yaml", NOTES)
@@ -46,7 +46,7 @@ def test_its_next_move_names_where_it_really_lies(tmp_path, lies_at):
     assert re.findall(r" athens:/(\S+)/ ", wait.message) == list(dict.fromkeys([lies_at, SECOND]))
 
 
-def test_its_own_place_with_a_last_slash_is_no_move(tmp_path):
+def test_trailing_slash_is_not_a_move(tmp_path):
     world = World.begin(tmp_path)
     world.write("modules/notes/module.yaml", NOTES)
     run(world, "assign", "notes", "athens", "--place", f"data=/{SECOND}", "--fresh", "data")

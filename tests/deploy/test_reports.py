@@ -13,7 +13,14 @@ from gitmesh.deploy.reports import Acknowledgements, fetch_acknowledgements
 from gitmesh.trust.document_bytes import from_payload, sign_document
 from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from tests.deploy.operators import ADA, BOB, approve, governed, standing, waiting
+from tests.deploy.operators import (
+    ADA,
+    BOB,
+    approve,
+    create_approved_world,
+    deployed_approval,
+    pending_approval,
+)
 from tests.world import DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -24,7 +31,7 @@ REPORT = "refs/gitmesh/report/athens"
 @pytest.fixture
 def world(tmp_path: Path) -> World:
     """A mesh whose nodes reported deploy 2, with an approved but unpublished change."""
-    world = governed(tmp_path)
+    world = create_approved_world(tmp_path)
     world.round()
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     world.commit_push()
@@ -32,13 +39,13 @@ def world(tmp_path: Path) -> World:
     return world
 
 
-def listen(world: World, since: int = 0) -> Acknowledgements:
+def acknowledgements(world: World, since: int = 0) -> Acknowledgements:
     return fetch_acknowledgements(
-        Origin(world.folder / "listener.git", world.origin, world.now), waiting(world), since
+        Origin(world.folder / "listener.git", world.origin, world.now), pending_approval(world), since
     )
 
 
-def rewrite(world: World, **said: Any) -> None:
+def rewrite_report(world: World, **said: Any) -> None:
     """Change fields of athens' report and sign it again."""
     blob = world.files(REPORT)["report.json"]
     report = from_payload(Report, read_unverified(blob, DocumentKind.REPORT).payload)
@@ -48,39 +55,39 @@ def rewrite(world: World, **said: Any) -> None:
 
 @pytest.mark.rule("S5")
 def test_row_05_a_host_that_shows_nodes_the_old_deploy_is_noticed(world: World) -> None:
-    assert listen(world) == Acknowledgements(0, {}), "it is not published"
+    assert acknowledgements(world) == Acknowledgements(0, {}), "it is not published"
     world.deploy()
     world.pull("delphi")
     world.pull("sparta")
-    assert listen(world) == Acknowledgements(3, {"athens": "last accepted deploy 2"})
+    assert acknowledgements(world) == Acknowledgements(3, {"athens": "last accepted deploy 2"})
     world.pull("athens")
-    assert listen(world) == Acknowledgements(3, {})
+    assert acknowledgements(world) == Acknowledgements(3, {})
 
 
 @pytest.mark.rule("S5")
-def test_a_renewal_meanwhile_does_not_begin_the_wait_anew(world: World) -> None:
+def test_renewal_does_not_restart_the_wait(world: World) -> None:
     world.deploy()
     world.round()
-    first = listen(world)
+    first = acknowledgements(world)
     world.deploy(world.pass_time(DAY))
-    assert listen(world, first.seq) == Acknowledgements(3, {})
-    assert set(listen(world).missing) == {"athens", "delphi", "sparta"}
+    assert acknowledgements(world, first.seq) == Acknowledgements(3, {})
+    assert set(acknowledgements(world).missing) == {"athens", "delphi", "sparta"}
 
 
 @pytest.mark.rule("S10")
-def test_row_10_a_node_that_was_shown_another_deploy_is_no_answer(world: World) -> None:
+def test_row_10_report_of_another_deploy_is_no_acknowledgement(world: World) -> None:
     world.deploy()
     world.round()
-    rewrite(world, deploy_sha256="0" * 64)
-    assert "two different histories" in listen(world).missing["athens"]
-    rewrite(world, deploy_seq=9)
-    assert "accepted deploy 9, which is not visible" in listen(world).missing["athens"]
-    rewrite(world, deploy_seq=2, stale="rollback: deploy")
-    assert "rejects the deploy it now receives: rollback: deploy" in listen(world).missing["athens"]
+    rewrite_report(world, deploy_sha256="0" * 64)
+    assert "two different histories" in acknowledgements(world).missing["athens"]
+    rewrite_report(world, deploy_seq=9)
+    assert "accepted deploy 9, which is not visible" in acknowledgements(world).missing["athens"]
+    rewrite_report(world, deploy_seq=2, stale="rollback: deploy")
+    assert "rejects the deploy it now receives: rollback: deploy" in acknowledgements(world).missing["athens"]
 
 
 @pytest.mark.rule("G10")
-def test_a_report_that_does_not_count_is_none(world: World) -> None:
+def test_invalid_report_is_no_acknowledgement(world: World) -> None:
     world.deploy()
     world.round()
     blob = world.files(REPORT)["report.json"]
@@ -89,11 +96,11 @@ def test_a_report_that_does_not_count_is_none(world: World) -> None:
         {"report.json": world.files("refs/gitmesh/report/delphi")["report.json"]},
     ):
         world.send(REPORT, files)
-        assert listen(world).missing == {"athens": "sent a report that fails verification"}
+        assert acknowledgements(world).missing == {"athens": "sent a report that fails verification"}
     world.send(REPORT, None)
-    assert listen(world).missing == {"athens": "has not reported yet"}
+    assert acknowledgements(world).missing == {"athens": "has not reported yet"}
     world.send(REPORT, {"report.json": blob})
-    assert listen(world).missing == {}
+    assert acknowledgements(world).missing == {}
 
 
 @pytest.mark.rule("G14")
@@ -104,5 +111,5 @@ def test_a_revoked_node_is_not_waited_for(world: World) -> None:
     world.deploy()
     world.pull("delphi")
     world.pull("athens")
-    assert standing(world) == waiting(world)
-    assert listen(world).missing == {}
+    assert deployed_approval(world) == pending_approval(world)
+    assert acknowledgements(world).missing == {}

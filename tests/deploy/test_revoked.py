@@ -7,27 +7,29 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.deploy.slices import slices
+from gitmesh.deploy.slices import build_slices
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.declaration_bytes import declaration_blob
 
 
-def deployed(files: Mapping[str, bytes], record: Record) -> tuple[Record, dict[str, bytes], dict[str, Json]]:
+def build_deploy(
+    files: Mapping[str, bytes], record: Record
+) -> tuple[Record, dict[str, bytes], dict[str, Json]]:
     """Resolve valid files, and return the record, encoded declarations and slices."""
     mesh, refusals = load(files)
     resolution = resolve(mesh, record)
     assert sort_refusals([*refusals, *resolution.refusals]) == ()
-    declarations = compose(resolution)
+    declarations = build_declarations(resolution)
     blobs = {node: declaration_blob(each) for node, each in declarations.items()}
-    return resolution.record, blobs, slices(resolution, declarations, blobs)
+    return resolution.record, blobs, build_slices(resolution, declarations, blobs)
 
 
-def files_of(folder: Path) -> dict[str, bytes]:
+def example_files(folder: Path) -> dict[str, bytes]:
     """Return the example mesh with a second gitea on delphi."""
     files = {
         str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*.*") if each.is_file()
@@ -40,10 +42,10 @@ def files_of(folder: Path) -> dict[str, bytes]:
 @pytest.mark.parametrize("node", ["athens", "sparta"])
 @pytest.mark.rule("G14", "B17")
 def test_revoking_is_never_refused_and_moves_nothing(example_mesh: Path, node: str) -> None:
-    files = files_of(example_mesh)
-    record, declared, approved = deployed(files, Record())
+    files = example_files(example_mesh)
+    record, declared, approved = build_deploy(files, Record())
     files[f"nodes/{node}.yaml"] += b"state: revoked\n"
-    again, after, told = deployed(files, record)
+    again, after, told = build_deploy(files, record)
     assert again == record, "its assignments stand, and so do providers, ports and identities"
     assert after == declared, "nothing is recreated anywhere"
     assert told[node]["state"] == "revoked"
@@ -51,11 +53,11 @@ def test_revoking_is_never_refused_and_moves_nothing(example_mesh: Path, node: s
 
 
 @pytest.mark.rule("G14")
-def test_the_logins_of_a_stolen_node_end_with_their_sessions(example_mesh: Path) -> None:
-    files = files_of(example_mesh)
+def test_logins_of_a_revoked_node_are_cut_off(example_mesh: Path) -> None:
+    files = example_files(example_mesh)
     for said in (b"", b"state: revoked\n"):
         files["nodes/athens.yaml"] += said
-        _, _, told = deployed(files, Record())
+        _, _, told = build_deploy(files, Record())
         for of in (told["sparta"]["secrets"], told["delphi"]["secrets"]):
             set_there = {id_: each for id_, each in of.items() if "apply" in each.get("role", "")}
             cut = {id_: each["cut_off"] for id_, each in set_there.items() if "cut_off" in each}
@@ -64,21 +66,21 @@ def test_the_logins_of_a_stolen_node_end_with_their_sessions(example_mesh: Path)
 
 
 @pytest.mark.rule("G14", "F4")
-def test_nobody_takes_the_answers_of_a_revoked_node(example_mesh: Path) -> None:
-    files = files_of(example_mesh)
-    _, _, approved = deployed(files, Record())
+def test_answers_of_a_revoked_node_are_ignored(example_mesh: Path) -> None:
+    files = example_files(example_mesh)
+    _, _, approved = build_deploy(files, Record())
     assert "athens" in approved["delphi"]["answers_from"]
     files["nodes/athens.yaml"] += b"state: revoked\n"
-    _, _, told = deployed(files, Record())
+    _, _, told = build_deploy(files, Record())
     assert "athens" not in told["delphi"]["answers_from"]
     assert approved["delphi"]["answers_from"].keys() - told["delphi"]["answers_from"].keys() == {"athens"}
 
 
 @pytest.mark.rule("G7", "B22")
 def test_a_paused_node_changes_its_slice_alone(example_mesh: Path) -> None:
-    files = files_of(example_mesh)
-    record, declared, approved = deployed(files, Record())
+    files = example_files(example_mesh)
+    record, declared, approved = build_deploy(files, Record())
     files["nodes/athens.yaml"] += b"state: {paused: {reason: a new disk, until: '2027-01-31'}}\n"
-    again, after, told = deployed(files, record)
+    again, after, told = build_deploy(files, record)
     assert (again, after) == (record, declared)
     assert [each for each in told if told[each] != approved[each]] == ["athens"]

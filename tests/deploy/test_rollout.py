@@ -8,7 +8,7 @@ import pytest
 
 from gitmesh.repo.yaml.edit import drop
 from gitmesh.trust.documents import Rollout, RunState
-from tests.deploy.operators import ADA, BOB, appoint, approve, standing
+from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval
 from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -33,8 +33,8 @@ def world(tmp_path: Path) -> World:
     world.edit("nodes/athens.yaml", ["labels"], ["early"])
     world.edit("mesh.yaml", ["rollout"], {"first": "early", "healthy": "10m"})
     world.commit_push()
-    done = world.deploy()
-    assert (done.refusals, done.rollout) == ((), None), "a first deploy changes nothing"
+    result = world.deploy()
+    assert (result.refusals, result.rollout) == ((), None), "a first deploy changes nothing"
     world.round()
     return world
 
@@ -49,13 +49,13 @@ def greeting(world: World, node: str) -> str:
 
 
 @pytest.mark.rule("G16")
-def test_the_rest_follows_once_it_has_worked_for_long_enough(world: World) -> None:
+def test_other_nodes_follow_after_the_healthy_period(world: World) -> None:
     greet(world, "welcome")
     world.write("assignments/sparta/postgres.yaml", "holds: [mesh-store]\nplace: {sql: 31500}\n")
     world.commit_push()
-    done = world.deploy()
-    begun = Rollout(("athens",), 600, {"web": done.seq})
-    assert (done.refusals, done.rollout) == ((), begun)
+    result = world.deploy()
+    begun = Rollout(("athens",), 600, {"web": result.seq})
+    assert (result.refusals, result.rollout) == ((), begun)
     pulled = world.round()
     assert (greeting(world, "athens"), greeting(world, "sparta")) == ("GREETING=welcome", "GREETING=hello")
     (held,) = (each for each in pulled["sparta"].stands if each.way is RunState.HELD)
@@ -75,13 +75,13 @@ def test_the_rest_follows_once_it_has_worked_for_long_enough(world: World) -> No
     world.pass_time(1)
     assert world.pull("athens").proven == ("web",)
     released = world.deploy()
-    assert released.refusals and released.rollout is None and released.seq > done.seq
+    assert released.refusals and released.rollout is None and released.seq > result.seq
     assert not [each for each in world.pull("sparta").stands if each.way is RunState.HELD]
     assert greeting(world, "sparta") == "GREETING=welcome"
 
 
 @pytest.mark.rule("G16")
-def test_a_newer_change_begins_anew_and_another_nodes_word_does_not_count(world: World) -> None:
+def test_new_change_restarts_the_rollout_and_needs_a_canary_report(world: World) -> None:
     greet(world, "welcome")
     world.commit_push()
     world.deploy()
@@ -90,14 +90,14 @@ def test_a_newer_change_begins_anew_and_another_nodes_word_does_not_count(world:
     world.round()
     greet(world, "good evening")
     world.commit_push()
-    done = world.deploy()
-    assert done.rollout is not None and done.rollout.modules == {"web": done.seq}
-    assert world.deploy().rollout == done.rollout, "what athens said was of the change before"
+    result = world.deploy()
+    assert result.rollout is not None and result.rollout.modules == {"web": result.seq}
+    assert world.deploy().rollout == result.rollout, "what athens said was of the change before"
     world.pull("sparta")
     assert greeting(world, "sparta") == "GREETING=hello"
     report = world.files("refs/gitmesh/report/sparta")
     world.send("refs/gitmesh/report/athens", report)
-    assert world.deploy().rollout == done.rollout
+    assert world.deploy().rollout == result.rollout
     # Without `rollout` in mesh.yaml, all nodes update immediately.
     mesh = world.mesh / "mesh.yaml"
     mesh.write_bytes(drop(mesh.read_bytes(), ["rollout"]))
@@ -110,19 +110,19 @@ def test_a_newer_change_begins_anew_and_another_nodes_word_does_not_count(world:
 
 
 @pytest.mark.rule("G16")
-def test_operators_sign_once_for_both_halves(world: World) -> None:
-    appoint(world)
+def test_one_approval_covers_both_rollout_stages(world: World) -> None:
+    appoint_approvers(world)
     approve(world, ADA, BOB)
     world.deploy()
     greet(world, "welcome")
     world.commit_push()
     approve(world, ADA, BOB)
     assert world.deploy().rollout is not None
-    approved = standing(world)
+    approved = deployed_approval(world)
     for _ in range(2):
         world.round()
         world.pass_time(600)
     assert greeting(world, "sparta") == "GREETING=hello"
-    assert world.deploy().rollout is None and standing(world) == approved, "nobody had to sign again"
+    assert world.deploy().rollout is None and deployed_approval(world) == approved, "nobody had to sign again"
     world.pull("sparta")
     assert greeting(world, "sparta") == "GREETING=welcome"

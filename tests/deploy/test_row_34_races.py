@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.deploy.publish import small_refs
+from gitmesh.deploy.publish import split_by_reader_ref
 from gitmesh.repo.git.transport import PushRaceError
 from gitmesh.trust import canonical
 from gitmesh.trust.documents import WHOLE_REF
@@ -82,33 +82,33 @@ def head(world: World) -> tuple[int, str, str]:
     return said["seq"], said["prev"], canonical.digest(payload)
 
 
-def whole(world: World) -> bool:
+def refs_match_branch(world: World) -> bool:
     branch = world.deployed()
     refs = {ref: world.files(ref) for ref in world.refs("refs/gitmesh") if ref != WHOLE_REF}
-    return branch == world.files(WHOLE_REF) and refs == small_refs(branch)
+    return branch == world.files(WHOLE_REF) and refs == split_by_reader_ref(branch)
 
 
-def killed_soon(contender: Contender, chance: random.Random) -> None:
+def kill_after_delay(contender: Contender, chance: random.Random) -> None:
     time.sleep(chance.uniform(0.02, 0.4))
     os.kill(contender.pid, signal.SIGKILL)
 
 
 @pytest.mark.integration
 @pytest.mark.rule("S34")
-def test_row_34_of_two_that_race_one_wins_and_nothing_is_lost(tmp_path: Path) -> None:
+def test_row_34_each_race_publishes_exactly_one_deploy(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
-    chance = random.Random(34)
+    rng = random.Random(34)
     both = [Contender(world, number) for number in range(2)]
     wins: list[int] = []
     try:
         for number in range(1, RACES + 1):
-            wins.append(race(world, both, number, killed_soon if number % KILLS == 0 else None, chance))
+            wins.append(race(world, both, number, kill_after_delay if number % KILLS == 0 else None, rng))
     finally:
         for each in both:
             each.end()
     assert len(wins) == RACES
-    assert world.deploy(world.pass_time(1)).pushed == () and whole(world)
+    assert world.deploy(world.pass_time(1)).pushed == () and refs_match_branch(world)
 
 
 def race(
@@ -136,7 +136,7 @@ def race(
     )
     assert set(said) <= {stands, *((None,) if kill else ())}, "the other read again, and found that one"
     if number % CHANGES == 0:
-        assert whole(world)
+        assert refs_match_branch(world)
         assert f"git{number}.example.org".encode() in world.deployed()["nodes/athens/declaration.json"]
     if kill is not None:
         both[1].end()

@@ -17,11 +17,11 @@ from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.core.model.codec import decode_document
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy import publish as publishing
-from gitmesh.deploy.publish import small_refs
-from gitmesh.deploy.remote_state import SKIPPED
+from gitmesh.deploy.publish import split_by_reader_ref
+from gitmesh.deploy.remote_state import RESTORE_GAP
 from gitmesh.repo.git.transport import RepoError, rebuild
 from gitmesh.trust import canonical
-from gitmesh.trust.canonical import LARGEST
+from gitmesh.trust.canonical import MAX_INTEGER
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.document_bytes import payload_of, read_signed, sign_document
 from gitmesh.trust.documents import FRESH_REF, WHOLE_REF, Approval, Deploy, DeployerRole, Role
@@ -51,18 +51,18 @@ def world(deployed: World, tmp_path: Path) -> World:
     return copy_of(deployed, tmp_path)
 
 
-def everything(world: World) -> dict[str, dict[str, bytes]]:
+def snapshot_refs(world: World) -> dict[str, dict[str, bytes]]:
     """Return the files of every ref that the controller writes."""
     refs = [BRANCH, *(ref for ref in world.refs("refs/gitmesh") if "/sealed/" not in ref)]
     return {ref: world.files(ref) for ref in refs}
 
 
-def put_back(world: World, refs: Mapping[str, Mapping[str, bytes]]) -> None:
+def restore_refs(world: World, refs: Mapping[str, Mapping[str, bytes]]) -> None:
     for ref, files in refs.items():
         world.send(ref, files)
 
 
-def number(world: World, kind: DocumentKind) -> int:
+def current_seq(world: World, kind: DocumentKind) -> int:
     seq = read_unverified(world.deployed()[f"{kind}.json"], kind).payload["seq"]
     assert isinstance(seq, int)
     return seq
@@ -70,9 +70,9 @@ def number(world: World, kind: DocumentKind) -> int:
 
 @pytest.mark.rule("F3", "S1")
 def test_row_01_a_controller_does_not_build_upon_an_older_deploy(world: World) -> None:
-    older = everything(world)
+    older = snapshot_refs(world)
     assert world.deploy(world.pass_time(DAY)).seq == 2
-    put_back(world, older)
+    restore_refs(world, older)
     before = world.refs()
     for _ in range(2):
         with pytest.raises(VerificationError) as refused:
@@ -82,20 +82,20 @@ def test_row_01_a_controller_does_not_build_upon_an_older_deploy(world: World) -
 
 
 @pytest.mark.rule("F3", "S10")
-def test_row_10_nor_upon_another_deploy_of_the_same_number(world: World) -> None:
-    older, other = everything(world), world.folder / "other.git"
+def test_row_10_different_deploy_with_the_same_number_is_rejected(world: World) -> None:
+    older, other = snapshot_refs(world), world.folder / "other.git"
     world.deploy(world.pass_time(DAY), other)
-    theirs = everything(world)
-    put_back(world, older)
+    theirs = snapshot_refs(world)
+    restore_refs(world, older)
     assert world.deploy(world.pass_time(5)).seq == 2
-    put_back(world, theirs)
+    restore_refs(world, theirs)
     with pytest.raises(VerificationError) as refused:
         world.deploy()
     assert refused.value.why is VerificationReason.EQUIVOCATION
 
 
 @pytest.mark.rule("F3", "G1")
-def test_where_everything_is_gone_nothing_begins_anew(world: World) -> None:
+def test_deleting_all_deploy_refs_is_a_rollback(world: World) -> None:
     for ref in (BRANCH, *world.refs("refs/gitmesh")):
         world.send(ref, None)
     with pytest.raises(VerificationError) as refused:
@@ -105,27 +105,27 @@ def test_where_everything_is_gone_nothing_begins_anew(world: World) -> None:
 
 
 @pytest.mark.rule("F3")
-def test_what_another_controller_published_was_seen_too(world: World) -> None:
-    older = everything(world)
+def test_deploys_of_other_controllers_are_remembered(world: World) -> None:
+    older = snapshot_refs(world)
     world.deploy(world.pass_time(DAY), world.folder / "other.git")
     assert world.deploy().pushed == ()
-    put_back(world, older)
+    restore_refs(world, older)
     with pytest.raises(VerificationError):
         world.deploy()
 
 
 @pytest.mark.rule("F3")
-def test_a_cache_that_is_made_anew_forgets_nothing(world: World) -> None:
-    older = everything(world)
+def test_counters_survive_a_cache_rebuild(world: World) -> None:
+    older = snapshot_refs(world)
     world.deploy(world.pass_time(DAY))
     rebuild(world.folder / "controller.git")
-    put_back(world, older)
+    restore_refs(world, older)
     with pytest.raises(VerificationError):
         world.deploy()
 
 
 @pytest.mark.rule("F3", "S34")
-def test_row_34_a_deploy_that_was_never_pushed_was_never_seen(
+def test_row_34_unpushed_deploy_does_not_advance_the_counters(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def killed(*_: object, **__: object) -> None:
@@ -140,29 +140,29 @@ def test_row_34_a_deploy_that_was_never_pushed_was_never_seen(
 
 @pytest.mark.rule("F3", "G1")
 @pytest.mark.parametrize("kept", [True, False], ids=["a-backup", "nothing"])
-def test_a_restored_origin_gets_back_what_was_published_since(world: World, kept: bool) -> None:
-    older = everything(world)
+def test_restored_origin_regains_later_deploys(world: World, kept: bool) -> None:
+    older = snapshot_refs(world)
     for name in ("code", "forge"):
         world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"{name}.example.org")
         world.commit_push()
         world.deploy(world.pass_time(DAY))
-    newest = everything(world)
-    put_back(world, older if kept else dict.fromkeys(older))
+    newest = snapshot_refs(world)
+    restore_refs(world, older if kept else dict.fromkeys(older))
     restored = replace(world.controller(), restored=True)
-    done = restored.deploy()
-    assert done.seq == 3 and "refs/gitmesh/node/athens" in done.pushed
-    assert everything(world) == newest
+    result = restored.deploy()
+    assert result.seq == 3 and "refs/gitmesh/node/athens" in result.pushed
+    assert snapshot_refs(world) == newest
     assert {each.seq for each in world.round().values()} == {3}
-    assert restored.deploy().seq == 3 + 1 + SKIPPED, "asked for where nothing is missing"
+    assert restored.deploy().seq == 3 + 1 + RESTORE_GAP, "asked for where nothing is missing"
 
 
 @pytest.mark.rule("F3", "G5")
-def test_a_main_that_lacks_what_was_deployed_is_named_with_what_brings_it_back(world: World) -> None:
-    older, main = everything(world), git(world.bare, "rev-parse", "main").strip()
+def test_missing_source_commit_is_reported_with_a_fix(world: World) -> None:
+    older, main = snapshot_refs(world), git(world.bare, "rev-parse", "main").strip()
     world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     newest = world.commit_push()
     world.deploy(world.pass_time(DAY))
-    put_back(world, older)
+    restore_refs(world, older)
     git(world.bare, "update-ref", "refs/heads/main", main)
     restored = replace(world.controller(), restored=True)
     with pytest.raises(RepoError, match=f"missing commit {newest[:12]}, the source of deploy 2") as lacks:
@@ -173,26 +173,26 @@ def test_a_main_that_lacks_what_was_deployed_is_named_with_what_brings_it_back(w
 
 
 @pytest.mark.rule("F3")
-def test_a_restored_origin_goes_on_under_numbers_that_no_node_has_seen(world: World) -> None:
-    older = everything(world)
+def test_restored_deploy_skips_sequence_numbers(world: World) -> None:
+    older = snapshot_refs(world)
     for _ in range(3):
         world.deploy(world.pass_time(DAY))
     assert {each.seq for each in world.round().values()} == {4}
-    put_back(world, older)
+    restore_refs(world, older)
     rebuild(world.folder / "controller.git")
     restored = replace(world.controller(), restored=True)
-    assert restored.deploy().seq == 5 + SKIPPED
-    assert (number(world, DocumentKind.APPROVAL), number(world, DocumentKind.DEPLOY)) == (
-        5 + SKIPPED,
-        5 + SKIPPED,
+    assert restored.deploy().seq == 5 + RESTORE_GAP
+    assert (current_seq(world, DocumentKind.APPROVAL), current_seq(world, DocumentKind.DEPLOY)) == (
+        5 + RESTORE_GAP,
+        5 + RESTORE_GAP,
     )
     assert {world.pull(node).stale for node in NODES} == {""}
-    assert world.deploy(world.pass_time(DAY)).seq == 6 + SKIPPED
+    assert world.deploy(world.pass_time(DAY)).seq == 6 + RESTORE_GAP
 
 
 @pytest.mark.rule("F3")
-def test_so_does_one_whose_controller_keeps_nothing(world: World) -> None:
-    older = everything(world)
+def test_stateless_controller_skips_numbers_after_a_restore(world: World) -> None:
+    older = snapshot_refs(world)
     for name in ("code", "cgit", "forge"):
         world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"{name}.example.org")
         world.commit_push()
@@ -200,13 +200,13 @@ def test_so_does_one_whose_controller_keeps_nothing(world: World) -> None:
     world.round()
     git(world.mesh, "revert", "--no-edit", "HEAD~3..HEAD")
     world.commit_push()
-    put_back(world, older)
+    restore_refs(world, older)
     another = world.controller(cache=world.folder / "another.git")
-    assert replace(another, restored=True).deploy().seq == 2 + SKIPPED
+    assert replace(another, restored=True).deploy().seq == 2 + RESTORE_GAP
     assert {world.pull(node).stale for node in NODES} == {""}
 
 
-def test_counters_that_are_damaged_are_named(world: World) -> None:
+def test_damaged_counters_file_is_reported(world: World) -> None:
     file = world.folder / "controller.counters.json"
     for damage in (b"{", b"[]", b'{"v":1}'):
         file.write_bytes(damage)
@@ -220,9 +220,7 @@ class Killed(BaseException):
 
 
 @pytest.mark.rule("S41")
-def test_row_41_killed_at_any_write_of_what_was_seen_it_is_newer_or_as_it_was(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_row_41_counters_never_decrease_after_a_crash(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     file, left = world.folder / "controller.counters.json", [0]
 
     def fault(operation: str, path: str) -> None:
@@ -246,28 +244,28 @@ def test_row_41_killed_at_any_write_of_what_was_seen_it_is_newer_or_as_it_was(
     assert world.deploy(world.pass_time(DAY)).seq > seen
 
 
-def run_up(world: World) -> None:
+def exhaust_sequence_numbers(world: World) -> None:
     """Use the controller key to make every node accept the largest sequence number."""
     stolen, root = world.controller().key, world.trusted_root()
     files, keys = world.deployed(), verifying_keys([stolen.public_text])
-    approval, _ = read_signed(Approval, files["approval.json"], root.mesh, keys)
-    deploy, _ = read_signed(Deploy, files["deploy.json"], root.mesh, keys)
-    approval = replace(approval, seq=LARGEST)
+    approval, _ = read_signed(Approval, files["approval.json"], root.mesh, keys=keys)
+    deploy, _ = read_signed(Deploy, files["deploy.json"], root.mesh, keys=keys)
+    approval = replace(approval, seq=MAX_INTEGER)
     digest = canonical.digest(canonical.encode(payload_of(approval)))
-    deploy = replace(deploy, seq=LARGEST, approval_seq=LARGEST, approval_sha256=digest)
+    deploy = replace(deploy, seq=MAX_INTEGER, approval_seq=MAX_INTEGER, approval_sha256=digest)
     files |= {
         "approval.json": sign_document(approval, [stolen]),
         "deploy.json": sign_document(deploy, [stolen]),
     }
     for ref in (BRANCH, WHOLE_REF):
         world.send(ref, files)
-    world.send(FRESH_REF, small_refs(files)[FRESH_REF])
-    assert {each.seq for each in world.round().values()} == {LARGEST}
+    world.send(FRESH_REF, split_by_reader_ref(files)[FRESH_REF])
+    assert {each.seq for each in world.round().values()} == {MAX_INTEGER}
 
 
 @pytest.mark.rule("F1", "S8")
-def test_row_08_a_merge_begins_its_numbers_anew_under_a_root_without_the_stolen_key(world: World) -> None:
-    run_up(world)
+def test_row_08_replacing_the_controller_key_resets_the_sequence(world: World) -> None:
+    exhaust_sequence_numbers(world)
     with pytest.raises(RepoError, match="exhausted the sequence numbers") as failed:
         world.deploy(world.pass_time(DAY))
     assert failed.value.command == "gitmesh trust deployer --set KEY --key FILE"
@@ -286,13 +284,13 @@ def test_row_08_a_merge_begins_its_numbers_anew_under_a_root_without_the_stolen_
 
 @pytest.mark.rule("G5")
 @pytest.mark.parametrize("broken", ["taken away", "edited"])
-def test_a_merge_that_breaks_a_root_renews_what_stands_and_is_refused(world: World, broken: str) -> None:
+def test_broken_root_is_refused_but_the_deploy_is_renewed(world: World, broken: str) -> None:
     path = world.mesh / "trust/1.root.json"
     path.unlink() if broken == "taken away" else path.write_bytes(path.read_bytes()[:-40])
     world.commit_push("a bad merge")
     before = world.deployed()
-    done = world.deploy(world.pass_time(DAY))
-    assert done.seq == 2 and Code.ROOT_BAD in {each.code for each in done.refusals}
+    result = world.deploy(world.pass_time(DAY))
+    assert result.seq == 2 and Code.ROOT_BAD in {each.code for each in result.refusals}
     now = world.deployed()
     assert {path for path in now | before if now.get(path) != before.get(path)} == {
         "approval.json",
@@ -303,7 +301,7 @@ def test_a_merge_that_breaks_a_root_renews_what_stands_and_is_refused(world: Wor
 
 @pytest.mark.rule("G5")
 @pytest.mark.parametrize("kept", [True, False])
-def test_so_does_a_revert_of_the_newest_root(world: World, kept: bool) -> None:
+def test_reverted_root_is_refused_but_the_deploy_is_renewed(world: World, kept: bool) -> None:
     """This includes stateless controllers, such as hosted runners."""
     root, key = world.trusted_root(), read_key(world.root("delphi") / ROOT_KEY, SigningKey)
     second = sign_root(replace(root, version=2, issued=world.now), [key])
@@ -312,7 +310,7 @@ def test_so_does_a_revert_of_the_newest_root(world: World, kept: bool) -> None:
     world.deploy()
     git(world.mesh, "revert", "--no-edit", "HEAD")
     world.commit_push()
-    done = world.deploy(world.pass_time(DAY), None if kept else world.folder / "runner.git")
-    assert (done.seq, [each.subject for each in done.refusals]) == (3, ["trust/2.root.json"])
+    result = world.deploy(world.pass_time(DAY), None if kept else world.folder / "runner.git")
+    assert (result.seq, [each.subject for each in result.refusals]) == (3, ["trust/2.root.json"])
     assert "trust/2.root.json" in world.deployed()
     assert {each.stale for each in world.round().values()} == {""}

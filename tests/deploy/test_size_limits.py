@@ -38,8 +38,8 @@ def test_an_oversized_change_is_refused_and_the_current_deploy_is_renewed(
         "COMMIT": sum(map(len, files.values())) + 500,  # a renewal adds the digests of its predecessors
     }
     monkeypatch.setattr(size_limits, limit, sizes[limit])
-    done = deployed.deploy()
-    assert done.held is not None and done.held.refused and deployed.refs() == refs
+    result = deployed.deploy()
+    assert result.held is not None and result.held.refused and deployed.refs() == refs
     assert deployed.deploy(deployed.pass_time(RENEW_AFTER)).seq == 2
     assert deployed.deployed()["record.json"] == files["record.json"]
     assert not any(each.stale for each in deployed.round().values())

@@ -42,7 +42,7 @@ def propose(world: World, branch: str, node: str) -> None:
     git(world.mesh, "checkout", "-q", "main")
 
 
-def trees(world: World) -> dict[str, dict[str, bytes]]:
+def service_files(world: World) -> dict[str, dict[str, bytes]]:
     """Return the generated files and secrets of each node."""
     return {
         node: {
@@ -56,8 +56,8 @@ def trees(world: World) -> dict[str, dict[str, bytes]]:
 
 
 @pytest.mark.rule("G5")
-def test_alone_each_resolves_and_together_nothing_that_runs_changes(world: World) -> None:
-    approved, runs = world.deployed(), trees(world)
+def test_conflicting_merges_leave_services_unchanged(world: World) -> None:
+    approved, runs = world.deployed(), service_files(world)
     for branch, node in (("one", "sparta"), ("two", "delphi")):
         propose(world, branch, node)
         assert run(world, "check", "--revision", branch).exit_code == 0
@@ -67,15 +67,15 @@ def test_alone_each_resolves_and_together_nothing_that_runs_changes(world: World
     git(world.mesh, "merge", "-q", "two", "-m", "two")
     world.commit_push("both are merged")
 
-    done = world.deploy(world.pass_time(DAY))
-    assert [each.code for each in done.refusals] == [Code.NAME_HELD]
-    assert done.seq == 2, "the last approval is renewed"
+    result = world.deploy(world.pass_time(DAY))
+    assert [each.code for each in result.refusals] == [Code.NAME_HELD]
+    assert result.seq == 2, "the last approval is renewed"
     now = world.deployed()
     assert {path for path in now if now[path] != approved.get(path)} == {"approval.json", "deploy.json"}
     pulled = world.round()
     assert all(each.seq == 2 for each in pulled.values())
     changed = [each for one in pulled.values() for each in one.outcomes if each.started or each.stopped]
-    assert not changed and trees(world) == runs
+    assert not changed and service_files(world) == runs
 
     reported = CliRunner().invoke(cli, [
         "deploy", "--origin", world.origin, "--key", str(world.root("delphi") / CONTROLLER_KEY),
@@ -91,7 +91,7 @@ def test_alone_each_resolves_and_together_nothing_that_runs_changes(world: World
 
 
 @pytest.mark.rule("G2")
-def test_a_plan_without_a_base_is_against_what_was_deployed(world: World) -> None:
+def test_plan_defaults_to_the_deployed_commit(world: World) -> None:
     source = read_unverified(world.deployed()["approval.json"], DocumentKind.APPROVAL).payload["source"][
         "commit"
     ]
@@ -108,7 +108,7 @@ def test_a_plan_without_a_base_is_against_what_was_deployed(world: World) -> Non
 
 
 @pytest.mark.rule("G2")
-def test_a_deploy_branch_without_an_approval_names_no_base(world: World) -> None:
+def test_plan_uses_main_if_the_approval_is_unreadable(world: World) -> None:
     for blob in (
         {"record.json": world.deployed()["record.json"]},
         {**world.deployed(), "approval.json": b"{}"},

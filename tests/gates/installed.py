@@ -19,7 +19,7 @@ def main():
 """
 
 
-def wheel(folder: Path) -> Path:
+def write_wheel(folder: Path) -> Path:
     """Write a wheel without dependencies that runs this checkout, and return its path."""
     made = folder / "gitmesh-0-py3-none-any.whl"
     inside = {
@@ -35,7 +35,7 @@ def wheel(folder: Path) -> Path:
     return made
 
 
-def program(folder: Path) -> Path:
+def write_launcher(folder: Path) -> Path:
     """Write a `gitmesh` script that runs this checkout, and return its path."""
     made = folder / "gitmesh"
     made.write_text(f"#!/bin/sh\nPYTHONPATH='{PROJECT}' exec '{sys.executable}' -m gitmesh \"$@\"\n")
@@ -43,11 +43,11 @@ def program(folder: Path) -> Path:
     return made
 
 
-def guard(world: World, folder: Path) -> None:
+def install_hooks(world: World, folder: Path) -> None:
     """Make origin check and deploy pushes, using a launcher in `folder`."""
     for key, value in {
         "core.hooksPath": str(PROJECT / "hooks"),
-        "gitmesh.program": str(program(folder)),
+        "gitmesh.program": str(write_launcher(folder)),
         "gitmesh.key": str(world.root("delphi") / CONTROLLER_KEY),
     }.items():
         git(world.bare, "config", key, value)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
-from tests.gates.installed import guard
+from tests.gates.installed import install_hooks
 from tests.real import PROJECT
 from tests.repo.sshd import serve
 from tests.world import World
@@ -34,11 +34,11 @@ def world(tmp_path: Path) -> World:
     """An undeployed mesh whose origin has both hooks."""
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world", now=int(time.time()))
-    guard(world, tmp_path)
+    install_hooks(world, tmp_path)
     return world
 
 
-def until(true: Callable[[], object]) -> None:
+def wait_until(true: Callable[[], object]) -> None:
     for _ in range(600):
         if true():
             return
@@ -46,7 +46,7 @@ def until(true: Callable[[], object]) -> None:
     pytest.fail("it did not happen within a minute")
 
 
-def log(world: World) -> str:
+def deploy_log(world: World) -> str:
     file = world.bare / "gitmesh/deploy.log"
     return file.read_text() if file.exists() else ""
 
@@ -70,13 +70,13 @@ def push(world: World, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.rule("F5")
-def test_a_refused_push_says_why_and_leaves_nothing(world: World) -> None:
+def test_refused_push_reports_why_and_leaves_no_objects(world: World) -> None:
     before = world.refs(), git(world.bare, "count-objects", "-v").stdout
     bad = commit(world)
-    done = push(world, "main")
-    assert done.returncode != 0
-    assert "refused[value-missing]: gitea@athens.web.name" in done.stderr, done.stderr
-    assert f"--> {GITEA}" in done.stderr and "= fix:" in done.stderr
+    result = push(world, "main")
+    assert result.returncode != 0
+    assert "refused[value-missing]: gitea@athens.web.name" in result.stderr, result.stderr
+    assert f"--> {GITEA}" in result.stderr and "= fix:" in result.stderr
     assert (world.refs(), git(world.bare, "count-objects", "-v").stdout) == before
     assert git(world.bare, "cat-file", "-e", bad).returncode != 0, "no object of it stays"
     assert not (world.bare / "gitmesh").exists(), "and nothing is deployed"
@@ -100,16 +100,16 @@ def test_one_bad_ref_of_several_refuses_them_all(world: World, atomic: tuple[str
 def test_main_is_neither_deleted_nor_rewritten(world: World) -> None:
     before = world.refs()
     git(world.bare, "config", "receive.denyDeleteCurrent", "ignore")
-    done = push(world, ":main")
-    assert done.returncode != 0 and "main cannot be deleted" in done.stderr
+    result = push(world, ":main")
+    assert result.returncode != 0 and "main cannot be deleted" in result.stderr
     git(world.mesh, "commit", "-q", "--amend", "-m", "another history")
-    done = push(world, "--force", "main")
-    assert done.returncode != 0 and "cannot be rewritten" in done.stderr and "git revert" in done.stderr
+    result = push(world, "--force", "main")
+    assert result.returncode != 0 and "cannot be rewritten" in result.stderr and "git revert" in result.stderr
     assert world.refs() == before
 
 
 @pytest.mark.rule("F5")
-def test_c68_leave_to_rewrite_main_is_for_one_push_and_kept(world: World) -> None:
+def test_c68_rewrite_permission_is_single_use_and_logged(world: World) -> None:
     old = world.refs()["refs/heads/main"]
     git(world.bare, "config", "gitmesh.rewrite", "on")
     git(world.mesh, "commit", "-q", "--amend", "-m", "another history")
@@ -117,8 +117,8 @@ def test_c68_leave_to_rewrite_main_is_for_one_push_and_kept(world: World) -> Non
     assert push(world, "--force", "main").returncode != 0
     assert world.refs()["refs/heads/main"] == old, "what does not resolve uses no leave up"
     git(world.mesh, "reset", "-q", "--hard", f"{bad}^")
-    done = push(world, "--force", "main")
-    assert done.returncode == 0 and f"previous commit was {old}" in done.stderr
+    result = push(world, "--force", "main")
+    assert result.returncode == 0 and f"previous commit was {old}" in result.stderr
     new = world.refs()["refs/heads/main"]
     assert git(world.bare, "config", "--get-all", "gitmesh.rewritten").stdout == f"{old} {new}\n"
     git(world.mesh, "commit", "-q", "--amend", "-m", "yet another")
@@ -127,7 +127,7 @@ def test_c68_leave_to_rewrite_main_is_for_one_push_and_kept(world: World) -> Non
 
 
 @pytest.mark.rule("F5")
-def test_a_push_from_a_shallow_clone(world: World) -> None:
+def test_push_from_a_shallow_clone_is_checked(world: World) -> None:
     git(world.folder, "clone", "-q", "--depth=1", world.origin, "shallow")
     shallow = world.folder / "shallow"
     (shallow / "README.md").write_text("# another\n")
@@ -144,8 +144,8 @@ def test_a_push_larger_than_the_limit_is_refused_by_git(world: World) -> None:
     (world.mesh / "large").write_bytes(os.urandom(2 << 20))
     before = world.refs()
     commit(world, "code.example.org")
-    done = push(world, "main")
-    assert done.returncode != 0 and "exceeds maximum allowed size" in done.stderr
+    result = push(world, "main")
+    assert result.returncode != 0 and "exceeds maximum allowed size" in result.stderr
     assert world.refs() == before
 
 
@@ -162,67 +162,67 @@ def test_the_push_returns_while_the_deploy_runs(world: World, tmp_path: Path) ->
     slow.chmod(0o755)
     git(world.bare, "config", "gitmesh.program", str(slow))
     commit(world, "code.example.org")
-    done = push(world, "main")
-    assert done.returncode == 0, done.stderr
-    assert "gitmesh: deploying" in done.stderr
+    result = push(world, "main")
+    assert result.returncode == 0, result.stderr
+    assert "gitmesh: deploying" in result.stderr
     assert "refs/heads/deploy" not in world.refs(), "it is not deployed yet"
     go.touch()
-    until(lambda: "refs/heads/deploy" in world.refs())
+    wait_until(lambda: "refs/heads/deploy" in world.refs())
     assert b"code.example.org" in world.deployed()["nodes/athens/declaration.json"]
-    until(lambda: "deploy 1: published for athens, delphi, sparta" in log(world))
+    wait_until(lambda: "deploy 1: published for athens, delphi, sparta" in deploy_log(world))
     assert (world.bare / "gitmesh").stat().st_mode & 0o077 == 0
 
 
 @pytest.mark.rule("F5")
-def test_the_deploy_has_nothing_open_that_git_waits_for(world: World, tmp_path: Path) -> None:
+def test_deploy_closes_inherited_descriptors(world: World, tmp_path: Path) -> None:
     """Since 2.54, git passes hooks an extra descriptor and waits until it is closed."""
     git(world.bare, "config", "gitmesh.program", "/bin/sleep")
     read, write = os.pipe()
     given = f'exec "$0" 5>&{write} {write}>&-'
-    done = subprocess.run(
+    result = subprocess.run(
         ["bash", "-c", given, PROJECT / "hooks/post-receive"],
         input=f"{'0' * 40} {'1' * 40} refs/heads/main\n",
         env={**os.environ, "GIT_DIR": str(world.bare)},
         pass_fds=[write], capture_output=True, text=True, check=False,
     )  # fmt: skip
     os.close(write)
-    assert "deploying" in done.stderr, done.stderr
+    assert "deploying" in result.stderr, result.stderr
     assert select.select([read], [], [], 20)[0] and os.read(read, 1) == b"", "somebody has it still"
     os.close(read)
 
 
 @pytest.mark.rule("F5")
-def test_c71_of_pushes_in_a_row_the_last_one_stands(world: World) -> None:
+def test_c71_last_of_consecutive_pushes_is_deployed(world: World) -> None:
     for number in range(4):
         commit(world, f"git{number}.example.org")
         assert push(world, "main").returncode == 0
     last = git(world.bare, "rev-parse", "main").stdout.strip()
-    until(lambda: log(world).count("deploy ") == 4)
+    wait_until(lambda: deploy_log(world).count("deploy ") == 4)
     assert b"git3.example.org" in world.deployed()["nodes/athens/declaration.json"]
     assert last in world.deployed()["approval.json"].decode() or world.deploy().pushed == ()
-    assert "failed" not in log(world)
+    assert "failed" not in deploy_log(world)
 
 
-def test_a_deploy_that_fails_is_said_in_the_log_and_at_the_next_push(world: World, tmp_path: Path) -> None:
+def test_failed_deploy_is_logged_and_reported_at_the_next_push(world: World, tmp_path: Path) -> None:
     key = world.root("delphi") / CONTROLLER_KEY
     key.rename(tmp_path / "elsewhere")
     commit(world, "code.example.org")
     assert push(world, "main").returncode == 0, "what is wrong with the deploy is not the pusher's"
-    until(lambda: (world.bare / "gitmesh/failed").exists())
-    assert "failed (exit 1)" in log(world) and "deploy.key" in log(world)
+    wait_until(lambda: (world.bare / "gitmesh/failed").exists())
+    assert "failed (exit 1)" in deploy_log(world) and "deploy.key" in deploy_log(world)
     (tmp_path / "elsewhere").rename(key)
     commit(world, "code2.example.org")
-    done = push(world, "main")
-    assert "the last deploy failed" in done.stderr
-    until(lambda: "deploy 1" in log(world))
-    until(lambda: not (world.bare / "gitmesh/failed").exists())
+    result = push(world, "main")
+    assert "the last deploy failed" in result.stderr
+    wait_until(lambda: "deploy 1" in deploy_log(world))
+    wait_until(lambda: not (world.bare / "gitmesh/failed").exists())
 
 
-def test_without_a_key_another_machine_is_the_controller(world: World) -> None:
+def test_hook_does_not_deploy_without_a_key(world: World) -> None:
     git(world.bare, "config", "--unset", "gitmesh.key")
     commit(world, "code.example.org")
-    done = push(world, "main")
-    assert done.returncode == 0 and "deploying" not in done.stderr
+    result = push(world, "main")
+    assert result.returncode == 0 and "deploying" not in result.stderr
     assert not (world.bare / "gitmesh").exists()
 
 
@@ -244,13 +244,13 @@ def test_over_ssh_each_key_has_its_own_refs(world: World, tmp_path: Path) -> Non
         assert world.refs() == before
         assert attempt("athens", f"{said}:refs/gitmesh/report/athens").returncode == 0
         assert attempt("operator", "main").returncode == 0
-        until(lambda: "refs/heads/deploy" in world.refs())
+        wait_until(lambda: "refs/heads/deploy" in world.refs())
         commit(world)
         assert "refused[value-missing]" in attempt("operator", "main").stderr
 
 
 @pytest.mark.rule("S30")
-def test_c73_neither_hook_nor_the_users_settings_reach_gitmeshs_own_git(world: World, tmp_path: Path) -> None:
+def test_c73_deploy_ignores_user_git_hooks_and_settings(world: World, tmp_path: Path) -> None:
     sprung = tmp_path / "sprung"
     trap = tmp_path / "trap"
     (trap / "hooks").mkdir(parents=True)
@@ -265,10 +265,10 @@ def test_c73_neither_hook_nor_the_users_settings_reach_gitmeshs_own_git(world: W
         f"[push]\n gpgSign = true\n[init]\n templateDir = {trap}\n"
     )
     commit(world, "code.example.org")
-    done = git(
+    result = git(
         world.mesh, "-c", "push.gpgSign=false", "push", "origin", "main", GIT_CONFIG_GLOBAL=str(hostile)
     )
-    assert done.returncode == 0, done.stderr
-    until(lambda: "deploy 1" in log(world))
+    assert result.returncode == 0, result.stderr
+    wait_until(lambda: "deploy 1" in deploy_log(world))
     assert not sprung.exists()
     assert not list((world.bare / "gitmesh/controller.git").glob("hooks/*"))

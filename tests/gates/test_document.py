@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.gates.installed import program
+from tests.gates.installed import write_launcher
 from tests.real import PROJECT, require
 from tests.world import World
 
@@ -27,7 +27,7 @@ def test_each_command_runs_as_it_is_written(tmp_path: Path) -> None:
     shutil.move(world.bare, tmp_path / "hellas.git")
     shutil.move(world.root("delphi"), tmp_path / "delphi")
     (tmp_path / "bin").mkdir()
-    program(tmp_path / "bin")
+    write_launcher(tmp_path / "bin")
     environment = {
         **os.environ,
         "PATH": f"{tmp_path / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -37,11 +37,11 @@ def test_each_command_runs_as_it_is_written(tmp_path: Path) -> None:
     assert len(BLOCKS) == 4
     for block in BLOCKS:
         folder = world.mesh if "pre-commit" in block else tmp_path
-        done = subprocess.run(
+        result = subprocess.run(
             ["bash", "-euc", block], cwd=folder, env=environment, capture_output=True, text=True, check=False
         )
-        assert done.returncode == 0, f"{block}\n{done.stdout}{done.stderr}"
-    assert "deploy 1: published for athens, delphi, sparta" in done.stdout
+        assert result.returncode == 0, f"{block}\n{result.stdout}{result.stderr}"
+    assert "deploy 1: published for athens, delphi, sparta" in result.stdout
     pushed = subprocess.run(
         "git commit -q --allow-empty -m x && git push ../hellas.git main && "
         "git rm -q assignments/delphi/gitmesh-vault.yaml && git commit -q --no-verify -m y && "
@@ -52,7 +52,7 @@ def test_each_command_runs_as_it_is_written(tmp_path: Path) -> None:
     assert "gitmesh: deploying" in pushed.stderr and "refused[seat-unheld]" in pushed.stderr
 
 
-def test_the_forced_commands_are_those_that_the_hook_reads() -> None:
+def test_documented_settings_match_the_hooks() -> None:
     hook = (PROJECT / "hooks/pre-receive").read_text()
     for name in ("GITMESH_NODE", "GITMESH_VAULT"):
         assert name in hook and f"{name}=" in TEXT
@@ -60,6 +60,6 @@ def test_the_forced_commands_are_those_that_the_hook_reads() -> None:
         assert key in hook + (PROJECT / "hooks/post-receive").read_text()
 
 
-def test_the_hook_that_pre_commit_finds_is_the_one_shown() -> None:
+def test_documented_pre_commit_hook_exists() -> None:
     shown = re.search(r"- id: (\S+)", TEXT)
     assert shown and f"- id: {shown[1]}\n" in (PROJECT / ".pre-commit-hooks.yaml").read_text()

@@ -14,7 +14,7 @@ import pytest
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.repo.git.transport import fetch, init_bare
 from tests.cli.begun import gitmesh
-from tests.gates.installed import guard
+from tests.gates.installed import install_hooks
 from tests.real import PROJECT, require
 from tests.world import World, git
 
@@ -31,7 +31,7 @@ def world(tmp_path: Path) -> World:
     """A mesh whose origin was created by an older git and has both hooks."""
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world", now=int(time.time()))
-    guard(world, tmp_path)
+    install_hooks(world, tmp_path)
     return world
 
 
@@ -69,15 +69,15 @@ def test_a_push_is_checked_and_a_mesh_deployed_and_pulled(world: World, newer: N
     assert "this commit does not resolve" in refused.value.stderr
 
 
-def test_other_names_of_objects_are_refused_with_what_makes_it_anew(tmp_path: Path) -> None:
+def test_sha256_repository_is_rejected_with_a_conversion_command(tmp_path: Path) -> None:
     clone, own = tmp_path / "a mesh", tmp_path / "own.git"
     shutil.copytree(PROJECT / "mesh-repo-template", clone)
     git(clone, "init", "-q", "-b", "main", "--object-format=sha256")
     git(clone, "add", "-A")
     git(clone, "commit", "-qm", "a mesh")
-    done = gitmesh("check", "--repo", clone)
-    assert done.exit_code == 1 and "uses SHA-256 object names" in done.output
-    subprocess.run(["bash", "-euc", done.output.partition("try: ")[2]], check=True, capture_output=True)
+    result = gitmesh("check", "--repo", clone)
+    assert result.exit_code == 1 and "uses SHA-256 object names" in result.output
+    subprocess.run(["bash", "-euc", result.output.partition("try: ")[2]], check=True, capture_output=True)
     again = tmp_path / "a mesh-sha1"
     git(again, "checkout", "-q", "main")
     assert gitmesh("check", "--repo", again).exit_code == 0

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.operators import ADA, BOB, appoint, approve, standing
-from tests.gates.installed import guard
-from tests.gates.test_bare_repo import log, until
+from tests.deploy.operators import ADA, BOB, appoint_approvers, approve, deployed_approval
+from tests.gates.installed import install_hooks
+from tests.gates.test_bare_repo import deploy_log, wait_until
 from tests.world import World
 
 
@@ -18,8 +18,8 @@ def world(tmp_path: Path) -> World:
     """A mesh with operator approval whose origin has both hooks."""
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world", now=int(time.time()))
-    appoint(world)
-    guard(world, tmp_path)
+    appoint_approvers(world)
+    install_hooks(world, tmp_path)
     return world
 
 
@@ -27,13 +27,13 @@ def world(tmp_path: Path) -> World:
 @pytest.mark.rule("F1", "F5")
 def test_a_push_of_main_waits_and_the_last_signature_deploys(world: World) -> None:
     commit = world.commit_push("merged")
-    until(lambda: "waiting for operator approval" in log(world))
+    wait_until(lambda: "waiting for operator approval" in deploy_log(world))
     assert not world.deployed()
     approve(world, ADA)
-    until(lambda: "needs 1 more" in log(world))
+    wait_until(lambda: "needs 1 more" in deploy_log(world))
     assert not world.deployed()
     approve(world, BOB)
-    until(lambda: world.deployed())
-    assert standing(world).source.commit == commit
-    until(lambda: "deploy 1: published for " in log(world))
+    wait_until(lambda: world.deployed())
+    assert deployed_approval(world).source.commit == commit
+    wait_until(lambda: "deploy 1: published for " in deploy_log(world))
     assert not (world.bare / "gitmesh/failed").exists()

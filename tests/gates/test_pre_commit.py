@@ -12,7 +12,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from gitmesh.assets import asset
-from tests.gates.installed import program
+from tests.gates.installed import write_launcher
 from tests.real import PROJECT, require
 
 pytestmark = pytest.mark.system
@@ -33,10 +33,10 @@ def git(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return run(folder, "git", *arguments)
 
 
-def with_programs(patch: pytest.MonkeyPatch, folder: Path) -> None:
+def set_up_environment(patch: pytest.MonkeyPatch, folder: Path) -> None:
     """Put `gitmesh` on PATH, and keep pre-commit's cache in `folder`."""
     (folder / "bin").mkdir()
-    program(folder / "bin")
+    write_launcher(folder / "bin")
     patch.setenv("PATH", f"{folder / 'bin'}:{os.environ['PATH']}")
     patch.setenv("PRE_COMMIT_HOME", str(folder / "pre-commit"))
 
@@ -49,7 +49,7 @@ def begun(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = around / "mesh"
     shutil.copytree(asset("mesh-repo-template"), folder)
     with pytest.MonkeyPatch.context() as patch:
-        with_programs(patch, around)
+        set_up_environment(patch, around)
         git(folder, "init", "-q", "-b", "main")
         assert run(folder, PRE_COMMIT, "install").returncode == 0
         git(folder, "add", "-A")
@@ -61,7 +61,7 @@ def begun(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def mesh(begun: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A copy of the `begun` repository."""
-    with_programs(monkeypatch, tmp_path)
+    set_up_environment(monkeypatch, tmp_path)
     return shutil.copytree(begun, tmp_path / "mesh", symlinks=True)
 
 
@@ -69,86 +69,86 @@ def head(folder: Path) -> str:
     return git(folder, "rev-parse", "HEAD").stdout
 
 
-def refused(folder: Path, *arguments: str) -> str:
+def commit_refused(folder: Path, *arguments: str) -> str:
     """Assert that committing fails, and return the output."""
     before = head(folder)
-    done = git(folder, "commit", "-q", "-m", "a change", *arguments)
-    assert done.returncode != 0 and head(folder) == before
-    return done.stdout + done.stderr
+    result = git(folder, "commit", "-q", "-m", "a change", *arguments)
+    assert result.returncode != 0 and head(folder) == before
+    return result.stdout + result.stderr
 
 
-def accepted(folder: Path, *arguments: str) -> None:
-    done = git(folder, "commit", "-q", "-m", "a change", *arguments)
-    assert done.returncode == 0, done.stdout + done.stderr
+def commit_accepted(folder: Path, *arguments: str) -> None:
+    result = git(folder, "commit", "-q", "-m", "a change", *arguments)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.rule("F5")
-def test_a_commit_that_does_not_resolve_is_refused_with_its_place(mesh: Path) -> None:
+def test_invalid_commit_is_refused_with_its_location(mesh: Path) -> None:
     (mesh / GITEA).write_text(BAD)
     git(mesh, "add", "-A")
-    said = refused(mesh)
-    assert "refused[key-unknown]" in said and GITEA in said
+    output = commit_refused(mesh)
+    assert "refused[key-unknown]" in output and GITEA in output
 
 
 @pytest.mark.rule("F5")
 def test_a_commit_that_only_removes_is_checked(mesh: Path) -> None:
     git(mesh, "rm", "-q", "assignments/delphi/gitmesh-vault.yaml")
-    assert "refused[seat-unheld]" in refused(mesh)
+    assert "refused[seat-unheld]" in commit_refused(mesh)
 
 
 @pytest.mark.rule("F5")
-def test_only_what_is_staged_counts(mesh: Path) -> None:
+def test_only_staged_content_is_checked(mesh: Path) -> None:
     good = (mesh / GITEA).read_text()
     (mesh / GITEA).write_text(BAD)
     git(mesh, "add", "-A")
     (mesh / GITEA).write_text(good)
-    assert "refused[key-unknown]" in refused(mesh), "a good file on disk does not help"
+    assert "refused[key-unknown]" in commit_refused(mesh), "a good file on disk does not help"
     git(mesh, "add", "-A")
     (mesh / GITEA).write_text(BAD)
     (mesh / "assignments/athens/untracked.yaml").write_text("holds: nonsense\n")
     (mesh / "README.md").write_text("# another\n")
     git(mesh, "add", "README.md")
-    accepted(mesh)
+    commit_accepted(mesh)
     assert (mesh / GITEA).read_text() == BAD, "and a bad one does no harm and stays"
 
 
 @pytest.mark.rule("F5")
-def test_c73_a_commit_of_named_files_is_checked_by_the_index_that_git_made_for_it(mesh: Path) -> None:
+def test_c73_partial_commit_is_checked_with_its_temporary_index(mesh: Path) -> None:
     good = (mesh / GITEA).read_text()
     (mesh / GITEA).write_text(BAD)
     git(mesh, "add", "-A")
     (mesh / "README.md").write_text("# another\n")
-    accepted(mesh, "README.md")
+    commit_accepted(mesh, "README.md")
     (mesh / GITEA).write_text(good)
     git(mesh, "add", "-A")
     (mesh / GITEA).write_text(BAD)
-    assert "refused[key-unknown]" in refused(mesh, GITEA)
-    assert "refused[key-unknown]" in refused(mesh, "-a")
+    assert "refused[key-unknown]" in commit_refused(mesh, GITEA)
+    assert "refused[key-unknown]" in commit_refused(mesh, "-a")
 
 
 @pytest.mark.rule("F5")
-def test_c74_it_checks_in_a_linked_worktree(mesh: Path) -> None:
+def test_c74_hook_works_in_a_linked_worktree(mesh: Path) -> None:
     git(mesh, "worktree", "add", "-q", "../beside", "-b", "beside")
     beside = mesh.parent / "beside"
     (beside / GITEA).write_text(BAD)
     git(beside, "add", "-A")
-    assert "refused[key-unknown]" in refused(beside)
-    assert "refused[key-unknown]" in refused(beside, GITEA)
+    assert "refused[key-unknown]" in commit_refused(beside)
+    assert "refused[key-unknown]" in commit_refused(beside, GITEA)
     assert git(mesh, "status", "--porcelain").stdout == ""
 
 
-def test_a_merge_that_is_not_finished_is_named(mesh: Path) -> None:
+def test_unresolved_merge_is_reported(mesh: Path) -> None:
     for branch, name in (("theirs", "code.example.org"), ("main", "git2.example.org")):
         git(mesh, "checkout", "-q", *(["-b"] if branch == "theirs" else []), branch)
         (mesh / GITEA).write_text(f"pins: {{database: postgres@sparta}}\nvalues: {{web.name: {name}}}\n")
-        accepted(mesh, "-a")
+        commit_accepted(mesh, "-a")
     git(mesh, "merge", "theirs")
-    done = run(mesh, "gitmesh", "check", "--staged")
-    assert done.returncode == 1
-    assert f"{GITEA} has an unresolved merge conflict" in done.stderr and "git status" in done.stderr
+    result = run(mesh, "gitmesh", "check", "--staged")
+    assert result.returncode == 1
+    assert f"{GITEA} has an unresolved merge conflict" in result.stderr and "git status" in result.stderr
 
 
-def test_the_hooks_are_read_by_the_oldest_pre_commit_that_debian_has() -> None:
+def test_hook_manifest_supports_debians_pre_commit() -> None:
     """Version 3.0.4 rejects the new stage names, and later versions warn about the old ones."""
     hooks = YAML(typ="safe").load(PROJECT / ".pre-commit-hooks.yaml")
     assert len(hooks) == 2 and not [each for each in hooks if "stages" in each]
@@ -161,8 +161,8 @@ def test_the_index_of_another_repository_is_not_read(mesh: Path, tmp_path: Path)
     (other / GITEA).write_text(BAD)
     git(other, "add", "-A")
     misled = {"GIT_DIR": str(mesh / ".git"), "GIT_INDEX_FILE": str(mesh / ".git/index")}
-    done = run(other, "gitmesh", "check", "--staged", "--repo", ".", **misled)
-    assert done.returncode == 3, done.stdout + done.stderr
+    result = run(other, "gitmesh", "check", "--staged", "--repo", ".", **misled)
+    assert result.returncode == 3, result.stdout + result.stderr
 
 
 @pytest.mark.real
@@ -184,7 +184,7 @@ def test_pre_commit_installs_the_projects_own_hook(mesh: Path, tmp_path: Path) -
         YAML().dump(hooks, file)
     (tmp_path / "bin/gitmesh").unlink()
     git(mesh, "add", "-A")
-    accepted(mesh)
+    commit_accepted(mesh)
     (mesh / GITEA).write_text(BAD)
     git(mesh, "add", "-A")
-    assert "refused[key-unknown]" in refused(mesh)
+    assert "refused[key-unknown]" in commit_refused(mesh)

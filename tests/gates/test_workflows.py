@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from tests.gates.installed import wheel
+from tests.gates.installed import write_wheel
 from tests.real import PROJECT, require
 from tests.world import World, git
 
@@ -29,7 +29,7 @@ PINNED = {
     "actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f": "v7.0.0",
 }
 """The allowed actions and their releases. GitHub dropped node20, and v6 or later uses node24."""
-KEEP = """\
+FAKE_UPLOAD_ACTION = """\
 name: keeps a file
 description: stands for the upload, which asks GitHub
 inputs:
@@ -71,8 +71,8 @@ def run(*command: str | Path) -> subprocess.CompletedProcess[str]:
 def test_a_linter_finds_nothing(linter: tuple[str, ...], tmp_path: Path) -> None:
     assert len(WORKFLOWS) >= 4
     name, *arguments = linter
-    done = run(tool(name), *arguments, *WORKFLOWS)
-    assert done.returncode == 0, done.stdout
+    result = run(tool(name), *arguments, *WORKFLOWS)
+    assert result.returncode == 0, result.stdout
     bad = tmp_path / ".github/workflows/bad.yml"
     bad.parent.mkdir(parents=True)
     bad.write_text(
@@ -82,19 +82,19 @@ def test_a_linter_finds_nothing(linter: tuple[str, ...], tmp_path: Path) -> None
 
 
 @pytest.mark.rule("F5", "S62")
-def test_row_62_what_runs_for_a_pull_request_holds_no_secret_and_no_right_to_write() -> None:
+def test_row_62_pull_request_jobs_have_no_secrets_or_write_access() -> None:
     for file in TEMPLATE.glob("*.yml"):
-        said = YAML(typ="safe").load(file.read_text())
+        workflow = YAML(typ="safe").load(file.read_text())
         text = file.read_text()
-        assert said["permissions"] == {}, "nothing by default"
+        assert workflow["permissions"] == {}, "nothing by default"
         assert "pull_request_target" not in text
-        uses = [step["uses"] for job in said["jobs"].values() for step in job["steps"] if "uses" in step]
+        uses = [step["uses"] for job in workflow["jobs"].values() for step in job["steps"] if "uses" in step]
         assert set(uses) <= PINNED.keys()
-        if "pull_request" in said["on"]:
+        if "pull_request" in workflow["on"]:
             assert "secrets." not in text and "github.token" not in text
-            assert all(job["permissions"] == {"contents": "read"} for job in said["jobs"].values())
-            assert {"pull_request", "merge_group"} <= said["on"].keys()
-        if "workflow_run" in said["on"]:
+            assert all(job["permissions"] == {"contents": "read"} for job in workflow["jobs"].values())
+            assert {"pull_request", "merge_group"} <= workflow["on"].keys()
+        if "workflow_run" in workflow["on"]:
             assert not uses, "nothing of a pull request is checked out beside a token"
             assert "gitmesh" not in re.sub(r"#.*|GITMESH\w*", "", text)
 
@@ -107,12 +107,12 @@ def test_every_action_is_pinned_to_a_release_that_github_still_runs() -> None:
 
 
 @pytest.mark.rule("F5")
-def test_the_deploy_is_mains_one_at_a_time_and_daily() -> None:
-    said = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
-    assert said["on"]["push"] == {"branches": ["main"]}
-    assert len(said["on"]["schedule"]) == 1
-    assert said["concurrency"] == {"group": "deploy", "cancel-in-progress": False}
-    job = said["jobs"]["deploy"]
+def test_deploy_runs_serially_on_main_and_on_a_schedule() -> None:
+    workflow = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    assert workflow["on"]["push"] == {"branches": ["main"]}
+    assert len(workflow["on"]["schedule"]) == 1
+    assert workflow["concurrency"] == {"group": "deploy", "cancel-in-progress": False}
+    job = workflow["jobs"]["deploy"]
     assert (job["environment"], job["if"]) == ("deploy", "github.ref == 'refs/heads/main'")
     (deploy,) = [step for step in job["steps"] if "KEY" in step.get("env", {})]
     assert "${{" not in deploy["run"], "a secret enters by the environment of one shell"
@@ -165,9 +165,9 @@ def runner(tmp_path: Path) -> Runner:
     tool("act")
     (tmp_path / "world").mkdir()
     (tmp_path / "keep").mkdir()
-    (tmp_path / "keep/action.yml").write_text(KEEP)
+    (tmp_path / "keep/action.yml").write_text(FAKE_UPLOAD_ACTION)
     world = World.begin(tmp_path / "world")
-    world.write(".github/requirements.txt", f"gitmesh @ {wheel(tmp_path).as_uri()}\n")
+    world.write(".github/requirements.txt", f"gitmesh @ {write_wheel(tmp_path).as_uri()}\n")
     world.commit_push("the gitmesh that this mesh runs")
     return Runner(world, tmp_path)
 
@@ -175,8 +175,8 @@ def runner(tmp_path: Path) -> Runner:
 def pull_request(runner: Runner) -> subprocess.CompletedProcess[str]:
     """Commit the change, as if merged into main, and run the pull request check."""
     event = runner.folder / "event.json"
-    said = {"number": 7, "head": {"ref": "x"}, "base": {"ref": "main"}}
-    event.write_text(json.dumps({"pull_request": said}))
+    payload = {"number": 7, "head": {"ref": "x"}, "base": {"ref": "main"}}
+    event.write_text(json.dumps({"pull_request": payload}))
     git(runner.world.mesh, "add", "-A")
     git(runner.world.mesh, "commit", "-q", "-m", "a change")
     return runner.run("pull_request", "check.yml", "-e", str(event))
@@ -185,28 +185,28 @@ def pull_request(runner: Runner) -> subprocess.CompletedProcess[str]:
 @pytest.mark.real
 @pytest.mark.rule("F5")
 def test_main_is_checked(runner: Runner) -> None:
-    done = runner.run("push", "check.yml")
-    assert done.returncode == 0, done.stdout
-    assert "resolved: 4 assignments on 3 nodes" in done.stdout
+    result = runner.run("push", "check.yml")
+    assert result.returncode == 0, result.stdout
+    assert "resolved: 4 assignments on 3 nodes" in result.stdout
 
 
 @pytest.mark.real
 @pytest.mark.rule("F5")
-def test_a_pull_request_that_does_not_resolve_fails_with_annotations_and_a_comment(runner: Runner) -> None:
+def test_invalid_pull_request_gets_annotations_and_a_comment(runner: Runner) -> None:
     (runner.world.mesh / "assignments/sparta/postgres.yaml").unlink()
-    done = pull_request(runner)
-    assert done.returncode != 0
-    assert "::error file=assignments/athens/gitea.yaml,line=1" in done.stdout, done.stdout
-    assert "Failure - Main Check the configuration" in done.stdout
+    result = pull_request(runner)
+    assert result.returncode != 0
+    assert "::error file=assignments/athens/gitea.yaml,line=1" in result.stdout, result.stdout
+    assert "Failure - Main Check the configuration" in result.stdout
     assert "refused[pin-bad]" in runner.kept()
 
 
 @pytest.mark.real
 @pytest.mark.rule("F5", "G2")
-def test_a_pull_request_that_resolves_says_what_it_will_do(runner: Runner) -> None:
+def test_valid_pull_request_gets_a_plan(runner: Runner) -> None:
     runner.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
-    done = pull_request(runner)
-    assert done.returncode == 0, done.stdout
+    result = pull_request(runner)
+    assert result.returncode == 0, result.stdout
     assert "gitea@athens" in runner.kept()
 
 
@@ -225,10 +225,10 @@ def test_row_62_no_key_is_in_the_reach_of_a_pull_requests_job(runner: Runner) ->
         json.dumps({"pull_request": {"number": 7, "head": {"ref": "x"}, "base": {"ref": "main"}}})
     )
     git(runner.world.mesh, "commit", "-q", "-a", "-m", "a fork")
-    done = runner.run("pull_request", "check.yml", "-e", str(event), "--secret-file", str(secrets))
-    assert done.returncode == 0, done.stdout
-    assert "GITHUB_EVENT_NAME=pull_request" in done.stdout and "nothing" in done.stdout
-    assert "GITMESH_DEPLOY_KEY" not in done.stdout and key.partition(":")[2] not in done.stdout
+    result = runner.run("pull_request", "check.yml", "-e", str(event), "--secret-file", str(secrets))
+    assert result.returncode == 0, result.stdout
+    assert "GITHUB_EVENT_NAME=pull_request" in result.stdout and "nothing" in result.stdout
+    assert "GITMESH_DEPLOY_KEY" not in result.stdout and key.partition(":")[2] not in result.stdout
 
 
 @pytest.mark.real
@@ -241,25 +241,25 @@ def test_main_is_deployed(runner: Runner, monkeypatch: pytest.MonkeyPatch) -> No
     key = (runner.world.root("delphi") / "etc/gitmesh/controller/deploy.key").read_text().strip()
     secrets = runner.folder / "secrets"
     secrets.write_text(f"GITMESH_DEPLOY_KEY={key}\n")
-    done = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
-    assert done.returncode == 0, done.stdout
-    assert "deploy 1: published for athens, delphi, sparta" in done.stdout
-    assert key not in done.stdout and key.partition(":")[2] not in done.stdout
+    result = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
+    assert result.returncode == 0, result.stdout
+    assert "deploy 1: published for athens, delphi, sparta" in result.stdout
+    assert key not in result.stdout and key.partition(":")[2] not in result.stdout
     assert "refs/heads/deploy" in runner.world.refs()
     again = runner.run("schedule", "deploy.yml", "--secret-file", str(secrets))
     assert "deploy 1 is current; no changes" in again.stdout, again.stdout
     assert (runner.folder / "enabled").read_text() == "workflow enable deploy.yml\n"
     restored = ("--input", "restored=true", "--secret-file", str(secrets))
-    done = runner.run("workflow_dispatch", "deploy.yml", *restored)
-    assert "deploy 1002: " in done.stdout, done.stdout
+    result = runner.run("workflow_dispatch", "deploy.yml", *restored)
+    assert "deploy 1002: " in result.stdout, result.stdout
 
 
 @pytest.mark.rule("G16", "C10")
 @pytest.mark.parametrize("mailbox", ["", "a-token", "an ssh key"])
 def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
     """Runs the step's script with fake programs that print their inputs."""
-    said = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
-    (script,) = [step["run"] for step in said["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
+    workflow = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    (script,) = [step["run"] for step in workflow["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
     (tmp_path / "bin").mkdir()
     for name, does in {
         "gh": 'echo "ssh-ed25519 AAAA"; echo "gh $*"',
@@ -283,14 +283,14 @@ def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
         "HOST": "https://git.example",
         "ORIGIN": "ada/hellas",
     }
-    done = run(
+    result = run(
         "env", "-i", *(f"{name}={value}" for name, value in (own | given).items()), "bash", "-ec", script
     )
-    assert "--restored" not in done.stdout
+    assert "--restored" not in result.stdout
     ssh = "PRIVATE KEY" in mailbox
-    lines = done.stdout.splitlines()
-    assert done.returncode == 0, done.stdout
-    assert "--origin https://x-access-token@git.example/ada/hellas.git" in lines[0], done.stdout
+    lines = result.stdout.splitlines()
+    assert result.returncode == 0, result.stdout
+    assert "--origin https://x-access-token@git.example/ada/hellas.git" in lines[0], result.stdout
     first = ["https://mailbox:a-token@git.example"] if mailbox == "a-token" else []
     assert lines[1:-1] == [*first, "https://x-access-token:t@git.example"]
     assert ("ED25519" in lines[-1]) == ssh
@@ -299,19 +299,19 @@ def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.rule("G1", "F5")
-def test_the_deploy_can_be_told_that_the_repository_was_restored(tmp_path: Path) -> None:
+def test_deploy_workflow_has_a_restored_input(tmp_path: Path) -> None:
     """Only CI has the controller key, so `--restored` cannot be run elsewhere."""
-    said = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
-    assert said["on"]["workflow_dispatch"]["inputs"]["restored"]["type"] == "boolean"
-    (deploy,) = [step for step in said["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
+    workflow = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    assert workflow["on"]["workflow_dispatch"]["inputs"]["restored"]["type"] == "boolean"
+    (deploy,) = [step for step in workflow["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
     assert deploy["env"]["RESTORED"] == "${{ inputs.restored && 'yes' || '' }}"
     (tmp_path / "gitmesh").write_text('#!/bin/sh\necho "$*"\n')
     (tmp_path / "gitmesh").chmod(0o755)
     own = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOME": str(tmp_path), "RUNNER_TEMP": str(tmp_path)}
     given = {"KEY": "k", "HOST": "https://git.example", "ORIGIN": "ada/hellas", "RESTORED": "yes"}
     variables = (f"{name}={value}" for name, value in (own | given).items())
-    done = run("env", "-i", *variables, "bash", "-ec", deploy["run"])
-    assert done.stdout.startswith("deploy --restored --wait 20 "), done.stdout
+    result = run("env", "-i", *variables, "bash", "-ec", deploy["run"])
+    assert result.stdout.startswith("deploy --restored --wait 20 "), result.stdout
 
 
 @pytest.mark.real
@@ -324,9 +324,9 @@ def test_a_main_that_does_not_resolve_fails_the_deploy_and_changes_nothing(runne
     secrets = runner.folder / "secrets"
     key = (runner.world.root("delphi") / "etc/gitmesh/controller/deploy.key").read_text().strip()
     secrets.write_text(f"GITMESH_DEPLOY_KEY={key}\n")
-    done = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
-    assert done.returncode != 0
-    assert "main does not resolve" in done.stdout
+    result = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
+    assert result.returncode != 0
+    assert "main does not resolve" in result.stdout
     assert runner.world.refs("refs/gitmesh/node/") == before
 
 
@@ -348,7 +348,7 @@ esac
 def test_row_62_what_the_check_said_is_put_under_its_pull_request(
     runner: Runner, found: str, ours: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said, bin_ = runner.folder / "said.txt", runner.folder / "bin"
+    gh_log, bin_ = runner.folder / "said.txt", runner.folder / "bin"
     bin_.mkdir()
     (bin_ / "gh").write_text(GH)
     (bin_ / "gh").chmod(0o755)
@@ -365,13 +365,13 @@ def test_row_62_what_the_check_said_is_put_under_its_pull_request(
     (runner.folder / "event.json").write_text(json.dumps({"action": "completed", "workflow_run": event}))
     secrets = runner.folder / "secrets"
     secrets.write_text("GITHUB_TOKEN=GMCANARY-token\n")
-    done = runner.run(
+    result = runner.run(
         "workflow_run", "comment.yml", "-e", str(runner.folder / "event.json"),
-        "--secret-file", str(secrets), "--env", f"SAID={said}", "--env", f"FOUND={found}",
+        "--secret-file", str(secrets), "--env", f"SAID={gh_log}", "--env", f"FOUND={found}",
         "--env", f"OURS={ours}",
     )  # fmt: skip
-    assert done.returncode == 0, done.stdout
-    text = said.read_text()
+    assert result.returncode == 0, result.stdout
+    text = gh_log.read_text()
     assert f"head=mallory:{hostile}" in text, "the branch is one argument, whatever it is called"
     # A marker identifies our comment, because other workflows comment under the same name.
     assert ("pr comment 7 --body-file" in text) == (bool(found) and not ours)
@@ -380,4 +380,4 @@ def test_row_62_what_the_check_said_is_put_under_its_pull_request(
     assert text.count(mark) == 2 or not found
     assert ("a plan, and" in text) == bool(found)
     assert not [*runner.folder.rglob("sprung"), *runner.world.mesh.rglob("sprung")]
-    assert "GMCANARY" not in done.stdout + text
+    assert "GMCANARY" not in result.stdout + text

@@ -28,7 +28,7 @@ from tests.host.servers import (
     free_port,
     postgres_backend,
     postgres_in,
-    thrown_away,
+    temporary_server,
 )
 
 PASSWORDS = (
@@ -65,7 +65,7 @@ class Bench(Protocol):
     def down(self) -> Backend:
         """Return an unreachable backend."""
 
-    def slow(self) -> Slowed:
+    def slow(self) -> SlowBackend:
         """Return a backend that never responds, with an adapter that times out quickly."""
 
     def rebuild(self) -> Backend:
@@ -73,7 +73,7 @@ class Bench(Protocol):
 
 
 @dataclass
-class Slowed:
+class SlowBackend:
     adapter: Adapter
     backend: Backend
 
@@ -110,9 +110,9 @@ class FakeBench(LoginBench):
         self.server.state = "down"
         return self.backend
 
-    def slow(self) -> Slowed:
+    def slow(self) -> SlowBackend:
         self.server.state = "slow"
-        return Slowed(self.adapter, self.backend)
+        return SlowBackend(self.adapter, self.backend)
 
     def rebuild(self) -> Backend:
         self.server.resources.clear()
@@ -141,15 +141,15 @@ class ServerBench(Generic[Kind]):
     def down(self) -> Backend:
         return replace(self.backend, port=free_port())
 
-    def slow(self) -> Slowed:
+    def slow(self) -> SlowBackend:
         port = self._request.getfixturevalue("silent_port")
-        return Slowed(self._adapter(limit=0.2), replace(self.backend, address="127.0.0.1", port=port))
+        return SlowBackend(self._adapter(limit=0.2), replace(self.backend, address="127.0.0.1", port=port))
 
     def rebuild(self) -> Backend:
         """Switch to a new server that is stopped when the test ends."""
         running = ExitStack()
         self._request.addfinalizer(running.close)
-        self._use(running.enter_context(thrown_away(self._make)))
+        self._use(running.enter_context(temporary_server(self._make)))
         return self.backend
 
 

@@ -86,8 +86,8 @@ class Gitea:
     def first_start(self) -> None:
         """Run the module's init job, which precedes each start."""
         name = self.start("sh", "-c", "exec /opt/mesh/first-start 2>&1")
-        ended, said = self.podman.run("wait", name), self.podman.run("logs", name)
-        assert ended == "0", said
+        ended, output = self.podman.run("wait", name), self.podman.run("logs", name)
+        assert ended == "0", output
 
     def users(self, name: str) -> str:
         """Return Gitea's user list from the running container `name`."""

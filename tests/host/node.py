@@ -85,7 +85,7 @@ class Node:
         return found
 
 
-def operations(run: Callable[[], object]) -> list[tuple[str, str]]:
+def record_operations(run: Callable[[], object]) -> list[tuple[str, str]]:
     seen = []
     fsops.fault = lambda operation, path: seen.append((operation, path))
     run()

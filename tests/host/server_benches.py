@@ -38,12 +38,12 @@ from gitmesh.host.adapters.http_api import request_json
 from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.rabbitmq import RabbitMQ
-from gitmesh.host.adapters.redis import NUMBERS, Redis
+from gitmesh.host.adapters.redis import DATABASE_NUMBERS_KEY, Redis
 from gitmesh.host.adapters.redis_session import RedisSession
 from gitmesh.host.providers.login_checks import authenticate
 from gitmesh.host.runtimes.container_exec import ContainerShell
 from gitmesh.trust.secret import Secret
-from tests.host.benches import LoginBench, ServerBench, Slowed, consumer
+from tests.host.benches import LoginBench, ServerBench, SlowBackend, consumer
 from tests.host.servers import (
     ADDRESS,
     HOST,
@@ -69,7 +69,7 @@ class RedisBench(ServerBench[Server], LoginBench):
     def number(self, consumer: Consumer) -> int:
         """Return the database number allocated to the consumer."""
         with self.session("default", self.backend.admin) as admin:
-            return int(admin.run("HGET", NUMBERS, consumer.as_) or 0)
+            return int(admin.run("HGET", DATABASE_NUMBERS_KEY, consumer.as_) or 0)
 
     def session(self, login: str, secret: Secret | None, number: int = 0) -> RedisSession:
         assert self.backend.port is not None
@@ -140,8 +140,10 @@ class RabbitMQBench(ServerBench[Server], LoginBench):
         assert self.backend.admin is not None
         who = signed_in or ("mesh", self.backend.admin)
         at = ADDRESS, self.backend.port
-        status, said, _ = request_json("RabbitMQ", at, method, f"/api/{path}", value, signed_in=who, limit=30)
-        return status if status >= 400 else said
+        status, output, _ = request_json(
+            "RabbitMQ", at, method, f"/api/{path}", value, basic_auth=who, limit=30
+        )
+        return status if status >= 400 else output
 
     @contextmanager
     def queue(self, consumer: Consumer, credential: Credential | None) -> Iterator[amqp.Channel]:
@@ -319,9 +321,9 @@ class ExecBench(LoginBench):
         (self.state / "down").touch()
         return self.backend
 
-    def slow(self) -> Slowed:
+    def slow(self) -> SlowBackend:
         (self.state / "slow").touch()
-        return Slowed(Exec(limit=0.3), self.backend)
+        return SlowBackend(Exec(limit=0.3), self.backend)
 
 
 def _digest(value: str) -> str:

@@ -25,8 +25,8 @@ import pytest
 
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.base import Backend
-from gitmesh.host.adapters.mariadb_session import digest
-from gitmesh.host.adapters.rabbitmq import hashed
+from gitmesh.host.adapters.mariadb_session import password_hash
+from gitmesh.host.adapters.rabbitmq import password_hash_fields
 from gitmesh.trust.secret import Secret
 from tests.real import PROJECT, require
 
@@ -131,7 +131,7 @@ Make = Callable[[Path], Kind]
 
 
 @contextmanager
-def thrown_away(make: Make[Kind]) -> Iterator[Kind]:
+def temporary_server(make: Make[Kind]) -> Iterator[Kind]:
     """Yield a running server in a new directory, since its user cannot enter pytest's."""
     with TemporaryDirectory(prefix="gitmesh-server-") as folder:
         Path(folder).chmod(0o755)
@@ -153,14 +153,14 @@ class Servers(ExitStack):
     def shared(self, make: Make[Kind]) -> Kind:
         """Return the factory's server, starting it on first use. Tests must use unique identities."""
         if make not in self._running:
-            self._running[make] = self.enter_context(thrown_away(make))
+            self._running[make] = self.enter_context(temporary_server(make))
         server: Kind = self._running[make]
         return server
 
 
 # --- PostgreSQL ----------------------------------------------------------------------------------------
 
-_LOUD = (
+_VERBOSE_SETTINGS = (
     "fsync=off",
     "log_statement=all",
     "log_min_duration_statement=0",
@@ -180,7 +180,13 @@ def postgres_in(folder: Path) -> PostgresServer:
     password.write_text(ADMIN + "\n")
     password.chmod(0o600)
     return PostgresServer(
-        binaries, folder / "data", password, ADDRESS, free_port(), log=folder / "log", settings=_LOUD
+        binaries,
+        folder / "data",
+        password,
+        ADDRESS,
+        free_port(),
+        log=folder / "log",
+        settings=_VERBOSE_SETTINGS,
     )
 
 
@@ -202,8 +208,8 @@ def redis_in(folder: Path) -> Server:
         "bind": ADDRESS, "port": port, "dir": folder, "aclfile": folder / "users.acl", "save": "",
         "appendonly": "yes", "appendfsync": "no", "loglevel": "debug",
     }  # fmt: skip
-    said = [part for name, value in settings.items() for part in (f"--{name}", str(value))]
-    return Server((program or "", *said), folder, "redis", port, ready="Ready to accept connections")
+    options = [part for name, value in settings.items() for part in (f"--{name}", str(value))]
+    return Server((program or "", *options), folder, "redis", port, ready="Ready to accept connections")
 
 
 def redis_backend(server: Server) -> Backend:
@@ -227,7 +233,7 @@ def mariadb_in(folder: Path) -> Server:
         env={**os.environ, "TMPDIR": f"{folder}/tmp"},  # concurrent installs need separate directories
     )
     assert made.returncode == 0, made.stderr
-    stored = digest(Secret(ADMIN))
+    stored = password_hash(Secret(ADMIN))
     (folder / "init.sql").write_text(
         f"ALTER USER root@localhost IDENTIFIED BY PASSWORD '{stored}';\n"
         f"CREATE USER IF NOT EXISTS root@'%' IDENTIFIED BY PASSWORD '{stored}';\n"
@@ -242,8 +248,8 @@ def mariadb_in(folder: Path) -> Server:
         "innodb-flush-log-at-trx-commit": 2, "performance-schema": 1, "log-bin-trust-function-creators": 1,
         "tmpdir": folder / "tmp",  # a starting server deletes temporary tables here
     }  # fmt: skip
-    said = (f"--{name}={value}" for name, value in settings.items())
-    return Server(("mariadbd", "--no-defaults", *said), folder, "mysql", port)
+    options = (f"--{name}={value}" for name, value in settings.items())
+    return Server(("mariadbd", "--no-defaults", *options), folder, "mysql", port)
 
 
 def mariadb_backend(server: Server) -> Backend:
@@ -271,7 +277,7 @@ def rabbitmq_in(folder: Path) -> Server:
     (folder / "plugins").write_text("[rabbitmq_management].\n")
     everything = {"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}
     definitions = {
-        "users": [{"name": "mesh", "tags": "administrator", **hashed(Secret(ADMIN))}],
+        "users": [{"name": "mesh", "tags": "administrator", **password_hash_fields(Secret(ADMIN))}],
         "vhosts": [{"name": "/"}],
         "permissions": [{"user": "mesh", **everything}],
     }
@@ -284,9 +290,9 @@ def rabbitmq_in(folder: Path) -> Server:
     }  # fmt: skip
     # Otherwise RabbitMQ starts epmd itself and leaves it running.
     epmd = Server(("epmd", "-port", str(names), "-address", ADDRESS), folder, "rabbitmq", names)
-    said = {name: str(value) for name, value in environment.items()}
+    options = {name: str(value) for name, value in environment.items()}
     command = (str(programs / "rabbitmq-server"),)
-    return Server(command, folder, "rabbitmq", port, said, before=epmd, patience=180)
+    return Server(command, folder, "rabbitmq", port, options, before=epmd, patience=180)
 
 
 def rabbitmq_backend(server: Server) -> Backend:

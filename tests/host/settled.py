@@ -20,7 +20,7 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Json
 from gitmesh.host import adapters
 from gitmesh.host.adapters.base import Adapter, BackendDownError
-from gitmesh.host.node.outbox import ref_of
+from gitmesh.host.node.outbox import mailbox_ref
 from gitmesh.host.providers import backends, sign_in
 from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import Answers
@@ -70,14 +70,14 @@ def settle(folder: Path) -> World:
     world.deploy()
     world.round()
     world.confirm("sparta", {DATABASE: 1, "umami@sparta.database": 1})
-    answer(world, {"site": SITE}, 1)
+    publish_answers(world, {"site": SITE}, 1)
     world.round()
     world.round()
     world.pass_time(60)
     return world
 
 
-def answer(
+def publish_answers(
     world: World, fields: Mapping[str, Json], seq: int, by: str = "sparta", epoch: int = 1, **other: str
 ) -> bytes:
     """Sign, publish and return sparta's answers to athens. `other` overrides header fields."""
@@ -107,7 +107,7 @@ def copy_of(world: World, folder: Path) -> World:
     return copied
 
 
-def content(root: Path, *below: str) -> dict[str, tuple[object, ...]]:
+def file_tree(root: Path, *below: str) -> dict[str, tuple[object, ...]]:
     """Return the type, mode, owner and content of each path under `below` (default: all of `root`)."""
     return {
         str(path.relative_to(root)): _content(path)
@@ -122,12 +122,12 @@ def _content(path: Path) -> tuple[object, ...]:
     return stat.S_IFMT(found.st_mode), stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid, held
 
 
-def running(root: Path) -> dict[str, tuple[object, ...]]:
+def deployed_files(root: Path) -> dict[str, tuple[object, ...]]:
     """Return the file tree of the node's container files, secrets and data directories."""
-    return content(root, "var/lib/gitmesh/files", "run/gitmesh/secrets", "var/lib/mesh")
+    return file_tree(root, "var/lib/gitmesh/files", "run/gitmesh/secrets", "var/lib/mesh")
 
 
-def stamps(root: Path) -> dict[str, tuple[int, ...]]:
+def file_stamps(root: Path) -> dict[str, tuple[int, ...]]:
     """Return each path's inode, timestamps and size, to detect any write."""
     return {
         str(path): (found.st_ino, found.st_mtime_ns, found.st_ctime_ns, found.st_size)
@@ -141,7 +141,7 @@ def reboot(root: Path) -> None:
     shutil.rmtree(root / "run")
 
 
-def command(world: World, node: str, *more: str) -> Result:
+def run_pull(world: World, node: str, *more: str) -> Result:
     """Run `gitmesh pull` through the CLI at the world's current time."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.time", lambda: float(world.now))
@@ -155,7 +155,7 @@ def flipped(blob: bytes, count: int = 8) -> Iterator[bytes]:
         yield blob[:place] + bytes([blob[place] ^ 1]) + blob[place + 1 :]
 
 
-def files_at(world: World, ref: str, **changed: bytes | None) -> None:
+def update_ref_files(world: World, ref: str, **changed: bytes | None) -> None:
     """Republish a ref with changed files. In names, `__` is `/` and `_json` is `.json`. None deletes."""
     held: dict[str, bytes] = dict(world.files(ref))
     for key, blob in changed.items():
@@ -167,7 +167,7 @@ def files_at(world: World, ref: str, **changed: bytes | None) -> None:
 
 
 @contextmanager
-def gone(world: World) -> Iterator[None]:
+def origin_offline(world: World) -> Iterator[None]:
     """Make origin unreachable within the block."""
     away = world.bare.with_name("away.git")
     world.bare.rename(away)
@@ -178,7 +178,7 @@ def gone(world: World) -> Iterator[None]:
 
 
 @contextmanager
-def counting() -> Iterator[list[str]]:
+def recording_operations() -> Iterator[list[str]]:
     """Yield a list that collects durable operations, such as `rename /path`."""
     seen: list[str] = []
     with pytest.MonkeyPatch.context() as patch:
@@ -190,8 +190,8 @@ def _note(seen: list[str], operation: str, path: str) -> None:
     seen.append(f"{operation} {path}")
 
 
-def report_of(node: str) -> str:
-    return ref_of("report", node)
+def report_ref(node: str) -> str:
+    return mailbox_ref("report", node)
 
 
 class Faults:

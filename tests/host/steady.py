@@ -23,11 +23,11 @@ from gitmesh.host.adapters.amqp_session import sign_in
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, Credential, RejectedError
 from gitmesh.trust.secret import Secret
 
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 """How long to wait for the consumer to make progress."""
 
 
-def hand_over(credential: Credential, file: Path) -> None:
+def write_credential(credential: Credential, file: Path) -> None:
     """Write the consumer's credential file atomically."""
     staged = file.with_suffix(".new")
     staged.touch(mode=0o600)
@@ -36,7 +36,7 @@ def hand_over(credential: Credential, file: Path) -> None:
 
 
 @dataclass
-class Steady:
+class SteadyConsumer:
     """A context manager that runs the consumer in a thread.
 
     `check` and `fields` identify the resource, as for `authenticate`. `rate` is the maximum number of
@@ -84,10 +84,10 @@ class Steady:
             return self.written - rows.all()
 
     def _opened(self) -> AbstractContextManager[Rows]:
-        return opened(self.check, self.fields, *self._credential())
+        return open_rows(self.check, self.fields, *self._credential())
 
     def _wait(self, count: Callable[[], int], more: int) -> None:
-        until, wanted = time.monotonic() + PATIENCE, count() + more
+        until, wanted = time.monotonic() + TIMEOUT_SECONDS, count() + more
         while count() < wanted:
             assert self._thread is not None
             assert self._thread.is_alive(), "the consumer has ended"
@@ -95,8 +95,8 @@ class Steady:
             time.sleep(0.01)
 
     def _credential(self) -> tuple[str, Secret]:
-        said = json.loads(self.file.read_text())
-        return said["user"], Secret(said["password"])
+        output = json.loads(self.file.read_text())
+        return output["user"], Secret(output["password"])
 
     def _runs_with(self, login: str, secret: Secret) -> bool:
         """Return whether this credential is still current.
@@ -118,7 +118,7 @@ class Steady:
                 continue
             number += 1
             try:
-                with opened(self.check, self.fields, login, secret) as rows:
+                with open_rows(self.check, self.fields, login, secret) as rows:
                     rows.add(number)
             except RejectedError as rejected:
                 if self._runs_with(login, secret):
@@ -147,7 +147,7 @@ class Rows(Protocol):
 
 
 @contextmanager
-def opened(check: str, fields: Mapping[str, str], login: str, secret: Secret) -> Iterator[Rows]:
+def open_rows(check: str, fields: Mapping[str, str], login: str, secret: Secret) -> Iterator[Rows]:
     """Open a new connection and yield its rows. Login errors propagate."""
     at = fields["host"], int(fields["port"])
     match check:

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.assets import asset
-from gitmesh.core.model.identity import LONGEST
+from gitmesh.core.model.identity import MAX_IDENTITY_LENGTH
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters import ADAPTERS, adapter
 from gitmesh.host.adapters.base import (
@@ -93,7 +93,7 @@ def bench(request: pytest.FixtureRequest) -> Bench:
     return BENCHES[request.param](request)
 
 
-def test_every_adapter_has_its_place_in_the_table() -> None:
+def test_every_adapter_has_a_bench() -> None:
     assert set(ADAPTERS) == set(BENCHES) - {"fake"}, "give each adapter a bench, and a line in BENCHES"
     rows = {name.removeprefix("test_") for name in globals()}
     assert all(exceptions.keys() <= rows for exceptions in EXCEPTIONS.values())
@@ -106,13 +106,13 @@ def test_every_adapter_and_check_is_in_its_schema() -> None:
     assert set(LOGIN_CHECKS) <= set(contract["properties"]["credential"]["properties"]["check"]["enum"])
 
 
-def test_an_adapter_of_a_later_version_is_named() -> None:
+def test_unknown_adapter_error_lists_known_adapters() -> None:
     with pytest.raises(NoAdapterError, match=f"'s3'.*adapters: {', '.join(ADAPTERS)}$"):
         adapter("s3")
 
 
 @pytest.mark.parametrize("name", ADAPTERS)
-def test_every_adapter_of_the_table_has_the_verbs(name: str) -> None:
+def test_every_adapter_implements_the_protocol(name: str) -> None:
     verbs = {each for each in vars(Adapter) if not each.startswith("_")}
     assert verbs and verbs <= set(dir(adapter(name)))
 
@@ -161,7 +161,7 @@ def test_the_backend_itself_tells_who_may_sign_in(bench: Bench) -> None:
     assert found() == (set(), False)
 
 
-def test_confirm_tells_what_is_there(bench: Bench) -> None:
+def test_confirm_succeeds_only_after_ensure(bench: Bench) -> None:
     app = bench.consumer()
     with pytest.raises(RejectedError):
         bench.adapter.confirm(bench.backend, app, bench.given(app))
@@ -249,7 +249,7 @@ def test_fifty_rotations_keep_the_rows_and_never_lack_a_login(bench: Bench) -> N
 
 
 @pytest.mark.rule("D5")
-def test_remove_takes_one_consumers_logins_and_keeps_what_they_reached(bench: Bench) -> None:
+def test_remove_deletes_logins_and_keeps_data(bench: Bench) -> None:
     gone, stays = bench.consumer(), bench.consumer()
     for each in (gone, stays):
         bench.adapter.ensure(bench.backend, each, bench.given(each))
@@ -275,8 +275,8 @@ def test_only_purge_removes_what_was_reached(bench: Bench) -> None:
 
 @pytest.mark.rule("B20")
 @pytest.mark.parametrize("apart", ["consumers", "requirements"])
-def test_two_are_kept_apart(bench: Bench, apart: str) -> None:
-    for each in (pair := _two(bench, apart)):
+def test_consumers_and_requirements_are_isolated(bench: Bench, apart: str) -> None:
+    for each in (pair := _provision_pair(bench, apart)):
         bench.put(each, bench.given(each), each.as_)
     assert [bench.rows(each, bench.given(each)) for each in pair] == [[each.as_] for each in pair]
     bench.adapter.remove(bench.backend, pair[0])
@@ -286,7 +286,7 @@ def test_two_are_kept_apart(bench: Bench, apart: str) -> None:
 @pytest.mark.rule("C2")
 @pytest.mark.parametrize("apart", ["consumers", "requirements"])
 def test_no_login_reaches_what_is_not_its_own(bench: Bench, apart: str) -> None:
-    one, other = _two(bench, apart)
+    one, other = _provision_pair(bench, apart)
     bench.put(other, credential(other), "its own")
     with pytest.raises(RejectedError):
         bench.rows(other, credential(one))
@@ -295,7 +295,7 @@ def test_no_login_reaches_what_is_not_its_own(bench: Bench, apart: str) -> None:
     assert bench.rows(other, credential(other)) == ["its own"]
 
 
-def _two(bench: Bench, apart: str) -> tuple[Consumer, Consumer]:
+def _provision_pair(bench: Bench, apart: str) -> tuple[Consumer, Consumer]:
     """Provision and return two consumers, or two requirements of one consumer."""
     one = bench.consumer()
     other = bench.consumer() if apart == "consumers" else bench.consumer(f"{one.as_}_q")
@@ -304,20 +304,20 @@ def _two(bench: Bench, apart: str) -> tuple[Consumer, Consumer]:
     return one, other
 
 
-def test_an_identity_may_be_as_long_as_they_get(bench: Bench) -> None:
+def test_longest_identity_is_accepted(bench: Bench) -> None:
     app = bench.consumer("longestname_athens")
-    assert len(app.as_) == LONGEST
+    assert len(app.as_) == MAX_IDENTITY_LENGTH
     bench.adapter.ensure(bench.backend, app, bench.given(app))
     bench.authenticate(app, bench.given(app))
 
 
-def test_a_server_that_is_down_is_waited_for(bench: Bench) -> None:
+def test_unreachable_server_raises_backend_down(bench: Bench) -> None:
     app = bench.consumer()
     with pytest.raises(BackendDownError):
         bench.adapter.ensure(bench.down(), app, bench.given(app))
 
 
-def test_a_server_that_never_answers_has_a_limit(bench: Bench) -> None:
+def test_unresponsive_server_times_out(bench: Bench) -> None:
     app, slowed = bench.consumer(), bench.slow()
     with pytest.raises(BackendTimeoutError):
         slowed.adapter.ensure(slowed.backend, app, bench.given(app))
@@ -325,7 +325,7 @@ def test_a_server_that_never_answers_has_a_limit(bench: Bench) -> None:
         slowed.adapter.confirm(slowed.backend, app, bench.given(app))
 
 
-def test_a_rebuilt_server_is_given_everything_again(bench: Bench) -> None:
+def test_rebuilt_server_is_provisioned_again(bench: Bench) -> None:
     first, second = bench.consumer(), bench.consumer()
     for each in (first, second):
         bench.adapter.ensure(bench.backend, each, bench.given(each))
@@ -366,12 +366,12 @@ def test_the_administrators_own_secret_is_changed_once(bench: Bench) -> None:
 # --- login checks on the consumer's node ---------------------------------------------------------------
 
 
-def test_a_check_of_a_later_version_is_named() -> None:
+def test_unknown_check_error_lists_known_checks() -> None:
     with pytest.raises(NoCheckError, match=f"'s3'.*checks: {', '.join(LOGIN_CHECKS)}$"):
         authenticate("s3", {}, Secret("GMCANARY"))
 
 
-def test_no_check_reaches_nothing() -> None:
+def test_check_none_needs_no_server() -> None:
     authenticate("none", {}, Secret("GMCANARY"))
 
 
@@ -384,12 +384,14 @@ def test_no_check_reaches_nothing() -> None:
         ({"host": "127.0.0.1", "port": "1", "database": "x", "tls": "prefer"}, "x_a", "tls"),
     ],
 )
-def test_what_the_check_lacks_is_named(fields: dict[str, str], login: str | None, why: str) -> None:
+def test_login_check_reports_missing_or_invalid_fields(
+    fields: dict[str, str], login: str | None, why: str
+) -> None:
     with pytest.raises(RejectedError, match=why):
         authenticate("postgres", fields, Secret("GMCANARY"), login)
 
 
-def test_a_reader_waits_for_a_server_that_is_down_or_silent(silent_port: int) -> None:
+def test_login_check_reports_down_or_unresponsive_server(silent_port: int) -> None:
     fields = {"host": "127.0.0.1", "port": str(silent_port), "database": "x"}
     with pytest.raises(BackendTimeoutError):
         authenticate("postgres", fields, Secret("GMCANARY"), "x_a", limit=0.2)

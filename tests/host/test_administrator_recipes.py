@@ -26,7 +26,7 @@ from tests.host.servers import (
     mariadb_in,
     redis_backend,
     redis_in,
-    thrown_away,
+    temporary_server,
 )
 from tests.host.test_mariadb_upgrade import MODULE as MARIADB
 from tests.host.test_redis_snapshot import MODULE as REDIS
@@ -34,8 +34,8 @@ from tests.house import recipes
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("E6")]
 
-TODAY = "GMCANARYtoday'\\ $HOME"
-ASKING = """\
+CURRENT_PASSWORD = "GMCANARYtoday'\\ $HOME"
+INTERCEPTED_COMMANDS = """\
 systemctl() { echo systemctl "$@"; read -r; }
 gitmesh() { echo gitmesh "$@"; read -r; }
 """
@@ -53,11 +53,11 @@ podman() {{
 """
 
 
-def follow(module: str, server: Server, data: Path, start: Callable[[], None], podman: str = "") -> None:
+def run_recipe(module: str, server: Server, data: Path, start: Callable[[], None], podman: str = "") -> None:
     """Run the module's recipe on the directory `data`, up to the final pull."""
     unit = f"hellas.{module}.{module}"
     (block,) = (each for each in recipes()["Restore a database"] if unit in each)
-    script = ASKING + podman + block.replace(f"/var/lib/mesh/{module}/data", str(data))
+    script = INTERCEPTED_COMMANDS + podman + block.replace(f"/var/lib/mesh/{module}/data", str(data))
     steps = {f"systemctl stop {unit}": server.stop, f"systemctl start {unit}": start, "gitmesh pull": str}
     pipe, path, done = subprocess.PIPE, {"PATH": "/usr/sbin:/usr/bin:/bin"}, []
     with subprocess.Popen(["bash", "-c", script], env=path, stdin=pipe, stdout=pipe, text=True) as shell:
@@ -69,9 +69,9 @@ def follow(module: str, server: Server, data: Path, start: Callable[[], None], p
     assert done == list(steps)
 
 
-def recovers(adapter: Adapter, older: Backend, recipe: Callable[[], None]) -> None:
+def assert_recovers(adapter: Adapter, older: Backend, recipe: Callable[[], None]) -> None:
     """Assert that the recipe replaces the old password with the current one and keeps consumer data."""
-    app, today = consumer(), replace(older, admin=Secret(TODAY))
+    app, today = consumer(), replace(older, admin=Secret(CURRENT_PASSWORD))
     adapter.ensure(older, app, credential(app))
     with pytest.raises(RejectedError):
         adapter.inventory(today)
@@ -82,18 +82,18 @@ def recovers(adapter: Adapter, older: Backend, recipe: Callable[[], None]) -> No
         adapter.inventory(older)
 
 
-def given(root: Path, name: str) -> Path:
+def write_secret(root: Path, name: str) -> Path:
     """Write the current password to the file `name` and return the simulated /run/secrets."""
     folder = root / "run/gitmesh/secrets/server@sparta"
     folder.mkdir(parents=True)
-    (folder / name).write_text(TODAY)
+    (folder / name).write_text(CURRENT_PASSWORD)
     (folder / name).chmod(0o400)
     return folder
 
 
-def test_a_restored_redis_gets_the_administrator_of_today(tmp_path: Path) -> None:
-    secrets = given(tmp_path, "admin")
-    with thrown_away(redis_in) as server:
+def test_recipe_resets_restored_redis_admin_password(tmp_path: Path) -> None:
+    secrets = write_secret(tmp_path, "admin")
+    with temporary_server(redis_in) as server:
 
         def start() -> None:
             shell, flag, job = REDIS["jobs"]["first-user"]["command"]
@@ -106,16 +106,18 @@ def test_a_restored_redis_gets_the_administrator_of_today(tmp_path: Path) -> Non
             session.run("ACL", "SAVE")
         server.stop()
         start()  # the job keeps existing users
-        recovers(Redis(), redis_backend(server), lambda: follow("redis", server, server.folder, start))
+        assert_recovers(
+            Redis(), redis_backend(server), lambda: run_recipe("redis", server, server.folder, start)
+        )
         assert "user mine" in (server.folder / "users.acl.before").read_text()
 
 
-def test_a_restored_mariadb_gets_the_administrator_of_today(tmp_path: Path) -> None:
+def test_recipe_resets_restored_mariadb_admin_password(tmp_path: Path) -> None:
     container = MARIADB["containers"]["mariadb"]
     (variable,) = (name for name, value in container["env"].items() if value == {"file": "${root:value}"})
-    secrets = given(tmp_path, variable.lower())
+    secrets = write_secret(tmp_path, variable.lower())
     (mount,) = container["mounts"]
-    with thrown_away(mariadb_in) as server:
+    with temporary_server(mariadb_in) as server:
 
         def start() -> None:
             (server.folder / "init.sql").write_text("")  # it would set the older password again
@@ -123,4 +125,6 @@ def test_a_restored_mariadb_gets_the_administrator_of_today(tmp_path: Path) -> N
 
         data = server.folder / "data"
         podman = PODMAN.format(secrets=secrets, user=container["user"], data=data, mount=mount)
-        recovers(MariaDB(), mariadb_backend(server), lambda: follow("mariadb", server, data, start, podman))
+        assert_recovers(
+            MariaDB(), mariadb_backend(server), lambda: run_recipe("mariadb", server, data, start, podman)
+        )

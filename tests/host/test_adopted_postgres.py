@@ -31,7 +31,7 @@ INSERT INTO repository (name) VALUES ('hellas');
 """
 
 
-def program(name: str, *arguments: str, given: str = "") -> None:
+def run_postgres_program(name: str, *arguments: str, given: str = "") -> None:
     """Run a PostgreSQL program as the server's user."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
@@ -55,8 +55,8 @@ def folder() -> Iterator[Path]:
 @pytest.mark.real
 @pytest.mark.rule("E6", "G13")
 @pytest.mark.parametrize("superuser", ["gitea", "postgres"])
-def test_the_database_of_a_superuser_gets_an_owner_who_is_none(folder: Path, superuser: str) -> None:
-    program("initdb", "--username=gitea", "--auth=trust", "--no-sync", f"--pgdata={folder}/data")
+def test_superuser_database_gets_an_unprivileged_owner(folder: Path, superuser: str) -> None:
+    run_postgres_program("initdb", "--username=gitea", "--auth=trust", "--no-sync", f"--pgdata={folder}/data")
     (folder / "data/pg_hba.conf").write_text("host all all 127.0.0.0/8 trust\n")
     (folder / "password").write_text(PASSWORD)
     binaries, port = find_postgres() or Path(), free_port()
@@ -67,14 +67,16 @@ def test_the_database_of_a_superuser_gets_an_owner_who_is_none(folder: Path, sup
     (script,) = re.findall(r"psql -U gitea gitea <<'END'\n(.*?)^END$", text, re.S | re.M)
     (password_alone,) = re.findall(r"psql -U postgres <<'END'\n(.*?)^END$", text, re.S | re.M)
     with server:
-        program("psql", *reached, "postgres", given="CREATE DATABASE gitea;")
-        program("psql", *reached, "gitea", given=BEFORE)
+        run_postgres_program("psql", *reached, "postgres", given="CREATE DATABASE gitea;")
+        run_postgres_program("psql", *reached, "gitea", given=BEFORE)
         with pytest.raises(AssertionError, match='"other" does not exist'):
-            program("psql", *reached[:3], "gitea", given=script.replace("DATABASE gitea", "DATABASE other"))
-        program("psql", *reached[:3], "gitea", given=script)
+            run_postgres_program(
+                "psql", *reached[:3], "gitea", given=script.replace("DATABASE gitea", "DATABASE other")
+            )
+        run_postgres_program("psql", *reached[:3], "gitea", given=script)
         if superuser == "postgres":  # the role now exists; give it a different password
             given = f"ALTER ROLE postgres PASSWORD 'its own';\n{password_alone}"
-            program("psql", *reached, "--username=postgres", given=given)
+            run_postgres_program("psql", *reached, "--username=postgres", given=given)
     (folder / "data/pg_hba.conf").write_text("host all all 127.0.0.0/8 scram-sha-256\n")
     forge = consumer("gitea")
     login = credential(forge)

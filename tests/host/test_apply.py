@@ -33,24 +33,24 @@ from tests.host.declared import (
     with_assignment,
     with_container,
 )
-from tests.host.node import FILES, PASSWORD_FILE, SECRETS, FakeRuntime, Node, fail_on, operations
+from tests.host.node import FILES, PASSWORD_FILE, SECRETS, FakeRuntime, Node, fail_on, record_operations
 
 # --- converging ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("E1")
-def test_the_second_apply_writes_nothing_and_asks_nothing(node: Node) -> None:
+def test_second_apply_changes_nothing(node: Node) -> None:
     assert {each.result for each in node.apply().values()} == {"applied"}
     assert node.runtime.take() == ["start site", "start db", "start web"]
     outcomes: dict[str, ApplyResult] = {}
-    assert operations(lambda: outcomes.update(node.apply(now=200))) == []
+    assert record_operations(lambda: outcomes.update(node.apply(now=200))) == []
     assert node.runtime.take() == []
     for each in outcomes.values():
         assert (each.changed, each.drifted, each.started, each.removed) == ((), (), (), ())
     assert StateStore(node.root).applied().assignments["app@athens"].since == 100
 
 
-def test_a_folder_of_the_system_keeps_its_mode_until_a_person_changes_it(node):
+def test_system_directory_mode_is_not_changed(node):
     home = node.path / "home"
     (home / "ada").mkdir(parents=True)
     home.chmod(0o755)
@@ -80,7 +80,7 @@ def test_modes_and_owners(node: Node) -> None:
 
 
 @pytest.mark.rule("C10")
-def test_secrets_are_nowhere_but_in_their_files(node: Node) -> None:
+def test_secrets_appear_only_in_secret_files(node: Node) -> None:
     node.apply()
     holding = {path for path, (_, content) in node.tree().items() if b"GMCANARY" in content}
     assert holding and all(path.startswith(f"{SECRETS}/") for path in holding)
@@ -90,10 +90,10 @@ def test_secrets_are_nowhere_but_in_their_files(node: Node) -> None:
 @pytest.mark.integration
 @pytest.mark.rule("E2")
 @pytest.mark.rule("S38")
-def test_row_38_killed_anywhere_the_next_apply_ends_where_it_should(tmp_path: Path) -> None:
+def test_row_38_apply_converges_after_a_kill(tmp_path: Path) -> None:
     (tmp_path / "whole").mkdir()
     whole = Node(tmp_path / "whole")
-    total = len(operations(whole.apply))
+    total = len(record_operations(whole.apply))
     left = DECLARATION.assignments["app@athens"]
     fewer = replace(DECLARATION, assignments={"app@athens": left})
     for number in [*range(1, 24), *range(24, total + 1, 11)]:
@@ -120,16 +120,16 @@ def test_row_38_killed_anywhere_the_next_apply_ends_where_it_should(tmp_path: Pa
             assert not [path for path in node.tree() if "store@athens/" in path]
         node.apply()
         assert node.tree() == whole.tree()
-        assert operations(node.apply) == []
+        assert record_operations(node.apply) == []
         node.root.close()
     whole.root.close()
 
 
 @pytest.mark.rule("S39")
-def test_row_39_a_full_disk_at_any_operation_ends_well_once_there_is_space(tmp_path: Path) -> None:
+def test_row_39_apply_converges_after_a_full_disk(tmp_path: Path) -> None:
     (tmp_path / "whole").mkdir()
     whole = Node(tmp_path / "whole")
-    total = len(operations(whole.apply))
+    total = len(record_operations(whole.apply))
     for number in range(1, total + 1, 13):
         folder = tmp_path / str(number)
         folder.mkdir()
@@ -175,7 +175,7 @@ def test_c40_a_rotated_credential_recreates_its_reader_alone(node: Node) -> None
     assert (node.path / PASSWORD_FILE).read_bytes() == b"GMCANARYrotated"
 
 
-def test_a_reload_where_only_files_changed(node: Node) -> None:
+def test_file_only_change_reloads_the_container(node: Node) -> None:
     before = with_container(DECLARATION, "app@athens", "web", plain={"reload": {"signal": "HUP"}})
     node.apply(before)
     node.runtime.take()
@@ -197,7 +197,7 @@ def test_providers_start_first_and_stop_last(node: Node) -> None:
     assert node.runtime.take() == ["stop web", "stop db", "start db", "start web"]
 
 
-def test_containers_start_after_those_they_name(node: Node) -> None:
+def test_containers_start_after_their_dependencies(node: Node) -> None:
     web = DECLARATION.assignments["app@athens"].containers["web"]
     containers = {"a": replace(web, plain={"after": ["z"]}), "z": web}
     node.apply(with_assignment(DECLARATION, "app@athens", containers=containers))
@@ -207,9 +207,7 @@ def test_containers_start_after_those_they_name(node: Node) -> None:
 @pytest.mark.integration
 @pytest.mark.rule("E2")
 @pytest.mark.parametrize("paths", [("/etc/a", "/etc/a/b"), ("/etc/a/b", "/etc/a")], ids=["folder", "file"])
-def test_a_file_in_whose_place_a_folder_is_to_be_makes_way_also_after_a_kill(
-    node: Node, paths: tuple[str, str]
-) -> None:
+def test_file_and_directory_swap_survives_interruption(node: Node, paths: tuple[str, str]) -> None:
     first, second = (
         with_container(
             DECLARATION, "app@athens", "web", files={path: FileSpec("text", "0:0", "0444", text=path)}
@@ -218,7 +216,7 @@ def test_a_file_in_whose_place_a_folder_is_to_be_makes_way_also_after_a_kill(
     )
     web = node.path / f"{FILES}/app@athens/web"
     node.apply(first)
-    count = len(operations(lambda: node.apply(second)))
+    count = len(record_operations(lambda: node.apply(second)))
     assert (web / paths[1].lstrip("/")).read_text() == paths[1]
     for killed in range(count):
         node.apply(first)
@@ -243,7 +241,7 @@ def test_a_file_in_whose_place_a_folder_is_to_be_makes_way_also_after_a_kill(
 
 
 @pytest.mark.rule("G9")
-def test_a_file_that_fails_withholds_nothing_else_and_is_retried_alone(node: Node) -> None:
+def test_failed_file_is_isolated_and_retried(node: Node) -> None:
     failing = node.shown(PASSWORD_FILE)
     fail_on(failing)
     outcomes = node.apply()
@@ -264,7 +262,7 @@ def test_a_file_that_fails_withholds_nothing_else_and_is_retried_alone(node: Nod
 
 
 @pytest.mark.rule("G9")
-def test_what_lacks_a_new_file_keeps_running_as_it_was(node: Node) -> None:
+def test_container_keeps_running_if_file_update_fails(node: Node) -> None:
     node.apply()
     node.runtime.take()
     fail_on(node.shown(PASSWORD_FILE))
@@ -276,7 +274,7 @@ def test_what_lacks_a_new_file_keeps_running_as_it_was(node: Node) -> None:
 
 
 @pytest.mark.rule("G9")
-def test_a_directory_that_fails_stops_those_that_mount_it(node: Node) -> None:
+def test_failed_directory_blocks_containers_that_mount_it(node: Node) -> None:
     (node.path / "var/lib/mesh/app").mkdir(parents=True)
     (node.path / "var/lib/mesh/app/data").symlink_to("/etc")
     outcomes = node.apply()
@@ -287,7 +285,7 @@ def test_a_directory_that_fails_stops_those_that_mount_it(node: Node) -> None:
     assert node.runtime.take() == ["start site", "start db"]
 
 
-def test_a_directory_that_fails_says_what_was_tried(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_error_names_the_operation(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     make, data = fsops.RootDir.make_directory, "var/lib/mesh/app/data"
 
     def refuses(root: fsops.RootDir, path: str, *more: Any, **named: Any) -> bool:
@@ -299,7 +297,7 @@ def test_a_directory_that_fails_says_what_was_tried(node: Node, monkeypatch: pyt
     assert node.apply()["app@athens"].failed == {node.shown(data): "cannot be created: Read-only file system"}
 
 
-def test_a_removal_that_fails_says_what_was_tried(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removal_error_names_the_operation(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuses(*_: object) -> bool:
         raise OSError(errno.EROFS, "Read-only file system")
 
@@ -310,7 +308,7 @@ def test_a_removal_that_fails_says_what_was_tried(node: Node, monkeypatch: pytes
 
 
 @pytest.mark.rule("G9")
-def test_a_container_that_does_not_start(node: Node) -> None:
+def test_failed_start_is_reported_and_retried(node: Node) -> None:
     node.runtime.broken.add("db")
     outcomes = node.apply()
     assert outcomes["store@athens"].failed == {"container db": "the image could not be pulled"}
@@ -352,7 +350,7 @@ class WritingRuntime(FakeRuntime):
 
 
 @pytest.mark.rule("E8")
-def test_c103_a_release_that_writes_its_units_otherwise_recreates_nothing(node: Node) -> None:
+def test_c103_changed_unit_text_recreates_no_container(node: Node) -> None:
     node.runtime = WritingRuntime(node.root)
     node.apply()
     node.runtime.take()
@@ -364,7 +362,7 @@ def test_c103_a_release_that_writes_its_units_otherwise_recreates_nothing(node: 
 
 
 @pytest.mark.rule("G9")
-def test_an_assignment_that_lacks_an_image_stays_whole_as_it_was(node: Node) -> None:
+def test_missing_image_leaves_the_assignment_unchanged(node: Node) -> None:
     node.runtime = WritingRuntime(node.root)
     node.apply()
     node.runtime.take()
@@ -381,7 +379,7 @@ def test_an_assignment_that_lacks_an_image_stays_whole_as_it_was(node: Node) -> 
 
 @pytest.mark.rule("S69")
 @pytest.mark.rule("G9")
-def test_row_69_one_of_forty_that_cannot_be_applied_is_named_and_tried_again_alone(node: Node) -> None:
+def test_row_69_failed_assignment_is_reported_and_retried_alone(node: Node) -> None:
     def numbered(number: int) -> AssignmentSpec:
         return AssignmentSpec(
             f"a{number}", containers={f"c{number}": ContainerSpec("docker.io/app:1@sha256:2")}
@@ -406,9 +404,9 @@ class Units(FakeRuntime):
 
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
         module = filled.id.partition("@")[0]
-        said = filled.id.encode()
+        output = filled.id.encode()
         units = {
-            f"etc/{module}.{name}": RuntimeFile(said, 0o644, None, name, filled.id)
+            f"etc/{module}.{name}": RuntimeFile(output, 0o644, None, name, filled.id)
             for name in filled.containers
         }
         return {**super().items(filled), **units}
@@ -431,7 +429,7 @@ CORINTH = Values(
 
 
 @pytest.mark.rule("G8", "E5")
-def test_a_renamed_machine_takes_over_what_it_runs_and_nothing_runs_twice(node: Node) -> None:
+def test_node_rename_replaces_containers_without_duplicates(node: Node) -> None:
     node.runtime = Units(node.root)
     node.apply()
     (node.path / "var/lib/mesh/app/data/kept").write_text("kept")

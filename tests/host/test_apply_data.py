@@ -19,12 +19,12 @@ from tests.host.declared import (
     with_assignment,
     with_container,
 )
-from tests.host.node import FILES, PASSWORD_FILE, SECRETS, Node, operations
+from tests.host.node import FILES, PASSWORD_FILE, SECRETS, Node, record_operations
 
 
 @pytest.mark.rule("E5")
 @pytest.mark.rule("G12")
-def test_what_leaves_loses_its_files_and_never_its_data(node: Node) -> None:
+def test_unassignment_removes_files_and_keeps_data(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data/precious").write_text("data")
     stranger = node.path / FILES / "app@athens/web/mine"
@@ -38,7 +38,7 @@ def test_what_leaves_loses_its_files_and_never_its_data(node: Node) -> None:
     left = [path for path in node.tree() if "app@athens" in path and (node.path / path).is_file()]
     assert left == [f"{FILES}/app@athens/web/mine"]
     assert not (node.path / SECRETS / "app@athens").exists()
-    assert operations(lambda: node.apply(replace(DECLARATION, assignments=fewer))) == []
+    assert record_operations(lambda: node.apply(replace(DECLARATION, assignments=fewer))) == []
 
 
 @pytest.mark.rule("G12")
@@ -52,7 +52,7 @@ def test_a_file_that_is_no_longer_declared_is_removed(node: Node) -> None:
 
 
 @pytest.mark.rule("B11")
-def test_what_waits_keeps_running(node: Node) -> None:
+def test_assignment_waiting_for_values_keeps_running(node: Node) -> None:
     node.apply()
     node.runtime.take()
     before = node.tree()
@@ -63,7 +63,7 @@ def test_what_waits_keeps_running(node: Node) -> None:
 
 
 @pytest.mark.rule("G8")
-def test_a_data_directory_that_is_gone_is_not_replaced_by_an_empty_one(node: Node) -> None:
+def test_missing_data_directory_is_not_recreated(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data").rename(node.path / "aside")
     for _ in range(2):
@@ -81,14 +81,14 @@ def test_a_placement_that_moved_waits_for_its_data(node: Node) -> None:
     directories = {"data": DirectorySpec("/mnt/disk2/app", "1000:1000", "0750")}
     moved = with_assignment(DECLARATION, "app@athens", directories=directories)
     outcome = node.apply(moved)["app@athens"]
-    says = outcome.failed[node.shown("mnt/disk2/app")]
-    subprocess.run(["sh", "-ec", next(GUARDED.finditer(says))["command"]], check=True)
+    message = outcome.failed[node.shown("mnt/disk2/app")]
+    subprocess.run(["sh", "-ec", next(GUARDED.finditer(message))["command"]], check=True)
     assert (node.path / "mnt/disk2/app/precious").read_text() == "data"
     assert node.apply(moved)["app@athens"].result == "applied"
 
 
 @pytest.mark.rule("G8", "E5")
-def test_a_half_copied_directory_is_not_taken_for_its_data(node: Node) -> None:
+def test_partial_copy_needs_move_confirmation(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data/precious").write_text("data")
     (node.path / "mnt/app").mkdir(parents=True)
@@ -105,15 +105,17 @@ def test_a_half_copied_directory_is_not_taken_for_its_data(node: Node) -> None:
 
 
 @pytest.mark.rule("G8")
-def test_what_comes_from_another_node_waits_for_its_data(node: Node) -> None:
+def test_move_from_another_node_waits_for_data(node: Node) -> None:
     place = DirectorySpec(
         "/srv/app", "1000:1000", "0750", ("sub",), DataOrigin("delphi", "/var/lib/mesh/app/data")
     )
     mounting = with_container(DECLARATION, "app@athens", "web", mounts={"/data": MountSpec("/srv/app/sub")})
     moving = with_assignment(mounting, "app@athens", directories={"data": place})
     for _ in range(2):
-        says = node.apply(moving)["app@athens"].failed[node.shown("srv/app")]
-        assert "rsync -aHAX" in says and " delphi:/var/lib/mesh/app/data/ " in says and "moved" in says
+        message = node.apply(moving)["app@athens"].failed[node.shown("srv/app")]
+        assert (
+            "rsync -aHAX" in message and " delphi:/var/lib/mesh/app/data/ " in message and "moved" in message
+        )
     assert "start web" not in node.runtime.take()
     assert (node.path / "srv/app").is_dir(), "it is there to be copied into"
     here = with_assignment(mounting, "app@athens", directories={"data": replace(place, moving=None)})

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh import fsops
-from tests.host.node import FILES, PASSWORD_FILE, Node, operations, overwrite
+from tests.host.node import FILES, PASSWORD_FILE, Node, overwrite, record_operations
 
 
 def edit(path: Path) -> None:
@@ -33,9 +33,7 @@ def edit(path: Path) -> None:
 @pytest.mark.parametrize(
     "name", [PASSWORD_FILE, f"{FILES}/app@athens/web/opt/run.sh", f"{FILES}/app@athens/web.json"]
 )
-def test_a_file_that_was_changed_is_found_reported_and_repaired(
-    node: Node, name: str, spoil: Callable[[Path], object]
-) -> None:
+def test_file_drift_is_reported_and_repaired(node: Node, name: str, spoil: Callable[[Path], object]) -> None:
     node.apply()
     before = node.tree()
     spoil(node.path / name)
@@ -50,9 +48,7 @@ def test_a_file_that_was_changed_is_found_reported_and_repaired(
 
 @pytest.mark.rule("E2", "E3")
 @pytest.mark.parametrize("end", [KeyboardInterrupt(), OSError(errno.EIO, "Input/output error")])
-def test_the_reader_of_an_edited_file_is_made_anew_also_where_its_repair_was_cut_short(
-    node: Node, end: BaseException
-) -> None:
+def test_interrupted_repair_still_recreates_the_container(node: Node, end: BaseException) -> None:
     node.apply()
     node.runtime.take()
     script = node.path / f"{FILES}/app@athens/web/opt/run.sh"
@@ -69,11 +65,11 @@ def test_the_reader_of_an_edited_file_is_made_anew_also_where_its_repair_was_cut
     assert node.runtime.take() == [] and script.read_text() != "edited"
     node.apply()
     assert node.runtime.take() == ["stop web", "start web"]
-    assert operations(node.apply) == []
+    assert record_operations(node.apply) == []
 
 
 @pytest.mark.rule("E3")
-def test_a_directory_and_a_container_that_were_changed(node: Node) -> None:
+def test_directory_and_container_drift_is_repaired(node: Node) -> None:
     node.apply()
     (node.path / "var/lib/mesh/app/data").chmod(0o777)
     del node.runtime.running["store@athens"]["db"]
@@ -84,7 +80,7 @@ def test_a_directory_and_a_container_that_were_changed(node: Node) -> None:
     assert outcomes["store@athens"].started == ("db",)
 
 
-def test_secrets_that_a_boot_took_are_filled_again_and_no_drift(node: Node) -> None:
+def test_secrets_restored_after_boot_are_not_drift(node: Node) -> None:
     node.apply()
     before = node.tree()
     for path in sorted((node.path / "run").rglob("*"), reverse=True):
@@ -94,7 +90,7 @@ def test_secrets_that_a_boot_took_are_filled_again_and_no_drift(node: Node) -> N
 
 
 @pytest.mark.rule("G7")
-def test_what_a_person_lets_go_on_has_not_drifted(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resumed_container_is_not_drift(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     node.apply()
     del node.runtime.running["store@athens"]["db"]
     monkeypatch.setattr(node.runtime, "is_resumed", lambda *_: True, raising=False)

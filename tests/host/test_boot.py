@@ -38,7 +38,7 @@ def secrets(root: Path) -> dict[str, tuple[int, int, bytes]]:
 
 
 @pytest.mark.rule("E2")
-def test_secrets_are_back_before_anything_else_and_offline(world: World) -> None:
+def test_boot_restores_secrets_offline(world: World) -> None:
     root = world.root("athens")
     before = secrets(root)
     assert before
@@ -50,7 +50,7 @@ def test_secrets_are_back_before_anything_else_and_offline(world: World) -> None
     assert boot(world.installed("athens"), world.now).changed == []
 
 
-def test_what_was_never_applied_is_not_put_there(world: World) -> None:
+def test_boot_skips_assignments_that_were_never_applied(world: World) -> None:
     root = world.root("athens")
     reboot(root)
     (root / HOME / "applied.json").unlink()
@@ -58,7 +58,7 @@ def test_what_was_never_applied_is_not_put_there(world: World) -> None:
     assert secrets(root) == {}
 
 
-def test_a_pull_that_is_at_work_does_the_same(world: World) -> None:
+def test_boot_defers_to_a_running_pull(world: World) -> None:
     root = world.root("athens")
     with apply_lock(root / HOME):
         with pytest.raises(BusyError):
@@ -67,7 +67,7 @@ def test_a_pull_that_is_at_work_does_the_same(world: World) -> None:
         assert (done.exit_code, done.output) == (0, "a pull is running and will restore the secrets\n")
 
 
-def test_the_command_says_how_many_files(world: World) -> None:
+def test_boot_command_prints_the_file_count(world: World) -> None:
     root = world.root("athens")
     count = len(secrets(root))
     reboot(root)

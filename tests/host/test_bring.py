@@ -49,9 +49,9 @@ from tests.host.servers import (
     mariadb_in,
     postgres_backend,
     postgres_in,
-    thrown_away,
+    temporary_server,
 )
-from tests.host.test_rollback import Settling
+from tests.host.test_rollback import RollbackNode
 from tests.real import PROJECT
 
 APP = "app@athens"
@@ -60,8 +60,8 @@ MOVING = with_assignment(DECLARATION, APP, moving={"database": "store@sparta"}, 
 
 
 @pytest.mark.rule("G8", "G10")
-def test_a_consumer_is_stopped_while_its_data_is_on_the_way(tmp_path: Path) -> None:
-    node = Settling(tmp_path)
+def test_consumer_is_stopped_while_its_data_moves(tmp_path: Path) -> None:
+    node = RollbackNode(tmp_path)
     node.settle(1, DECLARATION, 60)
     for now in (120, 180):
         done = node.settle(2, MOVING, now)
@@ -80,8 +80,8 @@ def test_a_consumer_is_stopped_while_its_data_is_on_the_way(tmp_path: Path) -> N
 
 
 @pytest.mark.rule("B11", "D9")
-def test_until_its_new_provider_is_ready_it_runs_on_with_the_one_before(tmp_path: Path) -> None:
-    node = Settling(tmp_path)
+def test_consumer_uses_old_provider_until_new_one_is_ready(tmp_path: Path) -> None:
+    node = RollbackNode(tmp_path)
     node.settle(1, DECLARATION, 60)
     node.runtime.take()
     node.settle(2, MOVING, 120, Values({ADMIN: VALUES.secrets[ADMIN]}))
@@ -90,43 +90,45 @@ def test_until_its_new_provider_is_ready_it_runs_on_with_the_one_before(tmp_path
 
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("command", [COMMAND, ""])
-def test_it_does_not_write_on_to_the_provider_that_a_commit_says_it_left(
-    tmp_path: Path, command: str
-) -> None:
-    node = Settling(tmp_path)
+def test_consumer_stops_using_old_provider_after_moved(tmp_path: Path, command: str) -> None:
+    node = RollbackNode(tmp_path)
     node.settle(1, DECLARATION, 60)
-    said = with_assignment(DECLARATION, APP, bring={"database": command})
+    declared = with_assignment(DECLARATION, APP, bring={"database": command})
     old = replace(VALUES.secrets[DATABASE], by="store@sparta")
-    done = node.settle(2, said, 120, replace(VALUES, secrets={**VALUES.secrets, DATABASE: old}))
+    done = node.settle(2, declared, 120, replace(VALUES, secrets={**VALUES.secrets, DATABASE: old}))
     (app,) = (each for each in done.outcomes if each.assignment == APP)
     assert not node.runtime.running[APP]
     assert "marks as moved" in app.failed["database"] and command in app.failed["database"]
     assert "store@sparta" not in app.failed["database"], "the data may never have been where its login is"
-    assert APP in node.settle(2, said, 180).works
+    assert APP in node.settle(2, declared, 180).works
 
 
 @pytest.mark.rule("G8")
-def test_who_finds_no_database_after_moved_is_told_how_to_copy_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_database_after_moved_shows_copy_command(monkeypatch: pytest.MonkeyPatch) -> None:
     def finds_none(*_: object, **__: object) -> None:
         raise ResourceGoneError("no such database")
 
     monkeypatch.setattr(sign_in, "authenticate", finds_none)
     checks = {"database": CheckSpec("postgres", DATABASE)}
-    said, provided = (
+    declared, provided = (
         with_assignment(DECLARATION, APP, bring={"database": COMMAND}, checks=checks),
         ProvisionResult(),
     )
-    sign_in.sign_in_all(said, [APP], VALUES, {}, provided)
+    sign_in.sign_in_all(declared, [APP], VALUES, confirmed={}, provision_result=provided)
     ((_, why),) = provided.failed
     assert f"copy the data: {COMMAND}" in why
 
 
 @pytest.mark.rule("G8")
-def test_of_a_move_that_was_taken_back_both_places_are_named() -> None:
+def test_reverted_move_message_covers_both_locations() -> None:
     own = str(DECLARATION.secrets[DATABASE].by)
-    says = fill(with_assignment(MOVING, APP, moving={"database": own}), VALUES).resting[APP]["database"]
-    assert f"its data is still at {own}, so confirm that: gitmesh assign app athens --moved database" in says
-    assert f"if it did, first copy the data: {COMMAND}" in says
+    message = fill(with_assignment(MOVING, APP, moving={"database": own}), VALUES).awaiting_data[APP][
+        "database"
+    ]
+    assert (
+        f"its data is still at {own}, so confirm that: gitmesh assign app athens --moved database" in message
+    )
+    assert f"if it did, first copy the data: {COMMAND}" in message
 
 
 # --- the commands --------------------------------------------------------------------------------------
@@ -139,7 +141,7 @@ _MARIADB = '#!/bin/sh\nexec /usr/bin/"${0##*/}" --no-defaults --socket="$SOCKET"
 _GITMESH = f'#!/bin/sh\nPYTHONPATH={PROJECT} exec {sys.executable} -m tests.host.played_node "$@"\n'
 
 
-def played(folder: Path, specs: Mapping[str, AssignmentSpec]) -> dict[str, str]:
+def simulated_environment(folder: Path, specs: Mapping[str, AssignmentSpec]) -> dict[str, str]:
     """Simulate ssh, the container engines and the node delphi in `folder`; return the environment."""
     (folder / "var/lib/gitmesh").mkdir(parents=True, exist_ok=True)
     its_own = {id_: each for id_, each in specs.items() if id_.endswith("@delphi")}
@@ -165,21 +167,21 @@ def in_mariadb(server: Any) -> str:
 Rows = Callable[[Backend, str, Any, str], Any]
 
 
-def ask_postgres(backend: Backend, login: str, secret: Any, statement: str) -> Any:
+def query_postgres(backend: Backend, login: str, secret: Any, statement: str) -> Any:
     assert backend.address is not None and backend.port is not None
     with PostgresSession(backend.address, backend.port, login, secret, login[:-2]) as session:
         return session.run(statement)
 
 
-def ask_mariadb(backend: Backend, login: str, secret: Any, statement: str) -> Any:
+def query_mariadb(backend: Backend, login: str, secret: Any, statement: str) -> Any:
     assert backend.address is not None and backend.port is not None
     with MariadbSession(backend.address, backend.port, login, secret, login[:-2]) as session:
         return session.run(statement)
 
 
 SERVERS: Mapping[str, tuple[Adapter, Any, Callable[[Any], Backend], Callable[[Any], str], Rows]] = {
-    "postgres": (Postgres(), postgres_in, postgres_backend, in_postgres, ask_postgres),
-    "mariadb": (MariaDB(), mariadb_in, mariadb_backend, in_mariadb, ask_mariadb),
+    "postgres": (Postgres(), postgres_in, postgres_backend, in_postgres, query_postgres),
+    "mariadb": (MariaDB(), mariadb_in, mariadb_backend, in_mariadb, query_mariadb),
 }
 
 
@@ -190,7 +192,7 @@ def without_progress(stderr: str) -> str:
 
 
 @dataclass(frozen=True)
-class Two:
+class ServerPair:
     """An old and a new server that both have the consumer's database. `server` runs the new one."""
 
     specs: Mapping[str, AssignmentSpec]
@@ -209,11 +211,11 @@ class Two:
 
     def copy(self) -> subprocess.CompletedProcess[str]:
         """Run the copy command for a first move."""
-        return self.run(copy_commands("hellas", self.specs, APP, self.specs[APP].moving)["database"])
+        return self.run(copy_commands("hellas", self.specs, APP, origins=self.specs[APP].moving)["database"])
 
 
 @contextmanager
-def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[Two]:
+def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[ServerPair]:
     adapter, make, backend_of, inside, _ = SERVERS[kind]
     specs = {"app@athens": AssignmentSpec(who.as_, moving={"database": "store@sparta"})}
     with ExitStack() as stack:
@@ -221,7 +223,7 @@ def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[Two]:
         (folder / "password").write_text(PASSWORD)
         backends = []
         for node in ("sparta", "delphi"):
-            server = stack.enter_context(thrown_away(make))
+            server = stack.enter_context(temporary_server(make))
             backend = backend_of(server)
             adapter.ensure(backend, who, given)
             backends.append(backend)
@@ -241,13 +243,15 @@ def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[Two]:
             )
             (folder / f"hellas.store.db.{node}").write_text(inside(server))
         (folder / "hellas.store.db").write_text(inside(server))
-        yield Two(specs, backends[0], backends[1], server, folder, played(folder, specs))
+        yield ServerPair(
+            specs, backends[0], backends[1], server, folder, simulated_environment(folder, specs)
+        )
 
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("kind", SERVERS)
-def test_the_command_brings_everything_over(kind: str) -> None:
+def test_copy_command_transfers_the_database(kind: str) -> None:
     adapter, *_, ask = SERVERS[kind]
     who = consumer()
     given = credential(who)
@@ -275,7 +279,9 @@ def test_the_command_brings_everything_over(kind: str) -> None:
             return True
 
         assert not is_stamped("o1")
-        command = copy_commands("hellas", specs, APP, specs[APP].moving, {"database": stamp})["database"]
+        command = copy_commands("hellas", specs, APP, origins=specs[APP].moving, stamps={"database": stamp})[
+            "database"
+        ]
         done = two.run(command)
         assert (done.returncode, without_progress(done.stderr)) == (0, ""), done.stderr
         adapter.ensure(new, who, given)  # as the next pull does
@@ -290,13 +296,13 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         assert sorted(has(new)) == ["7", "8"]
         ask(new, given.login, given.secret, "ALTER TABLE kept ADD COLUMN m int")
         # The previous database is saved, and a failed copy changes nothing.
-        assert kept_aside(two.server, new, who.as_) == 1
+        assert count_saved_copies(two.server, new, who.as_) == 1
         adapter.purge(old, who)
         done = two.run(command)
         assert done.returncode and sorted(has(new)) == ["7", "8"], done.stderr
         assert is_stamped("o2"), "a copy that failed stamps nothing"
         adapter.purge(new, who)
-        assert kept_aside(two.server, new, who.as_) == 0
+        assert count_saved_copies(two.server, new, who.as_) == 0
 
 
 def as_administrator(backend: Backend, *statements: str) -> Any:
@@ -309,14 +315,14 @@ def as_administrator(backend: Backend, *statements: str) -> Any:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
-def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
+def test_partial_mariadb_copy_fails_the_login_check() -> None:
     who = consumer()
     given = credential(who)
     with two_servers("mariadb", who, given) as two:
         fields = {"host": str(two.new.address), "port": str(two.new.port), "database": who.as_}
 
         def ask(*statements: str, at: Backend = two.old) -> Any:
-            return [ask_mariadb(at, given.login, given.secret, each) for each in statements][-1]
+            return [query_mariadb(at, given.login, given.secret, each) for each in statements][-1]
 
         def fails() -> None:
             assert two.copy().returncode
@@ -355,7 +361,7 @@ def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
-def test_what_lies_beside_a_database_of_postgres_comes_along() -> None:
+def test_postgres_copy_keeps_locale_and_settings() -> None:
     who = consumer()
     given, name = credential(who), who.as_
     with two_servers("postgres", who, given) as two:
@@ -381,7 +387,7 @@ def test_what_lies_beside_a_database_of_postgres_comes_along() -> None:
 @pytest.mark.system
 @pytest.mark.real
 @pytest.mark.rule("G8")
-def test_postgres_copies_more_large_objects_than_it_has_locks_and_leaves_no_half() -> None:
+def test_postgres_copies_many_large_objects_atomically() -> None:
     who = consumer()
     given = credential(who)
     with two_servers("postgres", who, given) as two:
@@ -391,13 +397,15 @@ def test_postgres_copies_more_large_objects_than_it_has_locks_and_leaves_no_half
         two.server.stop()
         two.server.start()
         make = "SELECT count(lo_from_bytea(0, 'x')) FROM generate_series(1, 5000)"
-        ask_postgres(two.old, given.login, given.secret, make)
+        query_postgres(two.old, given.login, given.secret, make)
         done = two.copy()
         assert (done.returncode, without_progress(done.stderr)) == (0, "")
-        dump, load = copy_commands("hellas", two.specs, APP, two.specs[APP].moving)["database"].split(" | ")
+        dump, load = copy_commands("hellas", two.specs, APP, origins=two.specs[APP].moving)["database"].split(
+            " | "
+        )
         assert two.run(f"{dump} | head -c -1000 | {load}").returncode
         count = "SELECT count(lo_get(oid)) FROM pg_largeobject_metadata"
-        assert ask_postgres(two.new, given.login, given.secret, count) == [[5000]]
+        assert query_postgres(two.new, given.login, given.secret, count) == [[5000]]
         assert not as_administrator(two.new, "SELECT FROM pg_database WHERE datname LIKE '%brought%'")
 
 
@@ -415,13 +423,13 @@ _COMMENT_AND_OWNERS = (
 
 @pytest.mark.real
 @pytest.mark.parametrize("kind", SERVERS)
-def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
+def test_imported_database_is_owned_by_the_consumer(kind: str) -> None:
     """The source has a different name and owner, and that owner is dropped afterwards."""
     adapter, make, backend_of, inside, ask = SERVERS[kind]
     who = replace(consumer(), asks={"extensions": ["cube", "earthdistance", "uuid-ossp"]})
     before = replace(who, to="old@athens.database", as_="old")
     given, had = credential(who), credential(before)
-    with TemporaryDirectory(prefix="gitmesh-bring-") as name, thrown_away(make) as server:
+    with TemporaryDirectory(prefix="gitmesh-bring-") as name, temporary_server(make) as server:
         folder, backend = Path(name), backend_of(server)
         for file, text in {
             "password": PASSWORD, "hellas.store.db": inside(server),
@@ -438,7 +446,7 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
         else:
             for statement in _NAMING_THEIR_DATABASE:
                 ask(backend, had.login, had.secret, statement)
-        store = replace_adapter(kind)["store@delphi"]
+        store = specs_with_adapter(kind)["store@delphi"]
         secret = FileSpec("text", "0:0", "0400", TextWithHoles((SecretHole(ADMIN),)), secret=True)
         served = (ConsumerSpec(DATABASE, who.as_, "athens", "", asks=who.asks),)
         provision = replace(store.provides["a-database"], login=backend.login, admin=ADMIN, consumers=served)
@@ -448,7 +456,7 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
             "athens", "docker", "db-1", "old", str(backend.login), "ROOT_FILE", ("web-1", "db-1")
         )
         command = str(import_command("hellas", specs, DATABASE, source))
-        environment = played(folder, specs)
+        environment = simulated_environment(folder, specs)
         done = subprocess.run(["sh", "-c", command], env=environment, capture_output=True, text=True)
         assert (done.returncode, without_progress(done.stderr)) == (0, ""), command
         adapter.purge(backend, before)
@@ -467,7 +475,7 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
             assert found == [(5, 7, "utf8mb4_unicode_ci")]
 
 
-def kept_aside(server: Any, backend: Backend, as_: str) -> int:
+def count_saved_copies(server: Any, backend: Backend, as_: str) -> int:
     """Return how many replaced versions of the database the server has saved."""
     if isinstance(backend.login, str) and backend.login == "root":
         files = Path(server.folder).glob(f"**/{as_}_until_*/dump.*")
@@ -478,21 +486,21 @@ def kept_aside(server: Any, backend: Backend, as_: str) -> int:
     return sum(str(row[0]).startswith(f"{as_}_until_") for row in found)
 
 
-def test_what_no_program_copies_is_said_without_a_command() -> None:
-    origins = replace_adapter("redis")[APP].moving
-    assert copy_commands("hellas", replace_adapter("redis"), APP, origins) == {}
-    assert list(copy_commands("hellas", replace_adapter("postgres"), APP, origins)) == ["database"]
+def test_redis_has_no_copy_command() -> None:
+    origins = specs_with_adapter("redis")[APP].moving
+    assert copy_commands("hellas", specs_with_adapter("redis"), APP, origins=origins) == {}
+    assert list(copy_commands("hellas", specs_with_adapter("postgres"), APP, origins=origins)) == ["database"]
 
 
-def test_a_login_that_a_shell_would_read_is_in_no_command() -> None:
-    specs = replace_adapter("postgres")
+def test_shell_unsafe_login_gets_no_copy_command() -> None:
+    specs = specs_with_adapter("postgres")
     for id_, spec in specs.items():
         provides = {name: replace(each, login='me"; id; "') for name, each in spec.provides.items()}
         specs[id_] = replace(spec, provides=provides)
-    assert copy_commands("hellas", specs, APP, specs[APP].moving) == {}
+    assert copy_commands("hellas", specs, APP, origins=specs[APP].moving) == {}
 
 
-def replace_adapter(adapter: str) -> dict[str, AssignmentSpec]:
+def specs_with_adapter(adapter: str) -> dict[str, AssignmentSpec]:
     served = (ConsumerSpec(DATABASE, "app_athens", "athens", ""),)
     db = ContainerSpec("x", publish=(PublishSpec("10.7.0.12", 31000, 5432, "tcp", "mesh"),))
     provision = ProvisionSpec(adapter, port=31000, login="postgres", consumers=served)
@@ -503,23 +511,27 @@ def replace_adapter(adapter: str) -> dict[str, AssignmentSpec]:
 
 
 @pytest.mark.rule("G8")
-def test_back_at_a_server_that_keeps_no_stamp_it_waits_for_a_word_on_its_node(
+def test_return_to_unstamped_server_needs_local_confirmation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stamp, earlier = (stamp_of("hellas", replace_adapter("redis"), DATABASE, each) for each in ("o2", "o1"))
+    stamp, earlier = (
+        stamp_of("hellas", specs_with_adapter("redis"), DATABASE, each) for each in ("o2", "o1")
+    )
     assert stamp is not None and earlier is not None
     checks = {"database": CheckSpec("redis", DATABASE)}
-    said = with_assignment(
+    declared = with_assignment(
         DECLARATION, APP, bring={"database": ""}, checks=checks, stamps={"database": stamp}
     )
-    bundle = MagicMock(declaration=said, values=VALUES)
+    bundle = MagicMock(declaration=declared, values=VALUES)
     monkeypatch.setattr(sign_in, "last_confirms", lambda *_: {})
-    monkeypatch.setattr("gitmesh.host.providers.login_checks._redis", lambda *_: None)
+    monkeypatch.setattr("gitmesh.host.providers.login_checks._check_redis_login", lambda *_: None)
     with RootDir(tmp_path) as root:
         for word in (earlier, stamp):
-            held = sign_in.hold_until_copied(root, bundle, fill(said, VALUES), lambda _: None)
-            assert "earlier use" in held.resting[APP]["database"]
-            assert stamp.command in held.resting[APP]["database"]
+            held = sign_in.hold_until_copied(root, bundle, fill(declared, VALUES), lambda _: None)
+            assert "earlier use" in held.awaiting_data[APP]["database"]
+            assert stamp.command in held.awaiting_data[APP]["database"]
             there = word.command.removeprefix("ssh root@athens").replace("/var/", f"{tmp_path}/var/")
             subprocess.run(f"sh -c {there}", shell=True, check=True)
-        assert APP in sign_in.hold_until_copied(root, bundle, fill(said, VALUES), lambda _: None).assignments
+        assert (
+            APP in sign_in.hold_until_copied(root, bundle, fill(declared, VALUES), lambda _: None).assignments
+        )

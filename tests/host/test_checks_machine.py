@@ -18,8 +18,8 @@ from tests.world import World
 pytestmark = pytest.mark.integration
 
 WHEN = "Thu 2026-12-17 06:45:48 UTC"
-TIMER_SAID = f"LastTriggerUSec={WHEN}\nLoadState=loaded\nActiveState=active\nUnitFileState=enabled"
-SERVICE_SAID = f"Result=success\nExecMainExitTimestamp={WHEN}\nExecMainStatus=0"
+TIMER_PROPERTIES = f"LastTriggerUSec={WHEN}\nLoadState=loaded\nActiveState=active\nUnitFileState=enabled"
+SERVICE_PROPERTIES = f"Result=success\nExecMainExitTimestamp={WHEN}\nExecMainStatus=0"
 NO_TIMER = "LastTriggerUSec=\nLoadState=not-found\nActiveState=inactive\nUnitFileState="
 
 
@@ -40,7 +40,9 @@ class Machine:
         path.write_text(f"#!/bin/sh\ncat <<'END'\n{''.join(answers)}\nEND\nexit {code}\n")
         path.chmod(0o755)
 
-    def systemd(self, timer: str = TIMER_SAID, service: str = SERVICE_SAID, failed: str = "") -> None:
+    def systemd(
+        self, timer: str = TIMER_PROPERTIES, service: str = SERVICE_PROPERTIES, failed: str = ""
+    ) -> None:
         """Set systemctl's output for the timer, the service and the list of failed units."""
         answers = {f"show\\ {TIMER}*": timer, f"show\\ {SERVICE}*": service, "list-units*": failed}
         cases = "".join(f"{key}) cat <<'END'\n{text}\nEND\n;;\n" for key, text in answers.items())
@@ -62,13 +64,13 @@ def machine(settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     install_units(world.root("athens"))
     programs = tmp_path / "bin"
     programs.mkdir()
-    monkeypatch.setattr(podman_state, "containers", lambda mesh: ())
+    monkeypatch.setattr(podman_state, "list_containers", lambda mesh: ())
     monkeypatch.setattr(podman_state, "has_name_server", lambda: True)
     monkeypatch.setenv("PATH", f"{programs}:/usr/bin:/bin")
     return Machine(world, programs)
 
 
-def test_a_machine_that_is_well(machine: Machine) -> None:
+def test_healthy_machine_has_no_findings(machine: Machine) -> None:
     assert machine.found("time", "timer", "units", "podman") == {}
 
 
@@ -81,18 +83,18 @@ def test_a_machine_that_is_well(machine: Machine) -> None:
             "sudo gitmesh enrol --timer",
         ),
         (
-            TIMER_SAID.replace("=active", "=inactive").replace("enabled", "disabled"),
+            TIMER_PROPERTIES.replace("=active", "=inactive").replace("enabled", "disabled"),
             "gitmesh.timer is inactive and disabled",
             "sudo systemctl enable --now gitmesh.timer",
         ),
     ],
 )
-def test_a_timer_that_does_not_run(machine: Machine, timer: str, said: str, command: str) -> None:
+def test_missing_or_inactive_timer_is_reported(machine: Machine, timer: str, said: str, command: str) -> None:
     machine.systemd(timer=timer)
     assert machine.found("timer") == {"timer": ("wrong", said, command)}
 
 
-def test_a_machine_without_systemd(machine: Machine) -> None:
+def test_missing_systemd_is_reported(machine: Machine) -> None:
     machine.says("systemctl", code=1)
     machine.says("timedatectl", code=1)
     found = machine.found("time", "timer", "units")
@@ -102,25 +104,25 @@ def test_a_machine_without_systemd(machine: Machine) -> None:
 @pytest.mark.parametrize(
     ("result", "status", "verdict"), [("exit-code", "1", "wrong"), ("success", "75", "doubtful")]
 )
-def test_how_the_last_pull_ended(machine: Machine, result: str, status: str, verdict: str) -> None:
-    said = SERVICE_SAID.replace("success", result).replace("Status=0", f"Status={status}")
-    machine.systemd(service=said)
+def test_last_pull_exit_status_is_reported(machine: Machine, result: str, status: str, verdict: str) -> None:
+    output = SERVICE_PROPERTIES.replace("success", result).replace("Status=0", f"Status={status}")
+    machine.systemd(service=output)
     found = machine.found("timer")["last pull"]
     assert found[0] == verdict and f"exit code {status}" in found[1]
     assert found[2] == "journalctl -t gitmesh -n 20"
     assert found[1].endswith(": gitea@athens: failed: why") == (verdict == "wrong")
 
 
-def test_selinux_that_is_enforced(machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_enforcing_selinux_is_reported(
+    machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(machine_checks, "SELINUX", tmp_path / "enforce")
     assert machine.found("SELinux") == {}
     (tmp_path / "enforce").write_text("1")
     assert "designed for Debian" in machine.found("SELinux")["SELinux"][1]
 
 
-def test_without_openssl_a_boot_has_no_copy_of_the_secrets(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_missing_openssl_is_reported(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(machine.programs))
     verdict, message, command = machine.found("boot")["boot"]
     assert verdict == "doubtful" and "secrets" in message and command == "sudo apt-get install openssl"
@@ -128,7 +130,7 @@ def test_without_openssl_a_boot_has_no_copy_of_the_secrets(
     assert machine.found("boot") == {}
 
 
-def test_units_that_failed_are_ours_or_nobody_s_here(machine: Machine) -> None:
+def test_only_failed_mesh_units_are_reported(machine: Machine) -> None:
     machine.systemd(
         failed="hellas.gitea.web.service loaded failed failed gitea\n"
         "run-u15.service          loaded failed failed /usr/bin/date -s 2020-01-01"
@@ -137,7 +139,7 @@ def test_units_that_failed_are_ours_or_nobody_s_here(machine: Machine) -> None:
     assert machine.found("units") == {"units": ("wrong", f"{unit} failed", f"journalctl -u {unit} -n 20")}
 
 
-def test_units_of_another_gitmesh(machine: Machine) -> None:
+def test_units_from_another_gitmesh_version_are_reported(machine: Machine) -> None:
     path = machine.patient.root / UNITS / SERVICE
     text = path.read_text()
     path.write_text(text.replace("SuccessExitStatus=75\n", ""))
@@ -147,9 +149,7 @@ def test_units_of_another_gitmesh(machine: Machine) -> None:
     assert machine.found("timer")["timer"][2] == "/opt/gitmesh/9.0.0/bin/gitmesh doctor"
 
 
-def test_a_podman_that_is_too_old_broken_or_missing(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_old_broken_or_missing_podman_is_reported(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     machine.says("podman", "3.0.1")
     assert machine.found("podman")["podman"][1] == "3.0.1 is too old; 4.3 or later is required"
     machine.says("podman", code=125)
@@ -159,7 +159,7 @@ def test_a_podman_that_is_too_old_broken_or_missing(
     assert machine.found("podman")["podman"][2] == "apt-get install podman"
 
 
-def test_a_kernel_without_controllers(
+def test_missing_cgroup_controller_is_reported(
     machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(machine_checks, "CGROUP", tmp_path)
@@ -169,9 +169,7 @@ def test_a_kernel_without_controllers(
     assert machine.found("limits") == {}
 
 
-def test_names_and_addresses_that_mean_other_machines(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_wrong_address_and_host_names_are_reported(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     declaration = machine.patient.declaration()
     assert declaration is not None
     mine = replace(

@@ -12,28 +12,28 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity, with_start_times
-from gitmesh.core.model.heartbeat import REPORT_EVERY, next_heartbeat
+from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS, next_heartbeat
 from gitmesh.host.adapters.base import BackendDownError
 from gitmesh.host.fill.holes import SecretValue, Values
-from gitmesh.host.fill.redact import redact_condition, redacted
+from gitmesh.host.fill.redact import redact_condition, redact_lines
 from gitmesh.host.node import isolation
 from gitmesh.host.node.isolation import confine_network
 from gitmesh.host.node.port_probe import Reply, probe_ports
 from gitmesh.host.node.settings import SETTINGS_FILE
 from gitmesh.host.providers.login_checks import authenticate
 from gitmesh.host.pull import to_format1
-from gitmesh.host.pull.conditions import PullFinding, with_errors
-from gitmesh.host.runtimes.last_run import ended
+from gitmesh.host.pull.conditions import PullFinding, merge_errors
+from gitmesh.host.runtimes.last_run import health_from_journal
 from gitmesh.trust.documents import ApplyFailure
 from gitmesh.trust.secret import Secret
-from tests.cli.begun import Begun
+from tests.cli.begun import MeshSetup
 from tests.host.declared import DECLARATION
 from tests.host.servers import ADDRESS, free_port
 
 pytestmark = pytest.mark.rule("G10")
 
 
-def test_a_server_does_not_see_that_it_was_asked() -> None:
+def test_port_probe_is_invisible_to_the_server() -> None:
     with socket.create_server((ADDRESS, 0)) as server:
         there, closed = server.getsockname(), (ADDRESS, free_port())
         server.setblocking(False)
@@ -55,7 +55,7 @@ def test_a_server_does_not_see_that_it_was_asked() -> None:
 DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "does not answer any more")
 
 
-def test_what_the_second_pull_still_finds_has_failed_and_a_break_begins_anew() -> None:
+def test_condition_fails_on_second_pull_and_resets_when_cleared() -> None:
     first = with_start_times([DOWN], [], 1000)
     assert first == (replace(DOWN, since=1000),)
     assert with_start_times([DOWN], first, 1060) == (replace(DOWN, since=1000, severity=Severity.FAILED),)
@@ -63,7 +63,7 @@ def test_what_the_second_pull_still_finds_has_failed_and_a_break_begins_anew() -
     assert with_start_times([DOWN], first, 400)[0].since == 400, "the clock had run ahead"
 
 
-def test_a_container_that_keeps_ending_is_news_only_where_it_says_something_else() -> None:
+def test_crash_lines_ignore_changed_timestamps_and_pids() -> None:
     def wrote(line: str) -> list[Condition]:
         return [Condition("a@b", Reason.CONTAINER_ENDED, "ended", Severity.FAILED, lines=(line,))]
 
@@ -74,14 +74,14 @@ def test_a_container_that_keeps_ending_is_news_only_where_it_says_something_else
     )
 
 
-def test_three_hundred_nodes_that_began_together_push_five_a_minute() -> None:
+def test_heartbeats_are_spread_evenly_across_nodes() -> None:
     nodes = [f"node-{number}" for number in range(300)]
     began = 1_800_000_123
     first = {node: next_heartbeat(node, nodes, began) for node in nodes}
-    assert all(began < each <= began + REPORT_EVERY for each in first.values())
+    assert all(began < each <= began + HEARTBEAT_SECONDS for each in first.values())
     assert set(Counter(each // 60 for each in first.values()).values()) == {5}
     # Each node pulls at a different second of that minute.
-    assert all(next_heartbeat(node, nodes, at + 49) == at + REPORT_EVERY for node, at in first.items())
+    assert all(next_heartbeat(node, nodes, at + 49) == at + HEARTBEAT_SECONDS for node, at in first.items())
 
 
 # --- the lists of format 1 -----------------------------------------------------------------------------
@@ -89,33 +89,36 @@ def test_three_hundred_nodes_that_began_together_push_five_a_minute() -> None:
 APP = "app@athens"
 
 
-def told(found, errors, paused=()):
+def first_pull_report(found, errors, paused=()):
     """Return the conditions and the `failed` list that a first pull reports for these findings."""
-    found = list(with_errors(DECLARATION, found, errors, paused))
+    found = list(merge_errors(DECLARATION, found, errors, paused))
     conditions = with_start_times((each.condition for each in found), [], 1000)
     return [(each.subject, each.reason, each.severity) for each in conditions], to_format1.failed(
         found, conditions
     )
 
 
-def test_a_start_that_failed_is_listed_at_once_while_its_condition_only_waits() -> None:
+def test_start_failure_is_listed_while_its_condition_waits() -> None:
     error = ApplyFailure(APP, "container web: it did not come up")
     found = [PullFinding(Condition(APP, Reason.START_FAILED, "does not start"))]
-    assert told(found, [error]) == ([(APP, Reason.START_FAILED, Severity.WAITING)], [error])
+    assert first_pull_report(found, [error]) == ([(APP, Reason.START_FAILED, Severity.WAITING)], [error])
 
 
-def test_an_error_is_told_though_another_condition_has_its_words() -> None:
+def test_error_is_reported_despite_a_similar_condition() -> None:
     error = ApplyFailure("o3", "does not answer")
-    conditions, failed = told([PullFinding(DOWN)], [error])
+    conditions, failed = first_pull_report([PullFinding(DOWN)], [error])
     assert ("athens", Reason.PULL_FAILED, Severity.FAILED) in conditions and failed == [error]
 
 
-def test_nothing_is_wrong_with_what_is_paused_but_its_provider_may_fail() -> None:
+def test_pause_hides_own_errors_but_not_provider_errors() -> None:
     own, provider = ApplyFailure(APP, "could not sign in"), ApplyFailure(f"{APP}.database", "refused")
     found = [
         PullFinding(Condition(APP, Reason.PROVIDER_REFUSED, "has trouble"), each) for each in (own, provider)
     ]
-    assert told(found, [own], [APP]) == ([("athens", Reason.PULL_FAILED, Severity.FAILED)], [provider])
+    assert first_pull_report(found, [own], [APP]) == (
+        [("athens", Reason.PULL_FAILED, Severity.FAILED)],
+        [provider],
+    )
 
 
 # --- the journal ---------------------------------------------------------------------------------------
@@ -135,13 +138,13 @@ def writes(text: object) -> dict[str, object]:
 TAKEN = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": "Error: bind: address already in use"}, exits(126)]
 
 
-def test_the_reason_is_of_the_last_run_that_ended() -> None:
-    assert ended(TAKEN, "a.service").reason is Reason.PORT_TAKEN
+def test_exit_reason_comes_from_the_last_finished_run() -> None:
+    assert health_from_journal(TAKEN, "a.service").reason is Reason.PORT_TAKEN
     later = [STARTS, writes("Error: address already in use"), writes(list(b"\x1b[1mno\xff")), exits(139)]
-    found = ended([*TAKEN, *later, STARTS, writes("a run that is not over")], "a.service")
+    found = health_from_journal([*TAKEN, *later, STARTS, writes("a run that is not over")], "a.service")
     assert (found.reason, found.why) == (Reason.CONTAINER_ENDED, "exited with status 139 (SIGSEGV)")
     assert found.lines == ("Error: address already in use", "\x1b[1mno\ufffd")
-    assert "is not running" in ended([], "a.service").why
+    assert "is not running" in health_from_journal([], "a.service").why
 
 
 @pytest.mark.parametrize(
@@ -151,9 +154,9 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
         "crun: the requested cgroup controller `cpu` is not available",
     ],
 )
-def test_a_limit_that_the_kernel_can_not_hold_is_named(said: str) -> None:
+def test_unenforceable_limit_is_reported(said: str) -> None:
     refused = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": f"Error: {said}"}, exits(126)]
-    assert ended(refused, "a.service").why.startswith("the kernel cannot enforce")
+    assert health_from_journal(refused, "a.service").why.startswith("the kernel cannot enforce")
 
 
 @pytest.mark.parametrize(
@@ -164,9 +167,9 @@ def test_a_limit_that_the_kernel_can_not_hold_is_named(said: str) -> None:
         "its restore seems to have broken off: run it again; if everything is there: touch it",
     ],
 )
-def test_what_the_guard_of_a_start_refuses_is_missing_data(said: str) -> None:
+def test_start_guard_refusal_is_reported_as_missing_data(said: str) -> None:
     refused = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": f"Error: /srv/a: {said}"}, exits(1)]
-    assert ended(refused, "a.service").reason is Reason.DATA_MISSING
+    assert health_from_journal(refused, "a.service").reason is Reason.DATA_MISSING
 
 
 # --- redaction -----------------------------------------------------------------------------------------
@@ -194,11 +197,11 @@ def test_what_the_guard_of_a_start_refuses_is_missing_data(said: str) -> None:
         ("setup with 3f9aK2mQ8xLp0zR7vB1nT5 now", "setup with ******** now"),
     ],
 )
-def test_last_lines_keep_what_helps_and_lose_what_may_be_secret(line: str, said: str | None) -> None:
-    assert redacted([line], [Secret("tiny/pw"), Secret("first half\nsecond half")]) == (said or line,)
+def test_log_lines_are_redacted(line: str, said: str | None) -> None:
+    assert redact_lines([line], [Secret("tiny/pw"), Secret("first half\nsecond half")]) == (said or line,)
 
 
-def test_a_message_loses_secrets_too_and_a_machine_may_keep_all_lines_to_itself(tmp_path) -> None:
+def test_message_is_redacted_and_log_lines_can_be_disabled(tmp_path) -> None:
     value = SecretValue("a", 1, Secret("a-secret-of-some-length"))
     taken = SimpleNamespace(values=Values({"a@b.c": value}), applying={})
     found = replace(DOWN, message="refused a-secret-of-some-length", lines=("a line",))
@@ -209,7 +212,7 @@ def test_a_message_loses_secrets_too_and_a_machine_may_keep_all_lines_to_itself(
         assert redact_condition(tmp_path, found, taken).lines == ()
 
 
-def test_what_was_put_back_keeps_the_lines_that_it_ended_with() -> None:
+def test_rollback_keeps_the_crash_log_lines() -> None:
     ended_ = with_start_times(
         [Condition("a@b", Reason.CONTAINER_ENDED, "ended", lines=("no such flag",))], [], 1000
     )
@@ -217,7 +220,7 @@ def test_what_was_put_back_keeps_the_lines_that_it_ended_with() -> None:
     assert with_start_times(back, with_start_times(back, ended_, 1060), 1120)[0].lines == ("no such flag",)
 
 
-def test_a_folder_on_a_real_node_keeps_off_that_nodes_servers(tmp_path, monkeypatch) -> None:
+def test_folder_node_cannot_reach_real_node_servers(tmp_path, monkeypatch) -> None:
     """The real node's servers listen on its own addresses, or on 127.0.0.1 if `local`."""
     addresses = ("10.7.0.12", "127.0.0.1", "localhost", "0.0.0.0", "::1", "127.0.0.12")
     monkeypatch.setattr(isolation, "is_local_address", lambda _: True)
@@ -237,7 +240,7 @@ def test_a_node_that_is_a_folder_connects_to_no_other_machine(tmp_path, monkeypa
         tried.append(to)
         raise ConnectionRefusedError
 
-    mesh = Begun.enrolled(tmp_path)
+    mesh = MeshSetup.enrolled(tmp_path)
     mesh.deploy()
     monkeypatch.setattr(socket.socket, "connect", connect)
     mesh.pull("delphi")

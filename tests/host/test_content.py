@@ -21,7 +21,7 @@ from gitmesh.host.node.expectations import MARKER, interrupted_restore_path, mar
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.runtimes import may_start
 from tests.host.declared import DECLARATION, with_assignment, with_container
-from tests.host.test_rollback import Looked, Settling
+from tests.host.test_rollback import HealthRuntime, RollbackNode
 from tests.real import require
 
 APP, DATA, KEPT = "app@athens", "var/lib/mesh/app/data", "var/lib/gitmesh/content/app_athens/data"
@@ -30,7 +30,7 @@ OTHERS = replace(MINE, as_="vaultwarden_athens")
 NEWER = replace(DECLARATION, gitmesh="0.2.0")
 
 
-class Running(Looked):
+class Running(HealthRuntime):
     """A runtime whose containers are using the directories listed in `on`."""
 
     on: frozenset[str] = frozenset()
@@ -39,7 +39,7 @@ class Running(Looked):
         return location in self.on
 
 
-class Machine(Settling):
+class Machine(RollbackNode):
     """A fake node with helpers for the app's data directory."""
 
     def __init__(self, path: Path) -> None:
@@ -78,7 +78,7 @@ def machine(machine: Machine) -> Machine:
     return machine
 
 
-def as_found(folder: Path) -> tuple[object, ...]:
+def directory_state(folder: Path) -> tuple[object, ...]:
     found = folder.stat()
     return (
         found.st_ino,
@@ -90,17 +90,17 @@ def as_found(folder: Path) -> tuple[object, ...]:
 
 
 @pytest.mark.rule("G8", "E5")
-def test_an_empty_mount_point_is_left_alone_until_its_disk_is_back(machine: Machine) -> None:
+def test_empty_mount_point_waits_for_its_disk(machine: Machine) -> None:
     disk = machine.data.rename(machine.path / "disk")
     machine.data.mkdir(mode=0o755)
-    before = as_found(machine.data)
-    says = machine.pull()
-    assert says == machine.pull(), "since when, and not until when"
-    assert says == (
+    before = directory_state(machine.data)
+    message = machine.pull()
+    assert message == machine.pull(), "since when, and not until when"
+    assert message == (
         "empty since 2027-01-15 08:03 UTC, but `data` of app_athens is expected; mount or restore it; "
         "to start with no data, run in the mesh repository: gitmesh assign app athens --fresh data"
     )
-    assert "start web" not in machine.runtime.take() and as_found(machine.data) == before
+    assert "start web" not in machine.runtime.take() and directory_state(machine.data) == before
     machine.data.rmdir()
     assert machine.pull().startswith("missing since 2027-01-15 08:03 UTC") and not machine.data.exists()
     disk.rename(machine.data)
@@ -109,7 +109,7 @@ def test_an_empty_mount_point_is_left_alone_until_its_disk_is_back(machine: Mach
 
 
 @pytest.mark.rule("G8", "G9")
-def test_whoever_reads_it_from_beside_waits_with_it_and_is_not_put_back(machine: Machine) -> None:
+def test_reader_of_missing_directory_waits_without_rollback(machine: Machine) -> None:
     mounts = {"/books": MountSpec(f"/{DATA}/books", read_only=True, kind="access")}
     reads = with_container(NEWER, "site@athens", "site", mounts=mounts)
     assert machine.pull(reads) == ""
@@ -124,23 +124,21 @@ def test_whoever_reads_it_from_beside_waits_with_it_and_is_not_put_back(machine:
 
 
 @pytest.mark.rule("G8")
-def test_another_disk_is_not_its_own_however_full(machine: Machine) -> None:
+def test_directory_with_foreign_marker_is_refused(machine: Machine) -> None:
     machine.data.rename(machine.path / "disk")
     machine.data.mkdir()
     (machine.data / "theirs").write_text("data")
     (machine.data / MARKER).write_bytes(marker_blob(OTHERS))
-    before = as_found(machine.data)
+    before = directory_state(machine.data)
     assert machine.pull().startswith("holds `data` of vaultwarden_athens since ")
-    assert "start web" not in machine.runtime.take() and as_found(machine.data) == before
+    assert "start web" not in machine.runtime.take() and directory_state(machine.data) == before
 
 
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize(
     "marker", [b"", None, marker_blob(OTHERS)], ids=["damaged", "taken away", "another's"]
 )
-def test_who_knows_better_says_so_with_the_command_that_is_shown(
-    machine: Machine, marker: bytes | None
-) -> None:
+def test_printed_command_overrides_a_bad_marker(machine: Machine, marker: bytes | None) -> None:
     (machine.data / MARKER).unlink()
     if marker is not None:
         (machine.data / MARKER).write_bytes(marker)
@@ -149,7 +147,7 @@ def test_who_knows_better_says_so_with_the_command_that_is_shown(
     assert machine.pull() == "" and marker_in(machine.root, DATA) == MINE
 
 
-def test_a_new_place_that_is_anothers_is_taken_once_a_person_says_so(tmp_path: Path) -> None:
+def test_foreign_directory_is_adopted_after_confirmation(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.data.mkdir(parents=True)
     (machine.data / MARKER).write_bytes(marker_blob(OTHERS))
@@ -161,7 +159,7 @@ def test_a_new_place_that_is_anothers_is_taken_once_a_person_says_so(tmp_path: P
 
 
 @pytest.mark.rule("E3", "G8")
-def test_a_marker_that_somebody_took_from_what_runs_is_written_again(machine: Machine) -> None:
+def test_deleted_marker_is_restored_while_in_use(machine: Machine) -> None:
     machine.runtime.on = frozenset({f"/{DATA}"})
     (machine.data / MARKER).unlink()
     machine.now += 60
@@ -178,7 +176,7 @@ def test_software_may_empty_its_own_folder(machine: Machine) -> None:
 
 
 @pytest.mark.rule("G8")
-def test_fresh_begins_once_in_a_folder_without_a_marker(machine: Machine) -> None:
+def test_fresh_start_applies_once_and_leaves_no_marker(machine: Machine) -> None:
     (machine.data / "precious").unlink()
     assert machine.pull(machine.fresh(1)) == ""
     assert list(machine.data.iterdir()) == [], "initdb begins in an empty folder alone"
@@ -191,7 +189,7 @@ def test_fresh_begins_once_in_a_folder_without_a_marker(machine: Machine) -> Non
 
 
 @pytest.mark.rule("G8")
-def test_the_disk_of_before_it_began_anew_is_not_its_own(machine: Machine) -> None:
+def test_data_from_before_a_fresh_start_is_refused(machine: Machine) -> None:
     disk = machine.data.rename(machine.path / "disk")
     assert machine.pull(machine.fresh(1)) == ""
     (machine.data / "new").write_text("data")
@@ -204,7 +202,7 @@ def test_the_disk_of_before_it_began_anew_is_not_its_own(machine: Machine) -> No
 
 
 @pytest.mark.rule("G8")
-def test_a_mesh_in_older_formats_begins_anew_by_a_command_on_the_machine(machine: Machine) -> None:
+def test_older_formats_start_fresh_by_a_node_command(machine: Machine) -> None:
     shutil.rmtree(machine.data)
     command = machine.pull(DECLARATION).partition("to start with no data: ")[2]
     subprocess.run(["sh", "-ec", command], check=True)
@@ -214,7 +212,7 @@ def test_a_mesh_in_older_formats_begins_anew_by_a_command_on_the_machine(machine
 
 
 @pytest.mark.rule("G8", "E5")
-def test_what_an_earlier_release_made_is_marked_where_it_has_content(machine: Machine) -> None:
+def test_legacy_directory_is_marked_only_if_it_has_content(machine: Machine) -> None:
     """Simulate a node from before markers existed."""
     shutil.rmtree(machine.path / "var/lib/gitmesh/content")
     (machine.data / MARKER).unlink()
@@ -226,7 +224,7 @@ def test_what_an_earlier_release_made_is_marked_where_it_has_content(machine: Ma
 
 
 @pytest.mark.rule("G8")
-def test_what_was_said_to_be_here_and_is_not_is_waited_for(machine: Machine) -> None:
+def test_confirmed_move_waits_for_missing_data(machine: Machine) -> None:
     """The copy from another node failed, but a commit marks the data as moved."""
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin("delphi", "/srv/app"))
     moving = with_assignment(NEWER, APP, directories={"data": place})
@@ -243,7 +241,7 @@ def test_what_was_said_to_be_here_and_is_not_is_waited_for(machine: Machine) -> 
 
 
 @pytest.mark.rule("G8")
-def test_data_that_comes_back_takes_the_place_of_the_copy_that_stayed(machine: Machine) -> None:
+def test_returning_data_replaces_the_stale_copy(machine: Machine) -> None:
     """The data moved away and back, and the original location was never emptied."""
     here = DECLARATION.assignments[APP].directories["data"]
 
@@ -267,7 +265,7 @@ def test_data_that_comes_back_takes_the_place_of_the_copy_that_stayed(machine: M
 @pytest.mark.real
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("marked", [True, False])
-def test_the_copy_that_is_shown_mixes_nothing_and_loses_nothing(machine: Machine, marked: bool) -> None:
+def test_copy_command_moves_stale_files_aside(machine: Machine, marked: bool) -> None:
     """`precious` represents a file deleted since, or the `-wal` file of an interrupted database."""
     require(shutil.which("rsync"), "no rsync is installed here (Debian: rsync)")
     here = DECLARATION.assignments[APP].directories["data"]
@@ -278,8 +276,8 @@ def test_the_copy_that_is_shown_mixes_nothing_and_loses_nothing(machine: Machine
     if not marked:
         (machine.data / MARKER).unlink()
     for second, has in enumerate(({"newer"}, set[str]())):
-        says = machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
-        command = says.partition("copy the data: ")[2].partition(", then confirm the move")[0]
+        message = machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
+        command = message.partition("copy the data: ")[2].partition(", then confirm the move")[0]
         command = command.replace("delphi:/srv/app", str(there)).replace("$(date +%s)", str(second))
         subprocess.run(["sh", "-ec", command], check=True)
         assert {each.name for each in machine.data.iterdir()} - {MARKER} == has
@@ -289,7 +287,7 @@ def test_the_copy_that_is_shown_mixes_nothing_and_loses_nothing(machine: Machine
 
 
 @pytest.mark.rule("G8")
-def test_a_copy_without_its_marker_is_taken_in_the_formats_of_before_markers(
+def test_older_formats_accept_a_copy_without_a_marker(
     machine: Machine,
 ) -> None:
     (machine.path / "srv/app").mkdir(parents=True)
@@ -299,7 +297,7 @@ def test_a_copy_without_its_marker_is_taken_in_the_formats_of_before_markers(
     assert marker_in(machine.root, "srv/app") == MINE
 
 
-def test_a_directory_that_was_empty_is_so_at_its_next_place(machine: Machine) -> None:
+def test_empty_directory_moves_without_waiting(machine: Machine) -> None:
     (machine.data / "precious").unlink()
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin("athens", f"/{DATA}"))
     for _ in range(2):
@@ -308,19 +306,19 @@ def test_a_directory_that_was_empty_is_so_at_its_next_place(machine: Machine) ->
 
 
 @pytest.mark.rule("D5")
-def test_what_was_purged_is_missed_by_nobody(machine: Machine) -> None:
+def test_purged_directory_is_not_reported_missing(machine: Machine) -> None:
     fewer = {id_: each for id_, each in NEWER.assignments.items() if id_ != APP}
     machine.settle(2, replace(NEWER, assignments=fewer), machine.now)
     orphan = Orphan("directory", APP, "data", "athens", f"/{DATA}")
     named = replace(NEWER, assignments=fewer, purging={"o1": orphan})
-    assert purge(machine.root, named, StateStore(machine.root).applied(), ()).ids == ["o1"]
+    assert purge(machine.root, named, StateStore(machine.root).applied(), already_purged=()).ids == ["o1"]
     assert machine.pull() == ""
 
 
 @pytest.mark.integration
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("settled", ["never", "with its data", "and waited for it"])
-def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Machine, settled: str) -> None:
+def test_module_renamed_twice_waits_for_its_data(machine: Machine, settled: str) -> None:
     def called(name: str) -> str:
         """Apply the module under `name` without confirming the move, and return its failure."""
         place = DirectorySpec(f"/srv/{name}", "1000:1000", "0750", moving=DataOrigin("athens", f"/{DATA}"))
@@ -348,7 +346,7 @@ def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Mac
     assert called("forge") == "" and (machine.path / "srv/forge/precious").exists()
 
 
-def may_start_says(machine: Machine, quiet: str = "30 seconds ago") -> str:
+def start_guard_output(machine: Machine, quiet: str = "30 seconds ago") -> str:
     """Run the start guard and return its output. Writes older than `quiet` count as finished."""
     script = may_start.TEXT.replace("30 seconds ago", quiet)
     command = ["sh", "-c", script, "sh", str(machine.data), str(machine.path / KEPT)]
@@ -359,7 +357,7 @@ def may_start_says(machine: Machine, quiet: str = "30 seconds ago") -> str:
 
 @pytest.mark.real
 @pytest.mark.rule("G8")
-def test_systemd_is_asked_for_time_before_a_restored_directory_is_walked(
+def test_start_guard_extends_timeout_before_scanning(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     require(shutil.which("systemd-notify") is not None, "systemd is not installed")
@@ -367,10 +365,10 @@ def test_systemd_is_asked_for_time_before_a_restored_directory_is_walked(
         systemd.bind("")
         monkeypatch.setenv("NOTIFY_SOCKET", f"@{systemd.getsockname()[1:].decode()}")
         backup = machine.data.rename(machine.path / "backup")
-        assert "not there" in may_start_says(machine)
+        assert "not there" in start_guard_output(machine)
         time.sleep(0.02)  # file timestamps are coarse
         shutil.copytree(backup, machine.data)
-        assert "being restored" in may_start_says(machine)
+        assert "being restored" in start_guard_output(machine)
         assert systemd.recv(100).startswith(b"EXTEND_TIMEOUT_USEC=")
 
 
@@ -381,26 +379,26 @@ def test_nothing_starts_while_a_backup_is_copied_in(
     """rsync copies the marker first."""
     monkeypatch.setattr(machine.runtime, "starts_containers", True)
     backup = machine.data.rename(machine.path / "backup")
-    assert "not there" in may_start_says(machine)
+    assert "not there" in start_guard_output(machine)
     backup.rename(machine.data)
-    assert may_start_says(machine) == "", "a disk that is back is whole"
+    assert start_guard_output(machine) == "", "a disk that is back is whole"
     machine.data.rename(backup)
     assert "missing since" in machine.pull()
     time.sleep(0.02)  # file timestamps are coarse
     shutil.copytree(backup, machine.data)
     machine.now = int(time.time()) - 60
-    assert "being restored" in may_start_says(machine)
+    assert "being restored" in start_guard_output(machine)
     assert "being restored" in machine.pull() and "start web" not in machine.runtime.take()
     since = machine.path / KEPT / "since"
     shutil.copy2(since, machine.path / "since")
-    assert may_start_says(machine, quiet="1 second") == ""
+    assert start_guard_output(machine, quiet="1 second") == ""
     (machine.path / "since").rename(since)
     assert machine.pull() == "" and machine.runtime.take() == ["start web"]
-    assert may_start_says(machine) == "", "what it writes itself holds up nothing"
+    assert start_guard_output(machine) == "", "what it writes itself holds up nothing"
 
 
 @pytest.mark.rule("G8")
-def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
+def test_interrupted_restore_blocks_the_start(machine: Machine) -> None:
     backup = machine.data.rename(machine.path / "backup")
     machine.data.mkdir()
     assert "empty" in machine.pull()
@@ -409,12 +407,14 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
     time.sleep(0.02)
     (machine.data / "precious").write_text("da")
     assert interrupted_restore_path(machine.root, DATA, KEPT), "also in its first second"
-    assert "broken off" in may_start_says(machine, quiet="1 second")
+    assert "broken off" in start_guard_output(machine, quiet="1 second")
     time.sleep(1.05)
     (machine.data / "later").touch()
     (machine.data / "later").unlink()
-    says = machine.pull()
-    assert f"interrupted at '{machine.data}/precious'" in says and "start web" not in machine.runtime.take()
+    message = machine.pull()
+    assert (
+        f"interrupted at '{machine.data}/precious'" in message and "start web" not in machine.runtime.take()
+    )
 
     def is_whole() -> bool:
         return interrupted_restore_path(machine.root, DATA, KEPT) is None
@@ -425,8 +425,8 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
     assert is_whole()
     (machine.data / "by-hand").write_text("")
     assert not is_whole()
-    subprocess.run(["sh", "-ec", says.split("if the data is complete: ")[1]], check=True)
-    assert is_whole() and may_start_says(machine, quiet="1 second") == "" == machine.pull()
+    subprocess.run(["sh", "-ec", message.split("if the data is complete: ")[1]], check=True)
+    assert is_whole() and start_guard_output(machine, quiet="1 second") == "" == machine.pull()
 
 
 @pytest.mark.rule("G8")
@@ -444,9 +444,9 @@ def test_nothing_starts_on_a_restore_that_lacks_times_and_modes(machine: Machine
     if marker_done:
         time.sleep(0.02)
         shutil.copystat(backup / MARKER, machine.data / MARKER)
-    says, refuses = machine.pull(), may_start_says(machine, quiet="1 second")
-    assert "interrupted" in says and "start web" not in machine.runtime.take()
-    assert refuses.strip().endswith(says.split("if the data is complete")[1])
-    subprocess.run(["sh", "-ec", says.split("if the data is complete: ")[1]], check=True)
+    message, refuses = machine.pull(), start_guard_output(machine, quiet="1 second")
+    assert "interrupted" in message and "start web" not in machine.runtime.take()
+    assert refuses.strip().endswith(message.split("if the data is complete")[1])
+    subprocess.run(["sh", "-ec", message.split("if the data is complete: ")[1]], check=True)
     assert interrupted_restore_path(machine.root, DATA, KEPT) is None
-    assert may_start_says(machine, quiet="1 second") == "" == machine.pull()
+    assert start_guard_output(machine, quiet="1 second") == "" == machine.pull()

@@ -29,7 +29,7 @@ from gitmesh.host.node.programs import run
 from gitmesh.host.pull import upgrade
 from gitmesh.host.runtimes import may_start
 from tests.host.declared import DECLARATION, with_assignment, with_container
-from tests.host.test_content import APP, DATA, MINE, NEWER, OTHERS, Machine, as_found
+from tests.host.test_content import APP, DATA, MINE, NEWER, OTHERS, Machine, directory_state
 from tests.real import require
 
 pytestmark = pytest.mark.rule("G8")
@@ -40,20 +40,20 @@ def moved() -> Declaration:
     return with_assignment(NEWER, APP, directories={"data": place})
 
 
-def test_a_node_that_never_saw_it_move_does_not_begin_with_nothing(machine: Machine) -> None:
+def test_node_that_missed_a_move_waits_for_data(machine: Machine) -> None:
     assert "`data` of app_athens is expected; copy or restore it" in machine.pull(moved())
     assert "start web" not in machine.runtime.take()
     assert machine.pull(machine.fresh(1)) == ""
 
 
 @pytest.mark.parametrize("node", ["athens", "delphi"])
-def test_nobody_is_told_to_move_files_that_the_new_version_does_not_read(machine: Machine, node: str) -> None:
+def test_upgrade_does_not_suggest_copying_incompatible_files(machine: Machine, node: str) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin(node, f"/{DATA}"), earlier="17")
-    says = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
-    assert "by version 17" in says and says.endswith("gitmesh assign app athens --moved data")
-    assert "mv " not in says and "rsync" not in says
+    message = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    assert "by version 17" in message and message.endswith("gitmesh assign app athens --moved data")
+    assert "mv " not in message and "rsync" not in message
 
 
 def upgrading(to: str = "/srv/app") -> Declaration:
@@ -61,7 +61,7 @@ def upgrading(to: str = "/srv/app") -> Declaration:
     return with_assignment(NEWER, APP, directories={"data": place})
 
 
-def old_one_starts(machine: Machine) -> bool:
+def old_version_may_start(machine: Machine) -> bool:
     """Return whether the start guard lets the old version start after a boot or crash."""
     kept = machine.path / folder_of(MINE.as_, MINE.directory)
     asked = ["sh", "-c", may_start.TEXT, "-", str(machine.data), str(kept)]
@@ -69,33 +69,31 @@ def old_one_starts(machine: Machine) -> bool:
 
 
 @pytest.mark.parametrize("then", [NEWER, upgrading("/srv/other")], ids=["a revert", "another place"])
-def test_any_software_starts_again_until_its_data_is_brought_over(
-    machine: Machine, then: Declaration
-) -> None:
+def test_old_version_can_restart_until_data_is_migrated(machine: Machine, then: Declaration) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
     machine.runtime.take()
-    says = machine.pull(upgrading())
-    assert old_one_starts(machine) and "still running" in says
+    message = machine.pull(upgrading())
+    assert old_version_may_start(machine) and "still running" in message
     assert not [each for each in machine.runtime.take() if each.startswith(("stop", "start"))]
     shutil.copytree(machine.data, machine.path / "srv/app")
-    assert not old_one_starts(machine), "what it wrote would stay behind; no pull has seen the copy"
+    assert not old_version_may_start(machine), "what it wrote would stay behind; no pull has seen the copy"
     machine.pull(then)
-    assert old_one_starts(machine)
-    assert "older copy" in machine.pull(upgrading()) and old_one_starts(machine)
+    assert old_version_may_start(machine)
+    assert "older copy" in machine.pull(upgrading()) and old_version_may_start(machine)
     (machine.path / "srv/app" / MARKER).unlink()
     shutil.copy(machine.data / MARKER, machine.path / "srv/app")
-    assert "will not start again" in machine.pull(upgrading()) and not old_one_starts(machine)
+    assert "will not start again" in machine.pull(upgrading()) and not old_version_may_start(machine)
 
 
-def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_directory(
+def test_upgrade_requires_postgres_with_mounted_pgdata(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def refusal(**variables: str) -> str:
-        monkeypatch.setattr(upgrade, "variables_of", lambda image: variables)
+        monkeypatch.setattr(upgrade, "image_environment", lambda image: variables)
         with pytest.raises(upgrade.UpgradeError) as refused:
-            upgrade._version(filled, "/srv/app")
+            upgrade._find_server(filled, "/srv/app")
         return str(refused.value)
 
     server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
@@ -105,36 +103,38 @@ def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_di
     assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
 
 
-def test_the_command_leads_to_no_earlier_version(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upgrade_refuses_a_downgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     server = ContainerSpec("postgres:15", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
     waiting = upgrading().assignments[APP].directories
     spec = AssignmentSpec("app_athens", directories=waiting, containers={"db": server})
     declared = replace(NEWER, assignments={APP: spec})
-    monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "15"})
+    monkeypatch.setattr(upgrade, "image_environment", lambda image: {"PG_MAJOR": "15"})
     with pytest.raises(upgrade.UpgradeError, match="from version 17 to 15"):
-        upgrade._check_later(upgrade._version(fill(declared, Values()).assignments[APP], "/srv/app"), "data")
+        upgrade._check_not_downgrade(
+            upgrade._find_server(fill(declared, Values()).assignments[APP], "/srv/app"), "data"
+        )
 
 
-def test_the_command_reads_no_copy_from_before_an_earlier_upgrade(
+def test_upgrade_ignores_data_from_an_earlier_upgrade(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def version(place: DirectorySpec) -> upgrade._Version:
+    def version(place: DirectorySpec) -> upgrade._DeclaredServer:
         server = ContainerSpec("postgres", mounts={"/var/lib/postgresql/data": MountSpec(place.location)})
         declared = with_assignment(NEWER, APP, directories={"data": place}, containers={"db": server})
-        return upgrade._version(fill(declared, Values()).assignments[APP], place.location)
+        return upgrade._find_server(fill(declared, Values()).assignments[APP], place.location)
 
     assert machine.pull() == ""
     (machine.data / "PG_VERSION").write_text("15")
     assert machine.pull() == "" and "still running" in machine.pull(upgrading())
-    monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "18"})
+    monkeypatch.setattr(upgrade, "image_environment", lambda image: {"PG_MAJOR": "18"})
     lasted = [version(DirectorySpec(f"/{DATA}", "0:0", "0750")).filled]
     new = DirectorySpec("/srv/app", "0:0", "0750", earlier="17", left=f"/{DATA}")
-    assert upgrade._old_version(machine.root, lasted, version(new), "data").location == f"/{DATA}"
+    assert upgrade._find_old_server(machine.root, lasted, version(new), "data").location == f"/{DATA}"
     with pytest.raises(upgrade.UpgradeError, match="old version's configuration"):
-        upgrade._old_version(machine.root, lasted, version(replace(new, left="/srv/app-17")), "data")
+        upgrade._find_old_server(machine.root, lasted, version(replace(new, left="/srv/app-17")), "data")
 
 
-def test_a_terminal_interrupts_no_program_of_a_command_that_ignores_it() -> None:
+def test_ignoring_sigint_isolates_child_processes() -> None:
     def is_reached() -> bool:
         return int(run(sys.executable, "-Sc", "import os; print(os.getpgrp())").stdout) == os.getpgrp()
 
@@ -147,19 +147,21 @@ def test_a_terminal_interrupts_no_program_of_a_command_that_ignores_it() -> None
         signal.signal(signal.SIGINT, before)
 
 
-def test_data_that_goes_while_its_upgrade_is_awaited_is_missed(machine: Machine) -> None:
+def test_data_lost_during_pending_upgrade_is_reported(machine: Machine) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
     assert "stop it before" in machine.pull(upgrading()), "or what it writes after the dump stays behind"
     machine.data.rename(machine.path / "aside")
-    says = machine.pull(upgrading())
-    assert "still running" not in says and f"{DATA}: missing" in says and "mount or restore it" in says
+    message = machine.pull(upgrading())
+    assert (
+        "still running" not in message and f"{DATA}: missing" in message and "mount or restore it" in message
+    )
     (machine.path / "aside").rename(machine.data)
-    assert "still running" in machine.pull(upgrading()) and old_one_starts(machine)
+    assert "still running" in machine.pull(upgrading()) and old_version_may_start(machine)
 
 
-def test_its_other_directories_are_missed_too_while_an_upgrade_is_awaited(machine: Machine) -> None:
+def test_other_directories_are_checked_during_pending_upgrade(machine: Machine) -> None:
     def pull(declaration: Declaration) -> str:
         both = {**declaration.assignments[APP].directories, "more": DirectorySpec("/srv/more", "0:0", "0750")}
         done = machine.settle(1, with_assignment(declaration, APP, directories=both), machine.now)
@@ -171,89 +173,91 @@ def test_its_other_directories_are_missed_too_while_an_upgrade_is_awaited(machin
         (folder / "precious").write_text("data")
     assert pull(NEWER) == "" and "still running" in pull(upgrading())
     more.rename(machine.path / "aside")
-    says = pull(upgrading())
-    assert "`more` of app_athens is expected; mount or restore it" in says and "still running" not in says
+    message = pull(upgrading())
+    assert (
+        "`more` of app_athens is expected; mount or restore it" in message and "still running" not in message
+    )
     (machine.path / "aside").rename(more)
-    says = pull(upgrading())
-    assert "still running" in says and "`more`" not in says
+    message = pull(upgrading())
+    assert "still running" in message and "`more`" not in message
 
 
-def test_what_was_stopped_while_its_upgrade_is_awaited_is_not_said_to_run_on(machine: Machine) -> None:
+def test_pending_upgrade_reports_a_stopped_service_as_stopped(machine: Machine) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == "" and "still running" in machine.pull(upgrading())
     others = {id_: each for id_, each in NEWER.assignments.items() if id_ != APP}
     machine.settle(1, replace(NEWER, assignments=others), machine.now)
     for _ in ("it is assigned again", "a pull later"):
-        says = machine.pull(upgrading())
-        assert "still running" not in says and "does not start until you do that or revert" in says
+        message = machine.pull(upgrading())
+        assert "still running" not in message and "does not start until you do that or revert" in message
     assert machine.pull() == "" and (machine.data / "precious").exists()
 
 
-def test_an_upgrade_that_was_said_too_early_waits_until_the_dump_is_loaded(machine: Machine) -> None:
+def test_upgrade_confirmed_early_waits_for_the_dump(machine: Machine) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
     place = DirectorySpec("/srv/app", "1000:1000", "0750", earlier="17")
-    said = with_assignment(NEWER, APP, directories={"data": place})
-    says = machine.pull(said)
-    assert "by version 17" in says and "mv " not in says
+    declared = with_assignment(NEWER, APP, directories={"data": place})
+    message = machine.pull(declared)
+    assert "by version 17" in message and "mv " not in message
     (machine.path / "srv/app/half-loaded").mkdir(parents=True)
-    assert machine.pull(said) == says
+    assert machine.pull(declared) == message
     (machine.path / "srv/app" / MARKER).write_bytes(marker_blob(MINE))
-    assert machine.pull(said) == ""
+    assert machine.pull(declared) == ""
 
 
 @pytest.mark.parametrize("earlier", [None, "17"])
-def test_what_begins_anew_at_another_place_waits_for_nothing(machine: Machine, earlier: str | None) -> None:
+def test_fresh_start_at_a_new_location_does_not_wait(machine: Machine, earlier: str | None) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
-    before = as_found(machine.data)
+    before = directory_state(machine.data)
     place = DirectorySpec("/srv/app", "1000:1000", "0750", begun=1, earlier=earlier)
     assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
-    assert as_found(machine.data) == before
+    assert directory_state(machine.data) == before
 
 
-def follow(says: str) -> None:
+def run_move_command(says: str) -> None:
     subprocess.run(["sh", "-ec", says.split(", then run: ")[1].partition(", then confirm")[0]], check=True)
 
 
 @pytest.mark.parametrize("below", ["data", DATA], ids=["rsync without a slash", "tar of the whole path"])
-def test_a_copy_that_lies_too_deep_is_not_started_beside(machine: Machine, below: str) -> None:
+def test_copy_nested_too_deep_blocks_the_start(machine: Machine, below: str) -> None:
     (machine.data / below / "data").mkdir(parents=True)
     (machine.data / below / "data/precious").write_text("data")
     (machine.data / below / MARKER).write_bytes(marker_blob(MINE))
-    says = machine.pull(moved())
-    assert f"in {machine.data / below}" in says
-    follow(says)
+    message = machine.pull(moved())
+    assert f"in {machine.data / below}" in message
+    run_move_command(message)
     assert machine.pull(moved()) == "" and (machine.data / "data/precious").exists()
 
 
 @pytest.mark.parametrize("to", [f"{DATA}/new/one", DATA.rpartition("/")[0]], ids=["below", "above"])
-def test_data_moves_to_a_place_below_or_above_its_own(machine: Machine, to: str) -> None:
+def test_data_can_move_to_a_child_or_parent_directory(machine: Machine, to: str) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
     assert machine.pull() == ""
     place = DirectorySpec(f"/{to}", "1000:1000", "0750")
     moving = replace(place, moving=DataOrigin("athens", f"/{DATA}"))
-    follow(machine.pull(with_assignment(NEWER, APP, directories={"data": moving})))
+    run_move_command(machine.pull(with_assignment(NEWER, APP, directories={"data": moving})))
     assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
     assert {each.name for each in (machine.path / to).iterdir()} == {MARKER, "precious"}
 
 
-def test_nobody_is_told_to_copy_into_what_is_anothers(machine: Machine) -> None:
+def test_no_copy_hint_targets_a_foreign_directory(machine: Machine) -> None:
     machine.data.mkdir(parents=True)
     (machine.data / "theirs").write_text("data")
     (machine.data / MARKER).write_bytes(marker_blob(OTHERS))
-    before = as_found(machine.data)
+    before = directory_state(machine.data)
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("delphi", "/srv/app"))
-    says = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
-    assert "holds `data` of vaultwarden_athens" in says and "rsync" not in says
-    assert as_found(machine.data) == before
+    message = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    assert "holds `data` of vaultwarden_athens" in message and "rsync" not in message
+    assert directory_state(machine.data) == before
 
 
-def comes_back(machine: Machine, *, lost: bool = False) -> None:
+def prepare_return_move(machine: Machine, *, lost: bool = False) -> None:
     """Leave a stale copy on the node and declare a move back from delphi."""
     assert machine.pull() == ""
     (machine.data / "precious").write_text("old")
@@ -264,10 +268,10 @@ def comes_back(machine: Machine, *, lost: bool = False) -> None:
     machine.runtime.take()
 
 
-def test_the_copy_that_stayed_behind_does_not_pass_for_the_one_that_comes_back(
+def test_stale_copy_is_refused_when_data_returns(
     machine: Machine, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    comes_back(machine)
+    prepare_return_move(machine)
     assert "older copy, taken before" in machine.pull(moved()) and "start web" not in machine.runtime.take()
     delphi = Machine(tmp_path_factory.mktemp("delphi"))
     shutil.copytree(machine.data, delphi.data)
@@ -277,43 +281,45 @@ def test_the_copy_that_stayed_behind_does_not_pass_for_the_one_that_comes_back(
     assert machine.pull(moved()) == "" == machine.pull(moved())
 
 
-def test_the_copy_that_stayed_behind_is_taken_where_a_person_says_so(machine: Machine) -> None:
-    comes_back(machine)
+def test_stale_copy_is_accepted_after_confirmation(machine: Machine) -> None:
+    prepare_return_move(machine)
     subprocess.run(["sh", "-ec", machine.pull(moved()).split("never ran there: ")[1]], check=True)
     assert machine.pull(moved()) == "" and (machine.data / "precious").exists()
 
 
-def test_any_backup_takes_the_place_of_what_was_on_a_stolen_machine(machine: Machine) -> None:
-    comes_back(machine, lost=True)
+def test_any_backup_is_accepted_after_source_node_is_revoked(machine: Machine) -> None:
+    prepare_return_move(machine, lost=True)
     assert machine.pull(moved()) == ""
 
 
-def came(moves: int) -> Declaration:
+def arrived_declaration(moves: int) -> Declaration:
     arrival = Arrival("delphi", "/srv/app", moves)
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moved=True, came=arrival)
     return with_assignment(NEWER, APP, directories={"data": place})
 
 
-def test_who_said_moved_before_the_copy_still_has_its_command(machine: Machine) -> None:
-    assert f" delphi:/srv/app/ {machine.data}/" in machine.pull(came(1))
+def test_move_confirmed_early_still_shows_copy_command(machine: Machine) -> None:
+    assert f" delphi:/srv/app/ {machine.data}/" in machine.pull(arrived_declaration(1))
 
 
-def test_a_node_that_saw_it_neither_go_nor_come_back_stops_it_on_the_older_copy(machine: Machine) -> None:
+def test_node_that_missed_a_round_trip_stops_on_stale_copy(machine: Machine) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("old")
     assert machine.pull() == ""
-    says = machine.pull(came(2))
-    assert "older copy, taken before" in says and "--delete" in says and not machine.runtime.running[APP]
+    message = machine.pull(arrived_declaration(2))
+    assert (
+        "older copy, taken before" in message and "--delete" in message and not machine.runtime.running[APP]
+    )
     (machine.data / MARKER).unlink()
     (machine.data / MARKER).write_bytes(marker_blob(replace(MINE, arrived=1, moves=1)))
-    assert machine.pull(came(2)) == "" == machine.pull(came(2))
-    assert "older copy, taken before" in machine.pull(came(4))
+    assert machine.pull(arrived_declaration(2)) == "" == machine.pull(arrived_declaration(2))
+    assert "older copy, taken before" in machine.pull(arrived_declaration(4))
 
 
-def test_in_older_formats_a_copy_that_comes_back_is_told_from_the_one_that_stayed(
+def test_older_formats_distinguish_returned_from_stale_copy(
     machine: Machine, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    comes_back(machine)
+    prepare_return_move(machine)
     delphi = Machine(tmp_path_factory.mktemp("delphi"))
     place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=DataOrigin("sparta", "/srv/app"))
     assert delphi.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
@@ -324,28 +330,28 @@ def test_in_older_formats_a_copy_that_comes_back_is_told_from_the_one_that_staye
     assert machine.pull(DECLARATION) == ""
 
 
-def test_the_word_that_this_is_it_counts_for_one_wait(machine: Machine) -> None:
+def test_data_confirmation_applies_to_one_wait(machine: Machine) -> None:
     machine.data.mkdir(parents=True)
     (machine.data / "half").write_text("data")
-    say = ["sh", "-c", machine.pull(came(1)).partition("the correct data: ")[2]]
+    say = ["sh", "-c", machine.pull(arrived_declaration(1)).partition("the correct data: ")[2]]
     subprocess.run(say, check=True)
-    assert machine.pull(came(1)) == ""
+    assert machine.pull(arrived_declaration(1)) == ""
     late = subprocess.run(say, capture_output=True, text=True)
     assert late.returncode and "does not wait" in late.stderr and (machine.data / MARKER).exists()
     (machine.data / MARKER).unlink()
-    assert "without a marker" in machine.pull(came(3))
+    assert "without a marker" in machine.pull(arrived_declaration(3))
 
 
-def test_a_copy_that_broke_off_can_be_run_again(machine: Machine) -> None:
-    (copy,) = (each[0] for each in GUARDED.finditer(machine.pull(came(1))))
+def test_interrupted_copy_can_be_rerun(machine: Machine) -> None:
+    (copy,) = (each[0] for each in GUARDED.finditer(machine.pull(arrived_declaration(1))))
     machine.data.mkdir(parents=True, exist_ok=True)
     time.sleep(0.02)  # file timestamps are coarse
     (machine.data / MARKER).write_bytes(marker_blob(MINE))
     os.utime(machine.data / MARKER, (0, 0))
     time.sleep(0.02)
     (machine.data / "half").touch()
-    says = machine.pull(came(1))
-    assert "interrupted" in says and copy in says
+    message = machine.pull(arrived_declaration(1))
+    assert "interrupted" in message and copy in message
 
 
 # --- moves between local disks -------------------------------------------------------------------------
@@ -392,55 +398,55 @@ def files_in(folder: Path) -> dict[str, bytes]:
     return {each.name: each.read_bytes() for each in folder.iterdir() if each.name != MARKER}
 
 
-def ends_well(says: str) -> bool:
+def run_first_command(says: str) -> bool:
     """Run the first command in the message and return whether it succeeded."""
     command = next(GUARDED.finditer(says))["command"]
     return not subprocess.run(["sh", "-c", command], capture_output=True).returncode
 
 
 @pytest.mark.real
-def test_a_move_to_another_disk_takes_nothing_from_the_old_place(machine: Machine, mount: Mount) -> None:
+def test_cross_disk_move_keeps_the_source_files(machine: Machine, mount: Mount) -> None:
     """Otherwise a retry would mistake the remains of an interrupted move for the complete data."""
     files = with_files(machine)
     mount("mnt", "200k")
-    assert not ends_well(machine.pull(placed("/mnt/new/app")))
+    assert not run_first_command(machine.pull(placed("/mnt/new/app")))
     mount("mnt", "1m")
-    assert ends_well(machine.pull(placed("/mnt/new/app")))
+    assert run_first_command(machine.pull(placed("/mnt/new/app")))
     assert machine.pull(placed("/mnt/new/app")) == "" and files_in(machine.path / "mnt/new/app") == files
     assert [files_in(each) for each in machine.data.parent.iterdir()] == [files]
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("to", ["srv/app", "mnt", "mnt/app"])
-def test_data_leaves_a_disk_of_its_own(machine: Machine, mount: Mount, to: str) -> None:
+def test_data_moves_off_a_dedicated_disk(machine: Machine, mount: Mount, to: str) -> None:
     mount(DATA, "1m")
     mount("mnt", "1m")
     files = with_files(machine)
-    says = machine.pull(placed(f"/{to}"))
-    assert ends_well(says) and says.endswith("then confirm the move: gitmesh assign app athens --moved data")
+    message = machine.pull(placed(f"/{to}"))
+    assert run_first_command(message) and message.endswith(
+        "then confirm the move: gitmesh assign app athens --moved data"
+    )
     assert machine.pull(placed(f"/{to}", said=True)) == "" and files_in(machine.path / to) == files
 
 
 @pytest.mark.real
-def test_half_a_copy_is_not_started_on_where_moved_was_said_before_it(machine: Machine, mount: Mount) -> None:
+def test_partial_copy_after_confirmation_blocks_the_start(machine: Machine, mount: Mount) -> None:
     files = with_files(machine)
     mount("mnt", "1m")
-    said = placed("/mnt", said=True)
-    assert "its data is still in" in machine.pull(said)
+    declared = placed("/mnt", said=True)
+    assert "its data is still in" in machine.pull(declared)
     time.sleep(0.02)  # file timestamps are coarse
     shutil.copy2(machine.data / MARKER, machine.path / "mnt")
     time.sleep(0.02)
     (machine.path / "mnt/a").write_text("half")
-    says = machine.pull(said)
-    assert "interrupted" in says and ends_well(says)
-    assert machine.pull(said) == "" and files_in(machine.path / "mnt") == files
+    message = machine.pull(declared)
+    assert "interrupted" in message and run_first_command(message)
+    assert machine.pull(declared) == "" and files_in(machine.path / "mnt") == files
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("node", ["athens", "delphi"])
-def test_a_copy_that_filled_the_disk_is_not_started_on_where_moved_is_said_after_it(
-    machine: Machine, mount: Mount, node: str
-) -> None:
+def test_partial_copy_before_confirmation_blocks_the_start(machine: Machine, mount: Mount, node: str) -> None:
     (machine.data / "deep").mkdir(parents=True)
     (machine.data / MARKER).write_bytes(marker_blob(MINE))
     (machine.data / "deep/large").write_bytes(os.urandom(4_000_000))
@@ -463,12 +469,12 @@ def test_a_bind_mount_counts_as_another_disk(machine: Machine, mount: Mount) -> 
     """rename() fails across bind mounts, so `mv` would copy and delete there too."""
     files = with_files(machine)
     mount("mnt", "bind")
-    assert ends_well(machine.pull(placed("/mnt/app")))
+    assert run_first_command(machine.pull(placed("/mnt/app")))
     assert machine.pull(placed("/mnt/app")) == "" and files_in(machine.path / "mnt/app") == files
     assert [files_in(each) for each in machine.data.parent.iterdir()] == [files]
 
 
-def test_a_directory_behind_a_link_starts_once_it_has_its_real_path(machine: Machine) -> None:
+def test_symlinked_directory_works_once_placed_at_real_path(machine: Machine) -> None:
     files = with_files(machine)
     real = machine.data.rename(machine.path / "real")
     machine.data.symlink_to(real)
@@ -479,9 +485,7 @@ def test_a_directory_behind_a_link_starts_once_it_has_its_real_path(machine: Mac
 
 @pytest.mark.parametrize("said", [False, True])
 @pytest.mark.parametrize("older_copy", [False, True])
-def test_nothing_writes_to_what_a_person_is_told_to_move(
-    machine: Machine, said: bool, older_copy: bool
-) -> None:
+def test_service_is_stopped_while_its_directory_moves(machine: Machine, said: bool, older_copy: bool) -> None:
     def at(to: str, origin: str | None) -> Declaration:
         moving = None if origin is None else DataOrigin("athens", origin)
         declared = with_container(NEWER, APP, "web", mounts={"/data": MountSpec(to)})
@@ -500,10 +504,10 @@ def test_nothing_writes_to_what_a_person_is_told_to_move(
     assert files_in(machine.path / old[1:]) == files
 
 
-def test_it_runs_on_at_its_new_place_if_something_turns_up_at_the_old(machine: Machine) -> None:
+def test_stray_files_at_old_location_do_not_stop_the_service(machine: Machine) -> None:
     with_files(machine)
     declared = with_container(placed("/srv/app"), APP, "web", mounts={"/data": MountSpec("/srv/app")})
-    assert ends_well(machine.pull(declared)) and machine.pull(declared) == ""
+    assert run_first_command(machine.pull(declared)) and machine.pull(declared) == ""
     machine.runtime.on = frozenset({"/srv/app"})
     (machine.data / "stray").mkdir(parents=True)
     machine.pull(declared)
@@ -513,9 +517,7 @@ def test_it_runs_on_at_its_new_place_if_something_turns_up_at_the_old(machine: M
 @pytest.mark.parametrize("said", ["at once", "later"])
 @pytest.mark.parametrize("marked", [True, False], ids=["with its marker", "without"])
 @pytest.mark.parametrize("then", ["copied again", "meant", "reverted"])
-def test_a_copy_from_before_the_stop_is_not_started_on(
-    machine: Machine, said: str, marked: bool, then: str
-) -> None:
+def test_copy_made_before_the_stop_is_refused(machine: Machine, said: str, marked: bool, then: str) -> None:
     files, new = with_files(machine), machine.path / "srv/app"
     shutil.copytree(machine.data, new, ignore=None if marked else shutil.ignore_patterns(MARKER))
     (machine.data / "later").write_bytes(b"data")
@@ -526,15 +528,15 @@ def test_a_copy_from_before_the_stop_is_not_started_on(
         machine.pull(
             with_assignment(declared, APP, directories=placed("/srv/app").assignments[APP].directories)
         )
-    says = machine.pull(declared)
-    assert "its data is still in" in says and not machine.runtime.running.get(APP)
+    message = machine.pull(declared)
+    assert "its data is still in" in message and not machine.runtime.running.get(APP)
     if then == "reverted":
         assert machine.pull() == "" and machine.runtime.running[APP]
         return
     if then == "meant":
-        subprocess.run(["sh", "-ec", says.partition("the correct data: ")[2]], check=True)
+        subprocess.run(["sh", "-ec", message.partition("the correct data: ")[2]], check=True)
     else:
-        assert ends_well(says)
+        assert run_first_command(message)
         files["later"] = b"data"
     assert machine.pull(declared) == "" and files_in(new) == files
     (machine.data / MARKER).unlink(missing_ok=True)

@@ -31,7 +31,7 @@ POSTGRES_18 = {"PG_MAJOR": "18", "PG_VERSION": "18.1-1.pgdg13+1", "PGDATA": "/va
 MARIADB = {"MARIADB_VERSION": "1:11.4.8+maria~ubu2404"}
 
 
-def refused(
+def refusal_message(
     root: Path,
     container: ContainerSpec,
     variables: dict[str, str],
@@ -61,60 +61,60 @@ def put(root: Path, path: str, text: str) -> None:
 
 
 @pytest.mark.rule("E6", "G8")
-def test_postgresql_starts_on_data_of_its_own_major_version_alone(tmp_path: Path) -> None:
+def test_postgres_requires_data_of_its_own_major_version(tmp_path: Path) -> None:
     at = "/var/lib/postgresql/data"
     server = ContainerSpec("postgres:18.1", env={"PGDATA": f"{at}/pgdata"}, mounts={at: MountSpec(DATA)})
-    assert not refused(tmp_path, server, POSTGRES_18), "it begins with an empty directory"
+    assert not refusal_message(tmp_path, server, POSTGRES_18), "it begins with an empty directory"
     put(tmp_path, f"{DATA}/pgdata/PG_VERSION", "17\n")
-    said = refused(tmp_path, server, POSTGRES_18)
+    output = refusal_message(tmp_path, server, POSTGRES_18)
     assert (
         f"the data in {tmp_path}{DATA}/pgdata is from PostgreSQL 17, which version 18 cannot read; set"
-        in said
+        in output
     )
-    assert not refused(tmp_path, server, {**POSTGRES_18, "PG_MAJOR": "17"})
-    assert not refused(tmp_path, server, {}), "an image that is no server's"
+    assert not refusal_message(tmp_path, server, {**POSTGRES_18, "PG_MAJOR": "17"})
+    assert not refusal_message(tmp_path, server, {}), "an image that is no server's"
 
 
 @pytest.mark.rule("G8")
-def test_of_a_directory_that_moves_the_old_place_counts_while_its_data_is_there(tmp_path: Path) -> None:
+def test_pending_move_checks_the_old_location(tmp_path: Path) -> None:
     server = ContainerSpec("postgres:18.1", env={"PGDATA": "/data"}, mounts={"/data": MountSpec(DATA)})
     put(tmp_path, "/srv/old/PG_VERSION", "17\n")
     put(tmp_path, f"{DATA}/PG_VERSION", "18\n")
-    assert "/srv/old is from PostgreSQL 17" in refused(
+    assert "/srv/old is from PostgreSQL 17" in refusal_message(
         tmp_path, server, POSTGRES_18, DataOrigin("athens", "/srv/old")
     )
-    assert not refused(tmp_path, server, POSTGRES_18)
-    assert not refused(tmp_path, server, POSTGRES_18, DataOrigin("sparta", "/srv/old")), (
+    assert not refusal_message(tmp_path, server, POSTGRES_18)
+    assert not refusal_message(tmp_path, server, POSTGRES_18, DataOrigin("sparta", "/srv/old")), (
         "that is another machine's"
     )
 
 
 @pytest.mark.rule("E6", "G8")
-def test_mariadb_goes_on_with_older_data_and_not_with_newer(tmp_path: Path) -> None:
+def test_mariadb_accepts_older_data_but_not_newer(tmp_path: Path) -> None:
     server = ContainerSpec("mariadb:11.4.8", mounts={"/var/lib/mysql": MountSpec(DATA)})
     put(tmp_path, f"{DATA}/mysql_upgrade_info", "10.11.6-MariaDB")
-    assert not refused(tmp_path, server, MARIADB)
+    assert not refusal_message(tmp_path, server, MARIADB)
     older = {**MARIADB, "MARIADB_VERSION": "1:10.6.22+maria~ubu2204"}
-    assert "is from MariaDB 10.11, which version 10.6 cannot read" in refused(tmp_path, server, older)
+    assert "is from MariaDB 10.11, which version 10.6 cannot read" in refusal_message(tmp_path, server, older)
     put(tmp_path, f"{DATA}/mariadb_upgrade_info", "11.8.2-MariaDB")
-    assert "is from MariaDB 11.8, which version 11.4 cannot read; set the module" in refused(
+    assert "is from MariaDB 11.8, which version 11.4 cannot read; set the module" in refusal_message(
         tmp_path, server, MARIADB
     )
 
 
 @pytest.mark.rule("E6")
-def test_redis_does_not_start_beside_a_snapshot_that_it_would_write_over(tmp_path: Path) -> None:
+def test_redis_snapshot_is_not_overwritten(tmp_path: Path) -> None:
     command = ("redis-server", "--dir", "/data", "--appendonly", "yes")
     server = ContainerSpec("redis:8.2.1", command=command, mounts={"/data": MountSpec(DATA)})
-    assert not refused(tmp_path, server, {})
+    assert not refusal_message(tmp_path, server, {})
     put(tmp_path, f"{DATA}/dump.rdb", "REDIS0012")
-    assert f"would ignore the snapshot {tmp_path}{DATA}/dump.rdb and overwrite it" in refused(
+    assert f"would ignore the snapshot {tmp_path}{DATA}/dump.rdb and overwrite it" in refusal_message(
         tmp_path, server, {}
     )
     loads = JobSpec("init", "like", "db", ContainerSpec("redis:8.2.1", command=("load", "/data/dump.rdb")))
-    assert not refused(tmp_path, server, {}, jobs={"snapshot": loads})
+    assert not refusal_message(tmp_path, server, {}, jobs={"snapshot": loads})
     put(tmp_path, f"{DATA}/appendonlydir/appendonly.aof.manifest", "")
-    assert not refused(tmp_path, server, {}), "it has both"
+    assert not refusal_message(tmp_path, server, {}), "it has both"
 
 
 @pytest.mark.rule("G8")
@@ -134,7 +134,7 @@ def test_redis_does_not_start_beside_a_snapshot_that_it_would_write_over(tmp_pat
         ({"command": ("sleep", "infinity")}, ["rabbit@mq"], ""),
     ],
 )
-def test_rabbitmq_does_not_begin_empty_beside_the_data_of_its_earlier_name(
+def test_rabbitmq_refuses_data_under_another_node_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: dict[str, Any], lies: list[str], begins_as: str
 ) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: "athens")
@@ -142,7 +142,7 @@ def test_rabbitmq_does_not_begin_empty_beside_the_data_of_its_earlier_name(
         put(tmp_path, f"{DATA}/mnesia/{each}/msg_stores/vhosts/.config", "")
         put(tmp_path, f"{DATA}/mnesia/{each}-feature_flags", "")
     server = ContainerSpec("example.org/mq:1", mounts={"/var/lib/rabbitmq": MountSpec(DATA)}, **said)
-    why = refused(tmp_path, server, {"RABBITMQ_DATA_DIR": "/var/lib/rabbitmq"})
+    why = refusal_message(tmp_path, server, {"RABBITMQ_DATA_DIR": "/var/lib/rabbitmq"})
     assert f"empty as {begins_as}, ignoring the data of {lies[0]} in" in why if begins_as else not why
 
 
@@ -166,18 +166,18 @@ def test_rabbitmq_does_not_begin_empty_beside_the_data_of_its_earlier_name(
         ({"env": {"PGDATA": "/data/a"}, "command": ("-c", "cluster_name=MY-DB")}, "b", f"{DATA}/a,"),
     ],
 )
-def test_postgresql_does_not_begin_empty_beside_its_data(
+def test_postgres_refuses_to_start_empty_beside_its_data(
     tmp_path: Path, said: dict[str, Any], lies: str, begins: str
 ) -> None:
     put(tmp_path, f"{DATA}/{lies}/PG_VERSION", "18\n")
-    why = refused(
+    why = refusal_message(
         tmp_path, ContainerSpec("postgres:18.1", mounts={"/data": MountSpec(DATA)}, **said), POSTGRES_18
     )
     assert f"{begins} ignoring the data in {tmp_path / DATA[1:] / lies};" in why if begins else not why
 
 
 @pytest.mark.rule("G8")
-def test_a_server_starts_in_another_folder_once_its_data_is_there_or_it_is_to_begin_anew(
+def test_changed_datadir_needs_moved_data_or_fresh_start(
     tmp_path: Path,
 ) -> None:
     server = ContainerSpec(
@@ -186,16 +186,18 @@ def test_a_server_starts_in_another_folder_once_its_data_is_there_or_it_is_to_be
     top = tmp_path / DATA[1:]
     put(tmp_path, f"{DATA}/old/mysql/db.frm", "")
     (top / "old/.gitmesh").write_bytes(marker_blob(Marker("5" * 32, "store_athens", "data")))
-    assert not refused(tmp_path, server, MARIADB), "a copy that lies too deep is told its command elsewhere"
+    assert not refusal_message(tmp_path, server, MARIADB), (
+        "a copy that lies too deep is told its command elsewhere"
+    )
     (top / "old/.gitmesh").rename(top / ".gitmesh")
-    assert "would start empty" in refused(tmp_path, server, MARIADB)
-    assert not refused(tmp_path, server, MARIADB, begun=1)
+    assert "would start empty" in refusal_message(tmp_path, server, MARIADB)
+    assert not refusal_message(tmp_path, server, MARIADB, begun=1)
     (top / "old").rename(top / "new")
-    assert not refused(tmp_path, server, MARIADB)
+    assert not refusal_message(tmp_path, server, MARIADB)
 
 
 @pytest.mark.parametrize("image", ["postgres:18.1", "example.org/backups:18"])
-def test_a_backup_in_another_directory_keeps_nothing_from_starting(tmp_path, image):
+def test_backup_directory_does_not_block_the_start(tmp_path, image):
     put(tmp_path, "/backups/sunday/PG_VERSION", "18\n")
     mounts = {"/b": MountSpec("/backups")} | (
         {"/var/lib/postgresql": MountSpec(DATA)} if "18." in image else {}
@@ -224,7 +226,7 @@ def test_a_backup_in_another_directory_keeps_nothing_from_starting(tmp_path, ima
         ("postgres:18.1", DATA, None),
     ],
 )
-def test_a_cluster_at_its_last_place_tells_its_version_where_no_deploy_does(
+def test_data_version_is_detected_at_the_previous_location(
     tmp_path: Path, image: str, last: str, earlier: str | None
 ) -> None:
     server = ContainerSpec(image, mounts={"/var/lib/postgresql": MountSpec(DATA)})

@@ -22,7 +22,7 @@ from tests.host.servers import (
     mariadb_in,
     postgres_backend,
     postgres_in,
-    thrown_away,
+    temporary_server,
 )
 from tests.host.test_bring import as_administrator
 from tests.real import require
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.real
 
 
 def test_mariadb_dump_excludes_a_later_write_to_an_aria_table() -> None:
-    with thrown_away(mariadb_in) as server:
+    with temporary_server(mariadb_in) as server:
         backend = mariadb_backend(server)
         as_administrator(
             backend,
@@ -63,16 +63,16 @@ def test_upgrade_analyses_partitioned_tables(monkeypatch: pytest.MonkeyPatch) ->
         return subprocess.run(["env", *variables, *program], capture_output=True, text=True)
 
     monkeypatch.setattr(postgres_upgrade, "run", run_locally)
-    with thrown_away(postgres_in) as server, RootDir(server.log.parent) as root:
+    with temporary_server(postgres_in) as server, RootDir(server.log.parent) as root:
         as_administrator(postgres_backend(server), "CREATE DATABASE shop")
         cluster = postgres_upgrade.ClusterServer(root, "new", "data")
         tables = (
             "CREATE TABLE parent (n int) PARTITION BY LIST (n);"
             "CREATE TABLE child PARTITION OF parent DEFAULT; INSERT INTO parent VALUES (1)"
         )
-        cluster.shell('sql -c "$1"', tables, database="shop")
+        cluster.run_script('sql -c "$1"', tables, database="shop")
         cluster.analyse()
-        assert {"parent", "child"} <= cluster.names("SELECT tablename FROM pg_stats", "shop")
+        assert {"parent", "child"} <= cluster.query_names("SELECT tablename FROM pg_stats", "shop")
 
 
 @pytest.mark.parametrize(("listen", "healthy"), [("", False), ("127.0.0.1", True)])
@@ -90,6 +90,6 @@ def test_postgres_is_healthy_only_once_it_listens_on_tcp(listen: str, healthy: b
         )
 
     command = load(template())[0].modules["postgres"].containers["postgres"].health["command"]
-    with thrown_away(with_socket) as server:
+    with temporary_server(with_socket) as server:
         environment = {"PATH": str(binaries), "PGHOST": server.address, "PGPORT": str(server.port)}
         assert (subprocess.run(command, env=environment).returncode == 0) is healthy

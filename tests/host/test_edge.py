@@ -26,8 +26,8 @@ from msgspec.structs import replace
 from gitmesh.assets import asset
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
 from gitmesh.host.adapters.base import Backend, Consumer, NotReadyError, RejectedError
-from gitmesh.host.adapters.edge import CaddyEdge, route_of
-from gitmesh.host.adapters.edge_routes import owners, with_routes
+from gitmesh.host.adapters.edge import CaddyEdge, build_route
+from gitmesh.host.adapters.edge_routes import route_owners, with_routes
 from gitmesh.host.node.consumers import ServedConsumers
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.provision import PreviousProvision, provide
@@ -35,11 +35,11 @@ from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
 from tests.host.server_benches import EdgeBench
-from tests.host.servers import ADDRESS, Server, caddy_in, free_port, newer_caddy_in, thrown_away
+from tests.host.servers import ADDRESS, Server, caddy_in, free_port, newer_caddy_in, temporary_server
 from tests.real import require
 
-NOBODY = {"module": "acme", "ca": "http://127.0.0.1:1/"}
-THERE = Backend(hosts={"athens.hellas.internal": "10.7.0.11", "sparta.hellas.internal": "10.7.0.12"})
+UNREACHABLE_CA = {"module": "acme", "ca": "http://127.0.0.1:1/"}
+BACKEND = Backend(hosts={"athens.hellas.internal": "10.7.0.11", "sparta.hellas.internal": "10.7.0.12"})
 APP = Consumer(
     "gitea@athens.web",
     "gitea_athens",
@@ -48,7 +48,7 @@ APP = Consumer(
 )
 
 
-def asking(**asks: object) -> Consumer:
+def consumer_with(**asks: object) -> Consumer:
     return replace(APP, asks={**APP.asks, **asks})
 
 
@@ -68,21 +68,21 @@ def newer(request: pytest.FixtureRequest) -> EdgeBench:
     return bench
 
 
-def said(bench: EdgeBench, method: str, path: str, value: object = None) -> Any:
+def admin_request(bench: EdgeBench, method: str, path: str, value: object = None) -> Any:
     """Call Caddy's admin API and return the decoded response."""
     connection = HTTPConnection(ADDRESS, bench.server.port, timeout=30)
     try:
         connection.request(method, path, json.dumps(value), {"Content-Type": "application/json"})
         response = connection.getresponse()
     except (ConnectionResetError, BrokenPipeError):  # a reload closed the previous listener
-        return said(bench, method, path, value)
+        return admin_request(bench, method, path, value)
     text = response.read()
     assert response.status == 200, text
     return json.loads(text) if text.strip() else None
 
 
-def test_a_route_is_told_as_caddy_has_it() -> None:
-    assert route_of(THERE, asking(name="Git.Exämple.ORG.")) == {
+def test_route_is_rendered_as_caddy_config() -> None:
+    assert build_route(BACKEND, consumer_with(name="Git.Exämple.ORG.")) == {
         "match": [{"host": ["git.xn--exmple-cua.org"]}],
         "handle": [
             {
@@ -94,9 +94,9 @@ def test_a_route_is_told_as_caddy_has_it() -> None:
         "terminal": True,
     }
     six = replace(APP, address="fd00::1", asks={**APP.asks, "upstream": "six:80"})
-    assert '"[fd00::1]:80"' in json.dumps(route_of(Backend(hosts={"six": "fd00::1"}), six))
+    assert '"[fd00::1]:80"' in json.dumps(build_route(Backend(hosts={"six": "fd00::1"}), six))
     for scheme, how in (("https", "insecure_skip_verify"), ("h2c", '"h2c"')):
-        assert how in json.dumps(route_of(THERE, asking(scheme=scheme)))
+        assert how in json.dumps(build_route(BACKEND, consumer_with(scheme=scheme)))
 
 
 @pytest.mark.parametrize(
@@ -113,15 +113,15 @@ def test_a_route_is_told_as_caddy_has_it() -> None:
         ({"scheme": ["http"]}, "scheme"),
     ],
 )
-def test_what_is_no_route_is_rejected_before_caddy_is_asked(asks: dict[str, object], why: str) -> None:
-    nowhere = replace(THERE, address="127.0.0.1", port=1)
+def test_invalid_route_is_rejected_before_contacting_caddy(asks: dict[str, object], why: str) -> None:
+    nowhere = replace(BACKEND, address="127.0.0.1", port=1)
     with pytest.raises(RejectedError, match=why):
-        CaddyEdge().ensure(nowhere, asking(**asks), None)
+        CaddyEdge().ensure(nowhere, consumer_with(**asks), None)
 
 
 def test_there_is_no_administrator_to_change() -> None:
     with pytest.raises(RejectedError, match="remove `admin`"):
-        CaddyEdge().apply(THERE, Secret("GMCANARY"))
+        CaddyEdge().apply(BACKEND, Secret("GMCANARY"))
 
 
 def servers(**listening: str) -> dict[str, Any]:
@@ -153,16 +153,16 @@ ROUTES: dict[str, dict[str, Any]] = {"a": {"match": [{"host": ["a.example.org"]}
         ),
     ],
 )
-def test_a_route_is_wherever_visitors_may_come_in(config: Any, into: dict[str, list[str]]) -> None:
+def test_route_is_added_to_every_reachable_https_server(config: Any, into: dict[str, list[str]]) -> None:
     """A server that an operator bound to a private address must not be the only one with the route."""
     routed = with_routes(config, ROUTES)
     assert ids(routed) == into
     assert with_routes(routed, ROUTES) == routed
-    assert owners(routed) == {"a"}
-    assert owners(with_routes(routed, {}, ["a"])) == set()
+    assert route_owners(routed) == {"a"}
+    assert route_owners(with_routes(routed, {}, ["a"])) == set()
 
 
-def test_a_route_moves_from_where_visitors_do_not_come() -> None:
+def test_route_is_removed_from_loopback_servers() -> None:
     """Release 0.1.0 added routes to such servers."""
     config = servers(srv0="10.77.0.13:443", srv1="localhost:443")
     for server in config["apps"]["http"]["servers"].values():
@@ -176,13 +176,13 @@ def test_a_route_moves_from_where_visitors_do_not_come() -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G12")
-def test_only_its_own_route_is_touched(alone: EdgeBench) -> None:
+def test_unmanaged_routes_are_preserved(alone: EdgeBench) -> None:
     """An operator's catch-all site is kept and does not shadow managed routes."""
     port = (alone.server.folder / "https").read_text()
     everything = {"handle": [{"handler": "static_response", "body": "a person's\n"}]}
     site = {"listen": [f":{port}"], "routes": [everything], "tls_connection_policies": [{}]}
-    said(alone, "PUT", "/config/apps/http/servers/site", site)
-    before = said(alone, "GET", "/config/")
+    admin_request(alone, "PUT", "/config/apps/http/servers/site", site)
+    before = admin_request(alone, "GET", "/config/")
     first, second = alone.consumer(), alone.consumer()
     for each in (first, second):
         alone.adapter.ensure(alone.backend, each, None)
@@ -193,7 +193,7 @@ def test_only_its_own_route_is_touched(alone: EdgeBench) -> None:
     assert alone.rows(first, None) == [second.as_]
     for each in (first, second, second):
         alone.adapter.remove(alone.backend, each)
-    assert said(alone, "GET", "/config/") == before
+    assert admin_request(alone, "GET", "/config/") == before
 
 
 @pytest.mark.real
@@ -229,17 +229,19 @@ def test_all_changes_are_one_request(alone: EdgeBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G12")
-def test_what_somebody_changes_meanwhile_stays(alone: EdgeBench, monkeypatch: pytest.MonkeyPatch) -> None:
-    load, theirs = CaddyEdge._load, {"listen": [f"{ADDRESS}:{free_port()}"]}
+def test_concurrent_config_change_is_preserved(alone: EdgeBench, monkeypatch: pytest.MonkeyPatch) -> None:
+    load, theirs = CaddyEdge._write_config, {"listen": [f"{ADDRESS}:{free_port()}"]}
 
     def load_after_their_change(*arguments: Any) -> Any:
-        monkeypatch.setattr(CaddyEdge, "_load", load)  # a second change would hide the loss of the first
-        said(alone, "PUT", "/config/apps/http/servers/theirs", theirs)
+        monkeypatch.setattr(
+            CaddyEdge, "_write_config", load
+        )  # a second change would hide the loss of the first
+        admin_request(alone, "PUT", "/config/apps/http/servers/theirs", theirs)
         return load(*arguments)
 
-    monkeypatch.setattr(CaddyEdge, "_load", load_after_their_change)
+    monkeypatch.setattr(CaddyEdge, "_write_config", load_after_their_change)
     alone.adapter.ensure(alone.backend, alone.consumer(), None)
-    assert {"theirs", "gitmesh"} <= said(alone, "GET", "/config/apps/http/servers").keys()
+    assert {"theirs", "gitmesh"} <= admin_request(alone, "GET", "/config/apps/http/servers").keys()
 
 
 @pytest.mark.real
@@ -259,7 +261,7 @@ def test_a_websocket_outlives_another_sites_change(newer: EdgeBench) -> None:
 
 
 @pytest.mark.real
-def test_an_encrypted_consumer_hears_the_name_that_its_visitor_asked_for(alone: EdgeBench) -> None:
+def test_https_upstream_receives_the_original_host_header(alone: EdgeBench) -> None:
     require(shutil.which("openssl"), "no openssl is installed here")
     folder = alone.server.folder
     kind = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=its own")
@@ -285,11 +287,11 @@ def test_an_encrypted_consumer_hears_the_name_that_its_visitor_asked_for(alone: 
 
 
 @pytest.mark.real
-def test_a_site_that_is_bound_to_one_address_takes_no_route_away(alone: EdgeBench) -> None:
+def test_site_bound_to_one_address_does_not_hide_routes(alone: EdgeBench) -> None:
     """An operator binds a site to a private address, but other sites must be served on all addresses."""
     port = (alone.server.folder / "https").read_text()
     site = {"listen": [f"127.0.0.7:{port}"], "routes": [{"handle": [{"handler": "static_response"}]}]}
-    said(alone, "PUT", "/config/apps/http/servers/site", site)
+    admin_request(alone, "PUT", "/config/apps/http/servers/site", site)
     app = alone.consumer()
     alone.put(app, None, "there")
     alone.adapter.ensure(alone.backend, app, None)
@@ -297,9 +299,11 @@ def test_a_site_that_is_bound_to_one_address_takes_no_route_away(alone: EdgeBenc
 
 
 @pytest.mark.real
-def test_a_route_counts_once_it_answers(alone: EdgeBench) -> None:
+def test_route_is_not_ready_without_a_certificate(alone: EdgeBench) -> None:
     """Caddy accepts a route immediately but cannot serve it until it has the certificate."""
-    said(alone, "POST", "/config/apps/tls", {"automation": {"policies": [{"issuers": [NOBODY]}]}})
+    admin_request(
+        alone, "POST", "/config/apps/tls", {"automation": {"policies": [{"issuers": [UNREACHABLE_CA]}]}}
+    )
     app, its = alone.consumer(), CaddyEdge()
     its.ensure(alone.backend, app, None)
     with pytest.raises(NotReadyError, match=f"the certificate of {app.asks['name']}"):
@@ -308,7 +312,7 @@ def test_a_route_counts_once_it_answers(alone: EdgeBench) -> None:
 
 
 @pytest.mark.real
-def test_a_visit_that_meets_a_closing_listener_is_made_again(alone: EdgeBench, monkeypatch) -> None:
+def test_confirm_retries_after_a_connection_reset(alone: EdgeBench, monkeypatch) -> None:
     """A reload closes Caddy's old listener, which resets pending connections."""
     app, connect = alone.consumer(), socket.create_connection
     alone.adapter.ensure(alone.backend, app, None)
@@ -327,7 +331,7 @@ def test_a_visit_that_meets_a_closing_listener_is_made_again(alone: EdgeBench, m
 
 
 @pytest.mark.real
-def test_a_route_whose_certificate_has_expired_does_not_count(alone: EdgeBench) -> None:
+def test_route_with_expired_certificate_is_not_ready(alone: EdgeBench) -> None:
     """Caddy keeps serving a certificate that it could not renew."""
     app, its, key = alone.consumer(), CaddyEdge(), ec.generate_private_key(ec.SECP256R1())
     name, nobody = str(app.asks["name"]), x509.Name([])
@@ -339,15 +343,18 @@ def test_a_route_whose_certificate_has_expired_does_not_count(alone: EdgeBench) 
         "certificate": old.sign(key, SHA256()).public_bytes(Encoding.PEM).decode(),
         "key": key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
     }
-    issued = {"certificates": {"load_pem": [pair]}, "automation": {"policies": [{"issuers": [NOBODY]}]}}
-    said(alone, "POST", "/config/apps/tls", issued)
+    issued = {
+        "certificates": {"load_pem": [pair]},
+        "automation": {"policies": [{"issuers": [UNREACHABLE_CA]}]},
+    }
+    admin_request(alone, "POST", "/config/apps/tls", issued)
     assert its.ensure_all(alone.backend, [app]) == []
     with pytest.raises(NotReadyError, match=f"the certificate of {name} .* 2020-04-01"):
         its.confirm(alone.backend, app, None)
 
 
 @pytest.mark.real
-def test_a_route_that_is_shown_with_the_certificate_of_another_name_does_not_count(alone: EdgeBench) -> None:
+def test_route_with_mismatched_certificate_is_not_ready(alone: EdgeBench) -> None:
     """A custom `:443` site with a certificate file serves that certificate for every name."""
     app, its, key = alone.consumer(), CaddyEdge(), ec.generate_private_key(ec.SECP256R1())
     nobody = x509.Name([])
@@ -359,10 +366,10 @@ def test_a_route_that_is_shown_with_the_certificate_of_another_name_does_not_cou
         "key": key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
         "tags": ["own"],
     }
-    said(alone, "POST", "/config/apps/tls/certificates", {"load_pem": [pair]})
+    admin_request(alone, "POST", "/config/apps/tls/certificates", {"load_pem": [pair]})
     its.ensure(alone.backend, app, None)
     chosen = [{"certificate_selection": {"any_tag": ["own"]}}]
-    said(alone, "POST", "/config/apps/http/servers/gitmesh/tls_connection_policies", chosen)
+    admin_request(alone, "POST", "/config/apps/http/servers/gitmesh/tls_connection_policies", chosen)
     its.confirm(alone.backend, app, None)
     deeper = replace(app, asks={**app.asks, "name": "a.b.example.org"})
     its.ensure(alone.backend, deeper, None)
@@ -372,7 +379,7 @@ def test_a_route_that_is_shown_with_the_certificate_of_another_name_does_not_cou
 
 @pytest.mark.real
 @pytest.mark.rule("E2")
-def test_routes_outlive_a_restart_and_a_bare_caddy_gets_them(alone: EdgeBench) -> None:
+def test_routes_survive_restart_and_are_restored_if_deleted(alone: EdgeBench) -> None:
     app = alone.consumer()
     alone.put(app, None, "there")
     alone.adapter.ensure(alone.backend, app, None)
@@ -380,13 +387,13 @@ def test_routes_outlive_a_restart_and_a_bare_caddy_gets_them(alone: EdgeBench) -
     alone.server.start()
     assert alone.rows(app, None) == ["there"], "before any pull"
     for path in ("/config/apps/http/servers/gitmesh/routes", "/config/apps/http/servers"):
-        said(alone, "DELETE", path)
+        admin_request(alone, "DELETE", path)
         alone.adapter.ensure(alone.backend, app, None)
         alone.adapter.confirm(alone.backend, app, None)
 
 
 @pytest.mark.real
-def test_what_is_no_caddy_says_so(request: pytest.FixtureRequest) -> None:
+def test_non_caddy_server_is_rejected(request: pytest.FixtureRequest) -> None:
     bench = EdgeBench(request)
     app = bench.consumer()
     bench.put(app, None, "a page")
@@ -397,7 +404,7 @@ def test_what_is_no_caddy_says_so(request: pytest.FixtureRequest) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("E2", "E3")
-def test_a_pull_gives_a_caddy_what_it_lost_and_takes_what_left(newer: EdgeBench) -> None:
+def test_pull_restores_lost_routes_and_removes_old_ones(newer: EdgeBench) -> None:
     """A pull sends all its changes in one request."""
     apps = [newer.consumer() for _ in range(3)]
     for each in apps:
@@ -415,15 +422,15 @@ def test_a_pull_gives_a_caddy_what_it_lost_and_takes_what_left(newer: EdgeBench)
             PreviousProvision(served=served.consumers),
             newer.server.log.count('"method":"POST"'),
         )
-        provided = provide(declared, {"caddy@delphi"}, {}, before, lambda *_: "")
+        provided = provide(declared, {"caddy@delphi"}, {}, before=before, to_vault=lambda *_: "")
         assert provided.failed == []
         assert {each.on.partition(" of ")[0] for each in provided.waiting} <= {"the certificate"}
-        served = Deprovisioner(declared, {}, provided).leave(served, 1, lambda *_: False)
+        served = Deprovisioner(declared, {}, provided).clean_up(served, 1, lambda *_: False)
         return served, newer.server.log.count('"method":"POST"') - changes
 
     served, changes = pulled(ServedConsumers(), first)
     assert (newer.rows(apps[0], None), changes) == ([apps[0].as_], 1)
-    said(newer, "DELETE", f"/id/gitmesh-{apps[0].as_}")
+    admin_request(newer, "DELETE", f"/id/gitmesh-{apps[0].as_}")
     assert pulled(served, first) == (served, 1)
     served, changes = pulled(served, *others)
     assert [newer.rows(each, None) for each in apps[1:]] == [[each.as_] for each in apps[1:]]
@@ -446,7 +453,7 @@ def started_as_shipped(server: Server) -> Server:
 
 
 @pytest.mark.real
-def test_a_certificate_that_can_not_be_read_is_its_own_sites_trouble(request: pytest.FixtureRequest) -> None:
+def test_unreadable_certificate_affects_only_its_own_site(request: pytest.FixtureRequest) -> None:
     bench = EdgeBench(request, lambda folder: started_as_shipped(newer_caddy_in(folder)))
     bench.rebuild()
     server, (hit, other) = bench.server, (bench.consumer(), bench.consumer())
@@ -476,7 +483,7 @@ def test_a_certificate_that_can_not_be_read_is_its_own_sites_trouble(request: py
 @pytest.mark.real
 @pytest.mark.parametrize("caddy_of", [caddy_in, newer_caddy_in])
 @pytest.mark.parametrize("kept", [0, 40, None], ids=["empty", "cut off", "whole"])
-def test_the_templates_caddy_resumes_only_what_loads(caddy_of, kept: int | None) -> None:
+def test_template_caddy_resumes_only_valid_config(caddy_of, kept: int | None) -> None:
     def as_shipped(folder: Path) -> Server:
         server = caddy_of(folder)
         at = f"{ADDRESS}:{server.port}"
@@ -485,7 +492,7 @@ def test_the_templates_caddy_resumes_only_what_loads(caddy_of, kept: int | None)
         (folder / "caddy/autosave.json").write_text(json.dumps(saved)[:kept])
         return started_as_shipped(server)
 
-    with thrown_away(as_shipped) as server, closing(HTTPConnection(ADDRESS, server.port)) as connection:
+    with temporary_server(as_shipped) as server, closing(HTTPConnection(ADDRESS, server.port)) as connection:
         connection.request("GET", "/config/")
         runs = connection.getresponse().read()
     assert (b'"saved"' if kept is None else b'"metrics"') in runs
@@ -503,7 +510,7 @@ def test_the_templates_caddy_counts_requests() -> None:
         (folder / "Caddyfile").write_text(text.replace("unix//config", f"unix/{folder}"))
         return dataclasses.replace(server, port=port)
 
-    with thrown_away(as_shipped) as server, closing(HTTPConnection(ADDRESS, server.port)) as connection:
+    with temporary_server(as_shipped) as server, closing(HTTPConnection(ADDRESS, server.port)) as connection:
         for _ in range(2):
             connection.request("GET", "/metrics")
             counted = connection.getresponse().read()

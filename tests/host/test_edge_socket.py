@@ -46,7 +46,7 @@ def bench(request: pytest.FixtureRequest) -> EdgeBench:
 
 @pytest.mark.real
 @pytest.mark.rule("E2")
-def test_routes_are_set_and_taken_there_also_after_a_crash(bench: EdgeBench) -> None:
+def test_routes_are_managed_over_the_socket_across_crashes(bench: EdgeBench) -> None:
     apps = [bench.consumer() for _ in range(2)]
     first, second = (ConsumerSpec(each.to, each.as_, "athens", ADDRESS, each.asks) for each in apps)
     root, left = bench.server.folder, bench.server.folder / "config/admin.sock"
@@ -56,8 +56,10 @@ def test_routes_are_set_and_taken_there_also_after_a_crash(bench: EdgeBench) -> 
         caddy = {"caddy@delphi": AssignmentSpec("caddy_delphi", provides={"route": provision})}
         declared = Declaration("0" * 32, "hellas", "delphi", ADDRESS, "/", bench.backend.hosts, caddy)
         served = ServedConsumers(with_new_consumers(declared, caddy, served.consumers))
-        provided = provide(declared, caddy, {}, PreviousProvision(served=served.consumers), str, root=root)
-        served = Deprovisioner(declared, {}, provided, root=root).leave(served, 1, lambda *_: False)
+        provided = provide(
+            declared, caddy, {}, before=PreviousProvision(served=served.consumers), to_vault=str, root=root
+        )
+        served = Deprovisioner(declared, {}, provided, root=root).clean_up(served, 1, lambda *_: False)
         assert provided.failed == []
         assert {each.on.partition(" of ")[0] for each in provided.waiting} <= {"the certificate"}
         return served
@@ -104,7 +106,7 @@ def test_no_link_is_followed(tmp_path: Path, listening: socket.socket, link: str
         listening.accept()
 
 
-def test_without_a_socket_it_is_waited_for(tmp_path: Path) -> None:
+def test_missing_socket_raises_backend_down(tmp_path: Path) -> None:
     backend = Backend(location="/config", root=tmp_path)
     (tmp_path / "config").mkdir()
     (tmp_path / "config/admin.sock").touch()
@@ -114,7 +116,7 @@ def test_without_a_socket_it_is_waited_for(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("listening")
-def test_a_socket_that_was_left_is_no_data(tmp_path: Path) -> None:
+def test_leftover_socket_does_not_count_as_data(tmp_path: Path) -> None:
     with RootDir(tmp_path) as root:
         assert not holds_anything(root, "/other")
         root.write("other/data", b"")

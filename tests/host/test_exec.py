@@ -37,9 +37,9 @@ from gitmesh.trust.secret import Secret
 from tests.host.benches import credential
 from tests.host.containers import Podman
 from tests.host.server_benches import ExecBench
-from tests.host.test_provide import ADMIN, APPLYING, DECLARATION, TO, said, secret, to_vault
+from tests.host.test_provide import ADMIN, APPLYING, DECLARATION, TO, as_previous, secret, to_vault
 from tests.host.test_provide import spec as secret_spec
-from tests.processes import own_secret, watched
+from tests.processes import unique_secret, watch_processes
 from tests.real import PROJECT, require
 
 APP = Consumer("gitea@athens.stats", "gitea_athens", {"domain": "git.example.org", "size": 3}, {"page": "/x"})
@@ -68,7 +68,7 @@ def test_its_program_gets_a_file_for_each_value(bench: ExecBench) -> None:
 
 
 @pytest.mark.rule("C10")
-def test_what_is_secret_is_its_readers_alone_and_gone_afterwards(bench: ExecBench) -> None:
+def test_secret_files_are_private_and_removed_afterwards(bench: ExecBench) -> None:
     modes = 'stat -c "%a %u" "$2" "$2/secret" "$2/admin/value" | sort -u > "$2/answer/modes"; exit 3'
     with pytest.raises(RejectedError, match="ensure exited with status 3"):
         Exec().ensure(
@@ -79,9 +79,7 @@ def test_what_is_secret_is_its_readers_alone_and_gone_afterwards(bench: ExecBenc
 
 
 @pytest.mark.rule("D5")
-def test_what_is_known_by_its_answer_alone_is_found_again_and_purged(
-    bench: ExecBench, tmp_path: Path
-) -> None:
+def test_resource_is_found_and_purged_by_its_stored_answer(bench: ExecBench, tmp_path: Path) -> None:
     sites, provider, enter = tmp_path / "sites", "umami@sparta", bench.backend.enter
     sites.mkdir()
     by_id = f"""cd {sites}; case $1 in
@@ -101,12 +99,12 @@ def test_what_is_known_by_its_answer_alone_is_found_again_and_purged(
                 declared,
                 {provider},
                 {},
-                PreviousProvision(served=known),
-                to_vault,
-                lambda _, name: enter(name),
+                before=PreviousProvision(served=known),
+                to_vault=to_vault,
+                enter=lambda _, name: enter(name),
             )
             leaving = Deprovisioner(declared, {}, done, lambda _, name: enter(name))
-            StateStore(root).save_served(leaving.leave(ServedConsumers(known), 1, lambda *_: True))
+            StateStore(root).save_served(leaving.clean_up(ServedConsumers(known), 1, lambda *_: True))
         assert not done.failed
         return list(sites.iterdir())
 
@@ -148,38 +146,45 @@ class Forge:
             def enter(*_: str) -> nullcontext[ContainerShell]:
                 return nullcontext(ContainerShell(root, memory=str(self.folder / "memory")))
 
-            done = provide(self.declared, {"forge@sparta"}, {TO: value}, self.before, to_vault, enter)
-            Deprovisioner(self.declared, {}, done, enter).leave(ServedConsumers(left), 2, lambda *_: True)
-        self.before = said(done)
+            done = provide(
+                self.declared,
+                {"forge@sparta"},
+                {TO: value},
+                before=self.before,
+                to_vault=to_vault,
+                enter=enter,
+            )
+            Deprovisioner(self.declared, {}, done, enter).clean_up(ServedConsumers(left), 2, lambda *_: True)
+        self.before = as_previous(done)
         calls = (self.folder / "calls").read_text().splitlines()
         return done, [each for each in calls if each.startswith("re")]
 
 
-AGAIN_FOR_WHO_LEFT = ["retire old a", "retire old b", "remove old"]
+FORMER_CONSUMER_CALLS = ["retire old a", "retire old b", "remove old"]
 
 
 @pytest.mark.rule("D5")
-def test_what_a_backup_may_have_brought_back_is_closed_again_after_each_start(tmp_path: Path) -> None:
+def test_old_logins_are_retired_again_after_each_start(tmp_path: Path) -> None:
     forge, value = Forge(tmp_path, rotation="two"), secret(1, 2, "b")
     (tmp_path / "down").touch()
     assert [each.requirement for each in forge.pull(value)[0].waiting] == [TO]
     (tmp_path / "down").unlink()
     for _ in range(2):
         done, calls = forge.pull(value)
-        assert calls == ["retire app a", *AGAIN_FOR_WHO_LEFT]
-        assert (done.did, done.failed) == ([], []), "nobody knows that anything was back"
+        assert calls == ["retire app a", *FORMER_CONSUMER_CALLS]
+        assert (done.changes, done.failed) == ([], []), "nobody knows that anything was back"
         assert forge.pull(value)[1] == []
         for note in (tmp_path / "memory").iterdir():
             note.unlink()
 
 
 @pytest.mark.rule("D5")
-def test_a_restore_without_a_restart_is_closed_again_within_a_day(tmp_path: Path) -> None:
+def test_old_logins_are_retired_again_daily(tmp_path: Path) -> None:
     forge, value = Forge(tmp_path, rotation="two"), secret(1, 2, "b")
     forge.pull(value)
     for note in (tmp_path / "memory").iterdir():
         os.utime(note, (0, time.time() - 86400))
-    assert forge.pull(value)[1] == ["retire app a", *AGAIN_FOR_WHO_LEFT]
+    assert forge.pull(value)[1] == ["retire app a", *FORMER_CONSUMER_CALLS]
     assert forge.pull(value)[1] == []
 
 
@@ -188,34 +193,34 @@ def test_a_restore_without_a_restart_is_closed_again_within_a_day(tmp_path: Path
     ("logins", "version", "calls"),
     [(("a", "b"), 2, ["retire app a"]), (("a", "b"), 1, []), (("a", "a"), 2, []), (None, 2, [])],
 )
-def test_what_may_be_the_only_credential_is_not_retired_again(
+def test_sole_credential_is_not_retired_again(
     tmp_path: Path, logins: tuple[str, str] | None, version: int, calls: list[str]
 ) -> None:
-    assert Forge(tmp_path, logins).pull(secret(1, version, "b"))[1] == [*calls, *AGAIN_FOR_WHO_LEFT]
+    assert Forge(tmp_path, logins).pull(secret(1, version, "b"))[1] == [*calls, *FORMER_CONSUMER_CALLS]
 
 
-def test_who_has_left_and_can_not_be_removed_again_is_no_failure(tmp_path: Path) -> None:
+def test_failed_repeat_removal_is_only_a_remark(tmp_path: Path) -> None:
     (tmp_path / "old.refused").touch()
     done, _ = Forge(tmp_path).pull(secret(1))
     why = "forge@sparta: has not removed the login of old@athens.api again: retire exited with status 1"
     assert (done.remarks, done.failed) == ([why], [])
 
 
-def test_who_works_does_not_fail_for_what_can_not_be_retired_again(tmp_path: Path) -> None:
+def test_failed_repeat_retirement_is_only_a_remark(tmp_path: Path) -> None:
     (tmp_path / "app.retire").touch()
     done, _ = Forge(tmp_path, rotation="two").pull(secret(1, 2, "b"))
     why = f"forge@sparta: an old login of {TO} may have reappeared: retire exited with status 1"
     assert (done.remarks, done.failed) == ([why], [])
 
 
-def test_what_a_program_makes_anew_unasked_is_told_as_put_right(tmp_path: Path) -> None:
+def test_recreated_resource_is_reported_as_repaired(tmp_path: Path) -> None:
     forge = Forge(tmp_path)
     forge.pull(secret(1))
     (tmp_path / "app").unlink()
-    assert forge.pull(secret(1))[0].did == [f"forge@sparta: repaired {TO}: confirm exited with status 1"]
+    assert forge.pull(secret(1))[0].changes == [f"forge@sparta: repaired {TO}: confirm exited with status 1"]
 
 
-def test_an_administrator_whom_the_program_can_not_sign_in_as_is_said_once(tmp_path: Path) -> None:
+def test_rejected_administrator_is_reported_once(tmp_path: Path) -> None:
     script = f"test ! -e {tmp_path}/changed || {{ echo another password >&2; exit 77; }}"
     ((id_, spec),), options = DECLARATION.assignments.items(), {"in": "app", "command": ["sh", "-c", script]}
     consumers = spec.provides["postgres-database"].consumers
@@ -225,9 +230,16 @@ def test_an_administrator_whom_the_program_can_not_sign_in_as_is_said_once(tmp_p
     def pull(before: PreviousProvision) -> ProvisionResult:
         with RootDir(Path("/")) as root:
             shell = ContainerShell(root, memory=str(tmp_path))
-            return provide(declared, {id_}, APPLYING, before, to_vault, lambda *_: nullcontext(shell))
+            return provide(
+                declared,
+                {id_},
+                APPLYING,
+                before=before,
+                to_vault=to_vault,
+                enter=lambda *_: nullcontext(shell),
+            )
 
-    served = said(pull(PreviousProvision()))
+    served = as_previous(pull(PreviousProvision()))
     (tmp_path / "changed").touch()
     for before in (served, PreviousProvision()):
         done = pull(before)
@@ -240,7 +252,7 @@ def test_an_administrator_whom_the_program_can_not_sign_in_as_is_said_once(tmp_p
         assert done.confirms == before.confirms
 
 
-def test_what_is_gone_is_not_made_anew(bench: ExecBench) -> None:
+def test_lost_resource_is_not_recreated(bench: ExecBench) -> None:
     lost = 'test "$(cat "$2/begins")" = yes || { echo "the site x" >&2; exit 66; }'
     assert Exec().ensure(shell(bench, lost), APP, None).made
     issues = shell(bench, f'{lost}; echo issued > "$2/answer/token"')
@@ -250,10 +262,12 @@ def test_what_is_gone_is_not_made_anew(bench: ExecBench) -> None:
 
 
 @pytest.mark.rule("C10")
-def test_a_secret_that_it_prints_is_not_told(bench: ExecBench) -> None:
-    said = 'printf "first\\n\\033[1mnot with %s or %s" "$(cat $2/secret)" "$(cat $2/admin/value)" >&2; false'
+def test_secrets_in_program_output_are_redacted(bench: ExecBench) -> None:
+    script = (
+        'printf "first\\n\\033[1mnot with %s or %s" "$(cat $2/secret)" "$(cat $2/admin/value)" >&2; false'
+    )
     with pytest.raises(RejectedError) as rejected:
-        Exec().ensure(shell(bench, said), APP, credential(APP))
+        Exec().ensure(shell(bench, script), APP, credential(APP))
     assert str(rejected.value) == "ensure exited with status 1: [1mnot with <secret> or <secret>"
 
 
@@ -267,13 +281,13 @@ def test_a_secret_that_it_prints_is_not_told(bench: ExecBench) -> None:
         ('mkfifo "$2/answer/site"', "answer/site"),
     ],
 )
-def test_an_answer_that_is_none_is_rejected(bench: ExecBench, script: str, why: str) -> None:
+def test_invalid_answer_is_rejected(bench: ExecBench, script: str, why: str) -> None:
     with pytest.raises(RejectedError, match=why):
         Exec().ensure(shell(bench, script), APP, None)
 
 
 @pytest.mark.rule("C5")
-def test_a_secret_that_it_issues_is_no_answer(bench: ExecBench) -> None:
+def test_issued_secret_is_excluded_from_answers(bench: ExecBench) -> None:
     issues = shell(bench, 'printf "GM%s\\n" CANARYtoken > "$2/answer/token"; echo /api > "$2/answer/page"')
     issued = Exec().issue(issues, replace(APP, issues="token"), "a", "gitea_athens")
     assert (issued.secret, issued.answers) == (Secret("GMCANARYtoken"), {"page": "/api"})
@@ -284,7 +298,7 @@ def test_a_secret_that_it_issues_is_no_answer(bench: ExecBench) -> None:
 # --- in a container ------------------------------------------------------------------------------------
 
 UMAMI = "hellas.umami.umami"
-UMAMIS_ADMIN = own_secret()
+UMAMIS_ADMIN = unique_secret()
 
 
 def umami(podman: Podman) -> Backend:
@@ -301,7 +315,7 @@ def umami(podman: Podman) -> Backend:
     )  # fmt: skip
 
 
-def patiently(attempt: partial[EnsureResult]) -> Answers:
+def retry_until_up(attempt: partial[EnsureResult]) -> Answers:
     """Retry `attempt` until the server is up and return the answers."""
     for _ in range(100):
         try:
@@ -313,13 +327,13 @@ def patiently(attempt: partial[EnsureResult]) -> Answers:
 
 @pytest.mark.real
 @pytest.mark.rule("C10")
-def test_umamis_own_program_answers_from_its_container(podman: Podman) -> None:
+def test_umami_provisioner_works_in_a_container(podman: Podman) -> None:
     backend, app = (
         umami(podman),
         Consumer("gitea@athens.stats", "gitea_athens", {"domain": "git.example.org"}),
     )
-    with watched() as seen:
-        first = patiently(partial(Exec().ensure, backend, app, None))
+    with watch_processes() as seen:
+        first = retry_until_up(partial(Exec().ensure, backend, app, None))
     assert len(str(first["site"])) == 36
     assert any(b"provision.mjs\0ensure" in each for each in seen)
     assert not any(UMAMIS_ADMIN.encode() in each for each in seen)
@@ -343,7 +357,7 @@ def test_umamis_own_program_answers_from_its_container(podman: Podman) -> None:
 
 
 @pytest.mark.real
-def test_a_container_that_is_not_there_is_not_entered(podman: Podman) -> None:
+def test_entering_a_missing_container_raises_not_running(podman: Podman) -> None:
     with pytest.raises(NotRunningError), enter_container("no.such.container", podman.command):
         pass
     with pytest.raises(NotRunningError), enter_container("no.such.container", ("no-such-podman",)):

@@ -16,7 +16,7 @@ from gitmesh.host.fill.holes import fill
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.host.declared import DATABASE, DECLARATION, PASSWORD, VALUES, with_container
-from tests.host.test_fsops import NOBODY, become_nobody, in_child, reach
+from tests.host.test_fsops import NOBODY, allow_traversal, become_nobody, in_child
 from tests.real import require
 
 FILES = "var/lib/gitmesh/files"
@@ -29,19 +29,22 @@ def applied(path: Path, declaration: Declaration = DECLARATION, now: int = 1) ->
     return {each.assignment: each for each in outcomes}
 
 
-def test_what_would_run_is_described_without_secrets(tmp_path: Path) -> None:
+def test_container_description_contains_no_secrets(tmp_path: Path) -> None:
     applied(tmp_path)
     text = (tmp_path / FILES / "app@athens/web.json").read_text()
     assert "GMCANARY" not in text
-    said = json.loads(text)
-    assert said["image"] == "docker.io/app:1@sha256:2"
-    assert said["command"] == ["serve", "--port=80"]
-    assert said["mounts"] == {"/data": {"location": "/var/lib/mesh/app/data/sub"}}
-    assert said["env-file"] == "/run/gitmesh/secrets/app@athens/web.env-file"
+    description = json.loads(text)
+    assert description["image"] == "docker.io/app:1@sha256:2"
+    assert description["command"] == ["serve", "--port=80"]
+    assert description["mounts"] == {"/data": {"location": "/var/lib/mesh/app/data/sub"}}
+    assert description["env-file"] == "/run/gitmesh/secrets/app@athens/web.env-file"
     # Paths in the description are relative to the root directory.
-    where = said["files"]["/run/secrets/password"]
+    where = description["files"]["/run/secrets/password"]
     assert (tmp_path / where.lstrip("/")).read_text() == PASSWORD
-    assert said["identity"] == fill(DECLARATION, VALUES).assignments["app@athens"].containers["web"].identity
+    assert (
+        description["identity"]
+        == fill(DECLARATION, VALUES).assignments["app@athens"].containers["web"].identity
+    )
     store = json.loads((tmp_path / FILES / "store@athens/db.json").read_text())
     assert store["publish"] == [
         {"address": "10.7.0.11", "port": 31004, "listens": 5432, "protocol": "tcp", "reach": "mesh"}
@@ -69,19 +72,19 @@ def test_the_environment_is_written_line_by_line(tmp_path: Path) -> None:
     assert text == "DB_USER=app_athens_a\nMODE=fast\n"
 
 
-def test_a_login_in_a_command_closes_its_description(tmp_path: Path) -> None:
+def test_login_in_command_makes_the_description_private(tmp_path: Path) -> None:
     login = TextWithHoles((LoginHole(DATABASE),))
     applied(tmp_path, with_container(DECLARATION, "app@athens", "web", env={}, command=(login,)))
     assert (tmp_path / FILES / "app@athens/web.json").stat().st_mode & 0o777 == 0o400
 
 
-def test_jobs_and_adapters_that_it_cannot_run_are_named(tmp_path: Path) -> None:
+def test_jobs_and_adapters_that_it_cannot_run_are_reported(tmp_path: Path) -> None:
     outcomes = applied(tmp_path)
     assert outcomes["store@athens"].not_run == ("job backup", "adapter exec of postgres-database")
     assert outcomes["app@athens"].not_run == ()
 
 
-def test_it_sees_what_it_wrote(tmp_path: Path) -> None:
+def test_observe_reads_valid_descriptions_only(tmp_path: Path) -> None:
     applied(tmp_path)
     described = tmp_path / FILES / "store@athens/db.json"
     with RootDir(tmp_path) as root:
@@ -109,7 +112,7 @@ def test_a_second_run_changes_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.rule("G12")
 @pytest.mark.rule("E5")
-def test_what_leaves_is_removed_and_its_directories_stay(tmp_path: Path) -> None:
+def test_unassignment_removes_files_and_keeps_directories(tmp_path: Path) -> None:
     applied(tmp_path)
     outcome = applied(tmp_path, replace(DECLARATION, assignments={}))["store@athens"]
     assert outcome.result == "left" and outcome.kept[0] == str(tmp_path / "var/lib/mesh/store/data")
@@ -118,12 +121,12 @@ def test_what_leaves_is_removed_and_its_directories_stay(tmp_path: Path) -> None
 
 
 @pytest.mark.real
-def test_without_root_owners_that_cannot_be_set_are_listed_and_nothing_is_written_twice(
+def test_unprivileged_apply_lists_unset_owners_and_is_idempotent(
     tmp_path: Path,
 ) -> None:
     require(os.geteuid() == 0, "changing the user needs root")
     tmp_path.chmod(0o777)
-    reach(tmp_path)
+    allow_traversal(tmp_path)
 
     def run() -> None:
         become_nobody()

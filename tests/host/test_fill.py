@@ -54,7 +54,7 @@ def test_no_repr_shows_a_secret() -> None:
 
 
 @pytest.mark.rule("B11")
-def test_what_waits_holds_back_its_assignment_alone() -> None:
+def test_missing_value_blocks_only_its_assignment() -> None:
     filled = fill(DECLARATION, Values({ADMIN: VALUES.secrets[ADMIN]}))
     # The consumer's credential is still missing, which does not block the store.
     assert set(filled.assignments) == {"store@athens"}
@@ -99,7 +99,7 @@ def test_a_secret_outside_its_contract_is_withheld_and_not_quoted() -> None:
 
 @pytest.mark.rule("S21")
 @pytest.mark.parametrize("value", ["GMCANARY\nADMIN=1", "GMCANARY\x00x", "GMCANARY\u2028x", "GMCANARY $x"])
-def test_row_21_an_env_file_takes_no_second_line(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_row_21_env_file_rejects_unsafe_values(value: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.vault.handed_secrets.check_value", lambda schema, value: None)
     declaration = with_container(
         DECLARATION, "app@athens", "web", env_file={"PASSWORD": TextWithHoles((SecretHole(DATABASE),))}
@@ -124,7 +124,7 @@ def test_row_21_an_answer_with_a_line_break_reaches_no_environment(monkeypatch: 
 
 @pytest.mark.rule("C4", "S21")
 @pytest.mark.parametrize("raw", [b"GMCANARY\xff\x00", b"GMCANARY\x00\n"])
-def test_a_secret_that_is_no_text_is_a_whole_file_or_withheld(raw: bytes) -> None:
+def test_binary_secret_is_allowed_only_as_a_whole_file(raw: bytes) -> None:
     schema = {"type": "string", "lines": "many"}
     declaration = replace(
         DECLARATION,
@@ -164,20 +164,20 @@ def test_a_secret_outside_files_is_withheld(place: str) -> None:
 
 def test_a_login_follows_the_slot() -> None:
     filler = Filler(DECLARATION, rotated(DATABASE, PASSWORD))
-    assert filler.text("app@athens", TextWithHoles((LoginHole(DATABASE), "@x"))) == "app_athens_b@x"
+    assert filler.fill_text("app@athens", TextWithHoles((LoginHole(DATABASE), "@x"))) == "app_athens_b@x"
     without = replace(DECLARATION, secrets={DATABASE: replace(DECLARATION.secrets[DATABASE], logins=None)})
     with pytest.raises(UnfilledHoleError) as raised:
-        Filler(without, VALUES).text("app@athens", TextWithHoles((LoginHole(DATABASE),)))
-    assert isinstance(raised.value.found, WithheldValue)
+        Filler(without, VALUES).fill_text("app@athens", TextWithHoles((LoginHole(DATABASE),)))
+    assert isinstance(raised.value.problem, WithheldValue)
 
 
-def test_a_hole_that_the_declaration_does_not_explain_is_withheld() -> None:
+def test_undeclared_hole_is_withheld() -> None:
     bare = replace(DECLARATION, secrets={}, answers={})
     assert {each.assignment for each in fill(bare, VALUES).withheld} == set(DECLARATION.assignments)
 
 
 @pytest.mark.rule("D6")
-def test_an_applied_secret_is_outside_the_identity_and_one_read_at_start_is_in_it() -> None:
+def test_only_secrets_read_at_start_affect_container_identity() -> None:
     changed = rotated(ADMIN, "GMCANARYadmin2")
     assert identity(changed, "store@athens", "db") == identity(VALUES, "store@athens", "db")
     assert (
@@ -188,7 +188,7 @@ def test_an_applied_secret_is_outside_the_identity_and_one_read_at_start_is_in_i
 
 
 @pytest.mark.rule("E8")
-def test_another_order_is_the_same_container() -> None:
+def test_key_order_does_not_affect_container_identity() -> None:
     web = DECLARATION.assignments["app@athens"].containers["web"]
     turned = {name: dict(reversed(getattr(web, name).items())) for name in ("env", "files", "mounts")}
     assert len(turned["files"]) > 1
@@ -206,7 +206,7 @@ def test_digests_are_made_of_versions_and_never_of_values() -> None:
     assert identity(same_version) == identity(VALUES)
 
 
-def test_only_the_frame_stays_where_a_file_changed() -> None:
+def test_file_change_keeps_the_frame_fingerprint() -> None:
     files = DECLARATION.assignments["app@athens"].containers["web"].files
     edited = with_container(
         DECLARATION,
@@ -231,7 +231,7 @@ def test_only_the_frame_stays_where_a_file_changed() -> None:
         (FileSpec("json", "0:0", "0444", tree=[], holes={"/0": "x"}), "path that does not exist"),
     ],
 )
-def test_a_declaration_that_makes_no_sense_is_named(file: FileSpec, says: str) -> None:
+def test_invalid_file_spec_is_reported(file: FileSpec, says: str) -> None:
     (found,) = fill(with_container(DECLARATION, "app@athens", "web", files={"/f": file}), VALUES).withheld
     assert found.assignment == "app@athens" and says in found.why
 

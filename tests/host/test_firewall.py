@@ -12,7 +12,7 @@ import pytest
 
 from gitmesh.host.doctor.machine_checks import check_firewall
 from gitmesh.host.node import firewall
-from gitmesh.host.node.firewall import BlockingRule, Traffic, of_iptables, of_nft
+from gitmesh.host.node.firewall import BlockingRule, Traffic, iptables_blockers, nft_blockers
 from gitmesh.host.node.routes import default_interfaces
 
 DOCKER = """\
@@ -43,23 +43,25 @@ DOCKER = """\
         ("-A FORWARD -m state --state NEW -j ACCEPT", False),
     ],
 )
-def test_any_rule_that_may_let_it_in_ends_the_certainty(rule: str, drops: bool) -> None:
-    assert [each.whose for each in of_iptables(DOCKER + rule, [Traffic.INBOUND])] == [
+def test_possibly_accepting_rule_prevents_a_drop_finding(rule: str, drops: bool) -> None:
+    assert [each.firewall for each in iptables_blockers(DOCKER + rule, [Traffic.INBOUND])] == [
         "Docker's firewall"
     ] * drops
 
 
 def test_a_chain_that_accepts_drops_nothing() -> None:
-    assert list(of_iptables(DOCKER.replace("FORWARD DROP", "FORWARD ACCEPT"), list(Traffic))) == []
+    assert list(iptables_blockers(DOCKER.replace("FORWARD DROP", "FORWARD ACCEPT"), list(Traffic))) == []
 
 
 @pytest.mark.parametrize("lacking", Traffic)
-def test_where_podman_has_a_table_of_its_own_each_of_three_rules_is_needed(lacking: Traffic) -> None:
+def test_separate_podman_table_needs_all_three_rules(lacking: Traffic) -> None:
     without_podmans = "".join(each for each in DOCKER.splitlines(keepends=True) if "NETAVARK" not in each)
     others = "".join(f"-A DOCKER-USER {each.value}\n" for each in Traffic if each is not lacking)
-    (found,) = of_iptables(without_podmans + others, list(Traffic))
+    (found,) = iptables_blockers(without_podmans + others, list(Traffic))
     assert found.traffic == {lacking} and lacking.value in found.command
-    assert not list(of_iptables(f"{without_podmans}{others}-A DOCKER-USER {lacking.value}", list(Traffic)))
+    assert not list(
+        iptables_blockers(f"{without_podmans}{others}-A DOCKER-USER {lacking.value}", list(Traffic))
+    )
 
 
 UFW = "-P FORWARD DROP\n-N ufw-user-forward\n-A FORWARD -j ufw-user-forward\n"
@@ -90,11 +92,11 @@ def verdict(found: Iterable[BlockingRule]) -> str:
         ("-m state --state NEW,ESTABLISHED", ""),
     ],
 )
-def test_what_is_not_sure_to_let_it_in_is_doubted(matches: str, said: str) -> None:
+def test_conditional_iptables_accept_is_doubtful(matches: str, said: str) -> None:
     rules = f"{UFW}-A ufw-user-forward {matches} -j ACCEPT"
-    found = list(of_iptables(rules, [Traffic.INBOUND], ["eth0"], doubts=True))
+    found = list(iptables_blockers(rules, [Traffic.INBOUND], ["eth0"], doubts=True))
     assert verdict(found) == said and all(LINE in each.command for each in found)
-    assert verdict(of_iptables(rules, [Traffic.INBOUND], ["eth0"])) == said.replace("doubtful", "")
+    assert verdict(iptables_blockers(rules, [Traffic.INBOUND], ["eth0"])) == said.replace("doubtful", "")
 
 
 def meta(key: str, right: object) -> dict[str, object]:
@@ -111,7 +113,7 @@ def meta(key: str, right: object) -> dict[str, object]:
         ([{"match": {"op": "in", "left": {"ct": {"key": "status"}}, "right": "dnat"}}], ""),
     ],
 )
-def test_the_same_of_nftables(matches: list[object], said: str) -> None:
+def test_conditional_nftables_accept_is_doubtful(matches: list[object], said: str) -> None:
     table = {"family": "inet", "table": "filter"}
     replies = {"match": {"op": "in", "left": {"ct": {"key": "state"}}, "right": ["established"]}}
     ruleset = [
@@ -121,10 +123,10 @@ def test_the_same_of_nftables(matches: list[object], said: str) -> None:
             for each in (matches, [meta("iifname", "podman*")], [replies])
         ),
     ]
-    assert verdict(of_nft(json.dumps({"nftables": ruleset}), ["eth0"], doubts=True)) == said
+    assert verdict(nft_blockers(json.dumps({"nftables": ruleset}), ["eth0"], doubts=True)) == said
 
 
-def test_the_default_route_names_the_way_in() -> None:
+def test_default_route_gives_the_inbound_interface() -> None:
     routes = """\
 Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT
 eth0 00000000 017100CB 0003 0 0 0 00000000 0 0 0
@@ -138,17 +140,21 @@ wg0 00000000 00000000 0001 0 0 0 00000080 0 0 0
     ("rule", "reach", "state"),
     [("-i wg0", "public", "wrong"), ("-i wg0", "mesh", "doubtful"), ("-i eth0", "public", "doubtful")],
 )
-def test_doctor_names_it(monkeypatch: pytest.MonkeyPatch, rule: str, reach: str, state: str) -> None:
+def test_doctor_reports_blocking_rules(
+    monkeypatch: pytest.MonkeyPatch, rule: str, reach: str, state: str
+) -> None:
     rules = f"{UFW}-A ufw-user-forward {rule} -j ACCEPT"
-    monkeypatch.setattr(firewall, "_output", lambda program, *_: rules if program == "iptables" else "")
+    monkeypatch.setattr(
+        firewall, "_stdout_or_empty", lambda program, *_: rules if program == "iptables" else ""
+    )
     monkeypatch.setattr(firewall, "default_interfaces", lambda _: ("eth0",))
     web = SimpleNamespace(containers={"web": SimpleNamespace(publish=[SimpleNamespace(reach=reach)])})
     (found,) = check_firewall(SimpleNamespace(declaration=lambda: SimpleNamespace(assignments={"web": web})))
     assert found.verdict == state and LINE in repr(found)
 
 
-def test_ufws_line_is_put_once_into_any_file_of_rules(tmp_path: Path) -> None:
-    (found,) = of_iptables(UFW, [Traffic.INBOUND])
+def test_ufw_fix_inserts_its_rule_once(tmp_path: Path) -> None:
+    (found,) = iptables_blockers(UFW, [Traffic.INBOUND])
     file, nat = tmp_path / "after.rules", "*nat\nCOMMIT\n"
     file.write_text(f"{nat}*filter\n:ufw-after-forward - [0:0]\nCOMMIT\n{nat}")
     sed = found.command.partition(" && ")[0].removeprefix("sudo ").replace("/etc/ufw", str(tmp_path))

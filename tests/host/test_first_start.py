@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.assets import asset
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.resolver import resolve
@@ -28,13 +28,13 @@ from gitmesh.repo.load.commit import load
 from gitmesh.trust.secret import Secret
 from tests.host.containers import Podman
 from tests.host.gitea import Gitea
-from tests.processes import own_secret, watched
+from tests.processes import unique_secret, watch_processes
 from tests.real import PROJECT, require
 from tests.test_template import template
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 
-ADMIN = own_secret()
+ADMIN = unique_secret()
 APP = Consumer("bot@athens.forge", "bot_athens", issues="token")
 
 
@@ -49,9 +49,9 @@ SIGNING_UP = 'data = "user_name=eve&email=e@example.org&password=GMCANARYeve&ret
 
 
 @pytest.mark.rule("C10")
-def test_gitea_begins_with_an_administrator_and_lets_nobody_sign_up(gitea: Gitea) -> None:
+def test_gitea_starts_with_admin_and_sign_up_disabled(gitea: Gitea) -> None:
     """The vault's password never appears in program arguments, and a manual change is kept."""
-    with watched() as seen:
+    with watch_processes() as seen:
         gitea.first_start()
     assert any(b"/opt/gitea\0" in each and b"create" in each for each in seen)
     assert not any(ADMIN.encode() in each for each in seen)
@@ -71,7 +71,7 @@ def test_gitea_begins_with_an_administrator_and_lets_nobody_sign_up(gitea: Gitea
 
 
 @pytest.mark.rule("C4")
-def test_gitea_takes_a_password_as_a_person_handed_it_over(podman: Podman, tmp_path: Path) -> None:
+def test_gitea_accepts_password_with_special_characters(podman: Podman, tmp_path: Path) -> None:
     password = r"""GMCANARY"\n\"$HOME`\\'&%s"""
     gitea = Gitea(podman, tmp_path, password)
     gitea.first_start()
@@ -81,7 +81,9 @@ def test_gitea_takes_a_password_as_a_person_handed_it_over(podman: Podman, tmp_p
 
 def test_a_gitea_that_restarts_on_an_empty_database_lets_nobody_in(gitea: Gitea) -> None:
     """No init job runs after a crash, so neither installer nor sign-up may create an administrator."""
-    declared = compose(resolve(load(template())[0], Record()))["athens"].assignments["gitea@athens"]
+    declared = build_declarations(resolve(load(template())[0], Record()))["athens"].assignments[
+        "gitea@athens"
+    ]
     env = declared.containers["gitea"].env
     assert env["GITEA__security__INSTALL_LOCK"] == env["GITEA__service__DISABLE_REGISTRATION"] == "true"
     name = gitea.serve()
@@ -99,7 +101,7 @@ def test_a_gitea_that_has_its_own_administrator_is_left_alone(gitea: Gitea) -> N
     assert "admin@" not in users
 
 
-def test_gitea_forgets_the_bucket_that_the_module_gave_it_and_keeps_a_persons_mail(gitea, tmp_path) -> None:
+def test_gitea_resets_module_storage_and_keeps_manual_settings(gitea, tmp_path) -> None:
     def job(variable=""):
         assert gitea.podman.run("wait", gitea.start("sh", "-c", f"{variable} /opt/mesh/first-start")) == "0"
 
@@ -129,7 +131,7 @@ def test_a_first_start_that_was_killed_is_finished_by_the_next(gitea: Gitea) -> 
 
 
 @pytest.mark.rule("C5")
-def test_giteas_token_is_issued_once_and_what_is_gone_is_done(gitea: Gitea) -> None:
+def test_gitea_token_lifecycle(gitea: Gitea) -> None:
     """The module's provisioner never replaces a working token."""
     gitea.first_start()
     backend, its = gitea.backend(gitea.start("gitea", "web")), Exec()
@@ -172,7 +174,9 @@ class Umami:
         program = asset("mesh-repo-template") / "modules/umami/provision.mjs"
         server = PROJECT / "tests/host/umami.mjs"
         self._mounts = {start: "/opt/bin/pnpm", server: "/opt/umami.mjs", program: "/opt/mesh/provision.mjs"}
-        umami = compose(resolve(load(template())[0], Record()))["athens"].assignments["umami@athens"]
+        umami = build_declarations(resolve(load(template())[0], Record()))["athens"].assignments[
+            "umami@athens"
+        ]
         self._job = spec = umami.jobs["first-start"].spec
         self._container = umami.containers["umami"]
         self._started = 0
@@ -207,9 +211,7 @@ class Umami:
         return "token" in self.podman.run("exec", "--interactive", name, *curl, *login, given=body)
 
 
-def test_umami_is_reached_by_nobody_with_the_password_that_it_begins_with(
-    podman: Podman, tmp_path: Path
-) -> None:
+def test_umami_default_password_is_replaced_once(podman: Podman, tmp_path: Path) -> None:
     umami = Umami(podman, tmp_path)
     assert umami.first_start() == sha256(ADMIN.encode()).hexdigest()
     (umami.kept / "password").write_text("a person's own")

@@ -105,7 +105,7 @@ def test_reads_back_stats_and_removes(tmp_path: Path) -> None:
         assert root.remove_directory("x") is True and root.remove_directory("x") is False
 
 
-def test_any_path(tmp_path: Path) -> None:
+def test_module_functions_accept_absolute_paths(tmp_path: Path) -> None:
     fsops.make_directory(tmp_path / "a/b", 0o700)
     assert fsops.write(tmp_path / "a/b/c", b"1", 0o600) is True
     assert (tmp_path / "a/b/c").read_bytes() == b"1"
@@ -113,7 +113,7 @@ def test_any_path(tmp_path: Path) -> None:
     assert fsops.remove(tmp_path / "a/b/c") is True and fsops.remove(tmp_path / "a/b/c") is False
 
 
-def test_a_directory_that_is_there_gets_its_mode_and_keeps_what_it_holds(tmp_path: Path) -> None:
+def test_existing_directory_gets_mode_and_keeps_content(tmp_path: Path) -> None:
     with RootDir(tmp_path) as root:
         root.make_directory("d", 0o700)
         root.write("d/kept", b"1")
@@ -134,10 +134,10 @@ def test_owners_are_set_by_root(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-def test_an_owner_that_cannot_be_set_is_answered(tmp_path: Path) -> None:
+def test_failed_chown_returns_false(tmp_path: Path) -> None:
     require(os.geteuid() == 0, "changing the user needs root")
     tmp_path.chmod(0o777)
-    reach(tmp_path)
+    allow_traversal(tmp_path)
 
     def run() -> None:
         become_nobody()
@@ -156,7 +156,7 @@ def become_nobody() -> None:
     os.setuid(NOBODY)
 
 
-def reach(path: Path) -> None:
+def allow_traversal(path: Path) -> None:
     """Let all users traverse the parent directories of `path`."""
     for parent in path.parents:
         if parent.stat().st_uid == os.geteuid() and parent != Path("/"):
@@ -168,7 +168,7 @@ def reach(path: Path) -> None:
 
 @pytest.mark.rule("S38")
 @pytest.mark.rule("E2")
-def test_row_38_killed_at_each_operation_the_old_or_the_new_file_is_there_whole(tmp_path: Path) -> None:
+def test_row_38_file_write_is_atomic_under_kill(tmp_path: Path) -> None:
     number, outcomes = 0, set()
     while True:
         number += 1
@@ -189,7 +189,7 @@ def test_row_38_killed_at_each_operation_the_old_or_the_new_file_is_there_whole(
 
 
 @pytest.mark.rule("S38")
-def test_row_38_killed_at_each_operation_a_directory_is_whole_or_absent(tmp_path: Path) -> None:
+def test_row_38_directory_creation_is_atomic_under_kill(tmp_path: Path) -> None:
     number = 0
     while True:
         number += 1
@@ -210,7 +210,7 @@ def test_row_38_killed_at_each_operation_a_directory_is_whole_or_absent(tmp_path
 
 
 @pytest.mark.rule("S39")
-def test_row_39_no_space_at_each_operation_names_the_path_and_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_row_39_full_disk_names_the_path_and_cleans_up(tmp_path: Path) -> None:
     number = 0
     with RootDir(tmp_path) as root:
         root.write("d/f", b"old", 0o600)
@@ -226,7 +226,7 @@ def test_row_39_no_space_at_each_operation_names_the_path_and_leaves_nothing_beh
         assert number > 5 and root.read("d/f") == b"new"
 
 
-def test_a_sweep_leaves_what_another_run_is_writing(tmp_path: Path) -> None:
+def test_cleanup_keeps_files_staged_by_another_writer(tmp_path: Path) -> None:
     with RootDir(tmp_path) as root:
 
         def other_writes(operation: str, path: str) -> None:
@@ -270,7 +270,7 @@ def test_row_55_a_secret_is_private_at_every_operation(tmp_path: Path) -> None:
 def test_row_55_another_user_never_reads_a_secret(tmp_path: Path) -> None:
     require(os.geteuid() == 0, "reading as another user needs root")
     tmp_path.chmod(0o755)
-    reach(tmp_path)
+    allow_traversal(tmp_path)
     stop, ready = os.pipe()
 
     def reader() -> None:
@@ -345,7 +345,7 @@ def test_row_36_a_link_in_a_path_is_not_followed(tmp_path: Path) -> None:
 
 
 @pytest.mark.rule("S36")
-def test_row_36_a_racer_who_swaps_a_parent_for_a_link_gains_nothing(tmp_path: Path) -> None:
+def test_row_36_symlink_race_cannot_escape_the_root(tmp_path: Path) -> None:
     outside, inside = tmp_path / "outside", tmp_path / "inside"
     outside.mkdir()
     (inside / "real").mkdir(parents=True)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import (
     AccountSpec,
     AccountsSpec,
@@ -23,7 +23,7 @@ from gitmesh.core.model.declaration import (
 from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
-from gitmesh.core.plan.node_plan import plan
+from gitmesh.core.plan.node_plan import plan_node
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import RejectedError
@@ -62,7 +62,7 @@ def root(tmp_path: Path) -> Iterator[RootDir]:
         yield root
 
 
-def written(root: RootDir) -> str:
+def authorized_keys(root: RootDir) -> str:
     return root.read(f"{SSH}/{FILE}").decode()
 
 
@@ -85,42 +85,42 @@ def declared(files: dict[str, bytes]) -> dict[str, Declaration]:
     mesh, refusals = load(files)
     resolution = resolve(mesh, Record())
     assert [*refusals, *resolution.refusals] == []
-    return compose(resolution)
+    return build_declarations(resolution)
 
 
-def asked(files: dict[str, bytes]) -> AccountsSpec | None:
+def declared_accounts(files: dict[str, bytes]) -> AccountsSpec | None:
     assignment = declared(files)["delphi"].assignments["gitmesh-git@delphi"]
     return assignment.provides["git-account"].accounts
 
 
 @pytest.mark.rule("C6")
-def test_the_mesh_asks_an_account_for_each_node_that_enrolled_over_ssh() -> None:
+def test_each_node_with_a_git_key_gets_an_account() -> None:
     files = mesh_of(athens=f"  git: {KEYS['athens']}\n", sparta="", delphi=f"  git: {KEYS['sparta']}\n")
     nodes = {"athens": AccountSpec(KEYS["athens"]), "delphi": AccountSpec(KEYS["sparta"], vault=True)}
-    assert asked(files) == AccountsSpec(SSH, nodes)
+    assert declared_accounts(files) == AccountsSpec(SSH, nodes)
 
 
 @pytest.mark.rule("C6", "G14")
-def test_a_revoked_node_is_asked_no_account_for() -> None:
+def test_revoked_node_gets_no_account() -> None:
     files = mesh_of(athens=f"  git: {KEYS['athens']}\nstate: revoked\n", sparta=f"  git: {KEYS['sparta']}\n")
-    found = asked(files)
+    found = declared_accounts(files)
     assert found is not None and set(found.nodes) == {"sparta"}
 
 
 @pytest.mark.rule("C6")
-def test_where_nobody_holds_the_meshs_git_nothing_is_asked() -> None:
+def test_no_accounts_without_a_mesh_git_holder() -> None:
     files = mesh_of(athens=f"  git: {KEYS['athens']}\n")
     files["assignments/delphi/gitmesh-git.yaml"] = GIT_ASSIGNMENT.replace(b"holds: [mesh-git]\n", b"")
-    assert asked(files) is None
+    assert declared_accounts(files) is None
     del files["assignments/delphi/gitmesh-git.yaml"]
     assert all("gitmesh-git@delphi" not in each.assignments for each in declared(files).values())
 
 
 @pytest.mark.rule("C6", "G2")
-def test_an_account_more_is_in_the_plan() -> None:
+def test_account_changes_appear_in_the_plan() -> None:
     before = declared(mesh_of(athens="", sparta=f"  git: {KEYS['sparta']}\n"))["delphi"]
     after = declared(mesh_of(athens=f"  git: {KEYS['athens']}\n", sparta=""))["delphi"]
-    (planned,) = plan(before, after)
+    (planned,) = plan_node(before, after)
     assert planned.assignment == "gitmesh-git@delphi"
     assert planned.steps == (
         Step(Verb.CHANGE_PROVISION, "git-account", ("account of athens", "no account of sparta")),
@@ -128,7 +128,7 @@ def test_an_account_more_is_in_the_plan() -> None:
 
 
 @pytest.mark.rule("S64")
-def test_row_64_the_machines_own_policy_has_a_say_in_where_accounts_are_written() -> None:
+def test_row_64_node_policy_restricts_the_accounts_path() -> None:
     spec = AssignmentSpec(
         "x", provides={"git-account": ProvisionSpec("git", location=REPO, accounts=accounts())}
     )
@@ -142,21 +142,21 @@ def test_row_64_the_machines_own_policy_has_a_say_in_where_accounts_are_written(
 
 
 @pytest.mark.rule("C6", "F7")
-def test_each_node_has_a_line_and_who_is_gone_has_none(root: RootDir) -> None:
+def test_authorized_keys_has_one_line_per_current_node(root: RootDir) -> None:
     assert grant(root, REPO, accounts(**KEYS), HOOK)
-    lines = written(root).splitlines()
+    lines = authorized_keys(root).splitlines()
     assert (lines[0], lines[-1]) == (ACCOUNTS_BEGIN, ACCOUNTS_END)
     assert [line.split()[-1] for line in lines[1:-1]] == ["athens", "sparta"]
     assert all(line.startswith('restrict,command="') for line in lines[1:-1])
     assert not grant(root, REPO, accounts(**KEYS), HOOK)
     assert grant(root, REPO, accounts(athens=KEYS["athens"]), HOOK)
-    assert "sparta" not in written(root)
+    assert "sparta" not in authorized_keys(root)
     found = root.stat(f"{SSH}/{FILE}")
     assert found is not None and stat.S_IMODE(found.st_mode) == 0o600
 
 
 @pytest.mark.rule("G12")
-def test_what_others_wrote_stays_after_the_block_which_is_first(root: RootDir) -> None:
+def test_manual_keys_are_kept_after_the_managed_block(root: RootDir) -> None:
     """sshd uses the first line with a key, so a manual line cannot widen a node's access."""
     own = OPERATOR.encode() + b"\xff\x85 no line of ours\r\n" + KEYS["athens"].encode()
     root.write(f"{SSH}/{FILE}", own, 0o640)
@@ -174,7 +174,7 @@ def test_what_others_wrote_stays_after_the_block_which_is_first(root: RootDir) -
 
 @pytest.mark.rule("C6")
 @pytest.mark.real
-def test_the_file_belongs_to_the_account_of_the_folder(root: RootDir) -> None:
+def test_authorized_keys_is_owned_by_the_directory_owner(root: RootDir) -> None:
     require(os.geteuid() == 0, "only root gives files away")
     os.chown(root.path / SSH[1:], 4711, 4712)
     grant(root, REPO, accounts(**KEYS), HOOK)
@@ -197,22 +197,22 @@ def test_the_file_belongs_to_the_account_of_the_folder(root: RootDir) -> None:
         ("athens", ""),
     ],
 )
-def test_nothing_from_git_becomes_a_command(root: RootDir, node: str, key: str) -> None:
+def test_node_names_and_keys_cannot_inject_commands(root: RootDir, node: str, key: str) -> None:
     root.write(f"{SSH}/{FILE}", OPERATOR.encode(), 0o600)
     given = accounts(**{node: key, "sparta": KEYS["sparta"]})
     try:
         grant(root, REPO, given, HOOK)
     except RejectedError:
-        assert written(root) == OPERATOR
+        assert authorized_keys(root) == OPERATOR
     else:
-        assert written(root).count("restrict,command=") == 2
-        assert written(root).count("\n") == 4 + OPERATOR.count("\n")
-        assert f"{KEYS['athens']} athens\n" in written(root)
+        assert authorized_keys(root).count("restrict,command=") == 2
+        assert authorized_keys(root).count("\n") == 4 + OPERATOR.count("\n")
+        assert f"{KEYS['athens']} athens\n" in authorized_keys(root)
 
 
 @pytest.mark.rule("F7", "F6")
 @pytest.mark.parametrize("repo", ["/srv/git/x';id;'", "/srv/a b", "/srv/../etc", "srv", "/srv/$HOME", "/-x"])
-def test_a_path_that_a_shell_could_read_otherwise_is_no_place(root: RootDir, repo: str) -> None:
+def test_shell_unsafe_repository_path_is_rejected(root: RootDir, repo: str) -> None:
     with pytest.raises(RejectedError, match="not safe in a shell command"):
         grant(root, repo, accounts(**KEYS), HOOK)
 
@@ -225,7 +225,7 @@ def test_one_key_for_two_nodes_is_refused(root: RootDir) -> None:
 
 @pytest.mark.rule("F6", "S36")
 @pytest.mark.parametrize("trick", ["link", "hard link", "folder", "no folder", "no repository", "no end"])
-def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root: RootDir, trick: str) -> None:
+def test_row_36_unsafe_accounts_file_is_reported_and_not_written(root: RootDir, trick: str) -> None:
     file, other = root.path / SSH[1:] / FILE, root.path / "other"
     other.write_text("keep")
     match trick:
@@ -246,7 +246,7 @@ def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root:
     )
     declaration = Declaration("0" * 32, "hellas", "delphi", "::1", "/", assignments={"g@delphi": spec})
     granted = grant_accounts(root, declaration, {"g@delphi"})
-    assert granted.did == []
+    assert granted.changes == []
     ((whose, why),) = granted.failed
     assert whose == "g@delphi" and why.startswith("could not update the nodes' git accounts: ")
     assert other.read_text() == "keep"
@@ -258,7 +258,7 @@ def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root:
 
 
 @dataclass(frozen=True)
-class Granted:
+class SshMesh:
     """A mesh hosted on delphi, behind a real sshd that uses the generated authorized_keys."""
 
     world: World
@@ -284,7 +284,7 @@ class Granted:
         """Return whether the node's key can push a commit to `ref`."""
         own = self.world.folder / f"{node}-own.git"
         init_bare(own)
-        new = write_commit(own, files or {"x.json": os.urandom(8)}, (), "x", 1, node)
+        new = write_commit(own, files or {"x.json": os.urandom(8)}, (), message="x", when=1, author=node)
         update = [Update(ref, new, None, force=True)]
         try:
             push(own, self.url, update, access=self.world.installed(node).access())
@@ -310,7 +310,7 @@ class Granted:
 
 
 @pytest.fixture
-def granted(tmp_path: Path) -> Iterator[Granted]:
+def granted(tmp_path: Path) -> Iterator[SshMesh]:
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world")
     place = world.root("delphi") / "srv/git"
@@ -319,7 +319,7 @@ def granted(tmp_path: Path) -> Iterator[Granted]:
     world.bare.symlink_to(place / "hellas.git")
     world.write("assignments/delphi/gitmesh-git.yaml", GIT_ASSIGNMENT.decode())
     with serve(tmp_path / "sshd", {}) as server:
-        found = Granted(world, server)
+        found = SshMesh(world, server)
         for node in NODES:
             world.edit(
                 f"nodes/{node}.yaml", ["keys", "git"], " ".join(keypair(server.folder, node).split()[:2])
@@ -336,7 +336,7 @@ def granted(tmp_path: Path) -> Iterator[Granted]:
 
 @pytest.mark.real
 @pytest.mark.rule("C6", "F7")
-def test_a_nodes_key_opens_its_own_refs_and_no_others(granted: Granted) -> None:
+def test_node_key_can_push_only_its_own_refs(granted: SshMesh) -> None:
     for node in NODES:
         pulled = granted.world.pull(node)
         assert (pulled.stale, pulled.failed, pulled.seq) == ("", [], 1)
@@ -352,7 +352,7 @@ def test_a_nodes_key_opens_its_own_refs_and_no_others(granted: Granted) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("C6", "G14")
-def test_a_revoked_node_is_out_after_the_providers_pull(granted: Granted) -> None:
+def test_revoked_node_loses_access_after_provider_pull(granted: SshMesh) -> None:
     world = granted.world
     assert granted.pushes("athens", "refs/gitmesh/report/athens")
     world.edit("nodes/athens.yaml", ["state"], "revoked")
@@ -367,7 +367,7 @@ def test_a_revoked_node_is_out_after_the_providers_pull(granted: Granted) -> Non
 
 @pytest.mark.real
 @pytest.mark.rule("F7")
-def test_a_key_opens_no_shell_and_no_other_repository(granted: Granted) -> None:
+def test_a_key_opens_no_shell_and_no_other_repository(granted: SshMesh) -> None:
     other = granted.world.folder / "other.git"
     git(granted.world.folder, "init", "-q", "--bare", str(other))
     for command in (
@@ -389,7 +389,7 @@ def test_a_key_opens_no_shell_and_no_other_repository(granted: Granted) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("F7", "S30")
-def test_row_30_no_setting_of_the_repository_lets_a_node_past_the_hook(granted: Granted) -> None:
+def test_row_30_repository_config_cannot_bypass_the_hook(granted: SshMesh) -> None:
     git(granted.world.bare, "config", "core.hooksPath", "/nowhere")
     assert not granted.pushes("athens", "refs/heads/main")
     assert granted.pushes("athens", "refs/gitmesh/report/athens")
@@ -402,7 +402,7 @@ def test_row_30_no_setting_of_the_repository_lets_a_node_past_the_hook(granted: 
 
 @pytest.mark.real
 @pytest.mark.rule("S60")
-def test_row_60_one_push_brings_a_node_so_much_and_no_more(granted: Granted) -> None:
+def test_row_60_push_size_is_limited(granted: SshMesh) -> None:
     world = granted.world
     before = world.refs()
     size = int(git(world.bare, "count-objects", "-v").split()[3])
@@ -414,7 +414,7 @@ def test_row_60_one_push_brings_a_node_so_much_and_no_more(granted: Granted) -> 
     assert granted.pushes("athens", "refs/gitmesh/report/athens", flood)
 
 
-def test_the_line_is_what_the_documents_show() -> None:
+def test_account_line_matches_the_documentation() -> None:
     from tests.real import PROJECT
 
     shown = (PROJECT / "docs/how-to/bare-repository.md").read_text()

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.disks import has_room
+from gitmesh.host.node.disks import has_free_space
 from gitmesh.host.node.outbox import commit_files
 from gitmesh.host.pull.git_disk import copy_loose_objects
 from gitmesh.repo.git.transport import init_bare
@@ -20,7 +20,7 @@ REF = "refs/gitmesh/report/delphi"
 ACCOUNT = 4711 if os.geteuid() == 0 else os.geteuid()
 
 
-def laid(tmp_path, said: bytes) -> None:
+def copy_report(tmp_path, said: bytes) -> None:
     source = tmp_path / said.decode()
     init_bare(source)
     commit = commit_files(source, REF, {"report.json": said}, "delphi", 1000)
@@ -28,20 +28,20 @@ def laid(tmp_path, said: bytes) -> None:
         copy_loose_objects(root, "/mesh.git", source, REF, commit)
 
 
-def test_git_reads_what_was_laid_in_and_its_account_owns_it(tmp_path) -> None:
+def test_copied_objects_are_valid_and_owned_by_git_account(tmp_path) -> None:
     repo = tmp_path / "mesh.git"
     init_bare(repo)
-    laid(tmp_path, b"first")
+    copy_report(tmp_path, b"first")
     git(repo, "gc", "--quiet")
     os.chown(repo / "objects", ACCOUNT, -1)
     before = set(repo.rglob("*"))
-    laid(tmp_path, b"second")
+    copy_report(tmp_path, b"second")
     assert git(repo, "show", f"{REF}:report.json") == "second"
     git(repo, "fsck", "--strict")
     assert {each.stat().st_uid for each in set(repo.rglob("*")) - before} == {ACCOUNT}
 
 
-def test_the_reserve_goes_piece_by_piece_while_something_else_takes_the_room(tmp_path, monkeypatch) -> None:
+def test_disk_reserve_is_released_incrementally(tmp_path, monkeypatch) -> None:
     repo, write = tmp_path / "mesh.git", RootDir.write
     init_bare(repo)
     (repo / "gitmesh-reserve").mkdir()
@@ -54,22 +54,22 @@ def test_the_reserve_goes_piece_by_piece_while_something_else_takes_the_room(tmp
         return write(*arguments)
 
     monkeypatch.setattr(RootDir, "write", crowded)
-    laid(tmp_path, b"full")
+    copy_report(tmp_path, b"full")
     assert git(repo, "show", f"{REF}:report.json") == "full"
     assert len(list(repo.glob("gitmesh-reserve/*"))) == 2
 
 
 @pytest.mark.parametrize(("inodes", "free", "fits"), [(900, 64, True), (900, 8, False), (0, 0, True)])
-def test_room_is_inodes_too_where_a_disk_counts_them(tmp_path, monkeypatch, inodes, free, fits) -> None:
+def test_free_space_check_counts_inodes(tmp_path, monkeypatch, inodes, free, fits) -> None:
     room = SimpleNamespace(f_bavail=100, f_frsize=4096, f_files=inodes, f_favail=free)
     monkeypatch.setattr(os, "statvfs", lambda _: room)
-    assert has_room(tmp_path, 4096, 64) is fits
+    assert has_free_space(tmp_path, 4096, 64) is fits
 
 
-def test_a_link_of_the_account_leads_root_nowhere(tmp_path) -> None:
+def test_object_copy_does_not_follow_symlinks(tmp_path) -> None:
     init_bare(tmp_path / "mesh.git")
     (tmp_path / "elsewhere").mkdir()
     (tmp_path / "mesh.git/refs/gitmesh").symlink_to(tmp_path / "elsewhere")
     with pytest.raises((OSError, ValueError)):
-        laid(tmp_path, b"first")
+        copy_report(tmp_path, b"first")
     assert not list((tmp_path / "elsewhere").iterdir())

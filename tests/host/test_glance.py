@@ -11,10 +11,10 @@ import pytest
 from msgspec import Struct
 
 from gitmesh.cli import main as cli_main
-from gitmesh.cli.entry_point import main, plain_pull
+from gitmesh.cli.entry_point import main, parse_plain_pull
 from gitmesh.cli.output.pull_output import FORMS
 from gitmesh.core.model.health import Health
-from gitmesh.core.model.heartbeat import REPORT_EVERY
+from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.home import CACHE, ETC, HOME, apply_lock
@@ -22,9 +22,9 @@ from gitmesh.host.node.pause import pause_here
 from gitmesh.host.node.runtime_table import RUNTIMES, RuntimeEntry
 from gitmesh.host.providers import sign_in
 from gitmesh.host.pull import glance as module
-from gitmesh.host.pull.glance import NOTE, glance
+from gitmesh.host.pull.glance import GLANCE_FILE, glance
 from gitmesh.host.runtimes.files import FilesRuntime
-from tests.host.settled import SITE, answer, command, counting, flipped, gone
+from tests.host.settled import SITE, flipped, origin_offline, publish_answers, recording_operations, run_pull
 from tests.real import require
 from tests.world import DAY, World
 
@@ -45,22 +45,22 @@ def world(world: World) -> World:
     return world
 
 
-def is_new(world: World) -> bool:
+def needs_full_pull(world: World) -> bool:
     return glance(world.root("athens"), world.now) is None
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_it_says_what_a_whole_pull_says_and_writes_nothing(
+def test_glance_matches_full_pull_output_and_writes_nothing(
     world: World, form: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    command(world, "athens", "--format", "journal")  # this format repeats ongoing problems hourly
-    whole = command(world, "athens", "--format", form)
+    run_pull(world, "athens", "--format", "journal")  # this format repeats ongoing problems hourly
+    whole = run_pull(world, "athens", "--format", form)
     monkeypatch.setattr("time.time", lambda: float(world.now))
     monkeypatch.setattr(
         "sys.argv", ["gitmesh", "pull", "--root", str(world.root("athens")), "--format", form]
     )
     monkeypatch.delattr(cli_main, "main")
-    with counting() as operations, pytest.raises(SystemExit) as ended:
+    with recording_operations() as operations, pytest.raises(SystemExit) as ended:
         main()
     assert (capsys.readouterr().out, ended.value.code) == (whole.output, 0) and operations == []
 
@@ -81,7 +81,7 @@ def test_it_says_what_a_whole_pull_says_and_writes_nothing(
     ],
 )
 def test_only_a_plain_pull_begins_with_a_glance(words: str, asked: tuple[str, str] | None) -> None:
-    found = plain_pull(words.split())
+    found = parse_plain_pull(words.split())
     assert (found and (str(found[0]), found[1])) == asked
 
 
@@ -113,8 +113,8 @@ CHANGES: dict[str, Callable[[World], object]] = {
     "it is paused here": _pause,
     "there is a new deploy": _deploy,
     "the same is signed anew": lambda world: world.deploy(world.now + DAY),
-    "a provider answers something else": lambda world: answer(world, {"site": SITE[::-1]}, 2),
-    "an hour has passed": lambda world: world.pass_time(REPORT_EVERY),
+    "a provider answers something else": lambda world: publish_answers(world, {"site": SITE[::-1]}, 2),
+    "an hour has passed": lambda world: world.pass_time(HEARTBEAT_SECONDS),
     "the clock went back": lambda world: world.pass_time(-DAY),
     "a boot": lambda world: shutil.rmtree(world.root("athens") / "run"),
     "the copy of the refs is damaged": lambda world: (world.root("athens") / CACHE / "HEAD").write_text("?"),
@@ -129,25 +129,25 @@ def _linked(path: Path) -> None:
 @pytest.mark.rule("E3")
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.smoke
-def test_whatever_has_changed_is_left_to_a_whole_pull(world: World, change: str) -> None:
-    assert not is_new(world)
+def test_any_change_triggers_a_full_pull(world: World, change: str) -> None:
+    assert not needs_full_pull(world)
     CHANGES[change](world)
-    assert is_new(world)
+    assert needs_full_pull(world)
 
 
-def test_what_belongs_to_a_service_is_no_change(world: World) -> None:
+def test_service_data_change_needs_no_full_pull(world: World) -> None:
     (world.root("athens") / DATA / "gitea.db").write_text("rows")
-    assert not is_new(world)
+    assert not needs_full_pull(world)
 
 
-def test_another_gitmesh_looks_at_everything(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_version_change_triggers_a_full_pull(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "__version__", "99.0")
-    assert is_new(world)
+    assert needs_full_pull(world)
 
 
-def test_another_runtime_looks_at_everything(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runtime_change_triggers_a_full_pull(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "detect_runtime", lambda root: "podman")
-    assert is_new(world)
+    assert needs_full_pull(world)
 
 
 class FlagSnapshot(Struct, frozen=True):
@@ -159,7 +159,7 @@ class FlagSnapshot(Struct, frozen=True):
         return Path(self.path).exists()
 
 
-def test_a_runtime_that_the_node_names_is_asked_by_its_own_snapshot(world, monkeypatch, tmp_path):
+def test_configured_runtime_uses_its_own_snapshot(world, monkeypatch, tmp_path):
     flag = tmp_path / "runs"
     flag.touch()
     monkeypatch.setitem(RUNTIMES, "other", RuntimeEntry("files:create", "files:FlagSnapshot"))
@@ -169,42 +169,40 @@ def test_a_runtime_that_the_node_names_is_asked_by_its_own_snapshot(world, monke
         settings.write("runtime: other\n")
     for _ in range(2):
         world.pull("athens")
-    assert not is_new(world)
+    assert not needs_full_pull(world)
     flag.unlink()
-    assert is_new(world)
+    assert needs_full_pull(world)
 
 
-def test_without_origin_and_beside_another_pull_it_leaves_it_to_a_whole_one(world: World) -> None:
-    with gone(world):
-        assert is_new(world)
+def test_unreachable_origin_or_held_lock_triggers_a_full_pull(world: World) -> None:
+    with origin_offline(world):
+        assert needs_full_pull(world)
     with apply_lock(world.root("athens") / HOME):
-        assert is_new(world)
-    assert not is_new(world)
+        assert needs_full_pull(world)
+    assert not needs_full_pull(world)
 
 
-def test_what_a_pull_has_to_wait_for_is_not_taken_for_another_pull(tmp_path: Path) -> None:
+def test_blocking_error_under_lock_is_not_reported_as_busy(tmp_path: Path) -> None:
     with pytest.raises(BlockingIOError), apply_lock(tmp_path):
         raise BlockingIOError  # as fork() does at the process limit
 
 
-def test_a_damaged_note_says_nothing_wrong(world: World) -> None:
-    note = world.root("athens") / NOTE
+def test_damaged_note_gives_no_wrong_result(world: World) -> None:
+    note = world.root("athens") / GLANCE_FILE
     whole = note.read_bytes()
     for blob in (*flipped(whole, 40), b"", b"[]", b"{}", b"\xff", whole[:-1]):
         note.write_bytes(blob)
-        said = glance(world.root("athens"), world.now)
-        assert said is None or said.new == []
+        output = glance(world.root("athens"), world.now)
+        assert output is None or output.new == []
 
 
 @pytest.mark.parametrize("node", ["delphi", "sparta"])
-def test_the_vault_and_whoever_serves_others_look_at_everything(world: World, node: str) -> None:
+def test_vault_and_provider_nodes_always_pull_fully(world: World, node: str) -> None:
     world.pull(node)
-    assert not (world.root(node) / NOTE).exists()
+    assert not (world.root(node) / GLANCE_FILE).exists()
 
 
-def test_what_is_changed_while_a_pull_looks_is_found_by_the_next(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_change_during_a_pull_is_found_by_the_next(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = FilesRuntime.health
 
     def edited_meanwhile(runtime: FilesRuntime, filled: FilledAssignment, container: str) -> Health:
@@ -214,14 +212,14 @@ def test_what_is_changed_while_a_pull_looks_is_found_by_the_next(
     with monkeypatch.context() as patch:
         patch.setattr(FilesRuntime, "health", edited_meanwhile)
         assert world.pull("athens").new == []
-    assert is_new(world)
+    assert needs_full_pull(world)
     assert "gitea@athens: repaired" in str(world.pull("athens").new)
 
 
-def test_who_waits_looks_at_everything(world: World) -> None:
+def test_waiting_node_always_pulls_fully(world: World) -> None:
     world.write("assignments/athens/miniflux.yaml", "values: {web.name: news.example.org}\n")
     world.commit_push()
     world.deploy()
     for _ in range(2):
         assert world.pull("athens").waiting
-    assert is_new(world)
+    assert needs_full_pull(world)

@@ -22,7 +22,7 @@ IMAGE = f"image: 'docker.io/library/app:1@sha256:{'0' * 64}'"
 
 
 @pytest.mark.integration
-def test_a_pull_waits_for_one_consumer_that_hangs_and_the_others_get_their_turn(
+def test_hanging_consumer_does_not_starve_the_others(
     settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, calls, program = copy_of(settled, tmp_path / "world"), tmp_path / "calls", tmp_path / "program"
@@ -32,9 +32,9 @@ def test_a_pull_waits_for_one_consumer_that_hangs_and_the_others_get_their_turn(
             f"contracts/{provider}-site.yaml", f"contract: {provider}-site\nabout: A site.\nfields: {{}}\n"
         )
         provisioner = f"provisioner: {{adapter: exec, in: app, command: [sh, {program}]}}"
-        says = {provider: f"provides: {{{provider}-site: {{{provisioner}}}}}"}
-        says |= dict.fromkeys(consumers, f"requires: {{site: {{module: {provider}-site}}}}")
-        for name, text in says.items():
+        sections = {provider: f"provides: {{{provider}-site: {{{provisioner}}}}}"}
+        sections |= dict.fromkeys(consumers, f"requires: {{site: {{module: {provider}-site}}}}")
+        for name, text in sections.items():
             world.write(
                 f"modules/{name}/module.yaml", f"module: {name}\n{text}\ncontainers: {{app: {{{IMAGE}}}}}\n"
             )
@@ -62,12 +62,12 @@ def test_a_pull_waits_for_one_consumer_that_hangs_and_the_others_get_their_turn(
     for mark in tmp_path.glob("one@athens/gitmesh-hung.*"):
         mark.unlink()
     program.write_text(f'cat "$2/as" >> {calls}; echo >> {calls}; exec sleep 60')
-    monkeypatch.setattr("gitmesh.host.adapters.exec.AFTER_A_HANG", 0.5)
+    monkeypatch.setattr("gitmesh.host.adapters.exec.TIMEOUT_AFTER_HANG_SECONDS", 0.5)
     assert pull() == {"hangs1", "well2"}
     assert not list(tmp_path.glob("two@athens/*")), "what had less than its time is not held against it"
 
 
-def test_all_jobs_share_one_allowance_and_only_their_consumers_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_init_jobs_share_one_wait_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     slept, started = [], {}
 
     def assignment(name: str, job: int, *needs: str) -> SimpleNamespace:

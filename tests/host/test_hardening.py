@@ -19,7 +19,9 @@ def test_harmless_arguments_leave_the_controller_its_sandbox(words: str) -> None
 
 
 @pytest.mark.rule("C10")
-def test_secrets_that_may_be_swapped_out_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_that_may_be_swapped_out_are_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     swaps = tmp_path / "swaps"
     monkeypatch.setattr(boot_secrets, "run", lambda *_: None)  # nothing could be mounted
     monkeypatch.setattr(boot_secrets, "Path", lambda _: swaps)

@@ -23,7 +23,7 @@ SPEC = DECLARATION.answers[STATS]
 CANARY = 7003
 
 
-def goes_by(
+def receive_answer(
     site: int | None, before: AcceptedAnswers, spec: AnswersSpec = SPEC
 ) -> tuple[AcceptedAnswers, tuple[str, ...], Json]:
     """Return the accepted answers, the remarks and the site id in use (None while the site waits)."""
@@ -42,24 +42,24 @@ FIRST = hold_changed_answers({STATS: SPEC}, {STATS: {"id": 7}}, AcceptedAnswers(
 
 
 def test_a_first_answer_is_taken() -> None:
-    assert goes_by(7, AcceptedAnswers()) == (FIRST, (), 7)
+    assert receive_answer(7, AcceptedAnswers()) == (FIRST, (), 7)
 
 
 def test_a_changed_answer_is_held_back_and_never_shown() -> None:
-    taken, remarks, site = goes_by(CANARY, FIRST)
+    taken, remarks, site = receive_answer(CANARY, FIRST)
     assert (taken, site) == (FIRST, 7)
     assert remarks == (
         "site@athens: held back: stats@sparta returned a different id for stats; "
         "to accept the change, set in rotations.yaml: {site@athens.stats: 1}",
     )
-    assert goes_by(7, taken) == (FIRST, (), 7), "the old answer again is nothing to accept"
+    assert receive_answer(7, taken) == (FIRST, (), 7), "the old answer again is nothing to accept"
 
 
-def test_a_commit_accepts_it_and_the_one_after_is_held_back_again() -> None:
+def test_commit_accepts_only_one_answer_change() -> None:
     accepting = replace(SPEC, generation=1)
-    taken, remarks, site = goes_by(CANARY, FIRST, accepting)
+    taken, remarks, site = receive_answer(CANARY, FIRST, accepting)
     assert (remarks, site) == ((), CANARY)
-    again, remarks, site = goes_by(9, taken, accepting)
+    again, remarks, site = receive_answer(9, taken, accepting)
     assert (again, site) == (taken, CANARY)
     assert "{site@athens.stats: 2}" in remarks[0] and str(CANARY) not in remarks[0]
 
@@ -68,21 +68,21 @@ def test_a_commit_accepts_it_and_the_one_after_is_held_back_again() -> None:
     "spec", [replace(SPEC, by="stats@delphi"), replace(SPEC, fields={"id": {"type": "integer"}})]
 )
 def test_a_commit_that_changes_the_requirement_takes_its_answer(spec: AnswersSpec) -> None:
-    taken, remarks, _ = goes_by(CANARY, FIRST, spec)
+    taken, remarks, _ = receive_answer(CANARY, FIRST, spec)
     assert remarks == () and taken.requirements[STATS].fields == {"id": CANARY}
 
 
-def test_silence_is_no_way_to_another_answer() -> None:
-    taken, remarks, site = goes_by(None, FIRST)
+def test_missing_answer_does_not_reset_the_accepted_one() -> None:
+    taken, remarks, site = receive_answer(None, FIRST)
     assert (taken, remarks, site) == (FIRST, (), None)
-    assert goes_by(CANARY, taken)[2] == 7
+    assert receive_answer(CANARY, taken)[2] == 7
 
 
-def test_what_is_not_declared_any_more_is_forgotten() -> None:
+def test_undeclared_answers_are_forgotten() -> None:
     assert hold_changed_answers({}, {}, FIRST) == (AcceptedAnswers(), ())
 
 
-def test_it_is_kept_on_disk_and_lost_state_takes_the_answer(tmp_path: Path) -> None:
+def test_accepted_answers_persist_and_reset_when_lost(tmp_path: Path) -> None:
     with RootDir(tmp_path) as root:
         root.make_directory(HOME, 0o755)
         state, file = StateStore(root), tmp_path / HOME / "answers.json"
@@ -93,6 +93,6 @@ def test_it_is_kept_on_disk_and_lost_state_takes_the_answer(tmp_path: Path) -> N
         file.write_text("{")
         with pytest.raises(DamagedStateError) as raised:
             state.answers()
-        assert "accepts the providers' current answers" in raised.value.way_out
+        assert "accepts the providers' current answers" in raised.value.fix
         file.unlink()
-        assert goes_by(CANARY, state.answers())[2] == CANARY
+        assert receive_answer(CANARY, state.answers())[2] == CANARY

@@ -12,20 +12,20 @@ from tests.host.benches import consumer, credential
 from tests.host.declared import DATABASE
 from tests.host.test_bring import (
     SERVERS,
-    Two,
+    ServerPair,
     as_administrator,
-    ask_mariadb,
-    ask_postgres,
+    query_mariadb,
+    query_postgres,
     two_servers,
     without_progress,
 )
-from tests.lab.mesh import blocks
+from tests.lab.mesh import code_blocks
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
 
 
-def imported(two: Two, database: str) -> str:
+def imported(two: ServerPair, database: str) -> str:
     """Import a database from the old server as its administrator and return the output."""
     old = (two.folder / "hellas.store.db.sparta").read_text()
     (two.folder / "db-1").write_text(f"{old}export ROOT_FILE={two.folder}/password\n")
@@ -36,7 +36,7 @@ def imported(two: Two, database: str) -> str:
     return done.stdout
 
 
-def test_text_comes_whole_from_a_dump_that_speaks_three_byte_utf8() -> None:
+def test_import_keeps_four_byte_utf8_and_routine_comments() -> None:
     """Dumps use three-byte UTF-8 with MySQL 5.7, or if an option file selects it."""
     who = consumer()
     given = credential(who)
@@ -49,15 +49,15 @@ def test_text_comes_whole_from_a_dump_that_speaks_three_byte_utf8() -> None:
             f"CREATE FUNCTION one() RETURNS int DETERMINISTIC {body}",
             "CREATE EVENT daily ON SCHEDULE EVERY 1 DAY DO BEGIN /* why */ SELECT 1; -- so\n END",
         ):
-            ask_mariadb(two.old, given.login, given.secret, statement)
+            query_mariadb(two.old, given.login, given.secret, statement)
         imported(two, who.as_)
-        assert ask_mariadb(two.new, given.login, given.secret, "SELECT hex(said) FROM posts") == [
+        assert query_mariadb(two.new, given.login, given.secret, "SELECT hex(said) FROM posts") == [
             ("F09F9880",)
         ]
         assert body in str(as_administrator(two.new, f"SHOW CREATE FUNCTION {who.as_}.one")[0][2])
 
 
-def test_tables_are_found_as_their_user_found_them() -> None:
+def test_import_keeps_the_search_path_of_the_old_user() -> None:
     who = consumer()
     given = credential(who)
     with two_servers("postgres", who, given) as two:
@@ -74,7 +74,7 @@ def test_tables_are_found_as_their_user_found_them() -> None:
             assert two.run(f"{psql} -c '{statement}'").returncode == 0
             assert "note: the database uses row security" in imported(two, "old")
             asked = "SELECT n, current_setting('search_path') FROM users"
-            assert ask_postgres(two.new, given.login, given.secret, asked) == [[7, path]]
+            assert query_postgres(two.new, given.login, given.secret, asked) == [[7, path]]
             as_administrator(two.new, f"DROP DATABASE {who.as_} WITH (FORCE)")
 
 
@@ -87,9 +87,9 @@ def test_a_container_that_is_gone_counts_as_stopped(runs, is_stopped):
 
 
 @pytest.mark.parametrize("kind", SERVERS)
-def test_the_dump_for_the_way_back_to_compose_names_no_login(kind):
+def test_dump_for_return_to_compose_names_no_login(kind):
     page = (PROJECT / "docs/how-to/return-to-compose.md").read_text()
-    (command,) = (each for each in blocks(page) if f"hellas.{kind}" in each)
+    (command,) = (each for each in code_blocks(page) if f"hellas.{kind}" in each)
     who, ask = consumer(), SERVERS[kind][-1]
     given = credential(who)
     made = [

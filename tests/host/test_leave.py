@@ -44,20 +44,22 @@ def pull(
 ) -> tuple[ServedConsumers, ProvisionResult]:
     """Provision and deprovision as a pull does. `stopped` lists consumers reported as stopped."""
     served = replace(served, consumers=with_new_consumers(declaration, RUNNING, served.consumers))
-    provided = provide(declaration, RUNNING, APPLYING, PreviousProvision(served=served.consumers), to_vault)
+    provided = provide(
+        declaration, RUNNING, APPLYING, before=PreviousProvision(served=served.consumers), to_vault=to_vault
+    )
     asked: list[tuple[str, int]] = []
 
     def has_stopped(assignment: str, since: int) -> bool:
         asked.append((assignment, since))
         return assignment in stopped
 
-    after = Deprovisioner(declaration, APPLYING, provided).leave(served, seq, has_stopped)
+    after = Deprovisioner(declaration, APPLYING, provided).clean_up(served, seq, has_stopped)
     assert all(since <= seq for _, since in asked)
     return after, provided
 
 
 @pytest.mark.rule("D5")
-def test_a_login_goes_once_its_consumer_has_stopped_and_the_data_stays(its: FakeAdapter) -> None:
+def test_login_is_removed_after_consumer_stops_and_data_is_kept(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     its.server.resources["gitea_athens"].append("a row")
     served, waits = pull(without(TO), served, 2)
@@ -69,35 +71,35 @@ def test_a_login_goes_once_its_consumer_has_stopped_and_the_data_stays(its: Fake
     served, done = pull(without(TO), served, 3, {"gitea@athens"})
     assert set(its.server.logins) == {"umami_athens_a"}
     assert its.server.resources["gitea_athens"] == ["a row"]
-    assert done.did == [f"postgres@sparta: removed the login of {TO} (the data is kept)"]
+    assert done.changes == [f"postgres@sparta: removed the login of {TO} (the data is kept)"]
     its.said.clear()
     assert pull(without(TO), served, 4)[0] == served
     assert not [each for each in its.said if "gitea" in each], "once is enough"
 
 
 @pytest.mark.rule("D5")
-def test_a_pull_says_what_it_made_and_not_what_it_found(its: FakeAdapter) -> None:
+def test_pull_reports_only_newly_created_resources(its: FakeAdapter) -> None:
     its.server.resources["umami_athens"] = ["a row"]
     served, provided = pull(DECLARATION, ServedConsumers(), 1)
-    assert provided.did == [f"postgres@sparta: created gitea_athens for {TO}"]
-    assert pull(DECLARATION, served, 2)[1].did == []
+    assert provided.changes == [f"postgres@sparta: created gitea_athens for {TO}"]
+    assert pull(DECLARATION, served, 2)[1].changes == []
 
 
 @pytest.mark.rule("D5", "G9")
-def test_a_backend_that_is_down_is_asked_again_to_forget(its: FakeAdapter) -> None:
+def test_removal_is_retried_after_backend_outage(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     for state in ("down", "slow"):
         its.server.state = state
         served, provided = pull(without(TO), served, 2, {"gitea@athens"})
-        said = [each.requirement for each in provided.waiting] + [why for _, why in provided.failed]
-        assert any(TO in each for each in said)
+        output = [each.requirement for each in provided.waiting] + [why for _, why in provided.failed]
+        assert any(TO in each for each in output)
     its.server.state = "up"
     served, _ = pull(without(TO), served, 2, {"gitea@athens"})
     assert "gitea_athens_a" not in its.server.logins
 
 
 @pytest.mark.rule("D5")
-def test_one_that_comes_back_keeps_its_login_and_waits_anew_when_it_leaves(its: FakeAdapter) -> None:
+def test_returning_consumer_resets_its_departure(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     served, _ = pull(without(TO), served, 2)
     served, _ = pull(DECLARATION, served, 3)
@@ -107,7 +109,7 @@ def test_one_that_comes_back_keeps_its_login_and_waits_anew_when_it_leaves(its: 
 
 
 @pytest.mark.rule("D5", "G8")
-def test_what_has_another_consumer_under_its_name_is_that_ones(its: FakeAdapter) -> None:
+def test_login_is_kept_if_another_consumer_has_the_identity(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     provision = STORE.provides[CONTRACT]
     moved = replace(provision.consumers[0], to="gitea@delphi.database", node="delphi")
@@ -119,14 +121,14 @@ def test_what_has_another_consumer_under_its_name_is_that_ones(its: FakeAdapter)
 
 
 @pytest.mark.rule("D5")
-def test_an_orphan_is_purged_once_and_not_before_its_consumer_has_stopped(its: FakeAdapter) -> None:
+def test_orphan_is_purged_once_after_its_consumer_stops(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     purging = without(TO, purging={"o1": ORPHAN})
     served, _ = pull(purging, served, 2)
     assert "gitea_athens" in its.server.resources
     served, done = pull(purging, served, 3, {"gitea@athens"})
     assert set(its.server.resources) == {"umami_athens"}
-    assert done.did[1:] == [f"postgres@sparta: purged gitea_athens, the data of {TO}"]
+    assert done.changes[1:] == [f"postgres@sparta: purged gitea_athens, the data of {TO}"]
     assert served.purged == ("o1",)
     its.said.clear()
     served, _ = pull(purging, served, 4)
@@ -135,7 +137,7 @@ def test_an_orphan_is_purged_once_and_not_before_its_consumer_has_stopped(its: F
 
 
 @pytest.mark.rule("D5")
-def test_a_restored_backup_brings_back_nobody_who_left(its: FakeAdapter) -> None:
+def test_login_restored_from_backup_is_removed_again(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     backup = dict(its.server.logins), {name: ["a row"] for name in its.server.resources}
 
@@ -146,7 +148,7 @@ def test_a_restored_backup_brings_back_nobody_who_left(its: FakeAdapter) -> None
     restore()
     served, provided = pull(without(TO), served, 3, {"gitea@athens"})
     assert set(its.server.logins) == {"umami_athens_a"}
-    assert provided.did == [f"postgres@sparta: removed the login of {TO} again after it reappeared"]
+    assert provided.changes == [f"postgres@sparta: removed the login of {TO} again after it reappeared"]
     assert "gitea_athens" in its.server.resources and provided.remarks == []
 
     purging = without(TO, purging={"o1": ORPHAN})
@@ -163,7 +165,7 @@ def test_a_restored_backup_brings_back_nobody_who_left(its: FakeAdapter) -> None
 
 
 @pytest.mark.rule("D5")
-def test_a_backup_on_another_machine_brings_back_nobody_who_left_before_it_was_there(
+def test_replacement_node_removes_logins_of_former_consumers(
     its: FakeAdapter,
 ) -> None:
     pull(DECLARATION, ServedConsumers(), 1)
@@ -175,15 +177,15 @@ def test_a_backup_on_another_machine_brings_back_nobody_who_left_before_it_was_t
     served, waits = pull(declared, ServedConsumers(), 7)
     assert "gitea_athens_a" in its.server.logins, "its node has not reported yet that it stopped"
     served, done = pull(declared, served, 7, {"gitea@athens"})
-    assert done.did == [f"postgres@sparta: removed the login of {TO} (the data is kept)"]
+    assert done.changes == [f"postgres@sparta: removed the login of {TO} (the data is kept)"]
     assert set(its.server.logins) == {"umami_athens_a", "shop_a"}, "who is nobody's of the mesh stays"
     assert its.server.resources["gitea_athens"] == ["a row"]
     assert [each for each in (*waits.remarks, *done.remarks) if "shop" not in each] == []
-    assert pull(declared, served, 8)[1].did == []
+    assert pull(declared, served, 8)[1].changes == []
 
 
 @pytest.mark.rule("D5")
-def test_data_that_stayed_is_missed_if_its_consumer_comes_back_without_it(its: FakeAdapter) -> None:
+def test_lost_data_is_reported_when_its_consumer_returns(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     served, _ = pull(without(TO), served, 2, {"gitea@athens"})
     del its.server.resources["gitea_athens"]
@@ -192,7 +194,7 @@ def test_data_that_stayed_is_missed_if_its_consumer_comes_back_without_it(its: F
 
 
 @pytest.mark.rule("D5")
-def test_who_was_never_served_here_is_named_and_left_alone(its: FakeAdapter) -> None:
+def test_unknown_login_is_reported_and_kept(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     its.server.logins["shop_a"] = ("shop", secret(9).value)
     served, provided = pull(DECLARATION, served, 2)
@@ -202,19 +204,19 @@ def test_who_was_never_served_here_is_named_and_left_alone(its: FakeAdapter) -> 
 
 
 @pytest.mark.rule("D5")
-def test_a_provider_that_left_itself_removes_logins_if_it_comes_back(its: FakeAdapter) -> None:
+def test_unassigned_provider_removes_logins_when_it_returns(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     its.said.clear()
     gone = replace(DECLARATION, assignments={}, purging={"o1": ORPHAN})
     stopped = {"gitea@athens", "umami@athens"}
     served, provided = pull(gone, served, 2, stopped)
-    assert provided.did == [
+    assert provided.changes == [
         f"postgres@sparta: was unassigned but still has the login of {each}, "
         "which will be removed if the provider returns"
         for each in (TO, OTHER)
     ]
     served, provided = pull(gone, served, 3, stopped)
-    assert (provided.did, provided.failed, provided.kept, its.said) == ([], [], [], [])
+    assert (provided.changes, provided.failed, provided.kept, its.said) == ([], [], [], [])
     assert served.purged == (), "nothing of it was purged"
 
     served, _ = pull(without(TO, purging={"o1": ORPHAN}), served, 4, stopped)
@@ -223,7 +225,7 @@ def test_a_provider_that_left_itself_removes_logins_if_it_comes_back(its: FakeAd
 
 
 @pytest.mark.rule("D5")
-def test_a_route_goes_at_once(its: FakeAdapter, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_route_is_removed_immediately(its: FakeAdapter, monkeypatch: pytest.MonkeyPatch) -> None:
     class Routes(FakeAdapter):
         """An adapter without credentials, like the edge adapter."""
 
@@ -258,12 +260,12 @@ def test_a_route_goes_at_once(its: FakeAdapter, monkeypatch: pytest.MonkeyPatch)
     served, provided = pull(declared(), served, 4)
     first, looked, again = ["ensure", "confirm"], ["confirm"], ["ensure", "confirm"]
     assert [each.split()[0] for each in routes.said] == [*first, *looked, *again, "remove"]
-    assert provided.did == ["postgres@sparta: removed gitea@athens.web"]
+    assert provided.changes == ["postgres@sparta: removed gitea@athens.web"]
     assert OTHER not in str(served)
 
 
 @pytest.mark.rule("D5")
-def test_one_that_left_is_waited_for_under_the_name_that_it_had_last(its):
+def test_former_consumer_is_awaited_under_its_latest_name(its):
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     store = without(TO).assignments["postgres@sparta"]
     provision = replace(store.provides[CONTRACT], left={"gitea_athens": "gitea@corinth.database"})
@@ -275,7 +277,7 @@ def test_one_that_left_is_waited_for_under_the_name_that_it_had_last(its):
 
 
 @pytest.mark.rule("D5")
-def test_no_login_is_said_to_be_kept_that_another_server_of_the_same_name_had(its):
+def test_absent_login_is_not_reported_as_kept(its):
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     del its.server.logins["gitea_athens_a"], its.server.resources["gitea_athens"]
     assert pull(without(TO), served, 2)[1].kept == []

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.core.model.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
-from gitmesh.core.model.heartbeat import REPORT_EVERY
+from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import DamagedStateError
@@ -35,35 +35,35 @@ def root(tmp_path: Path) -> Iterator[RootDir]:
         (SentDocument(), None, 0, False),
         (SentDocument(), {}, 0, False),
         (SentDocument(), {"a": 1}, 0, True),
-        (SentDocument(1, 100, {"a": 1}, True), {"a": 1}, 100 + REPORT_EVERY - 1, False),
-        (SentDocument(1, 100, {"a": 1}, True), {"a": 1}, 100 + REPORT_EVERY, True),
+        (SentDocument(1, 100, {"a": 1}, True), {"a": 1}, 100 + HEARTBEAT_SECONDS - 1, False),
+        (SentDocument(1, 100, {"a": 1}, True), {"a": 1}, 100 + HEARTBEAT_SECONDS, True),
         (SentDocument(1, 100, {"a": 1}, True), {"a": 2}, 101, True),
         (SentDocument(1, 100, {"a": 1}, True), {}, 101, True),
         (SentDocument(1, 100, {"a": 1}), {"a": 1}, 101, True),
         (SentDocument(1, 34_000_000, {"a": 1}, True), {"a": 1}, 101, True),  # sent while the clock was ahead
     ],
 )
-def test_what_is_new_or_was_not_pushed_is_due(sent: SentDocument, said: Json, now: int, due: bool) -> None:
-    assert is_due(sent, said, now, lambda last: last + REPORT_EVERY) is due
+def test_new_or_unpushed_document_is_due(sent: SentDocument, said: Json, now: int, due: bool) -> None:
+    assert is_due(sent, said, now, lambda last: last + HEARTBEAT_SECONDS) is due
 
 
-def test_the_outbox_is_kept(root: RootDir) -> None:
+def test_outbox_round_trips(root: RootDir) -> None:
     assert load_outbox(root) == Outbox()
     outbox = Outbox({REF: SentDocument(3, 100, {"a": [1, None]}, True)})
     save_outbox(root, outbox)
     assert load_outbox(root) == outbox
-    assert load_outbox(root).of("refs/gitmesh/confirms/athens") == SentDocument()
+    assert load_outbox(root).last_sent("refs/gitmesh/confirms/athens") == SentDocument()
 
 
 @pytest.mark.rule("S42")
 @pytest.mark.parametrize("blob", [b"", b"{", b"[]", b'{"refs": {"x": 1}}'])
-def test_row_42_a_damaged_outbox_is_not_guessed(root: RootDir, tmp_path: Path, blob: bytes) -> None:
+def test_row_42_damaged_outbox_raises(root: RootDir, tmp_path: Path, blob: bytes) -> None:
     save_outbox(root, Outbox())
     path = tmp_path / "var/lib/gitmesh/mailbox.json"
     path.write_bytes(blob)
     with pytest.raises(DamagedStateError) as raised:
         load_outbox(root)
-    assert str(path) in str(raised.value) and "must not decrease" in raised.value.way_out
+    assert str(path) in str(raised.value) and "must not decrease" in raised.value.fix
 
 
 @pytest.mark.rule("F7")
@@ -73,17 +73,17 @@ def test_each_ref_is_one_commit_without_history(tmp_path: Path) -> None:
         init_bare(each)
     for number in (1, 2):
         held = {"report.json": json.dumps(number).encode()}
-        send(cache, mailbox.as_uri(), {REF: held}, "athens", 1000 + number)
+        send(cache, mailbox.as_uri(), {REF: held}, node="athens", now=1000 + number)
         refs = remote_refs(mailbox.as_uri())
         assert refs.keys() == {REF}
         assert read_files(mailbox, refs[REF]) == held
         assert parents_of(mailbox, refs[REF]) == ()
-    send(cache, mailbox.as_uri(), {}, "athens", 2000)
+    send(cache, mailbox.as_uri(), {}, node="athens", now=2000)
     assert remote_refs(mailbox.as_uri()) == refs
 
 
 @pytest.mark.rule("F4")
-def test_a_consumer_keeps_its_answer_while_it_is_one() -> None:
+def test_answers_are_kept_only_for_current_consumers() -> None:
     consumers = tuple(
         ConsumerSpec(to, "x", node, "::1")
         for to, node in (("gitea@athens.stats", "athens"), ("wiki@delphi.stats", "delphi"))

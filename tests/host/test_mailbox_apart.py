@@ -22,7 +22,7 @@ KINDS = {"sealed", "confirms", "report", "answers", "backup"}
 
 
 @dataclass(frozen=True)
-class Apart:
+class SplitMesh:
     """A mesh whose mailbox is a second repository; origin refuses whatever a node pushes."""
 
     world: World
@@ -46,7 +46,7 @@ class Apart:
         return set(git(self.mailbox, "for-each-ref", "--format=%(refname)").splitlines())
 
 
-def take_apart(world: World, mailbox: str) -> None:
+def use_separate_mailbox(world: World, mailbox: str) -> None:
     """Configure the mesh and every node to use `mailbox` instead of origin."""
     world.edit("mesh.yaml", ["mailbox"], mailbox)
     world.commit_push()
@@ -57,11 +57,11 @@ def take_apart(world: World, mailbox: str) -> None:
 
 
 @pytest.fixture
-def apart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Apart:
+def apart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SplitMesh:
     world = World.begin(tmp_path)
-    found = Apart(world, monkeypatch)
+    found = SplitMesh(world, monkeypatch)
     git(tmp_path, "init", "-q", "--bare", str(found.mailbox))
-    take_apart(world, found.mailbox.as_uri())
+    use_separate_mailbox(world, found.mailbox.as_uri())
     hook = world.bare / "hooks/pre-receive"
     hook.write_text(READ_ONLY)
     hook.chmod(0o755)
@@ -69,7 +69,7 @@ def apart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Apart:
 
 
 @pytest.mark.rule("F7", "E1")
-def test_nodes_read_origin_and_write_the_mailbox(apart: Apart) -> None:
+def test_nodes_read_origin_and_write_the_mailbox(apart: SplitMesh) -> None:
     world = apart.world
     apart.deploy()
     origin = world.refs()
@@ -84,7 +84,7 @@ def test_nodes_read_origin_and_write_the_mailbox(apart: Apart) -> None:
 
 
 @pytest.mark.rule("F7")
-def test_the_mailbox_holds_no_main_and_no_file_of_it(apart: Apart) -> None:
+def test_the_mailbox_holds_no_main_and_no_file_of_it(apart: SplitMesh) -> None:
     apart.deploy()
     for node in NODES:
         apart.pull(node)
@@ -95,7 +95,7 @@ def test_the_mailbox_holds_no_main_and_no_file_of_it(apart: Apart) -> None:
 
 
 @pytest.mark.rule("F7")
-def test_a_vault_hears_nodes_in_the_mailbox_and_nowhere_else(apart: Apart) -> None:
+def test_vault_reads_confirms_only_from_the_mailbox(apart: SplitMesh) -> None:
     world = apart.world
     apart.deploy()
     apart.pull("delphi")
@@ -111,7 +111,7 @@ def test_a_vault_hears_nodes_in_the_mailbox_and_nowhere_else(apart: Apart) -> No
 
 
 @pytest.mark.rule("F7", "E2")
-def test_without_its_mailbox_a_node_applies_what_is_approved_and_says_so(apart: Apart) -> None:
+def test_node_applies_deploy_and_reports_missing_mailbox(apart: SplitMesh) -> None:
     apart.deploy()
     apart.pull("delphi")
     apart.pull("sparta")
@@ -137,7 +137,7 @@ def test_a_main_that_does_not_resolve_is_renewed_in_both_layouts(
     world = World.begin(tmp_path)
     if layout == "apart":
         git(tmp_path, "init", "-q", "--bare", str(tmp_path / "mailbox.git"))
-        take_apart(world, (tmp_path / "mailbox.git").as_uri())
+        use_separate_mailbox(world, (tmp_path / "mailbox.git").as_uri())
     first = world.deploy()
     assert world.pull("athens").seq == first.seq
     world.write("assignments/athens/gitea.yaml", "values: {}\n")
@@ -154,7 +154,7 @@ def test_a_main_that_does_not_resolve_is_renewed_in_both_layouts(
 
 
 @dataclass(frozen=True)
-class Counted:
+class ConnectionLog:
     """A mesh served over ssh by a server that logs each connection."""
 
     world: World
@@ -168,20 +168,20 @@ class Counted:
 
 
 @pytest.fixture(params=["together", "apart"])
-def counted(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Counted]:
+def counted(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ConnectionLog]:
     (tmp_path / "world").mkdir()
     world = World.begin(tmp_path / "world")
     log, mailbox = tmp_path / "connections", world.bare
     if request.param == "apart":
         mailbox = tmp_path / "world/mailbox.git"
         git(tmp_path, "init", "-q", "--bare", str(mailbox))
-        take_apart(world, mailbox.as_uri())
+        use_separate_mailbox(world, mailbox.as_uri())
     world.deploy()
     accounts = dict.fromkeys(NODES, f'echo \\"$SSH_ORIGINAL_COMMAND\\" >> {log};')
     with serve(tmp_path / "sshd", accounts) as server:
         for node in NODES:
             _by_ssh(world, server, node, mailbox)
-        yield Counted(world, log)
+        yield ConnectionLog(world, log)
 
 
 def _by_ssh(world: World, server: Server, node: str, mailbox: Path) -> None:
@@ -189,37 +189,37 @@ def _by_ssh(world: World, server: Server, node: str, mailbox: Path) -> None:
     text = f"IdentityFile {server.folder / node}\nIdentitiesOnly yes\nConnectTimeout 5\n{known}"
     (world.root(node) / "etc/gitmesh/ssh_config").write_text(text)
     file = world.root(node) / "etc/gitmesh/node.yaml"
-    said = file.read_text().replace(f"origin: {world.origin}", f"origin: {server.url(world.bare)}")
-    said = said.replace(f"mailbox: {mailbox.as_uri()}", f"mailbox: {server.url(mailbox)}")
-    assert said.count("ssh://") == 2
-    file.write_text(said)
+    value = file.read_text().replace(f"origin: {world.origin}", f"origin: {server.url(world.bare)}")
+    value = value.replace(f"mailbox: {mailbox.as_uri()}", f"mailbox: {server.url(mailbox)}")
+    assert value.count("ssh://") == 2
+    file.write_text(value)
 
 
 @pytest.mark.real
 @pytest.mark.rule("E1", "E7")
-def test_a_pull_makes_at_most_two_connections_to_fetch_and_one_to_say_something(counted: Counted) -> None:
+def test_pull_uses_a_bounded_number_of_connections(counted: ConnectionLog) -> None:
     """A pull needs at most two fetches and one push, even while some refs do not exist yet.
 
     A deploy that adds a directory or consumer needs one more fetch, for the node's last report.
     """
-    fetches, said = "git-upload-pack", "git-receive-pack"
+    fetches, value = "git-upload-pack", "git-receive-pack"
     for node, more in (("athens", 1), ("sparta", 1), ("athens", 0), ("sparta", 0)):
         asked = counted.pulls(node)
         assert asked.count(fetches) <= 2 + more, asked
-        assert asked.count(said) <= 1
-        assert set(asked) <= {fetches, said}
+        assert asked.count(value) <= 1
+        assert set(asked) <= {fetches, value}
     counted.pulls("delphi")
     for node in ("athens", "sparta"):
         assert counted.pulls(node).count(fetches) <= 2
         assert counted.pulls(node) in ([fetches], [fetches] * 2)
 
 
-def test_a_ref_beyond_those_asked_for_does_not_come_in(tmp_path: Path) -> None:
+def test_fetch_ignores_refs_that_only_share_a_prefix(tmp_path: Path) -> None:
     """Refs that start with a node's name belong to other nodes or are invalid."""
     served, own = tmp_path / "served.git", tmp_path / "own.git"
     for each in (served, own):
         init_bare(each)
-    commit = write_commit(own, {"a": b"x"}, (), "x", 1, "x")
+    commit = write_commit(own, {"a": b"x"}, (), message="x", when=1, author="x")
     push(own, str(served), [Update("refs/gitmesh/node/athens2", commit, None, force=True)])
     for more in ("-b", "+evil", "@", "=", "%x", "{y}", ".z", "'", '"', "|", "&"):
         git(served, "update-ref", f"refs/gitmesh/node/athens{more}", commit)

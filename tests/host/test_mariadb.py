@@ -25,7 +25,7 @@ from gitmesh.host.adapters.base import (
     login_of,
 )
 from gitmesh.host.adapters.mariadb import MariaDB
-from gitmesh.host.adapters.mariadb_session import MariadbSession, digest
+from gitmesh.host.adapters.mariadb_session import MariadbSession, password_hash
 from gitmesh.trust.secret import Secret
 from tests.host.benches import PASSWORDS, credential
 from tests.host.server_benches import MariaDBBench
@@ -41,7 +41,7 @@ def as_admin(bench: MariaDBBench) -> MariadbSession:
     return bench.session("root", bench.backend.admin)
 
 
-def served(bench: MariaDBBench, as_: str | None = None) -> Consumer:
+def provisioned_consumer(bench: MariaDBBench, as_: str | None = None) -> Consumer:
     """Return a new consumer with both logins provisioned."""
     app = bench.consumer(as_)
     for slot in ("a", "b"):
@@ -52,8 +52,8 @@ def served(bench: MariaDBBench, as_: str | None = None) -> Consumer:
 @pytest.mark.real
 @pytest.mark.rule("D2")
 @pytest.mark.rule("D5")
-def test_what_a_retired_login_made_goes_on(real: MariaDBBench) -> None:
-    app = served(real)
+def test_objects_of_a_retired_login_keep_working(real: MariaDBBench) -> None:
+    app = provisioned_consumer(real)
     with real.signed_in(app, credential(app)) as session:
         for statement in (
             "CREATE TABLE said (line text)",
@@ -81,7 +81,7 @@ def test_what_a_retired_login_made_goes_on(real: MariaDBBench) -> None:
 @pytest.mark.real
 @pytest.mark.rule("C2")
 def test_a_login_reaches_one_database(real: MariaDBBench) -> None:
-    app = served(real)
+    app = provisioned_consumer(real)
     alike = app.as_.replace("_", "x")
     with as_admin(real) as session:
         session.run(f"CREATE DATABASE {alike}")
@@ -101,8 +101,8 @@ def test_a_login_reaches_one_database(real: MariaDBBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("D2")
-def test_ensure_leaves_live_sessions_alone_and_retire_ends_those_of_its_login(real: MariaDBBench) -> None:
-    app = served(real)
+def test_ensure_keeps_sessions_and_retire_ends_them(real: MariaDBBench) -> None:
+    app = provisioned_consumer(real)
     with real.signed_in(app, credential(app)) as of_a, real.signed_in(app, credential(app, "b")) as of_b:
         real.adapter.ensure(real.backend, app, credential(app, secret="GMCANARYother"))
         assert of_a.run("SELECT 1") == of_b.run("SELECT 1") == [(1,)]
@@ -113,8 +113,8 @@ def test_ensure_leaves_live_sessions_alone_and_retire_ends_those_of_its_login(re
 
 
 @pytest.mark.real
-def test_rights_that_somebody_took_away_are_given_again(real: MariaDBBench) -> None:
-    app = served(real)
+def test_revoked_privileges_are_restored(real: MariaDBBench) -> None:
+    app = provisioned_consumer(real)
     with as_admin(real) as session:
         session.run(f"REVOKE CREATE ON `{app.as_.replace('_', chr(92) + '_')}`.* FROM {login_of(app, 'a')}")
     with pytest.raises(RejectedError, match="lacks some privileges"):
@@ -125,14 +125,14 @@ def test_rights_that_somebody_took_away_are_given_again(real: MariaDBBench) -> N
 
 @pytest.mark.real
 @pytest.mark.rule("D4")
-def test_every_administrator_of_that_name_and_password_is_changed(real: MariaDBBench) -> None:
+def test_admin_password_changes_for_every_host(real: MariaDBBench) -> None:
     assert real.backend.admin is not None
     query = "SELECT Host FROM mysql.user WHERE User = 'root' AND authentication_string = %s ORDER BY Host"
     new = Secret("GMCANARYnew")
     real.adapter.apply(real.backend, new)
     try:
         with real.session("root", new) as session:
-            assert session.run(query, digest(new)) == [("%",), ("localhost",)]
+            assert session.run(query, password_hash(new)) == [("%",), ("localhost",)]
     finally:
         real.adapter.apply(replace(real.backend, admin=new), real.backend.admin)
 
@@ -140,25 +140,25 @@ def test_every_administrator_of_that_name_and_password_is_changed(real: MariaDBB
 @pytest.mark.real
 @pytest.mark.rule("C10")
 @pytest.mark.rule("S53")
-def test_row_53_no_log_says_more_than_is_stored(real: MariaDBBench) -> None:
+def test_row_53_server_logs_contain_no_passwords(real: MariaDBBench) -> None:
     app = real.consumer()
     for password in PASSWORDS:
         real.adapter.ensure(real.backend, app, credential(app, secret=password))
         real.adapter.confirm(real.backend, app, credential(app, secret=password))
     real.adapter.retire(real.backend, app, "a")
     folder = real.server.folder
-    said = {name: (folder / name).read_text(errors="replace") for name in ("log", "general", "slow")}
+    output = {name: (folder / name).read_text(errors="replace") for name in ("log", "general", "slow")}
     binary = "".join(each.read_text(errors="replace") for each in folder.glob("binary*"))
-    assert "SHOW GRANTS" in said["general"], "the log is on"
-    assert "SHOW GRANTS" in said["slow"]
+    assert "SHOW GRANTS" in output["general"], "the log is on"
+    assert "SHOW GRANTS" in output["slow"]
     for password in PASSWORDS:
-        assert digest(Secret(password)) in binary, "other servers that follow this one need it"
-        assert not any(digest(Secret(password)) in text for text in said.values())
-    assert "GMCANARY" not in "".join(said.values()) + binary
+        assert password_hash(Secret(password)) in binary, "other servers that follow this one need it"
+        assert not any(password_hash(Secret(password)) in text for text in output.values())
+    assert "GMCANARY" not in "".join(output.values()) + binary
 
 
 @pytest.mark.real
-def test_a_user_of_somebody_else_stays(real: MariaDBBench) -> None:
+def test_unmanaged_user_is_not_modified(real: MariaDBBench) -> None:
     app = real.consumer()
     with as_admin(real) as session:
         session.run(f"GRANT SELECT ON mysql.* TO {login_of(app, 'a')} IDENTIFIED BY 'GMCANARY'")
@@ -172,7 +172,7 @@ def test_a_user_of_somebody_else_stays(real: MariaDBBench) -> None:
 
 
 @pytest.mark.real
-def test_what_waited_too_long_is_not_done_later(real: MariaDBBench) -> None:
+def test_timed_out_statement_does_not_run_later(real: MariaDBBench) -> None:
     """A backup may lock the whole server."""
     app = real.consumer()
     with as_admin(real) as backup:
@@ -188,7 +188,7 @@ def test_what_waited_too_long_is_not_done_later(real: MariaDBBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("D5", "E2")
-def test_what_a_restored_backup_runs_as_is_there(real: MariaDBBench) -> None:
+def test_definer_from_a_restored_dump_exists(real: MariaDBBench) -> None:
     """A dump names the login that was active then, but the new server has only the other login."""
     app = real.consumer()
     real.adapter.ensure(real.backend, app, credential(app, "a"))
@@ -209,11 +209,11 @@ def test_what_a_restored_backup_runs_as_is_there(real: MariaDBBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("D2", "E2")
-def test_a_whole_server_from_a_dump_has_the_logins_of_today(real: MariaDBBench) -> None:
+def test_full_server_restore_keeps_current_logins(real: MariaDBBench) -> None:
     """A dump overwrites the user tables, which the server only reads at its next start."""
     tables, older = ("global_priv", "db"), Secret("GMCANARYolder")
     today = real.rebuild()
-    app = served(real)
+    app = provisioned_consumer(real)
     real.adapter.apply(today, older)
     with real.session("root", older) as session:
         session.run("CREATE DATABASE dump")
@@ -240,12 +240,12 @@ def test_a_whole_server_from_a_dump_has_the_logins_of_today(real: MariaDBBench) 
 @pytest.mark.real
 @pytest.mark.rule("D2")
 @pytest.mark.parametrize("mode", ["ANSI", "ORACLE", "NO_BACKSLASH_ESCAPES"])
-def test_a_servers_own_way_to_quote_changes_nothing(real: MariaDBBench, mode: str) -> None:
+def test_sql_mode_does_not_affect_provisioning(real: MariaDBBench, mode: str) -> None:
     with as_admin(real) as session:
         ((usual,),) = session.run("SELECT @@GLOBAL.sql_mode")
         session.run("SET GLOBAL sql_mode = %s", mode)
         try:
-            app = served(real)
+            app = provisioned_consumer(real)
             real.adapter.confirm(real.backend, app, credential(app))
             real.adapter.remove(real.backend, app)
         finally:
@@ -291,13 +291,13 @@ def test_a_plugin_that_checks_passwords_refuses_no_consumer(real: MariaDBBench) 
                 real.adapter.confirm(real.backend, app, credential(app, slot))
                 assert session.run(strict) == [(1,)]
             with pytest.raises(RejectedError, match="strict-password-validation"):
-                session.run("CREATE USER somebody IDENTIFIED BY PASSWORD %s", digest(new))
+                session.run("CREATE USER somebody IDENTIFIED BY PASSWORD %s", password_hash(new))
             real.adapter.retire(real.backend, app, "a")
             real.adapter.apply(real.backend, new)
             assert real.backend.admin is not None
             real.adapter.apply(replace(real.backend, admin=new), real.backend.admin)
             with pytest.raises(RejectedError):
-                session.set_password("ALTER USER nobody IDENTIFIED BY PASSWORD %s", digest(new))
+                session.set_password("ALTER USER nobody IDENTIFIED BY PASSWORD %s", password_hash(new))
             assert session.run(strict) == [(1,)], "also after what failed"
         finally:
             session.run("UNINSTALL SONAME 'simple_password_check'")
@@ -306,13 +306,11 @@ def test_a_plugin_that_checks_passwords_refuses_no_consumer(real: MariaDBBench) 
 @pytest.mark.real
 @pytest.mark.rule("D2", "D4")
 @pytest.mark.parametrize("shuts_out", [0, 1])
-def test_no_login_of_the_mesh_ends_by_a_servers_rule_for_passwords(
-    real: MariaDBBench, shuts_out: int
-) -> None:
+def test_managed_passwords_never_expire(real: MariaDBBench, shuts_out: int) -> None:
     """Logins created by an earlier release inherit the server's password lifetime."""
     as_before = "JSON_REMOVE(Priv, '$.password_lifetime')"
     a_year_old = f"JSON_SET({as_before}, '$.password_last_changed', UNIX_TIMESTAMP() - 366 * 86400)"
-    app = served(real)
+    app = provisioned_consumer(real)
     with as_admin(real) as session:
 
         def passwords_are(made: str) -> None:
@@ -344,8 +342,8 @@ def test_no_login_of_the_mesh_ends_by_a_servers_rule_for_passwords(
 
 @pytest.mark.real
 @pytest.mark.rule("C2")
-def test_a_right_that_nobody_declared_is_named_with_what_takes_it_back(real: MariaDBBench) -> None:
-    app, other = served(real), served(real)
+def test_undeclared_grant_is_reported_with_a_fix(real: MariaDBBench) -> None:
+    app, other = provisioned_consumer(real), provisioned_consumer(real)
     with as_admin(real) as session:
         session.run(f"GRANT SELECT ON {other.as_}.* TO {login_of(app, 'a')}")
         with pytest.raises(BrokenResourceError) as amiss:
@@ -357,8 +355,8 @@ def test_a_right_that_nobody_declared_is_named_with_what_takes_it_back(real: Mar
 
 @pytest.mark.real
 @pytest.mark.parametrize("right", ["SELECT ON *.*", "ALL ON {0}.*", "{0}_readers"])
-def test_a_right_of_everybody_is_named_with_what_takes_it_back(real: MariaDBBench, right: str) -> None:
-    app = served(real)
+def test_public_grant_is_reported_with_a_fix(real: MariaDBBench, right: str) -> None:
+    app = provisioned_consumer(real)
     with as_admin(real) as session:
         session.run(f"CREATE ROLE {app.as_}_readers")
         session.run(f"GRANT {right.format(app.as_)} TO PUBLIC")
@@ -369,8 +367,8 @@ def test_a_right_of_everybody_is_named_with_what_takes_it_back(real: MariaDBBenc
 
 @pytest.mark.real
 @pytest.mark.rule("D2", "G9")
-def test_a_login_is_known_where_it_has_no_room(real: MariaDBBench) -> None:
-    app = served(real)
+def test_connection_limit_is_distinguished_from_wrong_password(real: MariaDBBench) -> None:
+    app = provisioned_consumer(real)
     with as_admin(real) as session:
         session.run(f"DROP DATABASE {app.as_}")
         with pytest.raises(ResourceGoneError):
@@ -387,8 +385,8 @@ def test_a_login_is_known_where_it_has_no_room(real: MariaDBBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize("bar", ["REQUIRE SSL", "WITH MAX_USER_CONNECTIONS -1"])
-def test_what_a_person_set_to_keep_a_login_out_is_named(real: MariaDBBench, bar: str) -> None:
-    app = served(real)
+def test_manual_login_restriction_is_reported_with_a_fix(real: MariaDBBench, bar: str) -> None:
+    app = provisioned_consumer(real)
     with as_admin(real) as session:
         session.run(f"ALTER USER {login_of(app, 'a')} {bar}")
         with pytest.raises(RejectedError, match="remove the restriction with") as named:
@@ -400,8 +398,8 @@ def test_what_a_person_set_to_keep_a_login_out_is_named(real: MariaDBBench, bar:
 
 @pytest.mark.real
 @pytest.mark.rule("D2", "D5")
-def test_a_retired_login_is_closed_and_its_work_goes_on(real: MariaDBBench) -> None:
-    app = served(real)
+def test_graceful_retire_keeps_open_sessions(real: MariaDBBench) -> None:
+    app = provisioned_consumer(real)
     with real.signed_in(app, credential(app)) as at_work:
         at_work.run("CREATE TABLE its_rows (line text)")
         at_work.run("BEGIN")
@@ -443,7 +441,7 @@ FINE = bytes((0, 0, 0, 2, 0, 0, 0))
     ],
     ids=["clear", "dialog", "a-file", "ssh"],
 )
-def test_a_strangers_server_is_told_nothing(answer: bytes, why: str) -> None:
+def test_hostile_server_never_receives_the_password(answer: bytes, why: str) -> None:
     heard = []
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
@@ -474,7 +472,7 @@ def test_a_strangers_server_is_told_nothing(answer: bytes, why: str) -> None:
         ({}, "app_athens_a@example.org", "GMCANARY", "without a prefix or suffix"),
     ],
 )
-def test_what_it_can_not_serve_is_rejected(
+def test_invalid_identity_or_login_is_rejected(
     changes: dict[str, Any], login: str, secret: str, why: str
 ) -> None:
     app = replace(Consumer("app@athens.database", "app_athens"), **changes)
@@ -484,24 +482,24 @@ def test_what_it_can_not_serve_is_rejected(
         )
 
 
-def test_an_empty_password_is_none() -> None:
+def test_empty_password_is_rejected() -> None:
     with pytest.raises(RejectedError, match="empty"):
-        digest(Secret(""))
+        password_hash(Secret(""))
     with pytest.raises(RejectedError, match="empty"):
         MariadbSession("127.0.0.1", 1, "app_a", Secret(""))
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("setting", ["read_only", "tx_read_only"])
-def test_a_server_that_takes_no_writes_says_so(real: MariaDBBench, setting: str) -> None:
+def test_read_only_server_is_reported(real: MariaDBBench, setting: str) -> None:
     assert not real.adapter.inventory(real.backend).failures
     with as_admin(real) as admin:
         admin.run(f"SET GLOBAL {setting} = ON")
         try:
-            (said,) = real.adapter.inventory(real.backend).failures
+            (output,) = real.adapter.inventory(real.backend).failures
         finally:
             admin.run(f"SET GLOBAL {setting} = OFF")
-    assert "rejects writes" in said and "read_only" in said
+    assert "rejects writes" in output and "read_only" in output
 
 
 @pytest.mark.real
@@ -515,8 +513,8 @@ def test_a_server_that_takes_no_writes_says_so(real: MariaDBBench, setting: str)
         "EVENT e ON SCHEDULE EVERY 1 DAY DO DELETE FROM t",
     ],
 )
-def test_a_dropped_user_that_something_runs_as_is_put_back_or_named(real: MariaDBBench, made: str) -> None:
-    app = served(real)
+def test_dropped_definer_is_restored_or_reported(real: MariaDBBench, made: str) -> None:
+    app = provisioned_consumer(real)
     given, old = credential(app, "b"), f"{app.as_}_old"
     with real.signed_in(app, credential(app)) as session:
         session.run("CREATE TABLE t (n int)")

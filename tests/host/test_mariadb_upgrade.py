@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from gitmesh.repo.yaml.document import read
-from tests.host.servers import ADMIN, mariadb_backend, mariadb_in, thrown_away
+from tests.host.servers import ADMIN, mariadb_backend, mariadb_in, temporary_server
 from tests.host.test_bring import as_administrator
 from tests.test_template import template
 
@@ -20,7 +20,7 @@ MODULE = read("modules/mariadb/module.yaml", template()["modules/mariadb/module.
 def test_an_upgrade_reaches_the_tables_of_consumers() -> None:
     """Debian has only one version, so no table needs a rebuild. The log shows that each is checked."""
     script = MODULE["containers"]["mariadb"]["files"]["/usr/local/bin/mariadb-upgrade"]["text"]
-    with thrown_away(mariadb_in) as server:
+    with temporary_server(mariadb_in) as server:
         folder = server.folder
         as_administrator(mariadb_backend(server), "CREATE DATABASE app", "CREATE TABLE app.kept (n int)")
         (folder / "data/.cache").mkdir()

@@ -55,14 +55,14 @@ def test_row_54_no_command_that_holds_secrets_dumps_a_core(tmp_path: Path, comma
 
 
 @pytest.mark.rule("S54")
-def test_row_54_nor_when_it_aborts(tmp_path: Path) -> None:
+def test_row_54_abort_dumps_no_core(tmp_path: Path) -> None:
     assert crashed(tmp_path, "pull", "SIGABRT")[:2] == [0, 0]
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.real
 @pytest.mark.rule("S54")
-def test_row_54_another_command_would(tmp_path: Path) -> None:
+def test_row_54_unprotected_command_dumps_a_core(tmp_path: Path) -> None:
     """Positive control: the tests above would notice a core file."""
     require(Path("/proc/sys/kernel/core_pattern").read_text().strip() == "core", "cores go elsewhere here")
     require(resource.getrlimit(resource.RLIMIT_CORE)[1] != 0, "no cores are allowed here")
@@ -73,14 +73,14 @@ def test_row_54_another_command_would(tmp_path: Path) -> None:
     assert held
 
 
-def test_every_command_that_is_kept_private_is_one() -> None:
+def test_secret_handling_commands_are_protected() -> None:
     there = {name for commands in COMMANDS.values() for name in commands}
     assert {"pull", "vault", "deploy", "enrol", "genesis"} <= KEEP_PRIVATE & there
 
 
 @pytest.mark.rule("S59")
 @pytest.mark.real
-def test_row_59_what_a_pull_holds_is_locked_in_memory_where_that_is_allowed(tmp_path: Path) -> None:
+def test_row_59_pull_locks_memory_if_permitted(tmp_path: Path) -> None:
     locks = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY
     require(locks or os.geteuid() == 0, "locking memory without a limit needs root")
     assert crashed(tmp_path, "pull")[2] > 0
@@ -90,7 +90,7 @@ def test_row_59_what_a_pull_holds_is_locked_in_memory_where_that_is_allowed(tmp_
 
 
 @pytest.mark.rule("S59")
-def test_row_59_a_mount_is_told_from_a_disk(tmp_path: Path) -> None:
+def test_row_59_memory_filesystems_are_detected(tmp_path: Path) -> None:
     device = tmp_path.stat().st_dev
     line = f"30 24 {os.major(device)}:{os.minor(device)} / / rw,relatime shared:1 - %s none rw\n"
     mounts = tmp_path / "mountinfo"
@@ -103,14 +103,14 @@ def test_row_59_a_mount_is_told_from_a_disk(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 @pytest.mark.rule("S59")
-def test_row_59_a_pull_says_that_secrets_lie_on_a_disk(
+def test_row_59_pull_warns_about_secrets_on_disk(
     settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = copy_of(settled, tmp_path / "world")
     monkeypatch.setattr(memory, "is_in_memory", lambda path: False)
     assert not any("disk" in each for each in world.pull("athens").remarks), "below another root"
     monkeypatch.setattr(memory, "_MACHINE", world.root("athens"))
-    (said,) = [each for each in world.pull("athens").remarks if "is on a disk" in each]
-    assert "run/gitmesh/secrets" in said and "mount a tmpfs" in said
+    (output,) = [each for each in world.pull("athens").remarks if "is on a disk" in each]
+    assert "run/gitmesh/secrets" in output and "mount a tmpfs" in output
     monkeypatch.setattr(memory, "is_in_memory", lambda path: True)
     assert not any("disk" in each for each in world.pull("athens").remarks)

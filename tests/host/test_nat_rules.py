@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.host.runtimes.nat_rules import NatClient, not_in
+from gitmesh.host.runtimes.nat_rules import NatClient, missing_from_listing
 
 IPTABLES = """\
 -A POSTROUTING -j NETAVARK-HOSTPORT-MASQ
@@ -21,8 +21,8 @@ ip daddr 10.77.0.11 udp dport 51820 dnat ip to 10.89.0.22:51820
 
 @pytest.mark.rule("E3")
 @pytest.mark.parametrize("listing", [IPTABLES, NFTABLES], ids=["iptables", "nftables"])
-def test_a_container_needs_its_networks_way_out_and_its_own_way_in(listing: str) -> None:
+def test_missing_masquerade_and_dnat_rules_are_detected(listing: str) -> None:
     whole = {NatClient("10.89.0.22", True), NatClient("10.89.0.3", False)}
     lacking = {NatClient("10.89.0.2", True), NatClient("10.89.1.2", False)}
-    assert not_in(listing, whole | lacking) == lacking
-    assert not_in("", whole) == whole
+    assert missing_from_listing(listing, whole | lacking) == lacking
+    assert missing_from_listing("", whole) == whole

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration, MountSpec
 from gitmesh.core.model.plan_steps import Verb
-from gitmesh.core.plan.node_plan import AssignmentPlan, RequestedVersion, plan
+from gitmesh.core.plan.node_plan import AssignmentPlan, RequestedVersion, plan_node
 from tests.host.declared import ADMIN, DATABASE, DECLARATION, rotated, with_container
 from tests.host.node import Node, overwrite
 
@@ -33,34 +33,34 @@ PAIRS = {
 @pytest.mark.rule("E8")
 @pytest.mark.rule("G2")
 @pytest.mark.parametrize("name", PAIRS)
-def test_the_plan_is_what_the_host_does(name: str, tmp_path: Path) -> None:
+def test_plan_matches_apply(name: str, tmp_path: Path) -> None:
     old, new = PAIRS[name]
     node = Node(tmp_path)
     node.apply(old)
     node.runtime.take()
     outcomes = node.apply(new)
-    assert sorted(node.runtime.take()) == sorted(_asked(old, new))
-    assert {(each.assignment, *said) for each in outcomes.values() for said in each.why.items()} == _why(
-        plan(old, new)
-    )
+    assert sorted(node.runtime.take()) == sorted(_planned_calls(old, new))
+    assert {
+        (each.assignment, *said) for each in outcomes.values() for said in each.why.items()
+    } == _planned_reasons(plan_node(old, new))
     node.root.close()
 
 
 @pytest.mark.rule("E8")
 @pytest.mark.rule("G2")
 @pytest.mark.parametrize("secret", [DATABASE, ADMIN])
-def test_a_rotation_is_planned_as_it_is_done(secret: str, tmp_path: Path) -> None:
-    planned = plan(DECLARATION, DECLARATION, after={secret: RequestedVersion(1)})
+def test_rotation_plan_matches_apply(secret: str, tmp_path: Path) -> None:
+    planned = plan_node(DECLARATION, DECLARATION, after={secret: RequestedVersion(1)})
     node = Node(tmp_path)
     node.apply(DECLARATION)
     outcomes = node.apply(DECLARATION, rotated(secret, "GMCANARYnew value"))
-    assert {(each.assignment, *said) for each in outcomes.values() for said in each.why.items()} == _why(
-        planned
-    )
+    assert {
+        (each.assignment, *said) for each in outcomes.values() for said in each.why.items()
+    } == _planned_reasons(planned)
     node.root.close()
 
 
-def _why(planned: tuple[AssignmentPlan, ...]) -> set[tuple[str, str, tuple[str, ...]]]:
+def _planned_reasons(planned: tuple[AssignmentPlan, ...]) -> set[tuple[str, str, tuple[str, ...]]]:
     """Return (assignment, container, reasons) for each planned recreate or reload."""
     verbs = (Verb.RECREATE, Verb.RELOAD)
     return {
@@ -71,10 +71,10 @@ def _why(planned: tuple[AssignmentPlan, ...]) -> set[tuple[str, str, tuple[str, 
     }
 
 
-def _asked(old: Declaration, new: Declaration) -> list[str]:
+def _planned_calls(old: Declaration, new: Declaration) -> list[str]:
     """Return the runtime calls that the plan predicts."""
     asked = []
-    for each in plan(old, new):
+    for each in plan_node(old, new):
         for step in each.steps:
             if step.verb in (Verb.STOP, Verb.RECREATE):
                 asked.append(f"stop {step.subject}")
@@ -86,7 +86,7 @@ def _asked(old: Declaration, new: Declaration) -> list[str]:
 
 
 @pytest.mark.rule("E3")
-def test_where_somebody_edited_another_file_a_reload_is_not_enough(tmp_path: Path) -> None:
+def test_drift_turns_a_reload_into_a_recreate(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.apply(RELOADS)
     overwrite(tmp_path / "run/gitmesh/secrets/app@athens/web/etc/app.json", "edited")

@@ -23,7 +23,7 @@ from gitmesh.core.model.declaration import (
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.policy import POLICY_FILE, Policy, read_policy
 from gitmesh.host.runtimes.base import SECRETS
-from tests.host.settled import command, copy_of, running
+from tests.host.settled import copy_of, deployed_files, run_pull
 from tests.world import World
 
 IMAGE = "docker.io/library/x:1@sha256:0"
@@ -87,14 +87,14 @@ def directory(location: str) -> AssignmentSpec:
         (Policy(ports=(30000, 32767)), published(22), "port 22"),
     ],
 )
-def test_row_64_each_kind_is_held_against_the_policy(policy: Policy, spec: AssignmentSpec, said: str) -> None:
+def test_row_64_policy_checks_each_resource_kind(policy: Policy, spec: AssignmentSpec, said: str) -> None:
     found = vetoed(policy, spec)
     assert said in found and bool(found) == bool(said)
 
 
 @pytest.mark.rule("S64")
 @pytest.mark.parametrize("mirror", ["evil.example/hub", "evil.example:5000", "evil"])
-def test_row_64_a_mirror_is_held_against_it_too(mirror: str) -> None:
+def test_row_64_policy_checks_registry_mirrors(mirror: str) -> None:
     spec = container(image="docker.io/library/x:1")
     declaration = Declaration("0" * 32, "hellas", "athens", "::1", "/", assignments={"x@athens": spec})
     mirrored = replace(declaration, registries={"docker.io": RegistrySpec(mirror)})
@@ -106,7 +106,7 @@ def test_row_64_a_mirror_is_held_against_it_too(mirror: str) -> None:
 
 
 @pytest.mark.rule("S64")
-def test_row_64_jobs_are_held_against_it_and_everything_is_said_at_once() -> None:
+def test_row_64_policy_reports_all_job_violations() -> None:
     like = JobSpec("daily", "like", "x", ContainerSpec("evil.example/x:1", plain={"privileged": True}))
     host = JobSpec("daily", "host", None, ContainerSpec("", command=("true",)))
     spec = AssignmentSpec("x", jobs={"like": like, "host": host})
@@ -161,7 +161,7 @@ def test_a_policy_is_read(tmp_path: Path) -> None:
         "roots: [/a]\nroots: [/b]\n",
     ],
 )
-def test_row_64_what_is_no_policy_is_not_taken_for_an_open_one(tmp_path: Path, text: str) -> None:
+def test_row_64_invalid_policy_fails_closed(tmp_path: Path, text: str) -> None:
     path = write(tmp_path, text)
     with pytest.raises(DamagedStateError) as raised:
         read_policy(tmp_path)
@@ -173,30 +173,30 @@ def test_row_64_what_is_no_policy_is_not_taken_for_an_open_one(tmp_path: Path, t
 
 @pytest.mark.integration
 @pytest.mark.rule("S64", "G9")
-def test_row_64_what_it_vetoes_is_named_and_stays_as_it_was_and_the_rest_goes_on(world: World) -> None:
+def test_row_64_veto_affects_only_its_assignment(world: World) -> None:
     sparta = world.root("sparta")
-    before = running(sparta)
+    before = deployed_files(sparta)
     write(sparta, "registries: [docker.io]\n")
     edited = sparta / "var/lib/gitmesh/files/postgres@sparta/postgres.environment"
     kept = edited.read_bytes()
     edited.unlink()
-    done = command(world, "sparta")
+    done = run_pull(world, "sparta")
     assert done.exit_code == 1
     assert f"umami@sparta: /{POLICY_FILE}: the registry ghcr.io is not allowed on this node" in done.output
     assert edited.read_bytes() == kept
-    assert running(sparta) == before
+    assert deployed_files(sparta) == before
     assert "postgres@sparta: /" not in done.output
 
 
 @pytest.mark.integration
 @pytest.mark.rule("S64")
-def test_row_64_on_a_new_node_nothing_of_it_is_placed(settled: World, tmp_path: Path) -> None:
+def test_row_64_vetoed_assignment_is_not_placed_on_a_new_node(settled: World, tmp_path: Path) -> None:
     world = copy_of(settled, tmp_path / "world")
     athens = world.root("athens")
     for part in ("var", "run"):
         (athens / part).rename(tmp_path / part)
     write(athens, "roots: [/srv]\n")
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert done.exit_code == 1 and "/var/lib/mesh/gitea/data is not allowed" in done.output
     assert not (athens / "var/lib/mesh").exists() and not (athens / SECRETS).exists()
     assert not (athens / "var/lib/gitmesh/files").exists()
@@ -204,10 +204,10 @@ def test_row_64_on_a_new_node_nothing_of_it_is_placed(settled: World, tmp_path: 
 
 @pytest.mark.integration
 @pytest.mark.rule("S64")
-def test_row_64_a_broken_policy_stops_the_pull_and_leaves_what_runs(world: World) -> None:
+def test_row_64_invalid_policy_stops_pull_and_keeps_services(world: World) -> None:
     athens = world.root("athens")
-    before = running(athens)
+    before = deployed_files(athens)
     write(athens, "roots: /srv\n")
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert done.exit_code == 1 and "nothing is applied until then" in done.output
-    assert running(athens) == before
+    assert deployed_files(athens) == before

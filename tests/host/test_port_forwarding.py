@@ -8,7 +8,7 @@ from gitmesh.host.node.port_probe import Reply
 from gitmesh.host.runtimes.port_forwarding import blocked_ports
 
 
-def test_a_server_that_began_to_listen_after_the_first_look_is_not_blocked() -> None:
+def test_port_that_opens_after_first_probe_is_not_blocked() -> None:
     with socket.create_server(("127.0.0.1", 0)) as inside, socket.socket() as published:
         published.bind(("127.0.0.1", 0))
         at, listens = published.getsockname(), inside.getsockname()[1]

@@ -26,9 +26,9 @@ from gitmesh.host.adapters.base import (
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession, verifier
 from gitmesh.trust.secret import Secret
-from tests.frames import with_locals
+from tests.frames import format_with_locals
 from tests.host.benches import PASSWORDS, PostgresBench, as_admin, consumer, credential, eventually, signed_in
-from tests.processes import own_secret, watched
+from tests.processes import unique_secret, watch_processes
 from tests.real import require
 
 
@@ -39,7 +39,7 @@ def real(request: pytest.FixtureRequest) -> PostgresBench:
 
 @pytest.mark.real
 @pytest.mark.rule("D5")
-def test_what_a_login_makes_belongs_to_the_consumer(real: PostgresBench) -> None:
+def test_objects_created_by_a_login_belong_to_the_consumer(real: PostgresBench) -> None:
     app = consumer()
     a, b = credential(app), credential(app, "b")
     for each in (a, b):
@@ -61,7 +61,7 @@ def test_what_a_login_makes_belongs_to_the_consumer(real: PostgresBench) -> None
 
 @pytest.mark.real
 @pytest.mark.rule("D2")
-def test_each_login_alters_what_the_other_made_while_both_work(real: PostgresBench) -> None:
+def test_both_logins_can_alter_each_others_objects(real: PostgresBench) -> None:
     app = consumer()
     a, b = credential(app), credential(app, "b")
     for each in (a, b):
@@ -83,7 +83,7 @@ def test_each_login_alters_what_the_other_made_while_both_work(real: PostgresBen
 
 @pytest.mark.real
 @pytest.mark.rule("D2")
-def test_ensure_leaves_live_sessions_alone_and_retire_ends_those_of_its_login(real: PostgresBench) -> None:
+def test_ensure_keeps_sessions_and_retire_ends_them(real: PostgresBench) -> None:
     app = consumer()
     a, b = credential(app), credential(app, "b")
     for each in (a, b):
@@ -119,7 +119,7 @@ def test_the_verifier_is_written_only_when_the_password_changes(real: PostgresBe
 
 
 @pytest.mark.real
-def test_asked_extensions_are_there_and_no_others(real: PostgresBench) -> None:
+def test_only_requested_extensions_are_installed(real: PostgresBench) -> None:
     app = consumer(extensions=["citext", "earthdistance"])
     real.adapter.ensure(real.backend, app, credential(app))
     real.adapter.ensure(real.backend, app, credential(app))
@@ -131,14 +131,14 @@ def test_asked_extensions_are_there_and_no_others(real: PostgresBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.parametrize("asked", [["no_such_extension"], ['citext"; SELECT 1; --'], "citext", [7]])
-def test_an_extension_that_is_none_is_rejected(real: PostgresBench, asked: object) -> None:
+def test_invalid_extension_is_rejected(real: PostgresBench, asked: object) -> None:
     app = consumer(extensions=asked)
     with pytest.raises(RejectedError):
         real.adapter.ensure(real.backend, app, credential(app))
 
 
 @pytest.mark.parametrize("as_", ['x"; DROP', "postgres", "template1", "pg_x", "a" * 19, "", "Ä", "a-b"])
-def test_an_identity_that_is_none_is_rejected_before_anything_is_reached(as_: str) -> None:
+def test_invalid_identity_is_rejected_before_connecting(as_: str) -> None:
     app = Consumer("app@athens.database", as_)
     nowhere = Backend("127.0.0.1", 1, "postgres", Secret("GMCANARY"))
     for verb in (Postgres().remove, Postgres().purge):
@@ -174,7 +174,7 @@ def test_no_consumer_is_given_a_role_that_is_not_its_own(real: PostgresBench) ->
 
 
 @pytest.mark.real
-def test_a_login_with_text_around_it_is_rejected(real: PostgresBench) -> None:
+def test_login_with_a_suffix_is_rejected(real: PostgresBench) -> None:
     app = consumer()
     affixed = Credential("a", f"{app.as_}_a@example.org", Secret("GMCANARY"))
     with pytest.raises(RejectedError, match="without a prefix or suffix"):
@@ -182,7 +182,7 @@ def test_a_login_with_text_around_it_is_rejected(real: PostgresBench) -> None:
 
 
 @pytest.mark.real
-def test_tls_is_required_where_the_provider_serves_it_so(real: PostgresBench) -> None:
+def test_required_tls_rejects_a_plaintext_server(real: PostgresBench) -> None:
     app = replace(consumer(), serves={"tls": "require"})
     encrypted = replace(real.backend, serves=app.serves)
     for verb in (
@@ -196,7 +196,7 @@ def test_tls_is_required_where_the_provider_serves_it_so(real: PostgresBench) ->
 
 
 @pytest.mark.real
-def test_tls_encrypts_where_the_server_has_it(real: PostgresBench) -> None:
+def test_connections_use_tls_if_required(real: PostgresBench) -> None:
     _certificate(real.server.log.parent / "data")
     app = replace(consumer(), serves={"tls": "require"})
     given = credential(app)
@@ -215,14 +215,14 @@ def test_tls_encrypts_where_the_server_has_it(real: PostgresBench) -> None:
                     n=given.login,
                 )
                 assert found == [[True]]
-            _changes_where_all_is_encrypted(real, session)
+            _rotate_admin_over_tls(real, session)
         finally:
             session.run("ALTER SYSTEM RESET ssl")
             session.run("SELECT pg_reload_conf()")
             eventually(lambda: session.one("SHOW ssl") == "off")
 
 
-def _changes_where_all_is_encrypted(real: PostgresBench, session: PostgresSession) -> None:
+def _rotate_admin_over_tls(real: PostgresBench, session: PostgresSession) -> None:
     """Change the administrator password on a TLS-only server, even if no consumer requires TLS."""
     rules = real.server.log.parent / "data/pg_hba.conf"
     before, new = rules.read_text(), Secret("GMCANARYnew")
@@ -258,7 +258,7 @@ def _certificate(folder: Path) -> None:
 
 
 @pytest.mark.real
-def test_a_server_that_is_busy_past_the_limit_is_slow(real: PostgresBench) -> None:
+def test_locked_server_times_out(real: PostgresBench) -> None:
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
@@ -268,7 +268,7 @@ def test_a_server_that_is_busy_past_the_limit_is_slow(real: PostgresBench) -> No
             Postgres(limit=0.3).ensure(real.backend, app, credential(app))
 
 
-def forms(secret: str) -> set[str]:
+def encoded_forms(secret: str) -> set[str]:
     """Return the encodings in which a secret could appear in a log."""
     raw = secret.encode()
     return {
@@ -286,7 +286,7 @@ def forms(secret: str) -> set[str]:
 @pytest.mark.rule("S53")
 def test_row_53_no_password_shows_in_the_servers_log_views_or_processes(real: PostgresBench) -> None:
     app = consumer()
-    own = own_secret()
+    own = unique_secret()
     passwords = [each + own for each in PASSWORDS]
     queries: list[str] = []
     done = threading.Event()
@@ -300,7 +300,7 @@ def test_row_53_no_password_shows_in_the_servers_log_views_or_processes(real: Po
     watcher = threading.Thread(target=watch)
     watcher.start()
     try:
-        with watched() as processes:
+        with watch_processes() as processes:
             for password in passwords:
                 given = credential(app, secret=password)
                 real.adapter.ensure(real.backend, app, given)
@@ -316,7 +316,7 @@ def test_row_53_no_password_shows_in_the_servers_log_views_or_processes(real: Po
     assert "GMCANARY" not in seen
     seen += b"\n".join(processes).decode(errors="replace")
     assert own not in seen
-    assert not [form for password in passwords for form in forms(password) if form in seen]
+    assert not [form for password in passwords for form in encoded_forms(password) if form in seen]
     assert "SCRAM-SHA-256$" not in seen
 
 
@@ -333,14 +333,14 @@ def test_row_53_no_error_carries_a_frame_that_holds_a_password(real: PostgresBen
     with pytest.raises(RejectedError) as preparing:
         verifier(Secret("GMCANARY\u0007"))
     for error in (signing_in.value, setting.value, preparing.value):
-        shown = with_locals(error)
+        shown = format_with_locals(error)
         assert "<secret>" in shown
         assert "GMCANARY" not in shown
         assert "SCRAM-SHA-256$" not in shown
 
 
 @pytest.mark.real
-def test_a_login_changed_beyond_recognition_is_closed_after_the_statement_shown(real: PostgresBench) -> None:
+def test_altered_login_can_be_retired_after_the_printed_fix(real: PostgresBench) -> None:
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:

@@ -67,9 +67,7 @@ def restored(real: PostgresBench, app: Consumer, owner: str = "postgres") -> Non
 @pytest.mark.real
 @pytest.mark.rule("D5", "E2")
 @pytest.mark.parametrize("for_itself", [True, False])
-def test_a_database_that_a_superuser_restored_is_the_consumers_again(
-    real: PostgresBench, for_itself: bool
-) -> None:
+def test_restored_database_is_transferred_to_the_consumer(real: PostgresBench, for_itself: bool) -> None:
     app, other = consumer(), consumer()
     given = credential(app)
     for each in (app, other):
@@ -117,7 +115,7 @@ def test_a_database_that_a_superuser_restored_is_the_consumers_again(
         "TYPE mood AS ENUM ()",
     ],
 )
-def test_what_a_superuser_made_is_given_also_where_it_is_no_table(real: PostgresBench, made: str) -> None:
+def test_non_table_objects_are_transferred_to_the_consumer(real: PostgresBench, made: str) -> None:
     app = consumer()
     given = credential(app)
     real.adapter.ensure(real.backend, app, given)
@@ -138,9 +136,7 @@ def test_what_a_superuser_made_is_given_also_where_it_is_no_table(real: Postgres
 @pytest.mark.real
 @pytest.mark.rule("E2", "G9")
 @pytest.mark.parametrize("knows_its_version", [True, False])
-def test_indexes_of_another_base_system_are_named_with_what_mends_them(
-    real: PostgresBench, knows_its_version: bool
-) -> None:
+def test_collation_mismatch_is_reported_with_a_fix(real: PostgresBench, knows_its_version: bool) -> None:
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
@@ -171,7 +167,7 @@ def _remarks_of(real: PostgresBench, app: Consumer) -> list[str]:
 
 @pytest.mark.real
 @pytest.mark.rule("E2", "G9")
-def test_what_can_not_be_put_right_holds_up_nothing_else(real: PostgresBench) -> None:
+def test_failed_repair_does_not_block_other_repairs(real: PostgresBench) -> None:
     """An event trigger rejects changes to one table and the update of one extension."""
     app = consumer()
     given = credential(app)
@@ -195,16 +191,16 @@ def test_what_can_not_be_put_right_holds_up_nothing_else(real: PostgresBench) ->
         versions = dict(session.run("SELECT extname, extversion FROM pg_extension"))
         assert versions["citext"] == "1.4" != versions["hstore"]
     # Some extensions can only be updated by the first statement of a session.
-    said = [line for line in real.server.log.read_text().splitlines() if "statement: " in line]
-    (updates,) = (line for line in said if 'ALTER EXTENSION "hstore" UPDATE' in line)
+    output = [line for line in real.server.log.read_text().splitlines() if "statement: " in line]
+    (updates,) = (line for line in output if 'ALTER EXTENSION "hstore" UPDATE' in line)
     session_id = re.search(r"\[\d+\]", updates)
     assert session_id is not None
-    assert next(line for line in said if session_id[0] in line) == updates
+    assert next(line for line in output if session_id[0] in line) == updates
 
 
 @pytest.mark.real
 @pytest.mark.rule("G13")
-def test_a_database_that_was_there_before_is_given_whole_by_the_printed_answer(real: PostgresBench) -> None:
+def test_printed_fix_adopts_an_existing_database(real: PostgresBench) -> None:
     app = consumer()
     before = f"{app.as_}_before"
     with as_admin(real) as session:
@@ -237,9 +233,7 @@ def test_a_database_that_was_there_before_is_given_whole_by_the_printed_answer(r
         "CREATE ROLE {0}_readers ROLE {0}; GRANT CONNECT ON DATABASE {1} TO {0}_readers",
     ],
 )
-def test_a_right_that_nobody_declared_is_named_with_what_takes_it_back(
-    real: PostgresBench, right: str
-) -> None:
+def test_undeclared_grant_is_reported_with_a_fix(real: PostgresBench, right: str) -> None:
     app, other = consumer(), consumer()
     new = credential(app, secret="GMCANARYnew")
     for each in (app, other):
@@ -256,7 +250,7 @@ def test_a_right_that_nobody_declared_is_named_with_what_takes_it_back(
 
 @pytest.mark.real
 @pytest.mark.parametrize("of", ["DATABASE {0}", "ROLE {0}_a", "ROLE {0}_a IN DATABASE {0}"])
-def test_one_consumer_that_can_not_write_is_named_with_what_ends_that(real: PostgresBench, of: str) -> None:
+def test_read_only_consumer_is_reported_with_a_fix(real: PostgresBench, of: str) -> None:
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
@@ -271,7 +265,7 @@ def test_one_consumer_that_can_not_write_is_named_with_what_ends_that(real: Post
 
 @pytest.mark.real
 @pytest.mark.rule("D5")
-def test_a_purge_takes_what_the_consumer_left_in_other_databases(real: PostgresBench) -> None:
+def test_purge_drops_objects_in_other_databases(real: PostgresBench) -> None:
     app, other = consumer(), consumer()
     for each in (app, other):
         real.adapter.ensure(real.backend, each, credential(each))
@@ -290,7 +284,7 @@ def test_a_purge_takes_what_the_consumer_left_in_other_databases(real: PostgresB
 
 @pytest.mark.real
 @pytest.mark.rule("D2", "G9")
-def test_a_login_is_known_where_its_database_has_no_room(real: PostgresBench) -> None:
+def test_connection_limit_is_distinguished_from_wrong_password(real: PostgresBench) -> None:
     app = consumer()
     b = credential(app, "b", "GMCANARYb")
     real.adapter.ensure(real.backend, app, credential(app))
@@ -306,7 +300,7 @@ def test_a_login_is_known_where_its_database_has_no_room(real: PostgresBench) ->
 
 
 @pytest.mark.real
-def test_a_limit_that_lets_nobody_in_is_lifted_or_named(real: PostgresBench) -> None:
+def test_zero_connection_limit_is_lifted_or_reported(real: PostgresBench) -> None:
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
@@ -324,7 +318,7 @@ def test_a_limit_that_lets_nobody_in_is_lifted_or_named(real: PostgresBench) -> 
 
 @pytest.mark.real
 @pytest.mark.rule("D2", "D5")
-def test_a_retired_login_is_closed_and_its_work_goes_on(real: PostgresBench) -> None:
+def test_graceful_retire_keeps_open_sessions(real: PostgresBench) -> None:
     app = consumer()
     a, b = credential(app), credential(app, "b")
     for each in (a, b):
@@ -339,10 +333,10 @@ def test_a_retired_login_is_closed_and_its_work_goes_on(real: PostgresBench) -> 
         at_work.run("INSERT INTO rows VALUES ('kept')")
         at_work.run("COMMIT")
     assert real.rows(app, b) == ["kept"]
-    eventually(lambda: _is_done_with(real, app))
+    eventually(lambda: _finish_retirement(real, app))
 
 
-def _is_done_with(real: PostgresBench, app: Consumer) -> bool:
+def _finish_retirement(real: PostgresBench, app: Consumer) -> bool:
     real.adapter.retire(real.backend, app, "a", at_once=False)
     return Login(app.as_, "a") not in real.adapter.inventory(real.backend).lingering
 
@@ -357,7 +351,7 @@ def _is_done_with(real: PostgresBench, app: Consumer) -> bool:
         "REVOKE ALL ON DATABASE {0} FROM {0}",
     ],
 )
-def test_rights_taken_by_hand_are_given_again(real: PostgresBench, taken: str) -> None:
+def test_revoked_privileges_are_restored(real: PostgresBench, taken: str) -> None:
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
@@ -370,7 +364,7 @@ def test_rights_taken_by_hand_are_given_again(real: PostgresBench, taken: str) -
 
 @pytest.mark.real
 @pytest.mark.rule("C2")
-def test_an_event_trigger_made_by_hand_stays_the_superusers(real: PostgresBench) -> None:
+def test_event_trigger_function_stays_owned_by_superuser(real: PostgresBench) -> None:
     """The function runs with the privileges of whoever alters a table, including the administrator."""
     app = consumer()
     real.adapter.ensure(real.backend, app, credential(app))
@@ -386,7 +380,7 @@ def test_an_event_trigger_made_by_hand_stays_the_superusers(real: PostgresBench)
 
 @pytest.mark.real
 @pytest.mark.rule("D2", "D5")
-def test_a_rotation_loses_nothing_where_the_server_ignores_whom_a_login_is_to_act_as(
+def test_rotation_works_if_server_ignores_the_role_setting(
     real: PostgresBench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PostgreSQL 17.1 and 15.9 keep the setting but start each session as the login itself."""
@@ -418,7 +412,7 @@ def test_a_rotation_loses_nothing_where_the_server_ignores_whom_a_login_is_to_ac
 
 @pytest.mark.real
 @pytest.mark.rule("D5")
-def test_what_was_set_for_a_login_holds_for_the_next(real: PostgresBench) -> None:
+def test_role_settings_carry_over_to_the_next_login(real: PostgresBench) -> None:
     app = consumer()
     a, b = credential(app), credential(app, "b")
 
@@ -439,7 +433,7 @@ def test_what_was_set_for_a_login_holds_for_the_next(real: PostgresBench) -> Non
 
 
 @pytest.mark.real
-def test_a_server_that_asks_no_password_or_takes_no_writes_says_so(real: PostgresBench) -> None:
+def test_trust_authentication_and_read_only_are_reported(real: PostgresBench) -> None:
     real.rebuild()
     with as_admin(real) as admin:
         rules = Path(str(admin.one("SHOW hba_file")))
@@ -472,7 +466,7 @@ def test_a_server_that_asks_no_password_or_takes_no_writes_says_so(real: Postgre
 
 
 @pytest.mark.real
-def test_a_server_whose_commits_wait_for_a_standby_that_is_gone_says_so(real: PostgresBench) -> None:
+def test_missing_synchronous_standby_is_reported(real: PostgresBench) -> None:
     real.rebuild()
     with as_admin(real) as admin:
         admin.run("ALTER SYSTEM SET synchronous_standby_names = 'gone'")
@@ -480,15 +474,15 @@ def test_a_server_whose_commits_wait_for_a_standby_that_is_gone_says_so(real: Po
     real.server.start()
     another = {"host": ADDRESS, "port": real.server.port, "replication": "database"}
     with pg8000.native.Connection("postgres", password=ADMIN, **another):  # such as a backup
-        (said,) = real.adapter.inventory(real.backend).failures
+        (output,) = real.adapter.inventory(real.backend).failures
     with as_admin(real) as admin:
-        for statement in said.rpartition(": ")[2].split(", then "):
+        for statement in output.rpartition(": ")[2].split(", then "):
             admin.run(statement)
     assert any(not real.adapter.inventory(real.backend).failures for _ in range(100))
 
 
 @pytest.mark.real
-def test_names_are_read_in_a_database_that_has_no_encoding(real: PostgresBench) -> None:
+def test_non_ascii_names_work_in_sql_ascii_database(real: PostgresBench) -> None:
     app = consumer("unencoded")
     login = credential(app, "a")
     real.adapter.ensure(real.backend, app, login)

@@ -43,7 +43,7 @@ def server(answer: Callable[[socket.socket], object]) -> Iterator[int]:
         thread.join(5)
 
 
-def says(text: bytes) -> Callable[[socket.socket], object]:
+def responder(text: bytes) -> Callable[[socket.socket], object]:
     """Return a handler that sends `text` for localhost/up and HTTP 400 for other requests."""
 
     def answer(connection: socket.socket) -> None:
@@ -68,25 +68,25 @@ def says(text: bytes) -> Callable[[socket.socket], object]:
     ],
 )
 def test_http(answer: bytes, why: str) -> None:
-    with server(says(answer)) as port:
+    with server(responder(answer)) as port:
         health = probe(HttpCheck(port, "/up"), HOST)
     assert health.works is (why == "") and why in health.why
     assert "GMCANARY" not in health.why
 
 
-def test_a_port_where_nobody_listens() -> None:
+def test_closed_port_is_unhealthy() -> None:
     with socket.create_server((HOST, 0)) as listening:
         port = listening.getsockname()[1]
     for check in (TcpCheck(port), HttpCheck(port, "/")):
         assert probe(check, HOST).why == f"port {port}: Connection refused"
 
 
-def test_a_port_that_takes_a_connection() -> None:
+def test_open_port_is_healthy() -> None:
     with server(lambda connection: None) as port:
         assert probe(TcpCheck(port), HOST).works
 
 
-def test_a_drip_ends_with_the_try() -> None:
+def test_trickling_response_times_out() -> None:
     def drip(connection: socket.socket) -> None:
         while True:
             connection.sendall(b"H")
@@ -97,7 +97,7 @@ def test_a_drip_ends_with_the_try() -> None:
     assert "did not respond" in health.why
 
 
-def test_https_without_a_certificate_for_the_address(tmp_path: Path) -> None:
+def test_https_probe_does_not_verify_the_certificate(tmp_path: Path) -> None:
     key, certificate = tmp_path / "key.pem", tmp_path / "certificate.pem"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
@@ -109,11 +109,11 @@ def test_https_without_a_certificate_for_the_address(tmp_path: Path) -> None:
 
     def answer(connection: socket.socket) -> None:
         with speaking.wrap_socket(connection, server_side=True) as secured:
-            says(b"HTTP/1.1 200 OK\r\n\r\n")(secured)
+            responder(b"HTTP/1.1 200 OK\r\n\r\n")(secured)
 
     with server(answer) as port:
         assert probe(HttpCheck(port, "/up", https=True), HOST).works
         assert not probe(HttpCheck(port, "/up"), HOST).works
-    with server(says(b"HTTP/1.1 200 OK\r\n\r\n")) as port:
+    with server(responder(b"HTTP/1.1 200 OK\r\n\r\n")) as port:
         health = probe(HttpCheck(port, "/up", https=True), HOST)
     assert health.why.startswith(f"port {port}: ")

@@ -32,7 +32,7 @@ from gitmesh.host.adapters.base import (
     ResourceGoneError,
     SessionLimitError,
     SignInError,
-    administrator,
+    admin_credentials,
     server_address,
 )
 from gitmesh.host.fill.holes import SecretValue, Values
@@ -109,14 +109,14 @@ def its(monkeypatch: pytest.MonkeyPatch) -> FakeAdapter:
     return made
 
 
-def said(provided: ProvisionResult) -> PreviousProvision:
+def as_previous(provided: ProvisionResult) -> PreviousProvision:
     """Convert a provisioning result to the state that the next pull starts from."""
     return PreviousProvision(dict(provided.confirms), dict(provided.answers), dict(provided.served))
 
 
 @pytest.mark.rule("D2")
 def test_a_credential_is_set_and_confirmed_with_its_login(its: FakeAdapter) -> None:
-    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
     assert its.said == [
         "ensure gitea_athens_a",
         "confirm gitea_athens_a",
@@ -126,7 +126,13 @@ def test_a_credential_is_set_and_confirmed_with_its_login(its: FakeAdapter) -> N
     assert provided.confirms == {each: Confirm("a", 1, applied=True) for each in (TO, OTHER)}
     assert provided.answers[TO] == {"database": "gitea"}
     assert (provided.failed, provided.waiting, provided.not_run) == ([], [], [])
-    moved = provide(DECLARATION, RUNNING, APPLYING | {TO: secret(1, 2, "b")}, said(provided), to_vault)
+    moved = provide(
+        DECLARATION,
+        RUNNING,
+        APPLYING | {TO: secret(1, 2, "b")},
+        before=as_previous(provided),
+        to_vault=to_vault,
+    )
     assert its.said[4:] == [
         "ensure gitea_athens_b",
         "confirm gitea_athens_b",
@@ -138,21 +144,23 @@ def test_a_credential_is_set_and_confirmed_with_its_login(its: FakeAdapter) -> N
 
 
 @pytest.mark.rule("D2", "E1")
-def test_what_was_confirmed_is_only_looked_at(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+def test_confirmed_credential_is_only_rechecked(its: FakeAdapter) -> None:
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.said.clear()
-    provided = provide(DECLARATION, RUNNING, APPLYING, before, to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault)
     assert its.said == ["confirm gitea_athens_a", "confirm umami_athens_a"]
     assert provided.confirms == before.confirms
 
 
 @pytest.mark.parametrize("lacks", ["address", "port", "login", None])
-def test_the_password_is_blamed_only_where_a_server_was_asked(
+def test_password_is_blamed_only_if_server_was_contacted(
     lacks: str | None, its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def inventory(backend: Backend) -> None:
         server_address("postgres", backend)
-        administrator("postgres", backend)
+        admin_credentials("postgres", backend)
         raise SignInError("wrong password")
 
     monkeypatch.setattr(its, "inventory", inventory)
@@ -160,7 +168,9 @@ def test_the_password_is_blamed_only_where_a_server_was_asked(
     provision = replace(provider.provides["postgres-database"], **({lacks: None} if lacks else {}))
     assignments = {"postgres@sparta": replace(provider, provides={"postgres-database": provision})}
     declaration = replace(DECLARATION, assignments=assignments)
-    ((_, why),) = provide(declaration, RUNNING, APPLYING, PreviousProvision(), to_vault).failed
+    ((_, why),) = provide(
+        declaration, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault
+    ).failed
     if lacks:
         assert why.startswith("postgres was not contacted: the adapter postgres needs `")
         assert "password" not in why
@@ -171,23 +181,25 @@ def test_the_password_is_blamed_only_where_a_server_was_asked(
         )
 
 
-def test_the_password_is_not_blamed_for_what_else_a_server_refuses(
+def test_password_is_not_blamed_for_other_rejections(
     its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def inventory(_: Backend) -> None:
         raise RejectedError("the disk is full")
 
     monkeypatch.setattr(its, "inventory", inventory)
-    ((_, why),) = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault).failed
+    ((_, why),) = provide(
+        DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault
+    ).failed
     assert why == "postgres at 127.0.0.12:5432 rejected the request: the disk is full"
 
 
 @pytest.mark.parametrize("answers", [0, 1], ids=["at once", "after its inventory"])
 @pytest.mark.parametrize("error", [BackendFullError, BackendBusyError, BackendDownError])
-def test_a_server_that_says_why_it_takes_no_requests_is_quoted(
+def test_server_reason_for_unavailability_is_quoted(
     error: type[BackendDownError], answers: int, its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    served = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault).served
+    served = provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault).served
     inventories = [its.inventory(Backend(admin=its.server.admin))] * answers
 
     def refuse(*_: object) -> Inventory:
@@ -195,7 +207,7 @@ def test_a_server_that_says_why_it_takes_no_requests_is_quoted(
 
     monkeypatch.setattr(its, "inventory", lambda _: inventories.pop() if inventories else refuse())
     monkeypatch.setattr(its, "ensure", refuse)
-    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
     found = {each.condition for each in provision_conditions(DECLARATION, provided, served)}
     assert {each.subject for each in found} == RUNNING
     assert {": its reason" in each.message for each in found} == {error is not BackendDownError}
@@ -208,10 +220,14 @@ def test_a_server_that_says_why_it_takes_no_requests_is_quoted(
 
 @pytest.mark.rule("D2", "E2")
 def test_a_rebuilt_backend_gets_every_credential_again(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.server.logins.clear()
     its.said.clear()
-    assert provide(DECLARATION, RUNNING, APPLYING, before, to_vault).confirms == before.confirms
+    assert (
+        provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault).confirms == before.confirms
+    )
     assert "ensure gitea_athens_a" in its.said and "ensure umami_athens_a" in its.said
     assert set(its.server.logins) == {"gitea_athens_a", "umami_athens_a"}
 
@@ -226,107 +242,117 @@ def declared(**said: Any) -> Declaration:
 
 
 @pytest.mark.rule("D5")
-def test_what_was_lost_is_missed_until_it_is_back_or_begins_anew(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+def test_lost_resource_fails_until_restored_or_marked_fresh(its: FakeAdapter) -> None:
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     rows = its.server.resources.pop("gitea_athens")
     for now in (1_700_000_000, 1_700_000_060):
-        provided = provide(DECLARATION, RUNNING, APPLYING, before, to_vault, now=now)
+        provided = provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault, now=now)
         (failed,) = provided.failed
         assert failed[0] == TO
         assert "the resource gitea_athens (missing since 2023-11-14 22:13 UTC" in failed[1]
         assert failed[1].endswith(": gitmesh assign gitea athens --fresh database")
         assert "gitea_athens" not in its.server.resources
         assert provided.confirms.keys() == {OTHER}
-        before = said(provided)
+        before = as_previous(provided)
     its.server.resources["gitea_athens"] = rows
-    back = provide(DECLARATION, RUNNING, APPLYING, before, to_vault)
+    back = provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault)
     assert back.failed == [] and back.confirms.keys() == {TO, OTHER}
     del its.server.resources["gitea_athens"]
-    assert provide(DECLARATION, RUNNING, APPLYING, said(back), to_vault).failed
-    again = provide(declared(begun=1), RUNNING, APPLYING, said(back), to_vault)
+    assert provide(DECLARATION, RUNNING, APPLYING, before=as_previous(back), to_vault=to_vault).failed
+    again = provide(declared(begun=1), RUNNING, APPLYING, before=as_previous(back), to_vault=to_vault)
     assert again.failed == [] and its.server.resources["gitea_athens"] == []
     del its.server.resources["gitea_athens"]
-    assert provide(declared(begun=1), RUNNING, APPLYING, said(again), to_vault).failed, "the word counts once"
+    assert provide(
+        declared(begun=1), RUNNING, APPLYING, before=as_previous(again), to_vault=to_vault
+    ).failed, "the word counts once"
 
 
 @pytest.mark.rule("G8")
-def test_nothing_empty_is_there_that_could_be_taken_for_what_is_to_come(its: FakeAdapter) -> None:
+def test_no_empty_resource_is_created_while_awaiting_data(its: FakeAdapter) -> None:
     before = PreviousProvision()
     for _ in range(2):
-        waits = provide(declared(awaits=True), RUNNING, APPLYING, before, to_vault)
+        waits = provide(declared(awaits=True), RUNNING, APPLYING, before=before, to_vault=to_vault)
         assert waits.failed == [] and waits.confirms.keys() == {TO, OTHER}, "its login is there"
         assert "gitea_athens" not in its.server.resources
-        before = said(waits)
-    forgotten = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
+        before = as_previous(waits)
+    forgotten = provide(declared(moved=True), RUNNING, APPLYING, before=before, to_vault=to_vault)
     ((to, why),) = forgotten.failed
     assert to == TO and "lacks the resource gitea_athens, although a commit marks the data as moved" in why
     its.server.resources["gitea_athens"] = ["copied"]
     for word in ("awaits", "moved"):
-        there = provide(declared(**{word: True}), RUNNING, APPLYING, before, to_vault)
+        there = provide(declared(**{word: True}), RUNNING, APPLYING, before=before, to_vault=to_vault)
         assert there.failed == [] and there.confirms.keys() == {TO, OTHER}
 
 
 @pytest.mark.rule("G8")
-def test_what_a_commit_says_is_there_is_not_made_where_it_is_not(its: FakeAdapter) -> None:
+def test_resource_marked_moved_is_not_created_empty(its: FakeAdapter) -> None:
     before = PreviousProvision()
     for _ in range(2):
-        provided = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
+        provided = provide(declared(moved=True), RUNNING, APPLYING, before=before, to_vault=to_vault)
         ((to, why),) = provided.failed
         assert (
             to == TO and "lacks the resource gitea_athens, although a commit marks the data as moved" in why
         )
         assert "gitea_athens" not in its.server.resources and provided.confirms.keys() == {OTHER}
-        before = said(provided)
+        before = as_previous(provided)
     its.server.resources["gitea_athens"] = ["copied"]
-    there = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
+    there = provide(declared(moved=True), RUNNING, APPLYING, before=before, to_vault=to_vault)
     assert there.failed == [] and there.confirms.keys() == {TO, OTHER}
     its.said.clear()
-    assert provide(DECLARATION, RUNNING, APPLYING, said(there), to_vault).failed == []
+    assert provide(DECLARATION, RUNNING, APPLYING, before=as_previous(there), to_vault=to_vault).failed == []
     assert not [each for each in its.said if each.startswith("ensure")], "once it works there nothing changes"
 
 
 @pytest.mark.rule("B11")
-def test_a_backend_that_is_down_is_waiting_and_takes_no_confirm_back(its: FakeAdapter) -> None:
+def test_down_backend_waits_and_keeps_confirms(its: FakeAdapter) -> None:
     its.server.state = "down"
-    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
     assert provided.waiting == [
         Dependency("postgres@sparta", "postgres at 127.0.0.12:5432", each) for each in (TO, OTHER)
     ]
     assert (provided.confirms, provided.failed) == ({}, [])
     its.server.state = "up"
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.server.state = "down"
-    assert provide(DECLARATION, RUNNING, APPLYING, before, to_vault).confirms == before.confirms
+    assert (
+        provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault).confirms == before.confirms
+    )
     newer = APPLYING | {TO: secret(1, 2, "b")}
-    assert provide(DECLARATION, RUNNING, newer, before, to_vault).confirms == {OTHER: before.confirms[OTHER]}
+    assert provide(DECLARATION, RUNNING, newer, before=before, to_vault=to_vault).confirms == {
+        OTHER: before.confirms[OTHER]
+    }
 
 
 @pytest.mark.rule("G9")
 def test_one_credential_that_fails_withholds_no_other(its: FakeAdapter) -> None:
     its.server.refuse.add("gitea_athens_a")
-    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
     assert provided.confirms.keys() == {OTHER}
     assert [each for each, _ in provided.failed] == [TO]
     assert "postgres@sparta refused the login" in provided.failed[0][1]
     assert "GMCANARY" not in provided.failed[0][1]
     its.server.state = "slow"
-    slow = provide(DECLARATION, RUNNING, APPLYING, said(provided), to_vault)
+    slow = provide(DECLARATION, RUNNING, APPLYING, before=as_previous(provided), to_vault=to_vault)
     assert slow.failed == [("postgres@sparta", "postgres at 127.0.0.12:5432 did not respond in time")]
     assert slow.confirms == provided.confirms
 
 
 @pytest.mark.rule("D2", "G9")
 @pytest.mark.parametrize("trouble", [BackendDownError("no place"), BackendTimeoutError("a lock")])
-def test_what_one_consumer_runs_into_is_its_own_trouble(its: FakeAdapter, trouble: Exception) -> None:
+def test_consumer_error_does_not_affect_other_consumers(its: FakeAdapter, trouble: Exception) -> None:
     others = tuple(consumer(OTHER, f"app{number}_athens") for number in range(5))
     store = DECLARATION.assignments["postgres@sparta"]
     provision = store.provides["postgres-database"]
     provides = {"postgres-database": replace(provision, consumers=(*provision.consumers[:1], *others))}
     declared = replace(DECLARATION, assignments={"postgres@sparta": replace(store, provides=provides)})
-    before = said(provide(declared, RUNNING, APPLYING, PreviousProvision(), to_vault))
+    before = as_previous(provide(declared, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault))
     its.server.trouble = dict.fromkeys(("gitea_athens_a", "app0_athens_a", "app1_athens_a"), trouble)
     newer = APPLYING | {OTHER: secret(2, 2, "b")}
-    provided = provide(declared, RUNNING, newer, before, to_vault)
+    provided = provide(declared, RUNNING, newer, before=before, to_vault=to_vault)
     assert [to for to, _ in provided.failed] == [TO], "the others have another login by now"
     assert str(trouble) in provided.failed[0][1]
     assert provided.confirms[TO] == before.confirms[TO]
@@ -334,62 +360,76 @@ def test_what_one_consumer_runs_into_is_its_own_trouble(its: FakeAdapter, troubl
 
 
 @pytest.mark.rule("D2")
-def test_a_login_without_room_works(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+def test_session_limit_is_only_a_remark(its: FakeAdapter) -> None:
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.server.trouble["gitea_athens_a"] = SessionLimitError("too many connections for database")
-    provided = provide(DECLARATION, RUNNING, APPLYING, before, to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault)
     assert (provided.confirms, provided.failed) == (before.confirms, [])
     assert provided.remarks == [f"postgres@sparta: {TO}: too many connections for database"]
 
 
-def test_a_backend_that_takes_no_writes_has_failed_and_rotates_all_the_same(
+def test_read_only_backend_fails_but_applies_credentials(
     its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(its, "inventory", lambda _: Inventory(failures=("it takes no writes",)))
-    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
     assert provided.failed == [("postgres@sparta", "it takes no writes")] and provided.confirms[TO].applied
 
 
 @pytest.mark.rule("D2")
-def test_what_is_amiss_takes_no_login_back(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+def test_broken_resource_keeps_its_login_confirmed(its: FakeAdapter) -> None:
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.server.trouble["gitea_athens_b"] = BrokenResourceError("everybody may read it")
-    provided = provide(DECLARATION, RUNNING, APPLYING | {TO: secret(1, 2, "b")}, before, to_vault)
+    provided = provide(
+        DECLARATION, RUNNING, APPLYING | {TO: secret(1, 2, "b")}, before=before, to_vault=to_vault
+    )
     assert provided.confirms[TO].applied
     assert [to for to, why in provided.failed if "everybody may read it" in why] == [TO]
 
 
 @pytest.mark.rule("D4", "G9")
-def test_an_administrator_who_is_refused_is_said_once_with_the_way_out(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+def test_rejected_administrator_is_reported_once_with_a_fix(its: FakeAdapter) -> None:
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.server.admin = Secret("GMCANARYperson")
     del its.server.logins["umami_athens_a"]
-    provided = provide(DECLARATION, RUNNING, APPLYING, before, to_vault)
+    provided = provide(DECLARATION, RUNNING, APPLYING, before=before, to_vault=to_vault)
     ((whose, why),) = provided.failed
     assert whose == "postgres@sparta" and f"gitmesh reveal {ADMIN}" in why
     assert provided.confirms == before.confirms, "who can sign in still does"
     changing = {ADMIN: replace(secret(0, 2, "b"), phase=Phase.CHANGE, beside=secret(0))}
-    rotating = provide(DECLARATION, RUNNING, APPLYING | changing, before, to_vault)
+    rotating = provide(DECLARATION, RUNNING, APPLYING | changing, before=before, to_vault=to_vault)
     assert len(rotating.failed) == 1 and f"gitmesh reveal {ADMIN}" in rotating.failed[0][1]
     assert [each.requirement for each in provided.waiting] == [OTHER]
 
 
 @pytest.mark.rule("D5")
 def test_a_restored_backup_brings_no_retired_login_back(its: FakeAdapter) -> None:
-    before = said(
-        provide(DECLARATION, RUNNING, APPLYING | {TO: secret(1, 2, "b")}, PreviousProvision(), to_vault)
+    before = as_previous(
+        provide(
+            DECLARATION,
+            RUNNING,
+            APPLYING | {TO: secret(1, 2, "b")},
+            before=PreviousProvision(),
+            to_vault=to_vault,
+        )
     )
     its.server.logins["gitea_athens_a"] = ("gitea_athens", secret(1).value)
     its.said.clear()
     current = APPLYING | {TO: secret(1, 2, "b")}
-    provided = provide(DECLARATION, RUNNING, current, before, to_vault)
+    provided = provide(DECLARATION, RUNNING, current, before=before, to_vault=to_vault)
     assert its.said == ["confirm gitea_athens_b", "retire gitea_athens_a", "confirm umami_athens_a"]
     assert "gitea_athens_a" not in its.server.logins and provided.failed == []
     its.server.logins["gitea_athens_a"] = ("gitea_athens", secret(1).value)
-    again = provide(DECLARATION, RUNNING, current, said(provided), to_vault)
-    assert again.did == [f"postgres@sparta: disabled an old login of {TO} that had reappeared"]
+    again = provide(DECLARATION, RUNNING, current, before=as_previous(provided), to_vault=to_vault)
+    assert again.changes == [f"postgres@sparta: disabled an old login of {TO} that had reappeared"]
     moving = current | {TO: replace(secret(1, 3, "a"), phase=Phase.MOVE, beside=secret(1, 2, "b"))}
-    provide(DECLARATION, RUNNING, moving, said(provided), to_vault)
+    provide(DECLARATION, RUNNING, moving, before=as_previous(provided), to_vault=to_vault)
     assert {"gitea_athens_a", "gitea_athens_b"} <= its.server.logins.keys(), "both work while readers move"
 
 
@@ -398,32 +438,38 @@ def test_a_rotation_ends_a_login_that_the_backend_does_not_list(
     its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After manual changes, a login may no longer be recognised as managed."""
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     monkeypatch.setattr(its, "inventory", lambda _: Inventory())
     retiring = APPLYING | {TO: replace(secret(1, 2, "b"), phase=Phase.RETIRE)}
-    assert provide(DECLARATION, RUNNING, retiring, before, to_vault).confirms[TO].stopped
+    assert provide(DECLARATION, RUNNING, retiring, before=before, to_vault=to_vault).confirms[TO].stopped
     assert "gitea_athens_a" not in its.server.logins
 
 
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("urgent", [False, True])
-def test_the_sessions_of_a_retired_login_go_on_for_a_day(its: FakeAdapter, urgent: bool) -> None:
+def test_retired_login_sessions_get_a_day_of_grace(its: FakeAdapter, urgent: bool) -> None:
     hurry = {TO} if urgent else ()
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     its.server.sessions.add("gitea_athens_a")
     retiring = APPLYING | {TO: replace(secret(1, 2, "b"), phase=Phase.RETIRE)}
     for hours in (0, 1, 24, 25, 26):
         now = 1_700_000_000 + hours * 3600
-        provided = provide(DECLARATION, RUNNING, retiring, before, to_vault, now=now, urgent=hurry)
+        provided = provide(
+            DECLARATION, RUNNING, retiring, before=before, to_vault=to_vault, now=now, urgent=hurry
+        )
         assert provided.confirms[TO].stopped, "nobody signs in with it"
         assert "gitea_athens_a" not in its.server.logins
         # Open sessions are first noticed one pull after the login is retired.
         assert its.server.sessions == ({"gitea_athens_a"} if hours < 25 and not urgent else set())
-        before = said(provided)
+        before = as_previous(provided)
 
 
 @pytest.mark.rule("G9")
-def test_a_silent_backend_is_not_asked_by_every_consumer(its: FakeAdapter) -> None:
+def test_unresponsive_backend_is_not_retried_per_consumer(its: FakeAdapter) -> None:
     many = tuple(consumer(TO, f"app{number}_athens") for number in range(9))
     store = DECLARATION.assignments["postgres@sparta"]
     provides = {"postgres-database": replace(store.provides["postgres-database"], consumers=many)}
@@ -431,37 +477,46 @@ def test_a_silent_backend_is_not_asked_by_every_consumer(its: FakeAdapter) -> No
     for state in ("slow", "down"):
         its.server.state = state
         its.said.clear()
-        provided = provide(declared, RUNNING, APPLYING, PreviousProvision(), to_vault)
+        provided = provide(declared, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
         assert its.said == []
         assert len(provided.waiting) == 9
 
 
 @pytest.mark.rule("D2")
-def test_what_is_asked_anew_is_made_anew(its: FakeAdapter) -> None:
-    before = said(provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault))
+def test_changed_parameters_rerun_ensure(its: FakeAdapter) -> None:
+    before = as_previous(
+        provide(DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault)
+    )
     store = DECLARATION.assignments["postgres@sparta"]
     provision = store.provides["postgres-database"]
     asking = replace(provision.consumers[0], asks={"extensions": ["citext"]})
     provides = {"postgres-database": replace(provision, consumers=(asking, provision.consumers[1]))}
     declared = replace(DECLARATION, assignments={"postgres@sparta": replace(store, provides=provides)})
     its.said.clear()
-    provide(declared, RUNNING, APPLYING, before, to_vault)
+    provide(declared, RUNNING, APPLYING, before=before, to_vault=to_vault)
     assert its.said == ["ensure gitea_athens_a", "confirm gitea_athens_a", "confirm umami_athens_a"]
 
 
-def test_nothing_is_asked_of_a_provider_that_is_not_there_yet(its: FakeAdapter) -> None:
-    assert provide(DECLARATION, (), APPLYING, PreviousProvision(), to_vault) == ProvisionResult()
+def test_provider_is_skipped_until_ready(its: FakeAdapter) -> None:
+    assert (
+        provide(DECLARATION, (), APPLYING, before=PreviousProvision(), to_vault=to_vault) == ProvisionResult()
+    )
     without_admin = {each: value for each, value in APPLYING.items() if each != ADMIN}
-    assert provide(DECLARATION, RUNNING, without_admin, PreviousProvision(), to_vault) == ProvisionResult()
-    looked = provide(DECLARATION, RUNNING, {ADMIN: APPLYING[ADMIN]}, PreviousProvision(), to_vault)
-    assert replace(looked, found={}) == ProvisionResult()
+    assert (
+        provide(DECLARATION, RUNNING, without_admin, before=PreviousProvision(), to_vault=to_vault)
+        == ProvisionResult()
+    )
+    looked = provide(
+        DECLARATION, RUNNING, {ADMIN: APPLYING[ADMIN]}, before=PreviousProvision(), to_vault=to_vault
+    )
+    assert replace(looked, inventories={}) == ProvisionResult()
     assert its.said == []
 
 
-def test_an_adapter_of_a_later_version_is_named_once(its: FakeAdapter) -> None:
+def test_unknown_adapter_is_reported_once(its: FakeAdapter) -> None:
     spec_ = AssignmentSpec("x", provides={"route": ProvisionSpec("edge"), "secret": ProvisionSpec("vault")})
     declared = Declaration("0" * 32, "hellas", "sparta", "::1", "/", assignments={"caddy@sparta": spec_})
-    provided = provide(declared, {"caddy@sparta"}, {}, PreviousProvision(), to_vault)
+    provided = provide(declared, {"caddy@sparta"}, {}, before=PreviousProvision(), to_vault=to_vault)
     assert provided.not_run == [
         "caddy@sparta: skipped because this node cannot run it: adapter edge of route"
     ]
@@ -505,7 +560,7 @@ def sign_in(
     monkeypatch.setattr(under_test, "authenticate", authenticate)
     provided = ProvisionResult()
     values = Values({TO: secret(1, version, "b" if version == 2 else "a")})
-    sign_in_all(READER, {"gitea@athens"}, values, before, provided)
+    sign_in_all(READER, {"gitea@athens"}, values, confirmed=before, provision_result=provided)
     return provided, logins
 
 
@@ -545,8 +600,10 @@ def test_a_reader_that_can_not_sign_in_confirms_nothing(monkeypatch: pytest.Monk
 
 
 @pytest.mark.rule("G12")
-def test_what_answers_at_the_port_of_a_provider_that_is_down_is_not_asked(its: FakeAdapter) -> None:
+def test_port_of_a_stopped_provider_is_not_contacted(its: FakeAdapter) -> None:
     """Another server on that port might accept the password, for example if it trusts local clients."""
-    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault, down=RUNNING)
-    assert not (its.said or provided.found or provided.confirms or provided.failed)
+    provided = provide(
+        DECLARATION, RUNNING, APPLYING, before=PreviousProvision(), to_vault=to_vault, down=RUNNING
+    )
+    assert not (its.said or provided.inventories or provided.confirms or provided.failed)
     assert [each.requirement for each in provided.waiting] == [TO, OTHER]

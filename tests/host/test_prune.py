@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from tests.host.declared import DECLARATION
-from tests.host.node import PASSWORD_FILE, Node, operations
+from tests.host.node import PASSWORD_FILE, Node, record_operations
 
 EMPTY = replace(DECLARATION, assignments={})
 
 
 @pytest.mark.rule("E5", "G12")
-def test_c101_the_last_module_leaves_an_empty_node_and_its_data(node: Node) -> None:
+def test_c101_removing_all_assignments_keeps_data(node: Node) -> None:
     node.apply()
     precious = node.path / "var/lib/mesh/app/data/precious"
     precious.write_text("data")
@@ -25,7 +25,7 @@ def test_c101_the_last_module_leaves_an_empty_node_and_its_data(node: Node) -> N
 
 
 @pytest.mark.rule("G12", "E5")
-def test_c107_what_can_not_be_removed_is_said_and_tried_again(node: Node) -> None:
+def test_c107_failed_removal_is_reported_and_retried(node: Node) -> None:
     node.apply()
     gone = node.path / PASSWORD_FILE.removeprefix("/")
     assert gone.exists()
@@ -38,6 +38,6 @@ def test_c107_what_can_not_be_removed_is_said_and_tried_again(node: Node) -> Non
     outcome = node.apply(EMPTY)["app@athens"]
     assert outcome.result == "failed" and gone.exists()
     fsops.fault = fsops._no_fault
-    assert operations(lambda: node.apply(EMPTY)) != []
+    assert record_operations(lambda: node.apply(EMPTY)) != []
     assert not gone.exists()
     assert node.apply(EMPTY) == {}

@@ -17,7 +17,7 @@ from gitmesh.host.runtimes.base import SECRETS
 from gitmesh.trust import canonical
 from gitmesh.trust.document_bytes import payload_of, read_signed, sign_document
 from gitmesh.trust.documents import Approval, Deploy, DeployerRole, Report, SealedHeader, sealed_name
-from gitmesh.trust.keys import SigningKey, raw_seal, raw_sign, read_key
+from gitmesh.trust.keys import SigningKey, raw_sealing_key, raw_signing_key, read_key
 from gitmesh.trust.seal import seal
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.vault_index import IndexSecret, VaultIndex
@@ -26,13 +26,13 @@ from tests.host.settled import (
     SITE,
     STATS,
     Faults,
-    answer,
-    command,
     copy_of,
-    files_at,
+    deployed_files,
     flipped,
+    publish_answers,
     reboot,
-    running,
+    run_pull,
+    update_ref_files,
 )
 from tests.trust.roots import sign_root
 from tests.world import DATABASE, DAY, World
@@ -59,7 +59,7 @@ def put(world: World, ref: str, name: str, blob: bytes | None) -> None:
     world.send(ref, held if blob is None else {**held, name: blob})
 
 
-def changed(blob: bytes) -> Iterator[bytes]:
+def corruptions(blob: bytes) -> Iterator[bytes]:
     """Yield corrupted copies of a document, skipping changes to only the signature's key hint."""
     hint = blob.find(b'"keyid"')
     for each in flipped(blob):
@@ -80,10 +80,10 @@ def deployer(world: World) -> SigningKey:
     return read_key(world.root("delphi") / "etc/gitmesh/controller/deploy.key", SigningKey)
 
 
-def said_stale(world: World) -> str | None:
+def reported_stale_reason(world: World) -> str | None:
     """Return why athens reports its deployment as stale, or None."""
     blob, key = world.files("refs/gitmesh/report/athens")["report.json"], world.installed("athens").sign()
-    report, _ = read_signed(Report, blob, world.trusted_root().mesh, [key.public])
+    report, _ = read_signed(Report, blob, world.trusted_root().mesh, keys=[key.public])
     return report.stale
 
 
@@ -92,24 +92,22 @@ def said_stale(world: World) -> str | None:
 
 @pytest.mark.rule("F1", "S11", "S28")
 @pytest.mark.parametrize("name", CHAIN)
-def test_row_11_a_changed_byte_of_the_chain_changes_nothing_that_runs(
-    world: World, athens: Path, name: str
-) -> None:
-    before, good = running(athens), world.files(CHAIN[name])[name]
-    for blob in changed(good):
+def test_row_11_tampered_chain_leaves_services_unchanged(world: World, athens: Path, name: str) -> None:
+    before, good = deployed_files(athens), world.files(CHAIN[name])[name]
+    for blob in corruptions(good):
         put(world, CHAIN[name], name, blob)
         pulled = world.pull("athens")
         assert pulled.stale and pulled.seq == 1, blob[:80]
-        assert running(athens) == before
-    done = command(world, "athens")
+        assert deployed_files(athens) == before
+    done = run_pull(world, "athens")
     assert done.exit_code == 75 and "keeps running deploy 1" in done.output
     put(world, CHAIN[name], name, good)
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.rule("S32", "F1")
-def test_row_32_half_of_it_is_refused_whole(world: World, athens: Path) -> None:
-    before = running(athens)
+def test_row_32_incomplete_deploy_is_refused(world: World, athens: Path) -> None:
+    before = deployed_files(athens)
     for name, ref in CHAIN.items():
         good = world.files(ref)[name]
         put(world, ref, name, None)
@@ -120,17 +118,17 @@ def test_row_32_half_of_it_is_refused_whole(world: World, athens: Path) -> None:
         world.send(ref, None)
         assert f"origin has no {ref} (missing)" in world.pull("athens").stale
         world.send(ref, files)
-    assert running(athens) == before
+    assert deployed_files(athens) == before
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.rule("S14", "S28")
 def test_row_14_a_changed_root_is_refused(world: World, athens: Path) -> None:
-    before, good = running(athens), world.files(FRESH)["trust/1.root.json"]
-    for blob in (*changed(good), good):
+    before, good = deployed_files(athens), world.files(FRESH)["trust/1.root.json"]
+    for blob in (*corruptions(good), good):
         put(world, FRESH, "trust/2.root.json", blob)
         assert world.pull("athens").stale
-        assert running(athens) == before
+        assert deployed_files(athens) == before
     put(world, FRESH, "trust/2.root.json", None)
     assert world.pull("athens").stale == ""
     # The first root is already pinned, so the published copy is ignored.
@@ -138,7 +136,7 @@ def test_row_14_a_changed_root_is_refused(world: World, athens: Path) -> None:
     assert world.pull("athens").stale == ""
 
 
-def _next(world: World, domain: str = "forge.example.org") -> dict[str, dict[str, bytes]]:
+def _deploy_change(world: World, domain: str = "forge.example.org") -> dict[str, dict[str, bytes]]:
     """Deploy and pull a change, and return the files of the previously published refs."""
     old = {ref: world.files(ref) for ref in (FRESH, SHARD, MINE, SEALED)}
     text = (world.mesh / "assignments/athens/gitea.yaml").read_text()
@@ -153,74 +151,74 @@ def _next(world: World, domain: str = "forge.example.org") -> dict[str, dict[str
 @pytest.mark.smoke
 @pytest.mark.rule("S1", "F1")
 def test_row_01_a_whole_older_deploy_is_refused(world: World, athens: Path) -> None:
-    old = _next(world)
-    before = running(athens)
+    old = _deploy_change(world)
+    before = deployed_files(athens)
     for ref in (FRESH, SHARD, MINE):
         world.send(ref, old[ref])
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert done.exit_code == 75 and "rollback" in done.output
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.rule("S2", "F1")
 def test_row_02_an_older_approval_under_a_newer_deploy_is_refused(world: World, athens: Path) -> None:
-    old = _next(world)
-    before = running(athens)
-    mesh, keys = world.trusted_root().mesh, [raw_sign(deployer(world).public_text)]
-    approval, digest = read_signed(Approval, old[FRESH]["approval.json"], mesh, keys)
-    newest, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys)
+    old = _deploy_change(world)
+    before = deployed_files(athens)
+    mesh, keys = world.trusted_root().mesh, [raw_signing_key(deployer(world).public_text)]
+    approval, digest = read_signed(Approval, old[FRESH]["approval.json"], mesh, keys=keys)
+    newest, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys=keys)
     forged = replace(newest, seq=3, approval_seq=approval.seq, approval_sha256=digest)
     for ref in (SHARD, MINE):
         world.send(ref, old[ref])
     world.send(FRESH, {**old[FRESH], "deploy.json": sign_document(forged, [deployer(world)])})
     pulled = world.pull("athens")
     assert "approval" in pulled.stale and "rollback" in pulled.stale
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.rule("S9", "F1")
 def test_row_09_one_old_document_among_new_ones_is_refused(world: World, athens: Path) -> None:
-    old = _next(world)
-    before = running(athens)
+    old = _deploy_change(world)
+    before = deployed_files(athens)
     for name, ref in CHAIN.items():
         new = world.files(ref)[name]
         put(world, ref, name, old[ref][name])
         assert world.pull("athens").stale, name
         put(world, ref, name, new)
-    assert running(athens) == before
+    assert deployed_files(athens) == before
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.rule("S10", "F1")
-def test_row_10_one_number_with_two_contents_is_an_alarm(world: World, athens: Path) -> None:
-    before = running(athens)
-    mesh, keys = world.trusted_root().mesh, [raw_sign(deployer(world).public_text)]
-    deploy, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys)
+def test_row_10_equivocation_is_refused_and_reported(world: World, athens: Path) -> None:
+    before = deployed_files(athens)
+    mesh, keys = world.trusted_root().mesh, [raw_signing_key(deployer(world).public_text)]
+    deploy, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys=keys)
     other = replace(deploy, expires=deploy.expires - 1)
     put(world, FRESH, "deploy.json", sign_document(other, [deployer(world)]))
     pulled = world.pull("athens")
     assert "equivocation" in pulled.stale
-    assert running(athens) == before
-    assert said_stale(world) == pulled.stale
+    assert deployed_files(athens) == before
+    assert reported_stale_reason(world) == pulled.stale
     put(world, FRESH, "deploy.json", sign_document(deploy, [deployer(world)]))
     assert world.pull("athens").stale == ""
-    assert said_stale(world) is None
+    assert reported_stale_reason(world) is None
 
 
 @pytest.mark.rule("S11", "F1")
 def test_row_11_another_nodes_documents_are_refused(world: World, athens: Path) -> None:
-    before = running(athens)
+    before = deployed_files(athens)
     world.send(MINE, world.files("refs/gitmesh/node/sparta"))
     assert "does not match the approved digest" in world.pull("athens").stale
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.rule("F1")
 def test_an_approval_signed_by_anyone_else_is_refused(world: World, athens: Path) -> None:
-    before = running(athens)
-    mesh, keys = world.trusted_root().mesh, [raw_sign(deployer(world).public_text)]
-    approval, _ = read_signed(Approval, world.files(FRESH)["approval.json"], mesh, keys)
-    deploy, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys)
+    before = deployed_files(athens)
+    mesh, keys = world.trusted_root().mesh, [raw_signing_key(deployer(world).public_text)]
+    approval, _ = read_signed(Approval, world.files(FRESH)["approval.json"], mesh, keys=keys)
+    deploy, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys=keys)
     stranger = SigningKey.generate()
     forged = replace(approval, seq=2)
     names = canonical.digest(canonical.encode(payload_of(forged)))
@@ -230,50 +228,48 @@ def test_an_approval_signed_by_anyone_else_is_refused(world: World, athens: Path
     assert "signature" in world.pull("athens").stale
     put(world, FRESH, "deploy.json", sign_document(after, [stranger]))
     assert "signature" in world.pull("athens").stale
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 # --- vault documents -----------------------------------------------------------------------------------
 
 
-def withheld_alone(world: World, athens: Path, before: object, named: str) -> PullResult:
+def assert_isolated_failure(world: World, athens: Path, before: object, named: str) -> PullResult:
     """Assert that only `named` fails and that deployed files are unchanged, even after a reboot."""
     pulled = world.pull("athens")
     assert (pulled.stale, pulled.seq, subjects(pulled)) == ("", 1, {named})
-    assert running(athens) == before
+    assert deployed_files(athens) == before
     reboot(athens)
     world.pull("athens")
-    assert running(athens) == before
-    done = command(world, "athens")
+    assert deployed_files(athens) == before
+    done = run_pull(world, "athens")
     assert done.exit_code == 1 and f"failed: {named}: " in done.output
     return pulled
 
 
 @pytest.mark.rule("F2", "G9", "S28")
-def test_row_28_a_changed_byte_of_the_index_is_named_and_takes_nothing_back(
-    world: World, athens: Path
-) -> None:
-    before, good = running(athens), world.files(SEALED)["index.json"]
-    for blob in changed(good):
+def test_row_28_tampered_index_is_reported_and_secrets_are_kept(world: World, athens: Path) -> None:
+    before, good = deployed_files(athens), world.files(SEALED)["index.json"]
+    for blob in corruptions(good):
         put(world, SEALED, "index.json", blob)
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {"vault"}), blob[:80]
-        assert running(athens) == before
-    withheld_alone(world, athens, before, "vault")
+        assert deployed_files(athens) == before
+    assert_isolated_failure(world, athens, before, "vault")
     put(world, SEALED, "index.json", good)
     assert world.pull("athens").failed == []
 
 
 @pytest.mark.rule("F2", "G9", "S28")
-def test_row_28_a_changed_byte_of_a_sealed_value_withholds_only_itself(world: World, athens: Path) -> None:
+def test_row_28_tampered_sealed_value_affects_only_that_secret(world: World, athens: Path) -> None:
     name = sealed_name(KEY, "a")
-    before, good = running(athens), world.files(SEALED)[name]
-    for blob in changed(good):
+    before, good = deployed_files(athens), world.files(SEALED)[name]
+    for blob in corruptions(good):
         put(world, SEALED, name, blob)
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {KEY}), blob[:80]
-        assert running(athens) == before
-    withheld_alone(world, athens, before, KEY)
+        assert deployed_files(athens) == before
+    assert_isolated_failure(world, athens, before, KEY)
 
 
 @pytest.mark.rule("F2", "G9")
@@ -293,38 +289,38 @@ def test_on_a_node_that_has_nothing_yet_it_waits_with_that_one_named(settled: Wo
 
 @pytest.mark.rule("F2", "S32")
 @pytest.mark.parametrize("name", ["index.json", sealed_name(KEY, "a")])
-def test_row_32_what_the_vault_wrote_and_is_gone_is_named(world: World, athens: Path, name: str) -> None:
-    before = running(athens)
+def test_row_32_missing_vault_document_is_reported(world: World, athens: Path, name: str) -> None:
+    before = deployed_files(athens)
     put(world, SEALED, name, None)
-    withheld_alone(world, athens, before, "vault" if name == "index.json" else KEY)
+    assert_isolated_failure(world, athens, before, "vault" if name == "index.json" else KEY)
 
 
 @pytest.mark.rule("S32", "G9")
-def test_row_32_a_sealed_ref_that_is_gone_takes_nothing_back(world: World, athens: Path) -> None:
-    before = running(athens)
+def test_row_32_missing_sealed_ref_keeps_delivered_secrets(world: World, athens: Path) -> None:
+    before = deployed_files(athens)
     world.send(SEALED, None)
     pulled = world.pull("athens")
     assert pulled.stale == "" and "vault" in subjects(pulled)
     reboot(athens)
     world.pull("athens")
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.smoke
 @pytest.mark.rule("S3")
-def test_row_03_an_older_index_is_refused_and_named(world: World, athens: Path) -> None:
-    before, old = running(athens), world.files(SEALED)["index.json"]
+def test_row_03_an_older_index_is_refused_and_reported(world: World, athens: Path) -> None:
+    before, old = deployed_files(athens), world.files(SEALED)["index.json"]
     mesh = world.trusted_root().mesh
-    index, _ = read_signed(VaultIndex, old, mesh, [raw_sign(vault_key(world).public_text)])
+    index, _ = read_signed(VaultIndex, old, mesh, keys=[raw_signing_key(vault_key(world).public_text)])
     newer = replace(index, seq=index.seq + 5, issued=world.now)
     put(world, SEALED, "index.json", sign_document(newer, [vault_key(world)]))
     assert world.pull("athens").failed == []
     put(world, SEALED, "index.json", old)
-    pulled = withheld_alone(world, athens, before, "vault")
+    pulled = assert_isolated_failure(world, athens, before, "vault")
     assert "was seen before" in pulled.failed[0].message
 
 
-def test_an_index_that_is_gone_is_missed_only_by_a_node_that_needs_a_secret(world: World) -> None:
+def test_missing_index_matters_only_if_secrets_are_needed(world: World) -> None:
     world.send(SEALED, None)
     assert subjects(world.pull("athens")) == {"vault"}
     (world.mesh / "assignments/athens/gitea.yaml").unlink()
@@ -337,8 +333,8 @@ def test_an_index_that_is_gone_is_missed_only_by_a_node_that_needs_a_secret(worl
 @pytest.mark.rule("S3")
 def test_row_03_an_older_version_under_a_newer_index_is_refused(world: World, athens: Path) -> None:
     mesh = world.trusted_root().mesh
-    keys = [raw_sign(vault_key(world).public_text)]
-    index, _ = read_signed(VaultIndex, world.files(SEALED)["index.json"], mesh, keys)
+    keys = [raw_signing_key(vault_key(world).public_text)]
+    index, _ = read_signed(VaultIndex, world.files(SEALED)["index.json"], mesh, keys=keys)
     for seq, version in ((index.seq + 1, 3), (index.seq + 2, 2)):
         secrets = {**index.secrets, KEY: IndexSecret("a", version, index.secrets[KEY].phase)}
         put(
@@ -350,7 +346,7 @@ def test_row_03_an_older_version_under_a_newer_index_is_refused(world: World, at
         put(world, SEALED, sealed_name(KEY, "a"), _sealed(world, f"GMCANARY{version:035}", version=version))
         pulled = world.pull("athens")
     assert subjects(pulled) == {"vault"} and "an older version" in pulled.failed[0].message
-    delivered = [held for each in running(athens).values() if isinstance(held := each[-1], bytes)]
+    delivered = [held for each in deployed_files(athens).values() if isinstance(held := each[-1], bytes)]
     assert f"GMCANARY{3:035}".encode() in delivered
     assert f"GMCANARY{2:035}".encode() not in delivered
 
@@ -368,11 +364,11 @@ def _sealed(world: World, value: str, key: SigningKey | None = None, **other: An
         slot="a",
         version=1,
     )
-    recipient = raw_seal(world.installed("athens").seal().public_text)
+    recipient = raw_sealing_key(world.installed("athens").seal().public_text)
     return seal(replace(header, **other), Secret(value), recipient, key or vault_key(world))
 
 
-def test_a_value_that_another_key_signed_names_the_vaults_key(world: World, athens: Path) -> None:
+def test_wrong_signer_error_names_the_vault_key(world: World, athens: Path) -> None:
     put(world, SEALED, sealed_name(KEY, "a"), _sealed(world, "GMCANARY" + "x" * 35, SigningKey.generate()))
     (failed,) = world.pull("athens").failed
     assert (failed.subject, failed.message) == (KEY, "the sealed value is not signed by the vault's key")
@@ -393,42 +389,42 @@ ELSEWHERE: dict[str, Any] = {
 
 @pytest.mark.rule("S16", "F2")
 def test_row_16_a_value_sealed_for_another_place_is_refused(world: World, athens: Path) -> None:
-    before = running(athens)
+    before = deployed_files(athens)
     for name, other in ELSEWHERE.items():
         put(world, SEALED, sealed_name(KEY, "a"), _sealed(world, "GMCANARY" + "x" * 35, **{name: other}))
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {KEY})
         assert f"sealed with a different {name}" in pulled.failed[0].message
-        assert running(athens) == before
-    withheld_alone(world, athens, before, KEY)
+        assert deployed_files(athens) == before
+    assert_isolated_failure(world, athens, before, KEY)
 
 
 @pytest.mark.rule("S16", "F2")
-def test_row_16_values_that_changed_places_are_refused(world: World, athens: Path) -> None:
-    before, held = running(athens), world.files(SEALED)
+def test_row_16_swapped_sealed_values_are_refused(world: World, athens: Path) -> None:
+    before, held = deployed_files(athens), world.files(SEALED)
     names = [sealed_name(each, "a") for each in (KEY, "gitea@athens.jwt")]
     for name, other in zip(names, reversed(names), strict=True):
         put(world, SEALED, name, held[other])
     pulled = world.pull("athens")
     assert subjects(pulled) == {KEY, "gitea@athens.jwt"}
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.smoke
 @pytest.mark.rule("S18", "F2")
 def test_row_18_a_value_sealed_by_anyone_else_is_refused(world: World, athens: Path) -> None:
-    before = running(athens)
+    before = deployed_files(athens)
     blob = _sealed(world, "GMCANARY" + "x" * 35, world.installed("sparta").sign())
     put(world, SEALED, sealed_name(KEY, "a"), blob)
-    withheld_alone(world, athens, before, KEY)
+    assert_isolated_failure(world, athens, before, KEY)
 
 
 @pytest.mark.rule("G9")
 def test_a_value_outside_its_contract_is_not_delivered(world: World, athens: Path) -> None:
     mesh = world.trusted_root().mesh
-    keys = [raw_sign(vault_key(world).public_text)]
-    index, _ = read_signed(VaultIndex, world.files(SEALED)["index.json"], mesh, keys)
-    before = running(athens)
+    keys = [raw_signing_key(vault_key(world).public_text)]
+    index, _ = read_signed(VaultIndex, world.files(SEALED)["index.json"], mesh, keys=keys)
+    before = deployed_files(athens)
     secrets = {**index.secrets, DATABASE: replace(index.secrets[DATABASE], version=2)}
     newer = replace(index, seq=index.seq + 1, secrets=secrets)
     put(world, SEALED, "index.json", sign_document(newer, [vault_key(world)]))
@@ -437,42 +433,40 @@ def test_a_value_outside_its_contract_is_not_delivered(world: World, athens: Pat
     pulled = world.pull("athens")
     assert subjects(pulled) == {"gitea@athens"}
     assert all("GMCANARY" not in each.message for each in pulled.failed)
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 # --- answers from other nodes --------------------------------------------------------------------------
 
 
 @pytest.mark.rule("F4", "G9", "S28")
-def test_row_28_a_changed_byte_of_an_answer_is_named_and_takes_nothing_back(
-    world: World, athens: Path
-) -> None:
-    before, good = running(athens), world.files(ANSWERS)["answers.json"]
-    for blob in changed(good):
+def test_row_28_tampered_answer_is_reported_and_old_one_is_kept(world: World, athens: Path) -> None:
+    before, good = deployed_files(athens), world.files(ANSWERS)["answers.json"]
+    for blob in corruptions(good):
         put(world, ANSWERS, "answers.json", blob)
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {"sparta"}), blob[:80]
-        assert running(athens) == before
-    withheld_alone(world, athens, before, "sparta")
+        assert deployed_files(athens) == before
+    assert_isolated_failure(world, athens, before, "sparta")
     put(world, ANSWERS, "answers.json", good)
     assert world.pull("athens").failed == []
 
 
 @pytest.mark.rule("S3", "F4")
-def test_row_03_older_answers_are_refused_and_named(world: World, athens: Path) -> None:
+def test_row_03_older_answers_are_refused_and_reported(world: World, athens: Path) -> None:
     old = world.files(ANSWERS)
-    answer(world, {"site": SITE.replace("7", "8")}, 2)
+    publish_answers(world, {"site": SITE.replace("7", "8")}, 2)
     assert world.pull("athens").failed == []
-    before = running(athens)
+    before = deployed_files(athens)
     world.send(ANSWERS, old)
-    pulled = withheld_alone(world, athens, before, "sparta")
+    pulled = assert_isolated_failure(world, athens, before, "sparta")
     assert "was seen before" in pulled.failed[0].message
 
 
 @pytest.mark.rule("S19", "F4")
 def test_row_19_answers_of_anyone_else_are_refused(world: World, athens: Path) -> None:
-    before, other = running(athens), {"site": SITE.replace("7", "8")}
-    play = partial(answer, world, other, 2)
+    before, other = deployed_files(athens), {"site": SITE.replace("7", "8")}
+    play = partial(publish_answers, world, other, 2)
     for forge in (
         partial(play, by="delphi"),
         partial(play, by="delphi", node="delphi"),
@@ -484,53 +478,53 @@ def test_row_19_answers_of_anyone_else_are_refused(world: World, athens: Path) -
         forge()
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {"sparta"})
-        assert running(athens) == before
-    withheld_alone(world, athens, before, "sparta")
+        assert deployed_files(athens) == before
+    assert_isolated_failure(world, athens, before, "sparta")
 
 
 @pytest.mark.rule("S20")
 def test_row_20_an_answer_outside_its_contract_is_refused_alone(world: World, athens: Path) -> None:
-    before = running(athens)
+    before = deployed_files(athens)
     bad: list[tuple[dict[str, Json], str]] = [
         ({"site": SITE, "admin": "x"}, "a field that the contract does not define"),
         ({}, "no site"),
         ({"site": 7}, "a value for site that the contract does not allow"),
         ({"site": SITE + "\n"}, "a value for site that the contract does not allow"),
     ]
-    for seq, (fields, said) in enumerate(bad, 2):
-        answer(world, fields, seq)
+    for seq, (fields, output) in enumerate(bad, 2):
+        publish_answers(world, fields, seq)
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {"sparta"})
-        assert STATS in pulled.failed[0].message and said in pulled.failed[0].message
-        assert running(athens) == before
+        assert STATS in pulled.failed[0].message and output in pulled.failed[0].message
+        assert deployed_files(athens) == before
 
 
 @pytest.mark.rule("S60", "G9")
-def test_row_60_a_provider_that_floods_its_ref_holds_up_nobody_else(world: World, athens: Path) -> None:
-    before = running(athens)
+def test_row_60_oversized_answers_affect_only_that_provider(world: World, athens: Path) -> None:
+    before = deployed_files(athens)
     world.send(ANSWERS, {"answers.json": b"x" * (9 << 20)})
     pulled = world.pull("athens")
     assert (pulled.stale, subjects(pulled)) == ("", {"sparta"})
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 # --- stored files and counters -------------------------------------------------------------------------
 
 
 @pytest.mark.rule("F6")
-def test_files_that_nobody_asked_for_are_not_kept(world: World, athens: Path) -> None:
+def test_unexpected_files_are_not_stored(world: World, athens: Path) -> None:
     for ref in (FRESH, SHARD, MINE, SEALED):
-        files_at(world, ref, junk_json=b"x", sealed__junk_json=b"x", trust__junk_json=b"x")
+        update_ref_files(world, ref, junk_json=b"x", sealed__junk_json=b"x", trust__junk_json=b"x")
     pulled = world.pull("athens")
     assert (pulled.stale, pulled.failed) == ("", [])
     assert not list((athens / "var/lib/gitmesh/accepted").rglob("junk*"))
 
 
 @pytest.mark.rule("S5")
-def test_row_05_fresh_deploys_over_an_old_approval_end_with_it(world: World, athens: Path) -> None:
-    before = running(athens)
-    mesh, keys = world.trusted_root().mesh, [raw_sign(deployer(world).public_text)]
-    deploy, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys)
+def test_row_05_renewed_deploy_expires_with_its_approval(world: World, athens: Path) -> None:
+    before = deployed_files(athens)
+    mesh, keys = world.trusted_root().mesh, [raw_signing_key(deployer(world).public_text)]
+    deploy, _ = read_signed(Deploy, world.files(FRESH)["deploy.json"], mesh, keys=keys)
     for seq, days in ((2, 80), (3, 100)):
         when = world.now + days * DAY
         fresh = replace(deploy, seq=seq, issued=when, expires=when + 10 * DAY)
@@ -538,16 +532,16 @@ def test_row_05_fresh_deploys_over_an_old_approval_end_with_it(world: World, ath
         pulled = world.pull("athens", when)
         assert bool(pulled.stale) == (days > 90)
     assert "approval: expired" in pulled.stale
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.rule("S8", "S41")
-def test_row_08_the_next_root_undoes_a_counter_that_was_run_up_even_after_kills(
+def test_row_08_new_root_resets_exhausted_counter_despite_kills(
     world: World, athens: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mesh, stolen = world.trusted_root().mesh, deployer(world)
     files = world.files(FRESH)
-    deploy, _ = read_signed(Deploy, files["deploy.json"], mesh, [raw_sign(stolen.public_text)])
+    deploy, _ = read_signed(Deploy, files["deploy.json"], mesh, keys=[raw_signing_key(stolen.public_text)])
     ahead = replace(deploy, seq=2**53 - 1)
     put(world, FRESH, "deploy.json", sign_document(ahead, [stolen]))
     assert world.pull("athens").seq == 2**53 - 1
@@ -557,7 +551,7 @@ def test_row_08_the_next_root_undoes_a_counter_that_was_run_up_even_after_kills(
     second = sign_root(replace(root, version=2, issued=world.now, roles=roles), [key])
     renewed = sign_document(replace(deploy, seq=2, root_version=2, issued=world.now), [new])
     world.send(FRESH, {**files, "trust/2.root.json": second, "deploy.json": renewed})
-    before = running(athens)
+    before = deployed_files(athens)
     for operations in range(1, 60, 3):
         faults = Faults(operations, killed=False)
         monkeypatch.setattr(fsops, "fault", faults)
@@ -570,6 +564,6 @@ def test_row_08_the_next_root_undoes_a_counter_that_was_run_up_even_after_kills(
         break
     pulled = world.pull("athens")
     assert (pulled.stale, pulled.seq, pulled.failed) == ("", 2, [])
-    assert running(athens) == before
+    assert deployed_files(athens) == before
     put(world, FRESH, "deploy.json", sign_document(ahead, [stolen]))
     assert "signature" in world.pull("athens").stale

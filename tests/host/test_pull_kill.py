@@ -25,14 +25,24 @@ from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.host.runtimes.base import SECRETS
 from gitmesh.trust.counters import Counters
 from gitmesh.vault.mailbox import BACKUP
-from tests.crash.outside import OutsideRuntime
-from tests.crash.points import WANTED, How, disturbed, operations, spread
-from tests.host.settled import SITE, STATS, Faults, answer, content, counting, reboot, running, settled_mesh
+from tests.crash.outside import PersistentRuntime
+from tests.crash.points import CRASH_POINTS, FaultKind, operations, run_with_fault, spread
+from tests.host.settled import (
+    SITE,
+    STATS,
+    Faults,
+    deployed_files,
+    file_tree,
+    publish_answers,
+    reboot,
+    recording_operations,
+    settled_mesh,
+)
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration
 
-SAMPLES = {How.KILL: 6, How.EIO: 3, How.ENOSPC: 3}
+SAMPLES = {FaultKind.KILL: 6, FaultKind.EIO: 3, FaultKind.ENOSPC: 3}
 HOME = "var/lib/gitmesh"
 RUNS = "srv/runs"
 """The directory for simulated containers, which outlive the pull that started them."""
@@ -41,7 +51,7 @@ MINIFLUX = "pins: {database: postgres@sparta}\nvalues: {web.name: news.example.o
 
 
 @dataclass(frozen=True)
-class Start:
+class Scenario:
     """A node with pending work, and the files and counters expected after its pull."""
 
     world: World
@@ -70,26 +80,26 @@ def copied(root: Path, folder: Path) -> Path:
     return folder
 
 
-def pulls(start: Start, root: Path) -> PullResult:
+def pull_copy(start: Scenario, root: Path) -> PullResult:
     return pull(read_installation(root), start.world.now)
 
 
 @pytest.fixture(scope="module")
 def mesh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    def outside(root: RootDir, declaration: Declaration, values: Values) -> OutsideRuntime:
+    def outside(root: RootDir, declaration: Declaration, values: Values) -> PersistentRuntime:
         (root.path / RUNS).mkdir(parents=True, exist_ok=True)
-        return OutsideRuntime(root, root.path / RUNS)
+        return PersistentRuntime(root, root.path / RUNS)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("gitmesh.host.runtimes.files.create", outside)
         # Copies share origin, so one copy's report would make the next believe it had lost its disk.
-        patch.setattr("gitmesh.host.providers.peer_reports.Reports.own_deploy", lambda *_: 0)
+        patch.setattr("gitmesh.host.providers.peer_reports.Reports.last_reported_deploy", lambda *_: 0)
         with settled_mesh(tmp_path_factory.mktemp("settled")) as world:
             yield world
 
 
 @pytest.fixture(scope="module", params=["athens at first", "sparta at first", "athens changed", "delphi"])
-def start(mesh: World, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Start:
+def start(mesh: World, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Scenario:
     node, _, kind = str(request.param).partition(" ")
     root = copied(mesh.root(node), tmp_path_factory.mktemp("start"))
     if kind == "changed":
@@ -99,7 +109,7 @@ def start(mesh: World, tmp_path_factory: pytest.TempPathFactory, request: pytest
         mesh.commit_push()
         mesh.pass_time(60)
         mesh.deploy()
-        answer(mesh, {"site": SITE.replace("7", "8")}, 2)
+        publish_answers(mesh, {"site": SITE.replace("7", "8")}, 2)
     elif kind:
         for part in ("run", "var", "srv"):
             subprocess.run(["rm", "-rf", str(root / part)], check=True)
@@ -109,20 +119,20 @@ def start(mesh: World, tmp_path_factory: pytest.TempPathFactory, request: pytest
         mesh.pass_time(60)
         assert mesh.deploy().refusals == ()
     backup = git(mesh.bare, "rev-parse", BACKUP)
-    begun = Start(mesh, node, root, (), {}, Counters(root_version=1), backup)
-    pulls(begun, begun.copy(tmp_path_factory.mktemp("first")))
+    begun = Scenario(mesh, node, root, (), {}, Counters(root_version=1), backup)
+    pull_copy(begun, begun.copy(tmp_path_factory.mktemp("first")))
     # Origin is now in the state that all later copies will see.
     done = begun.copy(tmp_path_factory.mktemp("done"))
-    with counting() as operations:
-        pulls(begun, done)
+    with recording_operations() as operations:
+        pull_copy(begun, done)
     failpoints = tuple(each.replace(str(done), "") for each in operations)
-    pulls(begun, done)
-    return Start(mesh, node, root, failpoints, runs(done), counters(done), backup)
+    pull_copy(begun, done)
+    return Scenario(mesh, node, root, failpoints, runs(done), counters(done), backup)
 
 
 def runs(root: Path) -> dict[str, tuple[object, ...]]:
     """Return the deployed files and containers, excluding the vault's random secrets."""
-    found = running(root) | content(root, RUNS)
+    found = deployed_files(root) | file_tree(root, RUNS)
     return {path: held for path, held in found.items() if not path.startswith(f"{STORE}/")}
 
 
@@ -142,7 +152,7 @@ def counters(root: Path) -> Counters:
     )
 
 
-def numbers(root: Path) -> dict[str, tuple[int, int]]:
+def monotonic_counters(root: Path) -> dict[str, tuple[int, int]]:
     """Return every counter that must never decrease, as (epoch, number)."""
     seen = counters(root)
     marks = {"approval": seen.approval, "deploy": seen.deploy, "vault": seen.vault}
@@ -150,8 +160,8 @@ def numbers(root: Path) -> dict[str, tuple[int, int]]:
     found = {name: (mark.epoch, mark.seq) for name, mark in marks.items()}
     found |= {secret: (0, version) for secret, version in seen.secrets.items()}
     outbox = root / HOME / "mailbox.json"
-    said = json.loads(outbox.read_bytes())["refs"] if outbox.exists() else {}
-    return found | {ref: (0, each["seq"]) for ref, each in said.items()} | {"newest": (0, seen.newest)}
+    output = json.loads(outbox.read_bytes())["refs"] if outbox.exists() else {}
+    return found | {ref: (0, each["seq"]) for ref, each in output.items()} | {"newest": (0, seen.newest)}
 
 
 def no_less(before: dict[str, tuple[int, int]], after: dict[str, tuple[int, int]]) -> bool:
@@ -162,39 +172,37 @@ def staged(root: Path) -> list[Path]:
     return list(root.rglob(f"{fsops.STAGED}*"))
 
 
-def ends_right(start: Start, root: Path, before: dict[str, tuple[int, int]]) -> None:
+def assert_recovers(start: Scenario, root: Path, before: dict[str, tuple[int, int]]) -> None:
     """Assert that the next pull reaches the reference state and that a further pull is idle."""
-    stopped = numbers(root)
+    stopped = monotonic_counters(root)
     assert no_less(before, stopped)
-    pulled = pulls(start, root)
+    pulled = pull_copy(start, root)
     assert (pulled.stale, pulled.failed) == ("", [])
     assert runs(root) == start.runs
     assert versions(root) == ({1} if start.node == "delphi" else set())
     assert counters(root) == start.counters
-    assert no_less(stopped, numbers(root))
+    assert no_less(stopped, monotonic_counters(root))
     assert staged(root) == []
-    again = pulls(start, root)
+    again = pull_copy(start, root)
     assert (again.stale, again.new) == ("", [])
 
 
 @pytest.mark.rule("E2", "S41")
-def test_c109_a_boot_that_was_killed_fills_the_same_secrets_as_a_pull_all_the_same(
-    mesh: World, tmp_path: Path
-) -> None:
+def test_c109_killed_boot_restores_secrets_on_retry(mesh: World, tmp_path: Path) -> None:
     root = copied(mesh.root("athens"), tmp_path)
-    secrets = content(root, SECRETS)
+    secrets = file_tree(root, SECRETS)
 
     def boots() -> Placement:
         return boot(read_installation(root), mesh.now)
 
     reboot(root)
     count = len(operations(boots))
-    assert secrets and content(root, SECRETS) == secrets
+    assert secrets and file_tree(root, SECRETS) == secrets
     for at in spread(count, 5):
         reboot(root)
-        assert disturbed(boots, at, How.KILL)
+        assert run_with_fault(boots, at, FaultKind.KILL)
         assert boots().failed == {}
-        assert content(root, SECRETS) == secrets
+        assert file_tree(root, SECRETS) == secrets
 
 
 WRITES = {
@@ -208,7 +216,7 @@ WRITES = {
 
 @pytest.mark.rule("S41")
 def test_row_41_every_step_that_writes_is_among_the_failpoints(
-    start: Start, request: pytest.FixtureRequest
+    start: Scenario, request: pytest.FixtureRequest
 ) -> None:
     renamed = [each.rpartition("/")[2] for each in start.failpoints if each.startswith("rename ")]
     wanted = WRITES[request.node.callspec.params["start"]]
@@ -222,45 +230,45 @@ def test_row_41_every_step_that_writes_is_among_the_failpoints(
 
 
 @pytest.mark.rule("E2", "S39", "S40", "S41")
-@pytest.mark.parametrize("how", How)
-def test_row_41_a_disturbed_pull_is_finished_by_the_next(
-    start: Start, how: How, tmp_path: Path, record_property: Callable[[str, object], None]
+@pytest.mark.parametrize("how", FaultKind)
+def test_row_41_pull_recovers_from_a_fault_at_any_operation(
+    start: Scenario, how: FaultKind, tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Test every operation if `GITMESH_CRASHES` is set, otherwise a sample."""
-    places = spread(start.operations, start.operations if WANTED else SAMPLES[how])
+    places = spread(start.operations, start.operations if CRASH_POINTS else SAMPLES[how])
     for at in places:
         folder = tmp_path / "node"
         folder.mkdir()
         root = start.copy(folder)
-        before = numbers(root)
-        assert disturbed(partial(pulls, start, root), at, how), start.failpoints[at - 1]
-        ends_right(start, root, before)
+        before = monotonic_counters(root)
+        assert run_with_fault(partial(pull_copy, start, root), at, how), start.failpoints[at - 1]
+        assert_recovers(start, root, before)
         shutil.rmtree(folder)
     record_property("points", len(places))
 
 
 @pytest.mark.rule("E2", "S41")
-def test_row_41_a_pull_stopped_by_hand_leaves_nothing_behind(
-    start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_row_41_interrupted_pull_leaves_no_staged_files(
+    start: Scenario, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for at in spread(start.operations, 5)[1:-1]:
         folder = tmp_path / str(at)
         folder.mkdir()
         root = start.copy(folder)
-        before = numbers(root)
+        before = monotonic_counters(root)
         monkeypatch.setattr(fsops, "fault", Faults(at, killed=False))
         with pytest.raises(KeyboardInterrupt):
-            pulls(start, root)
+            pull_copy(start, root)
         monkeypatch.undo()
         assert staged(root) == []
-        ends_right(start, root, before)
+        assert_recovers(start, root, before)
 
 
 @pytest.mark.rule("E2", "S41")
-def test_row_41_a_pull_killed_again_and_again_arrives(start: Start, tmp_path: Path) -> None:
+def test_row_41_pull_converges_after_repeated_kills(start: Scenario, tmp_path: Path) -> None:
     """Each try gets a little further, as on a machine that keeps crashing."""
     root = start.copy(tmp_path)
-    before = numbers(root)
+    before = monotonic_counters(root)
     for at in range(5, start.operations, max(5, start.operations // 6)):
-        disturbed(partial(pulls, start, root), at, How.KILL)
-    ends_right(start, root, before)
+        run_with_fault(partial(pull_copy, start, root), at, FaultKind.KILL)
+    assert_recovers(start, root, before)

@@ -12,14 +12,14 @@ import pytest
 
 from gitmesh.host.node.outbox import send
 from gitmesh.repo.git.transport import PushDeclinedError, RepoError
-from tests.host.settled import command, gone
+from tests.host.settled import origin_offline, run_pull
 from tests.real import PROJECT
 from tests.repo.sshd import Server, serve
 from tests.world import NODES, World
 
 
 @dataclass(frozen=True)
-class Served:
+class SshMesh:
     """A mesh whose nodes reach origin over ssh only."""
 
     world: World
@@ -36,7 +36,7 @@ class Served:
 
 
 @pytest.fixture
-def served(tmp_path: Path) -> Iterator[Served]:
+def served(tmp_path: Path) -> Iterator[SshMesh]:
     accounts = {node: f"GITMESH_NODE={node}" for node in NODES}
     accounts["delphi"] += " GITMESH_VAULT=1"
     (tmp_path / "world").mkdir()
@@ -46,7 +46,7 @@ def served(tmp_path: Path) -> Iterator[Served]:
     shutil.copy(PROJECT / "hooks/pre-receive", hook)
     hook.chmod(0o755)
     with serve(tmp_path / "sshd", accounts) as server:
-        found = Served(world, server)
+        found = SshMesh(world, server)
         for node in NODES:
             found.account(node, node)
             file = world.root(node) / "etc/gitmesh/node.yaml"
@@ -56,7 +56,7 @@ def served(tmp_path: Path) -> Iterator[Served]:
 
 @pytest.mark.real
 @pytest.mark.rule("F7", "E1")
-def test_each_node_pulls_and_writes_only_its_own_refs(served: Served) -> None:
+def test_each_node_pulls_and_writes_only_its_own_refs(served: SshMesh) -> None:
     world = served.world
     before = world.refs()
     for node, own in (
@@ -78,7 +78,7 @@ def test_each_node_pulls_and_writes_only_its_own_refs(served: Served) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("F7")
-def test_another_nodes_ref_is_declined(served: Served) -> None:
+def test_another_nodes_ref_is_declined(served: SshMesh) -> None:
     world = served.world
     world.pull("athens")
     refs = world.refs()
@@ -86,16 +86,23 @@ def test_another_nodes_ref_is_declined(served: Served) -> None:
     cache = world.root("athens") / "var/lib/gitmesh/git"
     for ref in ("refs/gitmesh/report/sparta", "refs/gitmesh/sealed/athens", "refs/heads/main"):
         with pytest.raises(PushDeclinedError) as raised:
-            send(cache, installed.mailbox, {ref: {"x.json": b"{}"}}, "athens", world.now, installed.access())
+            send(
+                cache,
+                installed.mailbox,
+                {ref: {"x.json": b"{}"}},
+                node="athens",
+                now=world.now,
+                access=installed.access(),
+            )
         assert f"node athens may not update {ref}" in str(raised.value)
     assert world.refs() == refs
 
 
 @pytest.mark.real
 @pytest.mark.rule("F7")
-def test_a_node_with_another_nodes_account_says_what_was_declined(served: Served) -> None:
+def test_push_with_wrong_account_reports_the_refusal(served: SshMesh) -> None:
     served.account("athens", "sparta")
-    done = command(served.world, "athens")
+    done = run_pull(served.world, "athens")
     assert done.exit_code == 1
     refused = "gitmesh: refused: node sparta may not update refs/gitmesh/report/athens"
     assert f"mailbox: the push failed: {refused}" in done.output
@@ -106,25 +113,25 @@ def test_a_node_with_another_nodes_account_says_what_was_declined(served: Served
 
 @pytest.mark.real
 @pytest.mark.rule("F7", "E2")
-def test_a_node_without_an_account_keeps_what_runs(served: Served) -> None:
+def test_node_without_an_account_keeps_its_services(served: SshMesh) -> None:
     world = served.world
     world.pull("athens")
     served.account("athens", "stranger")
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert done.exit_code == 75 and "keeps running deploy 1" in done.output
     served.account("athens", "athens")
     served.server.know("stranger")
-    done = command(world, "athens")
+    done = run_pull(world, "athens")
     assert done.exit_code == 75 and "host key" in done.output
     served.server.know("host")
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.integration
-def test_without_a_configuration_of_its_own_the_users_ssh_counts(tmp_path: Path) -> None:
+def test_user_ssh_config_is_the_default(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     assert world.installed("athens").access().ssh == ()
     (world.root("athens") / "etc/gitmesh/ssh_config").write_text("")
     assert shlex.join(world.installed("athens").access().ssh).startswith("-F /")
-    with gone(world), pytest.raises(RepoError):
+    with origin_offline(world), pytest.raises(RepoError):
         world.pull("athens")

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.model.heartbeat import REPORT_EVERY
+from gitmesh.core.model.heartbeat import HEARTBEAT_SECONDS
 from gitmesh.repo.git import transport
 from gitmesh.repo.git.transport import ResourceLimits
-from tests.host.settled import FRESH, command, copy_of, running
-from tests.host.test_mailbox_apart import take_apart
+from tests.host.settled import FRESH, copy_of, deployed_files, run_pull
+from tests.host.test_mailbox_apart import use_separate_mailbox
 from tests.real import PROJECT, require
 from tests.repo.sshd import Server, serve
 from tests.world import NODES, World, git
@@ -63,13 +63,13 @@ def limited(patch: pytest.MonkeyPatch, **lower: int) -> None:
     patch.setattr(transport, "ResourceLimits", partial(ResourceLimits, **lower))
 
 
-def keeps_running(world: World, said: str) -> None:
+def assert_keeps_running(world: World, said: str) -> None:
     """Assert that a pull exits with 75, prints the pattern and leaves deployed files unchanged."""
-    before = running(world.root("athens"))
-    done = command(world, "athens")
+    before = deployed_files(world.root("athens"))
+    done = run_pull(world, "athens")
     assert done.exit_code == 75, done.output
     assert re.search(said, done.output), done.output
-    assert running(world.root("athens")) == before
+    assert deployed_files(world.root("athens")) == before
     cache = world.root("athens") / "var/lib/gitmesh/git"
     assert not [
         *cache.glob("objects/pack/tmp_*"),
@@ -79,13 +79,13 @@ def keeps_running(world: World, said: str) -> None:
 
 
 @pytest.mark.rule("S31")
-def test_row_31_a_pack_bomb_stops_no_node_for_long(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_row_31_node_recovers_from_a_pack_bomb(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     limited(monkeypatch, memory=256 << 20)
     good = world.refs()[NODE_REF]
     with (world.folder / "zeros").open("wb") as zeros:
         zeros.truncate(300 << 20)
     git(world.bare, "update-ref", NODE_REF, commit_of(world.bare, "slice.json", world.folder / "zeros"))
-    keeps_running(world, "keeps running deploy 1: .*Out of memory")
+    assert_keeps_running(world, "keeps running deploy 1: .*Out of memory")
     git(world.bare, "update-ref", NODE_REF, good)
     assert world.pull("athens").stale == ""
 
@@ -113,49 +113,47 @@ def hostile(world: World, tmp_path: Path) -> Iterator[tuple[Server, Path]]:
         yield server, program
 
 
-def answers(program: Path, text: str) -> None:
+def write_program(program: Path, text: str) -> None:
     program.write_text(text)
     program.chmod(0o755)
 
 
 @pytest.mark.real
 @pytest.mark.rule("S31")
-def test_row_31_an_endless_pack_ends_at_the_limit_of_a_file(
+def test_row_31_endless_pack_hits_the_file_size_limit(
     world: World, hostile: tuple[Server, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, program = hostile
     limited(monkeypatch, file=4 << 20)
     served = ENDLESS.format(commit="1" * 40, ref=NODE_REF)
-    answers(program, f"#!{sys.executable}\n{served}")
-    keeps_running(world, "keeps running deploy 1: .*index-pack")
-    answers(program, f"#!/bin/sh\nexec git-upload-pack {world.bare}\n")
+    write_program(program, f"#!{sys.executable}\n{served}")
+    assert_keeps_running(world, "keeps running deploy 1: .*index-pack")
+    write_program(program, f"#!/bin/sh\nexec git-upload-pack {world.bare}\n")
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.real
 @pytest.mark.rule("S31")
 @pytest.mark.parametrize("where", ["at once", "after its refs"])
-def test_row_31_a_server_that_stalls_ends_by_the_clock(
+def test_row_31_stalled_server_times_out(
     where: str, world: World, hostile: tuple[Server, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, program = hostile
     limited(monkeypatch, seconds=2)
     refs = "" if where == "at once" else f"printf '003d{'1' * 40} refs/heads/x\\0\\n'; "
-    answers(program, f"#!/bin/sh\n{refs}exec sleep 600\n")
-    keeps_running(world, "no response within 2 seconds")
+    write_program(program, f"#!/bin/sh\n{refs}exec sleep 600\n")
+    assert_keeps_running(world, "no response within 2 seconds")
     monkeypatch.undo()
-    answers(program, f"#!/bin/sh\nexec git-upload-pack {world.bare}\n")
+    write_program(program, f"#!/bin/sh\nexec git-upload-pack {world.bare}\n")
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.real
 @pytest.mark.rule("E2")
-def test_a_network_that_comes_back_during_a_pull_leaves_nothing_out(
-    world: World, hostile: tuple[Server, Path]
-) -> None:
+def test_pull_completes_after_a_transient_network_failure(world: World, hostile: tuple[Server, Path]) -> None:
     _, program = hostile
     once = world.folder / "once"
-    answers(
+    write_program(
         program,
         f"#!/bin/sh\ntest -e {once} || {{ touch {once}; exit 1; }}\nexec git-upload-pack {world.bare}\n",
     )
@@ -165,7 +163,7 @@ def test_a_network_that_comes_back_during_a_pull_leaves_nothing_out(
 
 @pytest.mark.real
 @pytest.mark.rule("S30")
-def test_row_30_a_pull_runs_nothing_of_the_server_and_writes_nowhere_else(world: World) -> None:
+def test_row_30_pull_runs_no_hooks_and_writes_only_own_files(world: World) -> None:
     require(shutil.which("strace"), "strace is needed")
     root, trace = world.root("athens"), world.folder / "trace"
     trap = world.folder / "trap"
@@ -225,9 +223,7 @@ def test_row_30_a_pull_runs_nothing_of_the_server_and_writes_nowhere_else(world:
 
 
 @pytest.mark.rule("S60", "F7")
-def test_row_60_what_a_node_did_to_a_mailbox_without_the_hook_is_put_right(
-    settled: World, tmp_path: Path
-) -> None:
+def test_row_60_vandalised_mailbox_is_repaired(settled: World, tmp_path: Path) -> None:
     """On a forge, any node can write any mailbox ref. The owners republish and all nodes converge."""
     world = copy_of(settled, tmp_path / "world")
     mailbox = tmp_path / "world/mailbox.git"
@@ -236,7 +232,7 @@ def test_row_60_what_a_node_did_to_a_mailbox_without_the_hook_is_put_right(
     for ref in git(mailbox, "for-each-ref", "--format=%(refname)").split():
         if ref.split("/")[2] not in ("sealed", "report", "answers", "backup"):
             git(mailbox, "update-ref", "-d", ref)
-    take_apart(world, mailbox.as_uri())
+    use_separate_mailbox(world, mailbox.as_uri())
     before = {node: without_backup(world.root(node)) for node in NODES}
     for node in (*NODES, *NODES):
         world.pull(node)
@@ -253,7 +249,7 @@ def test_row_60_what_a_node_did_to_a_mailbox_without_the_hook_is_put_right(
     for number in range(1000):
         (mailbox / f"refs/gitmesh/answers/athens/n{number}").parent.mkdir(parents=True, exist_ok=True)
         (mailbox / f"refs/gitmesh/answers/athens/n{number}").write_text(f"{bad}\n")
-    world.pass_time(REPORT_EVERY)
+    world.pass_time(HEARTBEAT_SECONDS)
     for node in NODES:
         assert world.pull(node).stale == ""
         assert without_backup(world.root(node)) == before[node], node
@@ -265,7 +261,7 @@ def test_row_60_what_a_node_did_to_a_mailbox_without_the_hook_is_put_right(
 
 def without_backup(root: Path) -> dict[str, tuple[object, ...]]:
     """Return the deployed files, ignoring the vault's backup counter and received confirms."""
-    held = running(root)
+    held = deployed_files(root)
     for path in [each for each in held if each.endswith("/_state.json")]:
         *kind, text = held[path]
         assert isinstance(text, bytes)
@@ -278,7 +274,7 @@ def names(repo: Path) -> set[str]:
     return set(git(repo, "for-each-ref", "--format=%(refname)").splitlines())
 
 
-def test_the_servers_own_refs_are_asked_for_by_name(world: World) -> None:
+def test_node_fetches_only_the_refs_it_needs(world: World) -> None:
     """In particular, a node fetches neither main nor the refs of other nodes."""
     cache = world.root("athens") / "var/lib/gitmesh/git"
     held = names(cache)

@@ -45,11 +45,11 @@ def run(
         "resource", "old@athens", "db", "athens", "store@athens", "postgres-database", "old_athens"
     )
     declaration = replace(DECLARATION, purging={"o3": orphan, "o4": elsewhere})
-    return purge(root, declaration, applied or AppliedState(), before)
+    return purge(root, declaration, applied or AppliedState(), already_purged=before)
 
 
 @pytest.mark.rule("D5", "E5", "G12")
-def test_exactly_what_is_named_is_removed_and_once(root: RootDir) -> None:
+def test_purge_removes_only_the_named_directory_once(root: RootDir) -> None:
     purged = run(root, OLD)
     assert (purged.ids, purged.failed, len(purged.done)) == (["o3"], {}, 1)
     assert root.entries("var/lib/mesh/old") == ["kept"] and root.entries("var/lib/mesh/old/kept") == [
@@ -75,21 +75,21 @@ def test_exactly_what_is_named_is_removed_and_once(root: RootDir) -> None:
         ("/var/lib/mesh/old/../old/kept", "path"),
     ],
 )
-def test_what_is_used_or_is_no_directory_stays(root: RootDir, where: str, why: str) -> None:
+def test_purge_refuses_used_or_invalid_paths(root: RootDir, where: str, why: str) -> None:
     purged = run(root, where)
     assert purged.ids == [] and why in purged.failed["o3"], purged.failed
     assert root.read("var/lib/mesh/app/data/precious") == root.read(f"{OLD}/precious") == b"data"
 
 
 @pytest.mark.rule("E5")
-def test_what_an_assignment_that_could_not_leave_still_has_stays(root: RootDir) -> None:
+def test_purge_keeps_directory_of_a_failed_assignment(root: RootDir) -> None:
     was = AppliedAssignment("failed", directories={"data": ManagedDirectory(OLD, (0, 0), 0o755)})
     assert "old@athens uses" in run(root, OLD, applied=AppliedState({"old@athens": was})).failed["o3"]
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("used", ["/mnt/old/data", "/mnt/old", "/mnt/old/data/deep"])
-def test_what_is_used_under_another_path_stays(root: RootDir, used: str) -> None:
+def test_purge_keeps_directory_used_through_a_bind_mount(root: RootDir, used: str) -> None:
     require(os.geteuid() == 0, "needs root")
     (root.path / "mnt").mkdir()
     was = AppliedAssignment("applied", directories={"data": ManagedDirectory(used, (0, 0), 0o755)})
@@ -101,25 +101,25 @@ def test_what_is_used_under_another_path_stays(root: RootDir, used: str) -> None
     assert "new@athens uses" in purged.failed["o3"] and root.read(f"{OLD}/precious") == b"data"
 
 
-def test_what_is_mounted_in_it_stays(root: RootDir, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(purging, "_mounts", lambda: ["/", f"{root.path}{OLD}/deep"])
+def test_purge_refuses_directory_containing_a_mount(root: RootDir, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(purging, "_mount_points", lambda: ["/", f"{root.path}{OLD}/deep"])
     assert "is mounted at" in run(root, OLD).failed["o3"]
     assert root.read(f"{OLD}/precious") == b"data"
 
 
 @pytest.mark.parametrize("line", ["LABEL=a /mnt/old\\040disk ext4 nofail", "/dev/sdb1\t/mnt/old\\040disk/"])
-def test_what_lies_on_a_disk_that_is_away_is_not_called_purged(root, monkeypatch, line):
+def test_purge_fails_if_the_disk_is_not_mounted(root, monkeypatch, line):
     where = "/mnt/old disk/data"
     root.write("etc/fstab", f"# LABEL=b /mnt\n\nUUID=1 / ext4\n/swap none swap\n{line}\n".encode())
     away = run(root, where)
     assert not away.ids and "its disk is not mounted" in away.failed["o3"]
     assert run(root, "/mnt/old diskette/data").ids == run(root, "/mnt/old disk").ids == ["o3"]
-    monkeypatch.setattr(purging, "_mounts", lambda: [f"{root.path}/mnt/old disk"])
+    monkeypatch.setattr(purging, "_mount_points", lambda: [f"{root.path}/mnt/old disk"])
     assert run(root, where).ids == ["o3"]
 
 
 @pytest.mark.rule("E2")
-def test_a_purge_that_fails_is_done_by_the_next(root: RootDir) -> None:
+def test_failed_purge_is_retried(root: RootDir) -> None:
     def fault(operation: str, path: str) -> None:
         if operation == "fsyncdir":
             raise OSError(5, "Input/output error")
@@ -132,10 +132,10 @@ def test_a_purge_that_fails_is_done_by_the_next(root: RootDir) -> None:
 
 def purged_as_old(root: RootDir) -> PurgeResult:
     orphan = Orphan("directory", "old@athens", "data", "athens", OLD, as_="old_athens")
-    return purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), ())
+    return purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), already_purged=())
 
 
-def test_a_place_that_was_declared_and_never_had_the_data_keeps_what_lies_there(root: RootDir) -> None:
+def test_purge_requires_a_matching_marker(root: RootDir) -> None:
     assert "no marker shows" in purged_as_old(root).failed["o3"]
     root.write(f"{OLD}/{MARKER}", marker_blob(Marker(DECLARATION.mesh, "another", "data")))
     assert "no marker shows" in purged_as_old(root).failed["o3"]
@@ -144,12 +144,12 @@ def test_a_place_that_was_declared_and_never_had_the_data_keeps_what_lies_there(
     assert purged_as_old(root).ids == ["o3"]
 
 
-def test_what_began_empty_and_never_worked_needs_no_marker(root: RootDir) -> None:
+def test_unused_fresh_directory_is_purged_without_a_marker(root: RootDir) -> None:
     expect(root, folder_of("old_athens", "data"), FreshStart())
     assert purged_as_old(root).ids == ["o3"] and not root.exists(OLD)
 
 
-def test_a_purge_that_breaks_off_leaves_the_marker_for_the_next(root: RootDir) -> None:
+def test_interrupted_purge_keeps_the_marker(root: RootDir) -> None:
     def fault(operation: str, path: str) -> None:
         if operation == "fsyncdir":
             raise OSError(5, "Input/output error")
@@ -162,26 +162,32 @@ def test_a_purge_that_breaks_off_leaves_the_marker_for_the_next(root: RootDir) -
     assert root.read("var/lib/mesh/old/kept/precious") == b"data"
 
 
-def test_the_marker_of_another_mesh_is_not_its_own(root: RootDir) -> None:
+def test_purge_refuses_marker_of_another_mesh(root: RootDir) -> None:
     root.write(f"{OLD}/{MARKER}", marker_blob(Marker("e" * 32, "old_athens", "data")))
     assert "no marker shows" in purged_as_old(root).failed["o3"]
 
 
-def test_a_beginning_at_another_place_says_nothing_of_this_one(root: RootDir) -> None:
+def test_fresh_start_elsewhere_does_not_authorise_a_purge(root: RootDir) -> None:
     id_, spec = next((id_, each) for id_, each in DECLARATION.assignments.items() if each.directories)
     name = next(iter(spec.directories))
     expect(root, folder_of(spec.as_, name), FreshStart())
     orphan = Orphan("directory", id_, name, "athens", OLD, as_=spec.as_)
-    purged = purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), ())
+    purged = purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), already_purged=())
     assert "no marker shows" in purged.failed["o3"] and root.read(f"{OLD}/precious") == b"data"
 
 
 @pytest.mark.rule("G12")
 @pytest.mark.parametrize(("source", "stays"), [(OLD, True), (f"{OLD}/deep", True), ("/var/lib", False)])
-def test_what_somebodys_container_runs_on_is_not_purged_nor_once_that_stops(root, source, stays):
+def test_purge_keeps_data_used_by_an_unmanaged_container(root, source, stays):
     orphan = Orphan("directory", "old@athens", "data", "athens", OLD, as_="old_athens")
     root.write(f"{OLD}/{MARKER}", marker_blob(Marker(DECLARATION.mesh, "old_athens", "data")))
     blog = RunningContainer(name="blog", engine="docker", image="a/b", mounts={"/data": MountPoint(source)})
     for running in ([blog], []):
-        purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), (), containers=running.copy)
+        purge(
+            root,
+            replace(DECLARATION, purging={"o3": orphan}),
+            AppliedState(),
+            already_purged=(),
+            containers=running.copy,
+        )
         assert (root.stat(f"{OLD}/precious") is not None) == stays

@@ -33,7 +33,7 @@ containers:
 KEY = "run/gitmesh/secrets/web@athens/web/run/secrets/key"
 
 
-class Ill(FilesRuntime):
+class GreetingRuntime(FilesRuntime):
     """A runtime whose containers are unhealthy if GREETING is `bad`."""
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
@@ -41,14 +41,14 @@ class Ill(FilesRuntime):
         return Health(HealthState.HEALTHY) if works else Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 
 
-def ill(root: RootDir, *_: object) -> Runtime:
-    return Ill(root)
+def create_runtime(root: RootDir, *_: object) -> Runtime:
+    return GreetingRuntime(root)
 
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     """Yield a mesh in which web@athens has its secret and is healthy."""
-    monkeypatch.setattr(apply, "runtime_of", ill)
+    monkeypatch.setattr(apply, "create_runtime", create_runtime)
     world = World.begin(tmp_path)
     world.write("assignments/athens/web.yaml", "")
     greet(world, "good")
@@ -67,12 +67,12 @@ def greet(world: World, greeting: str) -> None:
 
 def greeting(world: World) -> str:
     """Return the GREETING that web currently runs with."""
-    said = (world.root("athens") / "var/lib/gitmesh/files/web@athens/web.environment").read_text()
-    return next(line for line in said.splitlines() if line.startswith("GREETING=")).partition("=")[2]
+    output = (world.root("athens") / "var/lib/gitmesh/files/web@athens/web.environment").read_text()
+    return next(line for line in output.splitlines() if line.startswith("GREETING=")).partition("=")[2]
 
 
 @pytest.mark.rule("E4", "G6", "G10")
-def test_a_bad_deploy_is_put_back_from_what_was_accepted_and_named(world: World) -> None:
+def test_bad_deploy_is_rolled_back_and_reported(world: World) -> None:
     greet(world, "bad")
     world.pull("athens")
     assert greeting(world) == "bad"
@@ -98,7 +98,7 @@ def test_a_bad_deploy_is_put_back_from_what_was_accepted_and_named(world: World)
 
 
 @pytest.mark.rule("E4")
-def test_a_pull_that_fetches_for_an_hour_takes_nothing_of_the_time_to_start(world: World) -> None:
+def test_slow_fetch_does_not_shorten_the_start_deadline(world: World) -> None:
     greet(world, "bad")
     begun = world.now
     pipeline.pull(world.installed("athens"), begun, clock=lambda: begun + 3600)
@@ -107,7 +107,7 @@ def test_a_pull_that_fetches_for_an_hour_takes_nothing_of_the_time_to_start(worl
 
 
 @pytest.mark.rule("E3", "G10")
-def test_what_drifted_is_told_for_a_day(world: World) -> None:
+def test_drift_is_reported_for_a_day(world: World) -> None:
     world.round()
     file = world.root("athens") / "var/lib/gitmesh/files/web@athens/web.environment"
     file.unlink()

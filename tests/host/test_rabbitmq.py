@@ -43,7 +43,7 @@ def real(request: pytest.FixtureRequest) -> RabbitMQBench:
     return RabbitMQBench(request)
 
 
-def served(bench: RabbitMQBench) -> Consumer:
+def provisioned_consumer(bench: RabbitMQBench) -> Consumer:
     """Return a new consumer with both logins provisioned."""
     app = bench.consumer()
     for slot in ("a", "b"):
@@ -54,8 +54,8 @@ def served(bench: RabbitMQBench) -> Consumer:
 @pytest.mark.real
 @pytest.mark.rule("D2")
 @pytest.mark.rule("D5")
-def test_what_either_login_made_is_the_others_too(real: RabbitMQBench) -> None:
-    app = served(real)
+def test_both_logins_share_queues_and_exchanges(real: RabbitMQBench) -> None:
+    app = provisioned_consumer(real)
     with real.queue(app, credential(app)) as channel:
         channel.exchange_declare("news", "fanout", durable=True, auto_delete=False)
     real.put(app, credential(app), "by a")
@@ -69,8 +69,8 @@ def test_what_either_login_made_is_the_others_too(real: RabbitMQBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("C2")
-def test_a_login_does_nothing_but_in_its_own_virtual_host(real: RabbitMQBench) -> None:
-    app, other = served(real), served(real)
+def test_login_is_confined_to_its_virtual_host(real: RabbitMQBench) -> None:
+    app, other = provisioned_consumer(real), provisioned_consumer(real)
     given = credential(app)
     for vhost in (other.as_, "/"):
         with pytest.raises(RejectedError, match="refused"):
@@ -80,8 +80,8 @@ def test_a_login_does_nothing_but_in_its_own_virtual_host(real: RabbitMQBench) -
 
 @pytest.mark.real
 @pytest.mark.rule("D2")
-def test_ensure_leaves_live_sessions_alone_and_retire_ends_those_of_its_login(real: RabbitMQBench) -> None:
-    app = served(real)
+def test_ensure_keeps_sessions_and_retire_ends_them(real: RabbitMQBench) -> None:
+    app = provisioned_consumer(real)
     with real.queue(app, credential(app, "b")) as of_b:
         with pytest.raises((OSError, amqp.AMQPError)), real.queue(app, credential(app)) as of_a:
             real.adapter.ensure(real.backend, app, credential(app, secret="GMCANARYother"))
@@ -94,8 +94,8 @@ def test_ensure_leaves_live_sessions_alone_and_retire_ends_those_of_its_login(re
 @pytest.mark.real
 @pytest.mark.rule("D2", "G9")
 @pytest.mark.parametrize("of", ["vhost", "user"])
-def test_a_login_is_known_where_it_has_no_room(real: RabbitMQBench, of: str) -> None:
-    app = served(real)
+def test_connection_limit_is_distinguished_from_wrong_password(real: RabbitMQBench, of: str) -> None:
+    app = provisioned_consumer(real)
     limited = app.as_ if of == "vhost" else login_of(app, "a")
     real.asked("PUT", f"{of}-limits/{limited}/max-connections", {"value": 1})
     with real.queue(app, credential(app)):
@@ -118,8 +118,8 @@ def test_a_login_is_known_where_it_has_no_room(real: RabbitMQBench, of: str) -> 
 
 @pytest.mark.real
 @pytest.mark.rule("D5")
-def test_a_retired_login_is_closed_and_its_work_goes_on(real: RabbitMQBench) -> None:
-    app, until = served(real), time.monotonic() + 60
+def test_graceful_retire_keeps_open_sessions(real: RabbitMQBench) -> None:
+    app, until = provisioned_consumer(real), time.monotonic() + 60
     given, at = credential(app), ("127.0.0.6", real.server.port)
     with real.queue(app, given) as at_work:
         while not real.asked("GET", "connections"):
@@ -136,8 +136,8 @@ def test_a_retired_login_is_closed_and_its_work_goes_on(real: RabbitMQBench) -> 
 
 
 @pytest.mark.real
-def test_rights_that_somebody_took_away_are_given_again(real: RabbitMQBench) -> None:
-    app = served(real)
+def test_revoked_permissions_are_restored(real: RabbitMQBench) -> None:
+    app = provisioned_consumer(real)
     less = {"configure": "", "write": ".*", "read": ".*"}
     real.asked("PUT", f"permissions/{app.as_}/{login_of(app, 'a')}", less)
     with pytest.raises(RejectedError, match="lacks full permissions"):
@@ -148,7 +148,7 @@ def test_rights_that_somebody_took_away_are_given_again(real: RabbitMQBench) -> 
 
 @pytest.mark.real
 @pytest.mark.rule("D4")
-def test_the_administrator_stays_one(real: RabbitMQBench) -> None:
+def test_password_change_keeps_the_administrator_tag(real: RabbitMQBench) -> None:
     assert real.backend.admin is not None
     new = Secret("GMCANARYnew")
     real.adapter.apply(real.backend, new)
@@ -210,7 +210,7 @@ def test_no_password_of_a_consumer_is_sent() -> None:
 
 
 @pytest.mark.rule("D5")
-def test_a_server_that_tells_no_hashes_tells_who_has_a_password(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_inventory_works_without_password_hashes(monkeypatch: pytest.MonkeyPatch) -> None:
     """RabbitMQ omits password hashes from version 4.4."""
     app, changes = consumer(), []
     users = [{"name": login_of(app, each), "tags": [], "has_password": each == "a"} for each in ("a", "b")]
@@ -238,7 +238,7 @@ def test_a_server_that_tells_no_hashes_tells_who_has_a_password(monkeypatch: pyt
 
 
 @pytest.mark.real
-def test_a_user_of_somebody_else_stays(real: RabbitMQBench) -> None:
+def test_unmanaged_user_is_not_modified(real: RabbitMQBench) -> None:
     for tags, vhost in (("monitoring", None), ("", "%2F")):
         app = real.consumer()
         login = login_of(app, "a")
@@ -279,12 +279,12 @@ def answering(answer: bytes) -> Iterator[int]:
     ],
     ids=["silent", "no-frame", "half-a-method"],
 )
-def test_a_server_of_another_kind_is_no_riddle(answer: bytes, outcome: type[Exception]) -> None:
+def test_non_amqp_server_raises_an_adapter_error(answer: bytes, outcome: type[Exception]) -> None:
     with answering(answer) as port, pytest.raises(outcome):
         sign_in("127.0.0.1", port, "app_a", Secret("GMCANARY"), "app", limit=0.3)
 
 
-def test_a_broker_that_is_down_is_waited_for() -> None:
+def test_unreachable_broker_raises_backend_down() -> None:
     with pytest.raises(BackendDownError):
         sign_in("127.0.0.1", free_port("127.0.0.1"), "app_a", Secret("GMCANARY"), "app")
 
@@ -296,7 +296,7 @@ def test_a_broker_that_is_down_is_waited_for() -> None:
         ({}, "app_athens_a@example.org", "GMCANARY", "without a prefix or suffix"),
     ],
 )
-def test_what_it_can_not_serve_is_rejected(
+def test_invalid_identity_or_login_is_rejected(
     changes: dict[str, Any], login: str, secret: str, why: str
 ) -> None:
     app = replace(Consumer("app@athens.broker", "app_athens"), **changes)
@@ -307,15 +307,15 @@ def test_what_it_can_not_serve_is_rejected(
 
 
 @pytest.mark.real
-def test_it_has_to_be_served_where_amqp_is(real: RabbitMQBench) -> None:
-    app = replace(served(real), serves={"host": "127.0.0.6"})
+def test_provider_must_serve_amqp_host_and_port(real: RabbitMQBench) -> None:
+    app = replace(provisioned_consumer(real), serves={"host": "127.0.0.6"})
     with pytest.raises(RejectedError, match="serve the `host` and `port`"):
         real.adapter.confirm(real.backend, app, credential(app))
 
 
 @pytest.mark.real
 @pytest.mark.rule("C2", "D5")
-def test_rights_given_by_hand_are_named_and_keep_no_login_alive(real: RabbitMQBench) -> None:
+def test_manual_permissions_are_reported_and_allow_retirement(real: RabbitMQBench) -> None:
     app = real.consumer()
     given = credential(app)
     real.adapter.ensure(real.backend, app, given)
@@ -334,7 +334,7 @@ def test_rights_given_by_hand_are_named_and_keep_no_login_alive(real: RabbitMQBe
 
 
 @pytest.mark.real
-def test_a_broker_that_blocks_who_publishes_says_so(real: RabbitMQBench) -> None:
+def test_blocked_publishing_is_reported(real: RabbitMQBench) -> None:
     def limit_disk(free: str) -> None:
         command = [Path(real.server.command[0]).with_name("rabbitmqctl"), "set_disk_free_limit", free]
         subprocess.run(command, env={"PATH": os.defpath, **real.server.environment}, check=True)
@@ -342,7 +342,7 @@ def test_a_broker_that_blocks_who_publishes_says_so(real: RabbitMQBench) -> None
     assert not real.adapter.inventory(real.backend).failures
     limit_disk("900000GB")
     try:
-        (said,) = real.adapter.inventory(real.backend).failures
+        (output,) = real.adapter.inventory(real.backend).failures
     finally:
         limit_disk("50MB")
-    assert "blocks messages" in said and "disk" in said
+    assert "blocks messages" in output and "disk" in output

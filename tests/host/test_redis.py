@@ -21,12 +21,12 @@ from gitmesh.host.adapters.base import (
     RejectedError,
     login_of,
 )
-from gitmesh.host.adapters.redis import NUMBERS, Redis
+from gitmesh.host.adapters.redis import DATABASE_NUMBERS_KEY, Redis
 from gitmesh.host.adapters.redis_session import RedisSession
 from gitmesh.trust.secret import Secret
 from tests.host.benches import PASSWORDS, credential, eventually
 from tests.host.server_benches import RedisBench
-from tests.host.servers import ADMIN, redis_backend, redis_in, thrown_away
+from tests.host.servers import ADMIN, redis_backend, redis_in, temporary_server
 
 pytestmark = pytest.mark.real
 
@@ -41,7 +41,7 @@ def signed_in(bench: RedisBench, app: Consumer, number: int | None = None) -> Re
     return bench.session(given.login, given.secret, bench.number(app) if number is None else number)
 
 
-def served(bench: RedisBench, as_: str | None = None) -> Consumer:
+def provisioned_consumer(bench: RedisBench, as_: str | None = None) -> Consumer:
     app = bench.consumer(as_)
     assert bench.adapter.ensure(bench.backend, app, credential(app)).answers == {"db": bench.number(app)}
     return app
@@ -49,7 +49,7 @@ def served(bench: RedisBench, as_: str | None = None) -> Consumer:
 
 @pytest.mark.rule("C2")
 def test_a_user_reaches_its_own_keys_and_lists_no_others(real: RedisBench) -> None:
-    one, other = served(real), served(real)
+    one, other = provisioned_consumer(real), provisioned_consumer(real)
     assert real.number(one) != real.number(other)
     real.put(one, credential(one), "its own")
     with signed_in(real, one) as session:
@@ -78,12 +78,12 @@ def test_a_user_reaches_its_own_keys_and_lists_no_others(real: RedisBench) -> No
             with pytest.raises(RejectedError):
                 session.run(*command)
     with signed_in(real, one, 0) as session, pytest.raises(RejectedError):
-        session.run("HGETALL", NUMBERS)
+        session.run("HGETALL", DATABASE_NUMBERS_KEY)
 
 
-def test_a_login_of_an_earlier_release_is_bounded_anew(real: RedisBench) -> None:
+def test_excess_rights_from_an_earlier_release_are_revoked(real: RedisBench) -> None:
     """Earlier releases allowed commands that affect all consumers."""
-    app = served(real)
+    app = provisioned_consumer(real)
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), "+script|flush")
     with pytest.raises(RejectedError, match="SCRIPT FLUSH"):
@@ -94,7 +94,7 @@ def test_a_login_of_an_earlier_release_is_bounded_anew(real: RedisBench) -> None
 
 @pytest.mark.rule("D5")
 def test_a_retired_login_has_its_sessions_ended(real: RedisBench) -> None:
-    app = served(real)
+    app = provisioned_consumer(real)
     real.adapter.ensure(real.backend, app, credential(app, "b"))
     with signed_in(real, app) as session:
         real.adapter.ensure(real.backend, app, credential(app, secret="GMCANARYother"))
@@ -106,8 +106,8 @@ def test_a_retired_login_has_its_sessions_ended(real: RedisBench) -> None:
 
 
 @pytest.mark.rule("D5")
-def test_a_retired_login_is_closed_and_its_work_goes_on(real: RedisBench) -> None:
-    app = served(real)
+def test_graceful_retire_keeps_open_sessions(real: RedisBench) -> None:
+    app = provisioned_consumer(real)
     with signed_in(real, app) as at_work:
         for _ in range(2):
             real.adapter.retire(real.backend, app, "a", at_once=False)
@@ -123,8 +123,8 @@ def test_a_retired_login_is_closed_and_its_work_goes_on(real: RedisBench) -> Non
 
 @pytest.mark.rule("D2", "D5")
 @pytest.mark.parametrize("refused", ["MISCONF", "maxmemory"])
-def test_a_server_that_takes_no_writes_has_its_logins_changed(real: RedisBench, refused: str) -> None:
-    app = served(real)
+def test_logins_rotate_while_the_server_rejects_writes(real: RedisBench, refused: str) -> None:
+    app = provisioned_consumer(real)
     settings = {"maxmemory": ("1", "0")}
     if refused == "MISCONF":
         (real.server.folder / "dump.rdb").mkdir()  # makes saving a snapshot fail
@@ -160,8 +160,8 @@ def test_a_server_that_takes_no_writes_has_its_logins_changed(real: RedisBench, 
 
 
 @pytest.mark.rule("B12")
-def test_a_rebuilt_server_answers_the_same_number(real: RedisBench) -> None:
-    apps = [served(real) for _ in range(3)]
+def test_rebuilt_server_keeps_database_numbers(real: RedisBench) -> None:
+    apps = [provisioned_consumer(real) for _ in range(3)]
     numbers = [real.number(each) for each in apps]
     real.rebuild()
     for app, number in reversed([*zip(apps, numbers, strict=True)]):
@@ -170,17 +170,17 @@ def test_a_rebuilt_server_answers_the_same_number(real: RedisBench) -> None:
 
 
 @pytest.mark.rule("B12")
-def test_after_a_flush_the_servers_own_rules_tell_whose_database_is_whose(real: RedisBench) -> None:
+def test_database_numbers_are_recovered_from_acls_after_flush(real: RedisBench) -> None:
     real.rebuild()
-    first, second = served(real), served(real)
+    first, second = provisioned_consumer(real), provisioned_consumer(real)
     with real.session("default", real.backend.admin) as session:
         session.run("FLUSHALL")
     assert real.adapter.ensure(real.backend, second, credential(second)).answers == {"db": 2}
-    third = served(real)
+    third = provisioned_consumer(real)
     assert real.number(third) == 3
     real.put(third, credential(third), "goes")
     with real.session("default", real.backend.admin) as session:
-        session.run("DEL", NUMBERS)
+        session.run("DEL", DATABASE_NUMBERS_KEY)
     real.adapter.purge(real.backend, third)
     with real.session("default", real.backend.admin, 3) as session:
         assert session.run("KEYS", "*") == []
@@ -188,8 +188,8 @@ def test_after_a_flush_the_servers_own_rules_tell_whose_database_is_whose(real: 
 
 
 @pytest.mark.rule("G8")
-def test_keys_that_went_while_their_users_stayed_are_named(real: RedisBench) -> None:
-    app = served(real)
+def test_lost_keys_are_reported(real: RedisBench) -> None:
+    app = provisioned_consumer(real)
     with real.session("default", real.backend.admin) as session:
         before = session.run("CONFIG", "GET", "save")[1]
         session.run("FLUSHALL")
@@ -197,22 +197,22 @@ def test_keys_that_went_while_their_users_stayed_are_named(real: RedisBench) -> 
             # Another test may have left a save that failed.
             session.run("CONFIG", "SET", "save", "3600 1", "stop-writes-on-bgsave-error", "no")
             real.adapter.ensure(real.backend, replace(app, begins=False), credential(app, "b"))
-            (said,) = real.adapter.inventory(real.backend).failures
-            assert "has lost the keys of" in said and app.as_ in said, "a rotation says nothing of that"
-            session.run(*said.rpartition("run in database 0: ")[2].split())
+            (output,) = real.adapter.inventory(real.backend).failures
+            assert "has lost the keys of" in output and app.as_ in output, "a rotation says nothing of that"
+            session.run(*output.rpartition("run in database 0: ")[2].split())
             assert not real.adapter.inventory(real.backend).failures
         finally:
             session.run("CONFIG", "SET", "save", before, "stop-writes-on-bgsave-error", "yes")
 
 
 @pytest.mark.rule("C2")
-def test_a_server_that_gives_new_users_all_channels_gives_them_their_own(real: RedisBench) -> None:
+def test_channels_are_restricted_despite_allchannels_default(real: RedisBench) -> None:
     """This is the default in Redis 6 and in configurations kept from it."""
     setting = ("CONFIG", "SET", "acl-pubsub-default")
     with real.session("default", real.backend.admin) as session:
         session.run(*setting, "allchannels")
         try:
-            app = served(real)
+            app = provisioned_consumer(real)
         finally:
             session.run(*setting, "resetchannels")
     with signed_in(real, app) as session:
@@ -221,7 +221,7 @@ def test_a_server_that_gives_new_users_all_channels_gives_them_their_own(real: R
             session.run("PUBLISH", "news", "x")
 
 
-def test_what_a_mere_cache_held_is_made_anew(real: RedisBench) -> None:
+def test_resource_is_recreated_on_a_non_persistent_server(real: RedisBench) -> None:
     app = replace(real.consumer(), begins=False)
     with real.session("default", real.backend.admin) as session:
         session.run("CONFIG", "SET", "appendonly", "no")
@@ -234,14 +234,14 @@ def test_what_a_mere_cache_held_is_made_anew(real: RedisBench) -> None:
 
 def test_more_consumers_than_databases_share_them(real: RedisBench) -> None:
     real.rebuild()
-    numbers = [real.number(served(real)) for _ in range(17)]
+    numbers = [real.number(provisioned_consumer(real)) for _ in range(17)]
     assert numbers == [*range(1, 16), 1, 2]
 
 
 @pytest.mark.rule("E2")
 def test_users_outlive_a_restart(real: RedisBench) -> None:
     real.rebuild()
-    app = served(real)
+    app = provisioned_consumer(real)
     real.put(app, credential(app), "kept")
     real.server.stop()
     real.server.start()
@@ -268,7 +268,7 @@ def test_row_53_the_server_keeps_digests_and_logs_nothing(real: RedisBench) -> N
     assert "GMCANARY" not in kept + slow
 
 
-def test_a_user_of_somebody_else_stays(real: RedisBench) -> None:
+def test_unmanaged_user_is_not_modified(real: RedisBench) -> None:
     app = real.consumer()
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), "on", "nopass", "~*", "+@all")
@@ -286,7 +286,7 @@ def test_a_user_of_somebody_else_stays(real: RedisBench) -> None:
         ({}, "app_athens_a@example.org", "without a prefix or suffix"),
     ],
 )
-def test_what_it_can_not_serve_is_rejected(changes: dict[str, Any], login: str, why: str) -> None:
+def test_invalid_identity_prefix_or_login_is_rejected(changes: dict[str, Any], login: str, why: str) -> None:
     app = replace(Consumer("app@athens.cache", "app_athens"), **changes)
     with pytest.raises(RejectedError, match=why):
         Redis().ensure(
@@ -298,8 +298,8 @@ def test_what_it_can_not_serve_is_rejected(changes: dict[str, Any], login: str, 
 
 @pytest.mark.rule("C2", "E2")
 @pytest.mark.parametrize("rule", ["+flushall", "+config", "+select", "-@write", "nopass", ">GMCANARYsecond"])
-def test_rules_changed_by_hand_are_put_right(real: RedisBench, rule: str) -> None:
-    app = served(real)
+def test_manually_changed_acl_rules_are_repaired(real: RedisBench, rule: str) -> None:
+    app = provisioned_consumer(real)
     number = real.number(app)
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), rule)
@@ -311,8 +311,8 @@ def test_rules_changed_by_hand_are_put_right(real: RedisBench, rule: str) -> Non
 
 @pytest.mark.rule("C2", "D5")
 @pytest.mark.parametrize("rule", ["~*", "~cache:*", "(~* +@read)"])
-def test_keys_given_by_hand_are_named_and_keep_no_login_alive(real: RedisBench, rule: str) -> None:
-    app = served(real)
+def test_manual_key_patterns_are_reported_and_allow_retirement(real: RedisBench, rule: str) -> None:
+    app = provisioned_consumer(real)
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), rule)
         for verb in (real.adapter.confirm, real.adapter.ensure):
@@ -328,7 +328,7 @@ def test_keys_given_by_hand_are_named_and_keep_no_login_alive(real: RedisBench, 
 
 
 @pytest.mark.rule("G8")
-def test_keys_restored_by_hand_are_not_missed(real: RedisBench) -> None:
+def test_manually_restored_keys_are_found(real: RedisBench) -> None:
     app = replace(real.consumer(), begins=False)
     with real.session("default", real.backend.admin, 7) as session:
         session.run("RPUSH", f"{app.as_}:rows", "restored")
@@ -337,8 +337,8 @@ def test_keys_restored_by_hand_are_not_missed(real: RedisBench) -> None:
     assert real.rows(app, credential(app)) == ["restored"]
 
 
-def test_a_purge_takes_keys_whose_names_are_no_text(real: RedisBench) -> None:
-    app, other = served(real), served(real)
+def test_purge_deletes_keys_with_binary_names(real: RedisBench) -> None:
+    app, other = provisioned_consumer(real), provisioned_consumer(real)
     number = real.number(app)
     with signed_in(real, app) as session:
         session.run("EVAL", f"redis.call('SET', '{app.as_}:' .. string.char(255, 254), 'x')", 0)
@@ -347,12 +347,12 @@ def test_a_purge_takes_keys_whose_names_are_no_text(real: RedisBench) -> None:
         assert f"db{number}" not in session.run("INFO", "keyspace")
 
 
-def test_what_a_server_evicts_is_not_missed(real: RedisBench) -> None:
+def test_evicted_keys_are_not_reported_lost(real: RedisBench) -> None:
     real.rebuild()
-    served(real)
+    provisioned_consumer(real)
     with real.session("default", real.backend.admin) as admin:
         admin.run("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "1")
-        eventually(lambda: not admin.run("EXISTS", NUMBERS))
+        eventually(lambda: not admin.run("EXISTS", DATABASE_NUMBERS_KEY))
         admin.run("CONFIG", "SET", "maxmemory", "1gb")
         found = real.adapter.inventory(real.backend)
         assert not found.remarks and not found.failures and not admin.run("DBSIZE")
@@ -360,19 +360,19 @@ def test_what_a_server_evicts_is_not_missed(real: RedisBench) -> None:
     assert real.adapter.inventory(real.backend).failures, "without a limit it evicts nothing"
 
 
-def test_a_user_without_a_password_is_named(real: RedisBench) -> None:
+def test_a_user_without_a_password_is_reported(real: RedisBench) -> None:
     real.rebuild()
     with real.session("default", real.backend.admin) as admin:
         admin.run("ACL", "SETUSER", "harmless", "on", "nopass", "+ping")
         admin.run("ACL", "SETUSER", "default", "nopass")
-        (said,) = real.adapter.inventory(real.backend).remarks
-        admin.run(*(each.replace("PASSWORD", ADMIN) for each in said.rpartition(": ")[2].split()))
+        (output,) = real.adapter.inventory(real.backend).remarks
+        admin.run(*(each.replace("PASSWORD", ADMIN) for each in output.rpartition(": ")[2].split()))
     assert not real.adapter.inventory(real.backend).remarks
 
 
-def test_a_database_number_that_the_server_no_longer_has_is_named(real: RedisBench) -> None:
+def test_a_database_number_that_the_server_no_longer_has_is_reported(real: RedisBench) -> None:
     real.rebuild()
-    app = served(real)
+    app = provisioned_consumer(real)
     with real.session("default", real.backend.admin) as admin:
         admin.run("ACL", "SETUSER", credential(app).login, "-select", "+select|16")
     with pytest.raises(BrokenResourceError, match="`databases 17`"):
@@ -386,9 +386,9 @@ def without_config(bench: RedisBench) -> None:
     bench.server.start()
 
 
-def test_a_login_is_rotated_where_config_is_disabled(real: RedisBench) -> None:
+def test_rotation_works_with_config_disabled(real: RedisBench) -> None:
     real.rebuild()
-    app = replace(served(real), begins=False)
+    app = replace(provisioned_consumer(real), begins=False)
     real.put(app, credential(app), "kept")
     without_config(real)
     new = credential(app, "b")
@@ -399,21 +399,21 @@ def test_a_login_is_rotated_where_config_is_disabled(real: RedisBench) -> None:
     assert real.rows(app, new) == ["kept"]
 
 
-def test_consumers_are_served_and_lost_keys_named_where_config_is_disabled(real: RedisBench) -> None:
+def test_provisioning_and_inventory_work_with_config_disabled(real: RedisBench) -> None:
     real.rebuild()
     real.server.command = (*real.server.command, "--databases", "3")
     without_config(real)
-    apps = [served(real) for _ in range(3)]
+    apps = [provisioned_consumer(real) for _ in range(3)]
     assert [real.number(each) for each in apps] == [1, 2, 1]
     with real.session("default", real.backend.admin) as admin:
         admin.run("FLUSHALL")
-    (said,) = real.adapter.inventory(real.backend).failures
-    assert "has lost the keys of" in said
+    (output,) = real.adapter.inventory(real.backend).failures
+    assert "has lost the keys of" in output
 
 
 @pytest.mark.rule("D4")
-def test_the_administrators_password_counts_once_it_is_saved():
-    with thrown_away(redis_in) as server:
+def test_admin_password_changes_only_once_saved():
+    with temporary_server(redis_in) as server:
         backend, new = redis_backend(server), Secret("GMCANARY new")
         users, aside = server.folder / "users.acl", server.folder / "aside"
         users.rename(aside)
@@ -432,8 +432,8 @@ def test_the_administrators_password_counts_once_it_is_saved():
         assert not Redis().inventory(replace(backend, admin=new)).failures
 
 
-def test_a_server_without_room_for_a_session_is_not_taken_for_gone():
-    with thrown_away(redis_in) as server:
+def test_client_limit_raises_backend_full():
+    with temporary_server(redis_in) as server:
         backend = redis_backend(server)
         with RedisSession(backend.address, backend.port, "default", backend.admin) as only:
             only.run("CONFIG", "SET", "maxclients", 1)

@@ -36,7 +36,7 @@ def folder() -> Iterator[Path]:
     shutil.rmtree(made)
 
 
-def begin(folder: Path, job: str = "snapshot") -> int:
+def run_job(folder: Path, job: str = "snapshot") -> int:
     """Run one of the module's jobs in `folder` and return its exit status."""
     shell, flag, script = MODULE["jobs"][job]["command"]
     script = re.sub(r"/(data|tmp|run)\b", rf"{folder}/\1", script)
@@ -44,7 +44,7 @@ def begin(folder: Path, job: str = "snapshot") -> int:
     return subprocess.run([shell, flag, script], env={"PATH": path}, capture_output=True).returncode
 
 
-def run(folder: Path, *more: str, ask: str, end: str = "nosave") -> str:
+def query_server(folder: Path, *more: str, ask: str, end: str = "nosave") -> str:
     """Start a server, run the command `ask`, shut down and return the reply."""
     socket = f"{folder}/server.sock"
     server = subprocess.Popen(
@@ -67,38 +67,40 @@ def run(folder: Path, *more: str, ask: str, end: str = "nosave") -> str:
 
 
 @pytest.mark.rule("E6", "G13")
-def test_a_snapshot_alone_is_loaded_once(folder: Path) -> None:
+def test_snapshot_without_aof_is_loaded_once(folder: Path) -> None:
     command = MODULE["containers"]["redis"]["command"]
     assert writes_append_only(command) and reads_snapshot(MODULE["jobs"]["snapshot"]["command"])
-    assert begin(folder) == begin(folder, "power-cut") == 0, "a new server has none"
-    run(folder, ask="set page one", end="save")
+    assert run_job(folder) == run_job(folder, "power-cut") == 0, "a new server has none"
+    query_server(folder, ask="set page one", end="save")
     assert (folder / "data/dump.rdb").exists() and not (folder / "data/appendonlydir").exists()
 
     (folder / "data/appendonlydir").mkdir()  # left behind by a killed job
-    assert begin(folder) == 0
-    assert run(folder, "--appendonly", "yes", ask="get page") == "one"
-    run(folder, "--appendonly", "yes", ask="set page two")
-    assert begin(folder) == 0
-    assert run(folder, "--appendonly", "yes", ask="get page") == "two", "the older snapshot is not read again"
+    assert run_job(folder) == 0
+    assert query_server(folder, "--appendonly", "yes", ask="get page") == "one"
+    query_server(folder, "--appendonly", "yes", ask="set page two")
+    assert run_job(folder) == 0
+    assert query_server(folder, "--appendonly", "yes", ask="get page") == "two", (
+        "the older snapshot is not read again"
+    )
 
 
 @pytest.mark.rule("E6")
-def test_a_snapshot_that_can_not_be_read_lets_nothing_start(folder: Path) -> None:
+def test_unreadable_snapshot_blocks_the_start(folder: Path) -> None:
     (folder / "data/dump.rdb").write_bytes(b"REDIS9999 of a later version")
-    assert begin(folder) != 0
+    assert run_job(folder) != 0
     assert (folder / "data/dump.rdb").read_bytes() == b"REDIS9999 of a later version"
 
 
 @pytest.mark.rule("E6")
-def test_zeros_that_a_power_cut_left_are_cut_off_and_nothing_else(folder: Path) -> None:
-    run(folder, "--appendonly", "yes", ask="set page one")
+def test_only_trailing_zeros_are_trimmed_from_aof(folder: Path) -> None:
+    query_server(folder, "--appendonly", "yes", ask="set page one")
     (file,) = folder.glob("data/appendonlydir/*.incr.aof")
     whole = file.read_bytes()
     for left in (whole, whole + bytes(600), whole + b"*3\r\n$3\r\nset\r\n$4\r\npa" + bytes(600)):
         file.write_bytes(left)
-        assert begin(folder, "power-cut") == 0
-        assert run(folder, "--appendonly", "yes", ask="get page") == "one"
+        assert run_job(folder, "power-cut") == 0
+        assert query_server(folder, "--appendonly", "yes", ask="get page") == "one"
     within = bytes(9) + whole
     file.write_bytes(within + bytes(600))
-    assert begin(folder, "power-cut") == 0
+    assert run_job(folder, "power-cut") == 0
     assert file.read_bytes().startswith(within), "what follows other damage is a person's to give up"

@@ -14,7 +14,7 @@ import pytest
 from gitmesh import __version__
 from gitmesh.host.node.enrolment import SERVICE, UNITS, install_units
 from gitmesh.host.node.settings import SETTINGS_FILE
-from gitmesh.host.pull.release import AGAIN, RELEASES
+from gitmesh.host.pull.release import RELEASES, RETRY_SECONDS
 from gitmesh.trust.document_bytes import read_signed
 from gitmesh.trust.documents import Report
 from tests.real import PROJECT, require
@@ -84,10 +84,10 @@ def reported(world: World) -> Report:
     """Return the latest report of athens."""
     blob = world.files("refs/gitmesh/report/athens")["report.json"]
     mesh, key = world.trusted_root().mesh, world.installed("athens").sign().public
-    return read_signed(Report, blob, mesh, [key])[0]
+    return read_signed(Report, blob, mesh, keys=[key])[0]
 
 
-def started(world: World) -> str:
+def service_program(world: World) -> str:
     """Return the program in the pull service's ExecStart."""
     lines = (world.root("athens") / UNITS / SERVICE).read_text().splitlines()
     return next(line for line in lines if line.startswith("ExecStart=")).split()[0].removeprefix("ExecStart=")
@@ -95,7 +95,7 @@ def started(world: World) -> str:
 
 @pytest.mark.real
 @pytest.mark.rule("E2")
-def test_a_node_takes_the_declared_release_and_its_pull_ends_first(world: World, releases: Path) -> None:
+def test_node_installs_declared_release_after_its_pull(world: World, releases: Path) -> None:
     declare(world, LATER, releases)
     folder = world.root("athens") / RELEASES
     (folder / LATER / "bin").mkdir(parents=True)  # left behind by a killed install
@@ -106,16 +106,16 @@ def test_a_node_takes_the_declared_release_and_its_pull_ends_first(world: World,
         f"<5>installed gitmesh {LATER} in {folder / LATER}",
         f"<5>switched to gitmesh {LATER} from {__version__}",
     ]
-    assert started(world) == str(folder / LATER / "bin/gitmesh")
+    assert service_program(world) == str(folder / LATER / "bin/gitmesh")
     assert reported(world).client == LATER, "its first pull reported"
     assert [each.name for each in folder.iterdir()] == [LATER]
     again = pull(world)
     assert (again.returncode, again.stderr) == (0, ""), "one that is called by hand changes nothing"
-    assert pull(world, started(world)).returncode == 0
+    assert pull(world, service_program(world)).returncode == 0
 
 
 NAMED = f"test $1 = --version && echo gitmesh {LATER} && exit"
-UNFIT = {
+BROKEN_RELEASES = {
     "another one": ("echo gitmesh 8.0.0", "the installed program reports its version as 'gitmesh 8.0.0'"),
     "one that breaks": (
         f"{NAMED}; echo ImportError: x >&2; exit 1",
@@ -133,38 +133,38 @@ UNFIT = {
 
 
 @pytest.mark.rule("E2")
-@pytest.mark.parametrize("what", UNFIT)
-def test_one_that_does_not_work_leaves_everything_as_it_was(world: World, tmp_path: Path, what: str) -> None:
-    script, why = UNFIT[what]
+@pytest.mark.parametrize("what", BROKEN_RELEASES)
+def test_broken_release_leaves_the_node_unchanged(world: World, tmp_path: Path, what: str) -> None:
+    script, why = BROKEN_RELEASES[what]
     folder = installed(world, LATER, script)
     declare(world, LATER, tmp_path)
-    before = started(world)
+    before = service_program(world)
     done = pull(world)
     assert (done.returncode, done.stderr) == (1, f"<3>gitmesh {LATER}: {why}\n")
-    assert "  new: accepted deploy 2" in done.stdout and started(world) == before
+    assert "  new: accepted deploy 2" in done.stdout and service_program(world) == before
     # Every pull reports the failure, but the upgrade is only retried after an hour.
     asked = (folder / "asked").read_text()
     again = pull(world)
-    said = f"failed: gitmesh: {LATER} is declared, but {__version__} is still running: {why}"
-    assert (again.returncode, again.stderr) == (1, "") and said in again.stdout
+    output = f"failed: gitmesh: {LATER} is declared, but {__version__} is still running: {why}"
+    assert (again.returncode, again.stderr) == (1, "") and output in again.stdout
     assert [each.subject for each in reported(world).failed] == ["gitmesh"]
     assert (folder / "asked").read_text() == asked
     tried = world.root("athens") / "var/lib/gitmesh/release.json"
-    tried.write_text(json.dumps({**json.loads(tried.read_text()), "when": int(time.time()) - AGAIN}))
+    tried.write_text(json.dumps({**json.loads(tried.read_text()), "when": int(time.time()) - RETRY_SECONDS}))
     assert pull(world).stderr == done.stderr
     declare(world, __version__, None)
     assert (pull(world).returncode, reported(world).failed) == (0, ())
 
 
 @pytest.mark.real
-def test_one_that_is_not_to_be_had(world: World, tmp_path: Path) -> None:
+def test_unavailable_release_is_reported(world: World, tmp_path: Path) -> None:
     declare(world, LATER, tmp_path)
     done = pull(world)
     assert done.returncode == 1
     assert f"No matching distribution found for gitmesh=={LATER}" in done.stderr
 
 
-def test_without_the_machine_s_word_nothing_is_installed(world: World) -> None:
+def test_release_is_not_installed_without_node_opt_in(world: World) -> None:
     declare(world, LATER, None)
     done = pull(world)
     assert (done.returncode, done.stderr) == (0, "")

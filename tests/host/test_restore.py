@@ -29,14 +29,14 @@ from gitmesh.host.restore.database import databases_of
 from gitmesh.trust.secret import Secret
 from tests.host.benches import consumer, credential
 from tests.host.declared import DECLARATION
-from tests.host.servers import redis_backend, redis_in, thrown_away
+from tests.host.servers import redis_backend, redis_in, temporary_server
 from tests.host.test_bring import (
     APP,
     SERVERS,
-    Two,
+    ServerPair,
     as_administrator,
-    played,
-    replace_adapter,
+    simulated_environment,
+    specs_with_adapter,
     two_servers,
     without_progress,
 )
@@ -47,11 +47,11 @@ INSIDE = 'MYSQL_PWD="$(cat password)" PGUSER=postgres podman exec -i hellas.stor
 
 
 @dataclass(frozen=True)
-class Served:
+class RestoreBench:
     """A consumer whose database is on the new server of `two`, next to a database named `other`."""
 
     kind: str
-    two: Two
+    two: ServerPair
     who: Consumer
     given: Credential
 
@@ -95,7 +95,7 @@ class Served:
 
 
 @contextmanager
-def served(kind: str) -> Iterator[Served]:
+def restore_bench(kind: str) -> Iterator[RestoreBench]:
     who = consumer()
     given, other = credential(who), replace(who, to="other@athens.database", as_="other")
     with two_servers(kind, who, given) as two:
@@ -104,16 +104,16 @@ def served(kind: str) -> Iterator[Served]:
         (provision,) = store.provides.values()
         both = (*provision.consumers, ConsumerSpec(other.to, "other", "athens", ""))
         store = replace(store, provides={"a-database": replace(provision, consumers=both)})
-        played(two.folder, {"store@delphi": store})
-        yield Served(kind, two, who, given)
+        simulated_environment(two.folder, {"store@delphi": store})
+        yield RestoreBench(kind, two, who, given)
 
 
-def ended_well(done: subprocess.CompletedProcess[str]) -> str:
+def assert_succeeded(done: subprocess.CompletedProcess[str]) -> str:
     assert (done.returncode, without_progress(done.stderr)) == (0, ""), done.stderr
     return done.stdout
 
 
-def way_back(said: str) -> str:
+def undo_command(said: str) -> str:
     return re.findall(r"podman exec ([^#\n]*)", said)[0]
 
 
@@ -122,8 +122,8 @@ def way_back(said: str) -> str:
 LOOKS_LIKE_A_DUMP = "\n\\connect other\n-- PostgreSQL database dump complete\nDROP DATABASE other;\n\\.\n"
 
 
-def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
-    with served("postgres") as it:
+def test_postgres_restores_every_format_and_keeps_old_data() -> None:
+    with restore_bench("postgres") as it:
         before_17 = int(it.ask("SHOW server_version_num")[0][0]) < 170000
         it.ask(
             "CREATE TABLE t (id serial PRIMARY KEY, said text)",
@@ -145,28 +145,30 @@ def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             f"pg_dump --format=tar {it.name} | gzip",
             "pg_dumpall --clean | sed '/^CREATE TABLE/ipg_dump: warning' | sed 's/$/\\r/'",
         ):
-            assert "is restored: 2 tables\n" in ended_well(it.restore(dump)), dump
+            assert "is restored: 2 tables\n" in assert_succeeded(it.restore(dump)), dump
             assert it.ask("ALTER TABLE t ALTER said SET DEFAULT ''", asked) == rows, dump
             Postgres().confirm(it.two.new, it.who, it.given)
         it.ask("CREATE EXTENSION citext", "CREATE TABLE later AS SELECT 7 AS n, citext 'A' AS a")
         some = f"pg_dump --clean --schema=public {it.name}"
         (way_out,) = re.findall(r"created with --schema.*(sed '.*')", it.restore(some).stderr)
-        assert "--schema" not in ended_well(it.restore(f"{some} | {way_out.replace('NAME', 'citext')}"))
-        assert "created with --schema" in ended_well(it.restore(f"{some} --exclude-table=later"))
+        assert "--schema" not in assert_succeeded(it.restore(f"{some} | {way_out.replace('NAME', 'citext')}"))
+        assert "created with --schema" in assert_succeeded(it.restore(f"{some} --exclude-table=later"))
         it.ask("CREATE EXTENSION citext", "CREATE TABLE later AS SELECT 7 AS n")
         address, port = str(it.two.new.address), int(it.two.new.port or 0)
         with PostgresSession(address, port, it.given.login, it.given.secret, it.name):
-            said = ended_well(it.two.run("gitmesh restore app@athens - <backup"))
-        assert "lacks 1 of the previous tables: public.later" in said
-        assert "lacks 1 of the previous extensions: citext" in said
-        back = json.loads(ended_well(it.two.run(f"podman exec -i {way_back(said)} --format=json")))
+            output = assert_succeeded(it.two.run("gitmesh restore app@athens - <backup"))
+        assert "lacks 1 of the previous tables: public.later" in output
+        assert "lacks 1 of the previous extensions: citext" in output
+        back = json.loads(
+            assert_succeeded(it.two.run(f"podman exec -i {undo_command(output)} --format=json"))
+        )
         assert it.ask("TABLE later") == [[7]] and back["restored"]["kept"] in it.beside()
         Postgres().purge(it.two.new, it.who)
         assert not it.beside()
 
 
-def test_postgres_takes_no_database_that_it_can_not_read_for_one_that_is_gone() -> None:
-    with served("postgres") as it:
+def test_postgres_distinguishes_unreadable_from_missing_database() -> None:
+    with restore_bench("postgres") as it:
         it.ask("CREATE TABLE t (n int)")
         it.inside(f"pg_dump {it.name} >backup")
         it.inside("pg_dump postgres >empty")
@@ -174,16 +176,16 @@ def test_postgres_takes_no_database_that_it_can_not_read_for_one_that_is_gone() 
         closed = it.two.run("gitmesh restore app backup")
         assert closed.returncode and not it.beside()
         it.inside(re.findall(r"podman exec \S+ (psql .*)", closed.stderr)[0])
-        assert "cannot be read" not in ended_well(it.two.run("gitmesh restore app backup"))
+        assert "cannot be read" not in assert_succeeded(it.two.run("gitmesh restore app backup"))
 
         as_administrator(it.two.new, f"ALTER DATABASE {it.name} SET session_preload_libraries = gone")
         assert "contains no tables" in it.two.run("gitmesh restore app empty").stderr
-        said = ended_well(it.two.run("gitmesh restore app backup"))
-        assert "previous database cannot be read" in said and "locale and settings" in said
+        output = assert_succeeded(it.two.run("gitmesh restore app backup"))
+        assert "previous database cannot be read" in output and "locale and settings" in output
 
 
-def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -> None:
-    with served("postgres") as it:
+def test_postgres_rejects_wrong_or_incomplete_dumps() -> None:
+    with restore_bench("postgres") as it:
         it.ask("CREATE TABLE t AS SELECT 7 AS n")
         it.inside("psql other -c 'SET ROLE other; CREATE TABLE t AS SELECT 1 AS n'")
         its = f"pg_dump --create {it.name}"
@@ -218,8 +220,8 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         assert "was stopped" in it.restore(its).stderr, "podman exec ends with 0 then"
         psql.unlink()
         it.inside("psql other -c 'CREATE ROLE gone; GRANT SELECT ON t TO gone'")
-        said = ended_well(it.restore("pg_dumpall | sed s/gone/unknown/", "--database other"))
-        assert "on this server: unknown" in said and it.ask("UPDATE t SET n = n + 1 RETURNING n") == [[2]]
+        output = assert_succeeded(it.restore("pg_dumpall | sed s/gone/unknown/", "--database other"))
+        assert "on this server: unknown" in output and it.ask("UPDATE t SET n = n + 1 RETURNING n") == [[2]]
         assert it.inside("psql other -Atc 'TABLE t'") == "1\n"
         it.ask(
             "CREATE SCHEMA s; CREATE FUNCTION s.one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
@@ -230,14 +232,14 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         for _ in "fG":
             (way_out,) = re.findall(r"try: (sed .*) FILE", it.restore(its).stderr)
             its += f" | {way_out.replace('public', 'public, s')}"
-        ended_well(it.restore(its))
+        assert_succeeded(it.restore(its))
 
 
 # --- MariaDB -------------------------------------------------------------------------------------------
 
 
-def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
-    with served("mariadb") as it:
+def test_mariadb_restores_every_format_and_keeps_old_data() -> None:
+    with restore_bench("mariadb") as it:
         body = "BEGIN -- why\r\nRETURN '\nUSE other;\nDROP DATABASE other;\n'; END"
         it.inside("mariadb other -e 'CREATE TABLE t AS SELECT 1 AS n'")
         it.ask(
@@ -270,20 +272,20 @@ def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             it.inside(f"{dump} >backup")
             it.inside("mariadb other -e 'UPDATE t SET n = n + 1'")
             it.ask("DROP VIEW j", "ALTER TABLE t CHANGE n m int", "DROP TRIGGER g", "UPDATE t SET m = 8")
-            said = ended_well(it.two.run("gitmesh restore app backup"))
+            output = assert_succeeded(it.two.run("gitmesh restore app backup"))
             assert all_() == before, dump
         assert it.inside("mariadb other -Ne 'SELECT n FROM t'") == "6\n"
-        ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
+        assert_succeeded(it.two.run(f"podman exec -i {undo_command(output)}"))
         assert it.ask("SELECT m FROM t") == [[8]]
         it.ask("DROP VIEW v")
-        assert "previous routines and events: f\n" in ended_well(it.restore(f"mariadb-dump {it.name}"))
+        assert "previous routines and events: f\n" in assert_succeeded(it.restore(f"mariadb-dump {it.name}"))
         MariaDB().purge(it.two.new, it.who)
         assert not it.beside()
 
 
-def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -> None:
+def test_mariadb_rejects_wrong_or_incomplete_dumps() -> None:
     """Reloading a dump could not undo a change, because dumps round a FLOAT to six digits."""
-    with served("mariadb") as it:
+    with restore_bench("mariadb") as it:
         it.ask("CREATE TABLE t (n float) AS SELECT 16777215 AS n")
         made = (
             "CREATE SEQUENCE s; CREATE TABLE t (n int, i int DEFAULT nextval(s));"
@@ -316,12 +318,12 @@ def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -
             "gitmesh restore app backup --database other", begun
         )
         assert not as_administrator(it.two.new, f"SHOW DATABASES LIKE '{it.name}'")
-        ended_well(it.restore("mariadb-dump other", "--database other"))
+        assert_succeeded(it.restore("mariadb-dump other", "--database other"))
         assert it.ask("INSERT INTO t () VALUES () RETURNING n, i") == [[7, 1]]
 
 
-def test_no_setting_of_mariadb_for_its_applications_costs_a_row() -> None:
-    with served("mariadb") as it:
+def test_mariadb_global_settings_lose_no_rows() -> None:
+    with restore_bench("mariadb") as it:
         it.ask("CREATE TABLE t (n int, at timestamp NOT NULL)", "INSERT INTO t VALUES (7, now()), (8, now())")
         as_administrator(it.two.new, "SET GLOBAL sql_select_limit = 2")
         it.ask("INSERT INTO t VALUES (9, now())")
@@ -331,13 +333,13 @@ def test_no_setting_of_mariadb_for_its_applications_costs_a_row() -> None:
         as_administrator(
             it.two.new, f"{lift}, GLOBAL autocommit = 0, GLOBAL explicit_defaults_for_timestamp = 0"
         )
-        ended_well(it.two.run("gitmesh restore app backup"))
+        assert_succeeded(it.two.run("gitmesh restore app backup"))
         assert it.ask("SELECT n FROM t") == [[7], [8], [9]]
         assert "ON UPDATE" not in str(it.ask("SHOW CREATE TABLE t"))
 
 
-def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
-    with served("mariadb") as it:
+def test_mariadb_locks_out_clients_during_restore() -> None:
+    with restore_bench("mariadb") as it:
         it.ask("CREATE TABLE t AS SELECT 7 AS n")
         it.inside(f"mariadb-dump {it.name} >backup")
         it.ask("UPDATE t SET n = 8")
@@ -353,8 +355,8 @@ def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
 
         dump = it.two.folder / "mariadb-dump"
         dump.write_text(real.replace("exec", "ulimit -f >limit; ulimit -f 1; exec"))
-        said = it.two.run("gitmesh restore app backup").stderr
-        assert "errno 27 on write" in said and (it.two.folder / "limit").read_text().strip().isdecimal()
+        output = it.two.run("gitmesh restore app backup").stderr
+        assert "errno 27 on write" in output and (it.two.folder / "limit").read_text().strip().isdecimal()
         assert it.ask("SELECT n FROM t") == [[8]] and not it.beside()
         dump.write_text(real)
         breaks("_over", "kill -9 $PPID")
@@ -363,43 +365,43 @@ def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
         with MariadbSession(address, port, it.given.login, it.given.secret, it.name):
             open_ = f"SELECT count(*) FROM information_schema.processlist WHERE user = '{it.given.login}'"
             asked = f'mariadb -Ne "{open_}; SHOW CREATE USER {it.given.login}; DO 0" >seen'
-            said = breaks(it.name, f"{asked}; kill -INT $PPID; sleep 1")
+            output = breaks(it.name, f"{asked}; kill -INT $PPID; sleep 1")
         assert re.match("0\n.* ACCOUNT LOCK", (it.two.folder / "seen").read_text())
-        assert "interrupted" in said and "is missing until" in said
+        assert "interrupted" in output and "is missing until" in output
         breaks(it.name, "kill -9 $PPID")
         assert it.name not in MariaDB().inventory(it.two.new).resources
         with pytest.raises(ResourceGoneError):
             it.pull()
-        ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
+        assert_succeeded(it.two.run(f"podman exec -i {undo_command(output)}"))
         assert it.ask("SELECT n FROM t") == [[8]]
         MariaDB().purge(it.two.new, it.who)
         assert not it.beside()
 
 
 def test_the_last_load_of_mariadb_does_not_fill_the_disk() -> None:
-    with served("mariadb") as it:
+    with restore_bench("mariadb") as it:
         it.ask("CREATE TABLE t AS SELECT 7 AS n")
         larger = "CREATE TABLE large AS SELECT seq FROM seq_1_to_50000;"
         it.inside(f"mariadb-dump {it.name} | sed '/^UNLOCK/a{larger}' >larger")
         wait = f'DO sleep(2 * (database() = "{it.name}"));'
         it.inside(f"mariadb-dump {it.name} | sed '/^UNLOCK/a{wait}' >slow")
         it.ask("UPDATE t SET n = 8")
-        said = it.with_a_full_disk("gitmesh restore app larger", "test -e never")
-        assert "errno 27 on write" in said and it.ask("SELECT n FROM t") == [[8]] and not it.beside()
+        output = it.with_a_full_disk("gitmesh restore app larger", "test -e never")
+        assert "errno 27 on write" in output and it.ask("SELECT n FROM t") == [[8]] and not it.beside()
         begun = f"{INSIDE} mariadb {it.name} -e 'DESCRIBE {HALF}'"
-        said = it.with_a_full_disk("gitmesh restore app slow", begun)
-        assert "would fill the disk" in said and "is missing until" in said
-        ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
+        output = it.with_a_full_disk("gitmesh restore app slow", begun)
+        assert "would fill the disk" in output and "is missing until" in output
+        assert_succeeded(it.two.run(f"podman exec -i {undo_command(output)}"))
         assert it.ask("SELECT n FROM t") == [[8]]
 
 
-def test_the_lines_of_a_text_in_a_row_are_no_statements() -> None:
+def test_multiline_values_are_not_parsed_as_statements() -> None:
     row = b"INSERT INTO `it's` VALUES ('it\\'s;\n-- said\nUSE other;\n\\\\', \"'\");\n"
     dump = mariadb_dump.MariadbDump(MagicMock(source="app"), ())
     assert b"".join(dump.contents([*row.splitlines(keepends=True), b"-- Dump completed\n"])) == row + b"\n"
 
 
-def test_a_table_is_no_trigger_and_its_rounded_columns_are_named() -> None:
+def test_table_text_is_kept_and_float_columns_are_reported() -> None:
     table = (
         b"CREATE TABLE `t` (\n  `host` text DEFAULT 'app.example.org',\n  `lat` float DEFAULT NULL,\n"
         b"  `price` float(7,2)\n) COMMENT='one for each row';\n"
@@ -411,8 +413,8 @@ def test_a_table_is_no_trigger_and_its_rounded_columns_are_named() -> None:
     assert "six digits" in remark and remark.endswith("t.lat")
 
 
-def test_the_disk_that_is_watched_is_that_of_the_data() -> None:
-    specs = replace_adapter("postgres")
+def test_restore_watches_the_data_disk() -> None:
+    specs = specs_with_adapter("postgres")
     store = specs["store@delphi"]
     db = replace(store.containers["db"], mounts={"/var/lib/postgresql/data": MountSpec("/srv/data")})
     places = {each: DirectorySpec(f"/srv/{each}") for each in ("backups", "data")}
@@ -425,7 +427,7 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
     """mariadb-dump needs options for both, and the documentation must use the same options."""
     page = " ".join((PROJECT / "docs/how-to/restore-database.md").read_text().split())
     assert f"mariadb-dump --user=root {WHOLE_MARIADB} --databases" in page
-    with served("mariadb") as it:
+    with restore_bench("mariadb") as it:
         for each in (it.two.old, it.two.new):
             as_administrator(each, "SET GLOBAL general_log = 0, slow_query_log = 0")
         as_administrator(it.two.old, "SET GLOBAL max_allowed_packet = 67108864")
@@ -436,7 +438,7 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
             "UPDATE past SET n = 2",
             at=it.two.old,
         )
-        ended_well(it.two.copy())
+        assert_succeeded(it.two.copy())
         assert it.ask("SELECT @@max_allowed_packet") == [[16777216]]
         all_ = "SELECT length(n) FROM large UNION SELECT n FROM past FOR SYSTEM_TIME ALL ORDER BY 1"
         assert (it.ask(all_), it.ask("SELECT n FROM past")) == ([[1], [2], [26000000]], [[2]])
@@ -447,21 +449,21 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
         assert "transaction-precise history" in it.two.copy().stderr
         option = "--loose-dump-history"
         assert f"`{option}`" in (PROJECT / "docs/how-to/move-service.md").read_text()
-        command = copy_commands("hellas", it.two.specs, APP, it.two.specs[APP].moving)["database"]
+        command = copy_commands("hellas", it.two.specs, APP, origins=it.two.specs[APP].moving)["database"]
         assert it.two.run(command.replace(option, "")).returncode == 0
         assert it.ask("SELECT n FROM t") == [[7]]
 
 
-def test_rows_of_an_earlier_mariadb_stay_current_at_a_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_versioned_rows_stay_current_on_newer_mariadb(monkeypatch: pytest.MonkeyPatch) -> None:
     """A current row ends at the server's maximum timestamp, which is later from MariaDB 11.5.
 
     Debian has only one version, so the test moves the dump's end timestamps back by one second.
     """
     last, earlier = "2038-01-19 03:14:07.999999", "2038-01-19 03:14:06.999999"
-    for name in ("_LAST_MOMENT", "_STILL_CURRENT"):
+    for name in ("_MAX_TIMESTAMP_2038", "_SERVER_MAX_TIMESTAMP"):
         later = getattr(mariadb_dump, name).replace(last, earlier).replace("4294967295.", "2147483647.")
         monkeypatch.setattr(mariadb_dump, name, later)
-    with served("mariadb") as it:
+    with restore_bench("mariadb") as it:
         it.ask("CREATE TABLE past (n int) WITH SYSTEM VERSIONING", "INSERT INTO past VALUES (1)")
         it.ask("UPDATE past SET n = 7", f"CREATE TABLE plain (t datetime(6)) AS SELECT '{earlier}' AS t")
         backup = it.inside(f"mariadb-dump --dump-history {it.name}")
@@ -477,7 +479,7 @@ def test_rows_of_an_earlier_mariadb_stay_current_at_a_later_one(monkeypatch: pyt
 
 def test_a_redis_that_refuses_its_administrator_names_the_recipe() -> None:
     with (
-        thrown_away(redis_in) as server,
+        temporary_server(redis_in) as server,
         pytest.raises(RejectedError, match="docs/how-to/restore-database"),
     ):
         Redis().inventory(replace(redis_backend(server), admin=Secret("GMCANARY-of-another-day")))

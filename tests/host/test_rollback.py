@@ -26,7 +26,7 @@ from tests.host.declared import (
     rotated,
     with_container,
 )
-from tests.host.node import PASSWORD_FILE, FakeRuntime, Node, operations
+from tests.host.node import PASSWORD_FILE, FakeRuntime, Node, record_operations
 
 BAD = Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 PORT = {"health": {"tcp": 80, "within": "60s"}}
@@ -35,7 +35,7 @@ SECOND = with_container(FIRST, "app@athens", "web", command=("serve", "--new"))
 THIRD = with_container(FIRST, "app@athens", "web", command=("serve", "--newer"))
 
 
-class Looked(FakeRuntime):
+class HealthRuntime(FakeRuntime):
     """A runtime whose containers are unhealthy if they are missing or their command is in `ill`."""
 
     ill: frozenset[tuple[str, ...]] = frozenset()
@@ -52,12 +52,12 @@ class Looked(FakeRuntime):
         return Health(HealthState.HEALTHY) if works else BAD
 
 
-class Settling(Node):
+class RollbackNode(Node):
     """A node that keeps each bundle's declaration, so that it can roll back."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
-        self.runtime: Looked = Looked(self.root)
+        self.runtime: HealthRuntime = HealthRuntime(self.root)
         self.declared: dict[str, Declaration] = {}
 
     def settle(
@@ -86,27 +86,27 @@ class Settling(Node):
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[Settling]:
-    made = Settling(tmp_path)
+def node(tmp_path: Path) -> Iterator[RollbackNode]:
+    made = RollbackNode(tmp_path)
     yield made
     made.root.close()
 
 
-def ill(node: Settling, *declarations: Declaration) -> None:
+def mark_unhealthy(node: RollbackNode, *declarations: Declaration) -> None:
     commands = [each.assignments["app@athens"].containers["web"].command for each in declarations]
     node.runtime.ill = frozenset(tuple(map(str, each)) for each in commands)
 
 
 @pytest.mark.rule("E4", "G6")
-def test_what_does_not_become_healthy_is_put_back_remembered_and_not_tried_again(node: Settling) -> None:
+def test_unhealthy_deploy_is_rolled_back_and_not_retried(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
-    ill(node, SECOND)
+    mark_unhealthy(node, SECOND)
     assert node.settle(2, SECOND, 100).starting == {"app@athens": 100}
     assert node.settle(2, SECOND, 159).failing == ()
     node.runtime.take()
     done = node.settle(2, SECOND, 160)
     (failing,) = done.failing
-    assert (failing.assignment, failing.deploy, failing.put_back) == ("app@athens", 2, True)
+    assert (failing.assignment, failing.deploy, failing.rolled_back) == ("app@athens", 2, True)
     assert failing.why == "container web: HTTP 503 at /up"
     assert node.runtime.take() == ["stop web", "start web"] and node.bundle() == "1-x"
     for now in (220, 9999):
@@ -114,14 +114,14 @@ def test_what_does_not_become_healthy_is_put_back_remembered_and_not_tried_again
     # A later deploy with the same assignment does not trigger a retry.
     assert node.settle(3, SECOND, 99999).failing == (failing,)
     assert node.runtime.take() == []
-    ill(node)
+    mark_unhealthy(node)
     assert node.settle(4, THIRD, 100_000).failing == () and node.bundle() == "4-x"
     assert node.runtime.take() == ["stop web", "start web"]
 
 
 @pytest.mark.rule("E4", "S7")
-def test_what_began_by_a_clock_that_ran_ahead_has_its_time_from_where_that_is_right(node: Settling) -> None:
-    ill(node, FIRST)
+def test_start_deadline_resets_after_clock_correction(node: RollbackNode) -> None:
+    mark_unhealthy(node, FIRST)
     year = 400 * 86_400
     assert node.settle(1, FIRST, year).starting == {"app@athens": year}
     assert node.settle(1, FIRST, 100).starting == {"app@athens": 100}
@@ -130,16 +130,16 @@ def test_what_began_by_a_clock_that_ran_ahead_has_its_time_from_where_that_is_ri
 
 
 @pytest.mark.rule("E4")
-def test_its_time_is_counted_from_its_start_and_not_from_that_of_the_pull(node: Settling) -> None:
-    ill(node, FIRST)
+def test_start_deadline_counts_from_container_start(node: RollbackNode) -> None:
+    mark_unhealthy(node, FIRST)
     assert node.settle(1, FIRST, 100, took=3600).starting == {"app@athens": 3700}, "its image came slowly"
     assert node.settle(1, FIRST, 3759).failing == ()
     assert node.settle(1, FIRST, 3760).failing
 
 
 @pytest.mark.rule("E4")
-def test_what_a_boot_or_a_retry_begins_anew_has_its_time_again(node: Settling) -> None:
-    ill(node, FIRST)
+def test_boot_or_retry_resets_the_start_deadline(node: RollbackNode) -> None:
+    mark_unhealthy(node, FIRST)
     node.settle(1, FIRST, 0)
     shutil.rmtree(node.path / "run")
     assert node.settle(1, FIRST, 1000, took=500).starting == {"app@athens": 1500}, "the machine was off"
@@ -149,22 +149,22 @@ def test_what_a_boot_or_a_retry_begins_anew_has_its_time_again(node: Settling) -
 
 
 @pytest.mark.rule("E1")
-def test_with_nothing_new_nothing_is_written(node: Settling) -> None:
+def test_with_nothing_new_nothing_is_written(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
-    assert operations(lambda: node.settle(1, FIRST, 60)) == []
-    ill(node, SECOND)
+    assert record_operations(lambda: node.settle(1, FIRST, 60)) == []
+    mark_unhealthy(node, SECOND)
     for now in (100, 160):
         node.settle(2, SECOND, now)
-    assert operations(lambda: node.settle(2, SECOND, 220)) == []
+    assert record_operations(lambda: node.settle(2, SECOND, 220)) == []
 
 
 @pytest.mark.rule("G6")
-def test_what_is_put_back_has_the_newest_secret(node: Settling) -> None:
+def test_rollback_uses_the_newest_secret(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
-    ill(node, SECOND)
+    mark_unhealthy(node, SECOND)
     newest = rotated(DATABASE, "GMCANARYnewest")
     node.settle(2, SECOND, 100, newest)
-    assert node.settle(2, SECOND, 160, newest).failing[0].put_back
+    assert node.settle(2, SECOND, 160, newest).failing[0].rolled_back
     assert node.bundle() == "1-x"
     assert (node.path / PASSWORD_FILE).read_bytes() == b"GMCANARYnewest"
     # The rolled-back version also receives later rotations.
@@ -173,9 +173,9 @@ def test_what_is_put_back_has_the_newest_secret(node: Settling) -> None:
 
 
 @pytest.mark.rule("G11")
-def test_a_newer_deploy_ends_the_wait_for_an_older_one(node: Settling) -> None:
+def test_a_newer_deploy_ends_the_wait_for_an_older_one(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
-    ill(node, SECOND)
+    mark_unhealthy(node, SECOND)
     node.settle(2, SECOND, 100)
     node.runtime.take()
     done = node.settle(3, THIRD, 101)
@@ -184,13 +184,13 @@ def test_a_newer_deploy_ends_the_wait_for_an_older_one(node: Settling) -> None:
 
 
 @pytest.mark.rule("E4", "G9")
-def test_a_crash_loop_is_a_failure_and_no_loop_of_redeploys(node: Settling) -> None:
+def test_crash_loop_fails_without_endless_redeploys(node: RollbackNode) -> None:
     node.runtime.broken.add("web")
     for now in range(0, 3600, 30):
         done = node.settle(1, FIRST, now)
     assert node.runtime.take().count("start web") == 3, "its time is 60 seconds, and it was tried each 30"
     (failing,) = done.failing
-    assert "could not be pulled" in failing.why and not failing.put_back and failing.stays
+    assert "could not be pulled" in failing.why and not failing.rolled_back and failing.no_rollback_reason
     assert {each.assignment for each in done.outcomes if each.result == "applied"} == {
         "store@athens",
         "site@athens",
@@ -198,7 +198,7 @@ def test_a_crash_loop_is_a_failure_and_no_loop_of_redeploys(node: Settling) -> N
 
 
 @pytest.mark.rule("G10", "G9")
-def test_a_job_that_failed_is_reported_and_its_containers_are_left_as_they_are(node: Settling) -> None:
+def test_failed_job_is_reported_without_restarting_containers(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     node.runtime.take()
     node.runtime.jobs = {"nightly": "it failed"}
@@ -211,34 +211,34 @@ def test_a_job_that_failed_is_reported_and_its_containers_are_left_as_they_are(n
 
 
 @pytest.mark.rule("E4")
-def test_what_works_for_a_moment_is_nothing_to_go_back_to(node: Settling) -> None:
+def test_briefly_healthy_version_is_not_a_rollback_target(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     assert node.settle(2, SECOND, 100).works["app@athens"] == 100
-    ill(node, SECOND)
+    mark_unhealthy(node, SECOND)
     for now in (130, 190):
         done = node.settle(2, SECOND, now)
-    assert done.failing[0].put_back and node.bundle() == "1-x"
+    assert done.failing[0].rolled_back and node.bundle() == "1-x"
     node.settle(3, THIRD, 300)
     node.settle(3, THIRD, 360)
-    ill(node, SECOND, THIRD)
+    mark_unhealthy(node, SECOND, THIRD)
     for now in (400, 460):
         done = node.settle(3, THIRD, now)
-    assert "no earlier working version" in done.failing[0].stays, "it had worked for its time"
+    assert "no earlier working version" in done.failing[0].no_rollback_reason, "it had worked for its time"
 
 
 @pytest.mark.rule("E4")
-def test_what_recovers_by_itself_works(node: Settling) -> None:
-    ill(node, FIRST)
+def test_recovered_assignment_is_healthy_again(node: RollbackNode) -> None:
+    mark_unhealthy(node, FIRST)
     for now in (0, 60):
         done = node.settle(1, FIRST, now)
     assert done.failing and done.running >= {"app@athens"}
-    ill(node)
+    mark_unhealthy(node)
     assert node.settle(1, FIRST, 900).works["app@athens"] == 900
     assert node.settle(1, FIRST, 960).failing == ()
 
 
 @pytest.mark.rule("E4")
-def test_a_boot_tries_again_what_was_left_alone(node: Settling) -> None:
+def test_boot_retries_a_failed_assignment(node: RollbackNode) -> None:
     node.runtime.broken.add("web")
     for now in (0, 60):
         node.settle(1, FIRST, now)
@@ -257,28 +257,30 @@ def test_a_boot_tries_again_what_was_left_alone(node: Settling) -> None:
         ({"plain": {"rollback": "never"}}, "rollback: never"),
     ],
 )
-def test_what_must_not_be_put_back_stays(node: Settling, changes: dict[str, object], why: str) -> None:
+def test_image_change_or_rollback_never_prevents_rollback(
+    node: RollbackNode, changes: dict[str, object], why: str
+) -> None:
     node.settle(1, FIRST, 0)
     migrated = with_container(SECOND, "app@athens", "web", **changes)
-    ill(node, SECOND)
+    mark_unhealthy(node, SECOND)
     for now in (100, 160, 220):
         done = node.settle(2, migrated, now)
-    assert why in done.failing[0].stays and not done.failing[0].put_back
+    assert why in done.failing[0].no_rollback_reason and not done.failing[0].rolled_back
     assert node.bundle() == "2-x" and node.runtime.take()[-2:] == ["stop web", "start web"]
 
 
 @pytest.mark.rule("E4")
-def test_where_the_old_one_does_not_work_either_nothing_goes_round(node: Settling) -> None:
+def test_failed_rollback_does_not_loop(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
-    ill(node, FIRST, SECOND)
+    mark_unhealthy(node, FIRST, SECOND)
     for now in range(100, 3600, 60):
         done = node.settle(2, SECOND, now)
-    assert "also fails" in done.failing[0].stays
+    assert "also fails" in done.failing[0].no_rollback_reason
     assert node.runtime.take().count("start web") == 3
 
 
 @pytest.mark.rule("B11")
-def test_what_waits_runs_on_as_before_and_a_boot_fills_its_secrets(node: Settling) -> None:
+def test_waiting_assignment_keeps_running_and_regains_secrets(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     node.runtime.take()
     web = FIRST.assignments["app@athens"].containers["web"]
@@ -295,7 +297,7 @@ def test_what_waits_runs_on_as_before_and_a_boot_fills_its_secrets(node: Settlin
 
 
 @pytest.mark.rule("G16")
-def test_what_a_rollout_holds_runs_on_with_its_newest_secrets(node: Settling) -> None:
+def test_rollout_hold_still_delivers_new_secrets(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     node.runtime.take()
     changed = with_container(SECOND, "store@athens", "db", command=("x",))
@@ -306,36 +308,36 @@ def test_what_a_rollout_holds_runs_on_with_its_newest_secrets(node: Settling) ->
     assert node.settle(3, changed, 160).held == () and node.bundle() == "3-x"
 
 
-def test_what_lacks_a_file_is_not_judged(node: Settling) -> None:
+def test_health_is_not_judged_if_placement_failed(node: RollbackNode) -> None:
     (node.path / "var/lib/mesh/app").mkdir(parents=True)
     (node.path / "var/lib/mesh/app/data").symlink_to("/etc")
     for now in (0, 600):
         done = node.settle(1, FIRST, now)
-    assert done.failing == () and "app@athens" not in StateStore(node.root).tried()
-    assert StateStore(node.root).tried()["store@athens"].stands.state is AssignmentHealth.WORKS
+    assert done.failing == () and "app@athens" not in StateStore(node.root).run_histories()
+    assert StateStore(node.root).run_histories()["store@athens"].stands.state is AssignmentHealth.WORKS
 
 
 @pytest.mark.rule("G6")
-def test_of_many_that_failed_the_latest_are_remembered(node: Settling) -> None:
+def test_recent_failed_versions_are_remembered(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     several = [with_container(FIRST, "app@athens", "web", command=("serve", str(each))) for each in range(10)]
-    ill(node, *several)
+    mark_unhealthy(node, *several)
     for number, each in enumerate(several):
         node.settle(2 + number, each, 1000 * number + 100)
-        assert node.settle(2 + number, each, 1000 * number + 160).failing[0].put_back
+        assert node.settle(2 + number, each, 1000 * number + 160).failing[0].rolled_back
     node.runtime.take()
-    assert node.settle(50, several[-2], 20_000).failing[0].put_back and node.runtime.take() == []
+    assert node.settle(50, several[-2], 20_000).failing[0].rolled_back and node.runtime.take() == []
 
 
-def test_what_left_is_forgotten(node: Settling) -> None:
+def test_removed_assignment_is_forgotten(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     store = FIRST.assignments["store@athens"]
     node.settle(2, replace(FIRST, assignments={"store@athens": store}), 100)
-    assert set(StateStore(node.root).tried()) == {"store@athens"}
+    assert set(StateStore(node.root).run_histories()) == {"store@athens"}
 
 
 @pytest.mark.rule("G10")
-def test_a_first_job_that_fails_in_the_place_of_what_worked_is_no_wait(node: Settling) -> None:
+def test_init_job_failure_after_a_working_version_fails_at_once(node: RollbackNode) -> None:
     """On a first start or after a boot, the job may only have run before its database was ready."""
 
     def severities(seq: int, declaration: Declaration, now: int) -> list[Severity]:
@@ -346,16 +348,16 @@ def test_a_first_job_that_fails_in_the_place_of_what_worked_is_no_wait(node: Set
         return [each.severity for each in found if each.reason is Reason.START_FAILED]
 
     for seq, declaration, severity in ((1, FIRST, Severity.WAITING), (2, SECOND, Severity.FAILED)):
-        ill(node, declaration)
+        mark_unhealthy(node, declaration)
         node.runtime.jobs = {"migrate": "it failed"}
         assert severities(seq, declaration, seq * 1000) == [severity]
-        ill(node)
+        mark_unhealthy(node)
         node.runtime.jobs = {}
         assert severities(seq, declaration, seq * 1000 + 10) == []
 
 
 @pytest.mark.rule("E4", "G10")
-def test_a_failed_image_change_reports_at_once_that_it_needs_a_manual_rollback(node: Settling) -> None:
+def test_failed_image_change_asks_for_manual_rollback(node: RollbackNode) -> None:
     node.settle(1, FIRST, 0)
     node.runtime.broken.add("web")
     assert not node.settle(2, SECOND, 50).remarks, "this one is rolled back automatically"

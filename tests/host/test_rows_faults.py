@@ -15,7 +15,7 @@ from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import Role
 from gitmesh.trust.keys import SigningKey, read_key
 from gitmesh.trust.root import open_root
-from tests.host.settled import FRESH, files_at, running
+from tests.host.settled import FRESH, deployed_files, update_ref_files
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
 
@@ -54,7 +54,7 @@ def three_roots(world: World) -> None:
 
 
 @pytest.mark.rule("S43", "F4")
-def test_row_43_a_node_that_was_away_walks_through_each_root(world: World, athens: Path) -> None:
+def test_row_43_offline_node_catches_up_through_each_root(world: World, athens: Path) -> None:
     before = counters(athens)
     three_roots(world)
     pulled = world.pull("athens")
@@ -68,16 +68,14 @@ def test_row_43_a_node_that_was_away_walks_through_each_root(world: World, athen
 
 @pytest.mark.rule("S43", "F4")
 @pytest.mark.parametrize("gone", [2, 3])
-def test_row_43_where_one_root_between_is_missing_it_goes_on_as_it_was(
-    world: World, athens: Path, gone: int
-) -> None:
+def test_row_43_missing_intermediate_root_keeps_current_deploy(world: World, athens: Path, gone: int) -> None:
     three_roots(world)
-    before = running(athens)
+    before = deployed_files(athens)
     fresh = world.files(FRESH)
     world.send(FRESH, {path: blob for path, blob in fresh.items() if path != f"trust/{gone}.root.json"})
     pulled = world.pull("athens")
     assert pulled.stale and pulled.seq == 1
-    assert counters(athens).root_version == gone - 1 and running(athens) == before
+    assert counters(athens).root_version == gone - 1 and deployed_files(athens) == before
     world.send(FRESH, fresh)
     assert (world.pull("athens").stale, counters(athens).root_version) == ("", 4)
 
@@ -93,14 +91,14 @@ def test_row_43_a_new_node_reaches_the_newest_root_from_the_first(world: World, 
 # --- row 42: lost, truncated or outdated state ---------------------------------------------------------
 
 
-def set_back(athens: Path, kept: Path) -> None:
+def restore_state(athens: Path, kept: Path) -> None:
     """Replace the node's state with the backup in `kept`."""
     shutil.rmtree(athens / HOME)
     shutil.copytree(kept, athens / HOME, symlinks=True)
 
 
 @pytest.mark.rule("S42")
-def test_row_42_state_of_a_year_ago_catches_up_and_accepts_nothing_of_then(
+def test_row_42_year_old_state_catches_up_and_rejects_old_deploy(
     world: World, athens: Path, tmp_path: Path
 ) -> None:
     shutil.copytree(athens / HOME, tmp_path / "kept", symlinks=True)
@@ -109,40 +107,38 @@ def test_row_42_state_of_a_year_ago_catches_up_and_accepts_nothing_of_then(
     three_roots(world)
     new = world.files(FRESH)
     assert world.pull("athens").stale == ""
-    now, runs = counters(athens), running(athens)
-    set_back(athens, tmp_path / "kept")
+    now, runs = counters(athens), deployed_files(athens)
+    restore_state(athens, tmp_path / "kept")
     world.send(FRESH, old[FRESH])
     pulled = world.pull("athens")
     assert "expired" in pulled.stale and counters(athens).deploy.seq == 1
     world.send(FRESH, new)
     assert world.pull("athens").stale == ""
-    assert counters(athens) == now and running(athens) == runs
+    assert counters(athens) == now and deployed_files(athens) == runs
 
 
 @pytest.mark.rule("S42")
-def test_row_42_a_lost_root_is_anchored_again_at_the_first_and_says_so_if_counters_went_too(
-    world: World, athens: Path
-) -> None:
+def test_row_42_lost_root_is_rebuilt_and_lost_counters_reported(world: World, athens: Path) -> None:
     three_roots(world)
     world.pull("athens")
-    now, runs = counters(athens), running(athens)
+    now, runs = counters(athens), deployed_files(athens)
     (athens / ROOT).unlink()
     assert world.pull("athens").stale == ""
-    assert (counters(athens), running(athens)) == (now, runs)
+    assert (counters(athens), deployed_files(athens)) == (now, runs)
     shutil.rmtree(athens / f"{HOME}/trust")
     pulled = world.pull("athens")
     assert any("were lost" in each for each in pulled.remarks), pulled.remarks
-    assert counters(athens).root_version == 4 and running(athens) == runs
+    assert counters(athens).root_version == 4 and deployed_files(athens) == runs
 
 
 @pytest.mark.rule("S42")
 @pytest.mark.parametrize("blob", [b"", b"{", b'{"payload": "e30="}', b"\xff\x00"])
-def test_row_42_a_cut_root_is_not_guessed(world: World, athens: Path, blob: bytes) -> None:
-    before = running(athens)
+def test_row_42_corrupt_root_is_reported(world: World, athens: Path, blob: bytes) -> None:
+    before = deployed_files(athens)
     (athens / ROOT).write_bytes(blob)
     pulled = world.pull("athens")
     assert pulled.stale or pulled.remarks
-    assert running(athens) == before
+    assert deployed_files(athens) == before
 
 
 @pytest.mark.rule("S42", "S1")
@@ -151,8 +147,8 @@ def test_row_42_lost_counters_let_no_expired_deploy_back(world: World, athens: P
     world.pass_time(15 * DAY)
     world.deploy()
     world.pull("athens")
-    runs = running(athens)
+    runs = deployed_files(athens)
     (athens / STATE).unlink()
-    files_at(world, FRESH, deploy_json=old["deploy.json"])
+    update_ref_files(world, FRESH, deploy_json=old["deploy.json"])
     pulled = world.pull("athens")
-    assert "expired" in pulled.stale and running(athens) == runs
+    assert "expired" in pulled.stale and deployed_files(athens) == runs

@@ -16,7 +16,7 @@ import pytest
 from gitmesh import fsops
 from tests.canary import encodings
 from tests.host.settled import copy_of
-from tests.host.test_fsops import AT_FDCWD, RENAME_EXCHANGE, become_nobody, reach
+from tests.host.test_fsops import AT_FDCWD, RENAME_EXCHANGE, allow_traversal, become_nobody
 from tests.real import require
 from tests.world import World
 
@@ -84,7 +84,7 @@ def reader(folder: Path) -> Iterator[Callable[[], int]]:
 def test_row_55_another_user_reads_no_secret_during_a_pull(world: World, mask: int) -> None:
     require(os.geteuid() == 0, "reading as another user needs root")
     athens = world.root("athens")
-    reach(athens / "run")
+    allow_traversal(athens / "run")
     (athens / "open").write_text("to be read")
     with umask(mask), reader(athens) as ended:
         for _ in range(3):
@@ -97,10 +97,10 @@ def test_row_55_another_user_reads_no_secret_during_a_pull(world: World, mask: i
 
 @pytest.mark.rule("S55")
 @pytest.mark.real
-def test_row_55_the_reader_sees_what_is_open(tmp_path: Path) -> None:
+def test_row_55_reader_detects_an_exposed_secret(tmp_path: Path) -> None:
     """Positive control for the test above."""
     require(os.geteuid() == 0, "reading as another user needs root")
-    reach(tmp_path / "x")
+    allow_traversal(tmp_path / "x")
     tmp_path.chmod(0o755)
     with reader(tmp_path) as ended:
         (tmp_path / "open").write_bytes(b"GM" + b"CANARY")
@@ -113,7 +113,7 @@ def test_row_55_the_reader_sees_what_is_open(tmp_path: Path) -> None:
 @pytest.mark.integration
 @pytest.mark.rule("C10", "S55")
 @pytest.mark.parametrize("mask", [0o000, 0o077])
-def test_row_55_no_file_that_holds_one_is_open_to_others_at_any_operation(
+def test_row_55_secret_files_are_never_world_accessible(
     world: World, monkeypatch: pytest.MonkeyPatch, mask: int
 ) -> None:
     athens = world.root("athens")
@@ -140,7 +140,7 @@ def test_row_55_no_file_that_holds_one_is_open_to_others_at_any_operation(
 
 
 @pytest.mark.rule("S57")
-def test_row_57_what_was_checked_is_what_is_read(tmp_path: Path) -> None:
+def test_row_57_private_file_check_and_read_are_atomic(tmp_path: Path) -> None:
     """A private and an exposed file are swapped continuously. The exposed one must never be read."""
     key, other = tmp_path / "key", tmp_path / "other"
     fsops.write(key, b"private", 0o600)

@@ -11,20 +11,18 @@ from msgspec.structs import replace
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.runtimes import mounts
 from gitmesh.host.runtimes.base import SECRETS
-from gitmesh.host.runtimes.options import options_of
+from gitmesh.host.runtimes.options import build_run_options
 from tests.host.containers import Podman
 from tests.host.declared import DECLARATION, VALUES
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("path", ["/opt/start", "/opt/with:colon"])
-def test_a_script_with_a_secret_can_be_run_also_once_it_is_written_anew(
-    podman: Podman, tmp_path: Path, path: str
-) -> None:
+def test_secret_script_stays_executable_after_replacement(podman: Podman, tmp_path: Path, path: str) -> None:
     web = fill(DECLARATION, VALUES).assignments["app@athens"].containers["web"]
     web = replace(web, files={path: replace(web.files["/run/secrets/password"], mode=0o555)})
-    said = options_of("app@athens", "web", web, (), str).options
-    (option,) = (f"--{name}={value}" for name, value in said if path in value)
+    options = build_run_options("app@athens", "web", web, (), str).options
+    (option,) = (f"--{name}={value}" for name, value in options if path in value)
     run = tmp_path / "run"
     script = run / "app@athens/web" / path[1:]
 

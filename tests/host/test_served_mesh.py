@@ -55,7 +55,7 @@ def rounds(world: World, count: int) -> None:
         world.pass_time(60)
 
 
-def test_a_login_is_said_to_be_set_once_the_server_takes_it(store: Store, tmp_path: Path) -> None:
+def test_login_is_reported_set_only_after_server_accepts_it(store: Store, tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     rounds(world, 2)
@@ -72,9 +72,7 @@ def test_a_login_is_said_to_be_set_once_the_server_takes_it(store: Store, tmp_pa
 
 
 @pytest.mark.rule("D5")
-def test_a_consumer_that_leaves_loses_its_login_then_by_a_purge_its_data(
-    store: Store, tmp_path: Path
-) -> None:
+def test_removed_consumer_loses_login_and_purge_deletes_data(store: Store, tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     rounds(world, 3)
@@ -102,7 +100,7 @@ def test_a_consumer_that_leaves_loses_its_login_then_by_a_purge_its_data(
 
 
 @pytest.mark.rule("D5", "G8")
-def test_the_only_copy_is_not_purged_while_its_new_place_waits_for_it(store: Store, tmp_path: Path) -> None:
+def test_only_copy_is_not_purged_during_a_move(store: Store, tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     rounds(world, 1)
@@ -141,7 +139,7 @@ def moved(world: World) -> str:
 
 @pytest.mark.rule("D5", "G8")
 @pytest.mark.parametrize("change", [replaced, moved])
-def test_a_server_that_begins_anew_elsewhere_gives_nobody_an_empty_database_for_the_lost_one(
+def test_fresh_server_does_not_recreate_lost_databases(
     store: Store, tmp_path: Path, change: Callable[[World], str]
 ) -> None:
     world = World.begin(tmp_path)
@@ -179,9 +177,7 @@ def test_a_server_that_begins_anew_elsewhere_gives_nobody_an_empty_database_for_
 
 
 @pytest.mark.rule("D5")
-def test_a_server_from_a_backup_on_another_machine_lets_in_nobody_who_left(
-    store: Store, tmp_path: Path
-) -> None:
+def test_restored_server_removes_logins_of_former_consumers(store: Store, tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
     rounds(world, 3)
@@ -207,9 +203,7 @@ def test_a_server_from_a_backup_on_another_machine_lets_in_nobody_who_left(
 
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0"])
-def test_what_was_purged_and_is_back_on_another_machine_is_closed_and_named(
-    store: Store, tmp_path: Path, release: str
-) -> None:
+def test_purged_database_that_reappears_is_reported(store: Store, tmp_path: Path, release: str) -> None:
     """The 0.1.0 formats do not list purged consumers, so the login is reported but not removed."""
     world = World.begin(tmp_path)
     if release == "0.1.0":
@@ -256,7 +250,7 @@ def test_what_was_purged_and_is_back_on_another_machine_is_closed_and_named(
 @pytest.mark.real
 @pytest.mark.rule("B12")
 @pytest.mark.rule("F4")
-def test_umamis_answer_comes_signed_from_its_container_and_reaches_gitea(
+def test_umami_answer_reaches_gitea(
     store: Store,
     tmp_path: Path,
     podman: Podman,

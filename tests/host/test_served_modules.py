@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.codec import decode, encode
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.record import Record
@@ -52,7 +52,7 @@ def declared(files: dict[str, bytes], ports: Mapping[int, int]) -> dict[str, Dec
     mesh, refusals = load(files)
     resolution = resolve(mesh, Record())
     assert [*refusals, *resolution.refusals] == []
-    declarations = compose(resolution)
+    declarations = build_declarations(resolution)
     text = json.dumps({node: encode(each) for node, each in declarations.items()})
     text = text.replace(declarations["sparta"].address, ADDRESS)
     for spec in declarations["sparta"].assignments.values():
@@ -62,7 +62,9 @@ def declared(files: dict[str, bytes], ports: Mapping[int, int]) -> dict[str, Dec
     return {node: decode(Declaration, each) for node, each in json.loads(text).items()}
 
 
-def served(declarations: Mapping[str, Declaration], provider: str, consumer: str, admin: str) -> None:
+def assert_provisions(
+    declarations: Mapping[str, Declaration], provider: str, consumer: str, admin: str
+) -> None:
     """Assert that provisioning and the consumer's login check both succeed."""
     value = SecretValue("a", 1, Secret("GMCANARY0abcdefghij0123456789abcdefghij01"))
     applying = {f"{provider}.{admin}": SecretValue("a", 1, Secret(ADMIN)), consumer: value}
@@ -70,25 +72,29 @@ def served(declarations: Mapping[str, Declaration], provider: str, consumer: str
     def to_vault(secret: str, _: Secret) -> str:
         raise AssertionError(f"nothing here issues {secret}")
 
-    made = provide(declarations["sparta"], {provider}, applying, PreviousProvision(), to_vault)
+    made = provide(
+        declarations["sparta"], {provider}, applying, before=PreviousProvision(), to_vault=to_vault
+    )
     assert (made.failed, made.waiting, made.not_run) == ([], [], [])
     assert made.confirms[consumer].applied
     read = ProvisionResult()
     running = {consumer.partition(".")[0]}
-    sign_in_all(declarations["athens"], running, Values({consumer: value}), {}, read)
+    sign_in_all(
+        declarations["athens"], running, Values({consumer: value}), confirmed={}, provision_result=read
+    )
     assert (read.failed, read.waiting, read.not_run) == ([], [], [])
     assert read.confirms[consumer].authenticated
 
 
 @pytest.mark.rule("D2")
-def test_mariadb_as_it_ships(servers: Servers) -> None:
+def test_template_mariadb_module_provisions_a_consumer(servers: Servers) -> None:
     declarations = declared(with_a_wiki(), {3306: servers.shared(mariadb_in).port})
-    served(declarations, "mariadb@sparta", "wiki@athens.database", "root")
+    assert_provisions(declarations, "mariadb@sparta", "wiki@athens.database", "root")
 
 
 @pytest.mark.rule("D2")
-def test_rabbitmq_as_its_author_wrote_it(servers: Servers) -> None:
+def test_rabbitmq_module_provisions_a_consumer(servers: Servers) -> None:
     server = servers.shared(rabbitmq_in)
     api = int((server.folder / "api").read_text())
     declarations = declared(mesh_of("rabbitmq"), {5672: server.port, 15672: api})
-    served(declarations, "rabbitmq@sparta", "courier@athens.broker", "admin")
+    assert_provisions(declarations, "rabbitmq@sparta", "courier@athens.broker", "admin")

@@ -13,30 +13,30 @@ from gitmesh import fsops
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.state import StateStore
-from tests.host.node import Node, operations
+from tests.host.node import Node, record_operations
 
 
 @pytest.mark.parametrize(
     "blob", [b"", b"{", b"\xff\xfe", b"[]", b'{"assignments": 3}', b'{"x": 1}', b"[" * 99999]
 )
-def test_a_damaged_record_is_named_with_the_way_out(node: Node, blob: bytes) -> None:
+def test_damaged_record_is_reported_with_a_fix(node: Node, blob: bytes) -> None:
     node.apply()
     path = node.path / "var/lib/gitmesh/applied.json"
     path.write_bytes(blob)
     with pytest.raises(DamagedStateError) as raised:
         node.apply()
-    assert str(raised.value).startswith(f"{path}: ") and "gitmesh pull" in raised.value.way_out
-    assert f"rm {path}" in raised.value.way_out
+    assert str(raised.value).startswith(f"{path}: ") and "gitmesh pull" in raised.value.fix
+    assert f"rm {path}" in raised.value.fix
     path.unlink()
     assert {each.result for each in node.apply().values()} == {"applied"}
 
 
-def test_bundles(node: Node) -> None:
+def test_bundles_are_stored_and_pruned(node: Node) -> None:
     state = StateStore(node.root)
     assert state.accepted() is None
     first = state.accept(4, {"a.json": b"1", "sealed/b.json": b"2"})
     assert state.accepted() == {"a.json": b"1", "sealed/b.json": b"2"} and first.startswith("4-")
-    assert operations(lambda: state.accept(4, {"a.json": b"1", "sealed/b.json": b"2"})) == []
+    assert record_operations(lambda: state.accept(4, {"a.json": b"1", "sealed/b.json": b"2"})) == []
     assert stat.S_IMODE((node.path / "var/lib/gitmesh/accepted").stat().st_mode) == 0o700
     second = state.accept(5, {"a.json": b"3"}, keep=[first])
     assert state.accepted() == {"a.json": b"3"}
@@ -83,7 +83,7 @@ def test_a_kill_while_accepting_leaves_the_old_or_the_new_bundle(tmp_path: Path)
     assert seen == {b"old", b"new"}
 
 
-def test_a_damaged_bundle_is_named(node: Node) -> None:
+def test_a_damaged_bundle_is_reported(node: Node) -> None:
     state = StateStore(node.root)
     name = state.accept(4, {"a.json": b"1"})
     path = node.path / "var/lib/gitmesh/accepted" / name / "a.json"

@@ -13,7 +13,7 @@ from gitmesh.host.adapters.base import Consumer
 from tests.host.benches import PostgresBench, as_admin, credential
 from tests.host.server_benches import MariaDBBench, RabbitMQBench, RedisBench
 from tests.host.servers import ADDRESS
-from tests.host.steady import Steady, hand_over
+from tests.host.steady import SteadyConsumer, write_credential
 
 pytestmark = pytest.mark.real
 
@@ -67,7 +67,7 @@ def memory() -> Iterator[Path]:
 @pytest.mark.rule("D2")
 @pytest.mark.rule("D5")
 @pytest.mark.parametrize("check", BENCHES)
-def test_nobody_is_refused_and_nothing_is_lost(
+def test_rotation_refuses_no_login_and_loses_no_row(
     check: str, request: pytest.FixtureRequest, memory: Path
 ) -> None:
     bench = BENCHES[check](request)
@@ -75,8 +75,8 @@ def test_nobody_is_refused_and_nothing_is_lost(
     slots: tuple[Slot, Slot] = ("a", "b")
     current = credential(app)
     adapter.ensure(backend, app, current)
-    hand_over(current, memory / "credential")
-    with Steady(check, fields_of(bench, app), memory / "credential") as steady:
+    write_credential(current, memory / "credential")
+    with SteadyConsumer(check, fields_of(bench, app), memory / "credential") as steady:
         for turn in range(1, TURNS + 1):
             following = credential(app, slots[turn % 2], f"GMCANARY{turn}")
             adapter.ensure(backend, app, following)
@@ -84,7 +84,7 @@ def test_nobody_is_refused_and_nothing_is_lost(
             adapter.confirm(backend, app, current)
             adapter.confirm(backend, app, following)
             assert logins_of(bench, app) == {current.login, following.login}
-            hand_over(following, memory / "credential")
+            write_credential(following, memory / "credential")
             steady.moves_to(following.login)
             adapter.retire(backend, app, current.slot)
             steady.goes_on()

@@ -18,7 +18,7 @@ from gitmesh.host.apply.rollback import ApplySummary
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import to_format1
-from gitmesh.host.pull.conditions import apply_conditions, with_errors
+from gitmesh.host.pull.conditions import apply_conditions, merge_errors
 from gitmesh.host.pull.steps import provide
 from gitmesh.host.runtimes import foreign_containers
 from gitmesh.report.from_format1 import describe_wait
@@ -34,8 +34,8 @@ PORT = {(5432, "tcp"): (PublishedPort(address="", port=31004),)}
 COMPOSED = {"com.docker.compose.project": "store", "com.docker.compose.service": "db"}
 
 
-def found_beside(stranger, folder: Path, monkeypatch, declaration=DECLARATION, others=()):
-    monkeypatch.setattr(foreign_containers, "running_here", lambda: (stranger, *others))
+def findings_with_container(stranger, folder: Path, monkeypatch, declaration=DECLARATION, others=()):
+    monkeypatch.setattr(foreign_containers, "list_local_containers", lambda: (stranger, *others))
     filled = fill(declaration, VALUES).assignments[ID]
     with RootDir(folder) as root, pytest.raises(ContainerError) as raised:
         foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
@@ -47,8 +47,8 @@ def found_beside(stranger, folder: Path, monkeypatch, declaration=DECLARATION, o
 @pytest.mark.parametrize(
     "stranger", [replace(OTHER, mounts=DATA), replace(SAME, ports=PORT), replace(SAME, labels=COMPOSED)]
 )
-def test_beside_what_ran_before_it_waits_and_names_the_command(stranger, tmp_path, monkeypatch):
-    found = found_beside(stranger, tmp_path, monkeypatch)
+def test_predecessor_causes_a_wait_with_takeover_command(stranger, tmp_path, monkeypatch):
+    found = findings_with_container(stranger, tmp_path, monkeypatch)
     first = with_start_times([each.condition for each in found], [], 1000)
     (hour,), (week,) = (with_start_times(first, first, 1000 + each) for each in (3600, 7 * 86400))
     assert (hour.severity, week.severity) == (Severity.WAITING, Severity.OVERDUE)
@@ -58,22 +58,22 @@ def test_beside_what_ran_before_it_waits_and_names_the_command(stranger, tmp_pat
     assert "gitmesh pull --take-over old" in describe_wait(ID, wait.on, wait.requirement)
 
 
-def test_a_directory_of_another_container_is_not_missed_in_this_one(tmp_path, monkeypatch):
+def test_only_directories_of_this_container_are_expected(tmp_path, monkeypatch):
     more = {**STORE.directories, "other": replace(STORE.directories["data"], location="/srv/other")}
     declared = replace(DECLARATION, assignments={ID: replace(STORE, directories=more)})
     for mounts, is_missed in ((DATA, False), ({}, True)):
-        (found,) = found_beside(
+        (found,) = findings_with_container(
             replace(SAME, labels=COMPOSED, mounts=mounts), tmp_path, monkeypatch, declared
         )
         assert ("without its data" in found.condition.message) == is_missed
 
 
 def test_other_software_at_its_port_is_a_failure(tmp_path, monkeypatch):
-    (found,) = found_beside(replace(OTHER, ports=PORT), tmp_path, monkeypatch)
+    (found,) = findings_with_container(replace(OTHER, ports=PORT), tmp_path, monkeypatch)
     assert found.condition.reason is Reason.PORT_TAKEN and found.error
 
 
-def test_one_command_takes_over_all_that_the_assignment_has_of_a_project(tmp_path, monkeypatch):
+def test_one_command_takes_over_all_matching_project_containers(tmp_path, monkeypatch):
     two = replace(STORE, containers={**STORE.containers, "copy": STORE.containers["db"]})
     copy = {**COMPOSED, "com.docker.compose.service": "copy"}
     others = [
@@ -82,17 +82,19 @@ def test_one_command_takes_over_all_that_the_assignment_has_of_a_project(tmp_pat
         replace(SAME, name="extra", id="4", labels={**copy, "com.docker.compose.service": "extra"}),
     ]
     declared = replace(DECLARATION, assignments={ID: two})
-    (found,) = found_beside(replace(SAME, labels=COMPOSED), tmp_path, monkeypatch, declared, others)
+    (found,) = findings_with_container(
+        replace(SAME, labels=COMPOSED), tmp_path, monkeypatch, declared, others
+    )
     assert found.condition.message.endswith("gitmesh pull --take-over old --take-over copy")
 
 
-def test_the_command_for_a_predecessor_ends_no_other_software(tmp_path, monkeypatch):
+def test_takeover_command_excludes_unrelated_containers(tmp_path, monkeypatch):
     others = [replace(OTHER, name="theirs", id="2", ports=PORT)]
-    (found,) = found_beside(replace(SAME, mounts=DATA), tmp_path, monkeypatch, others=others)
+    (found,) = findings_with_container(replace(SAME, mounts=DATA), tmp_path, monkeypatch, others=others)
     assert found.condition.message.endswith("gitmesh pull --take-over old")
 
 
-def test_what_all_containers_wait_for_is_said_once():
+def test_shared_wait_is_reported_once():
     failed = {
         "container a": "old has /data",
         "container b": "old has /data",
@@ -114,33 +116,31 @@ PROVIDER = replace(
 @pytest.mark.parametrize(("runs", "down"), [((), [ID]), (("copy",), [ID]), (("db",), [])])
 def test_a_provider_is_down_while_its_own_server_does_not_run(runs, down):
     runtime = SimpleNamespace(starts_containers=True, runs=lambda _, name: name in runs)
-    assert list(provide._down(replace(DECLARATION, assignments={ID: PROVIDER}), runtime)) == down
+    assert list(provide._stopped_providers(replace(DECLARATION, assignments={ID: PROVIDER}), runtime)) == down
 
 
-def test_a_second_writer_is_told_of_what_a_person_has_stopped():
+def test_second_writer_is_reported_for_a_paused_assignment():
     twin = Condition(ID, Reason.APPLY_FAILED, "shares /data with old of docker")
     summary = ApplySummary((), paused={ID: "left alone"}, obstacles=(twin,))
-    found = with_errors(DECLARATION, list(apply_conditions(DECLARATION, summary)), [], summary.paused)
+    found = merge_errors(DECLARATION, list(apply_conditions(DECLARATION, summary)), [], summary.paused)
     assert twin in [each.condition for each in found]
 
 
 @pytest.mark.parametrize(("is_active", "ends"), [("true", "kill"), ("false", "stop")])
-def test_a_second_writer_is_killed_only_beside_the_first_and_its_project_ends_too(
-    monkeypatch, is_active, ends
-):
+def test_second_writer_is_killed_only_if_the_service_is_active(monkeypatch, is_active, ends):
     twin = replace(SAME, labels=COMPOSED, mounts=DATA)
     others = [
         twin,
         replace(twin, name="client", id="2", mounts={}),
         replace(OTHER, name="x", labels=COMPOSED),
     ]
-    monkeypatch.setattr(foreign_containers, "running_here", lambda wake: others)
+    monkeypatch.setattr(foreign_containers, "list_local_containers", lambda wake: others)
     filled = fill(DECLARATION, VALUES).assignments[ID]
     assert not list(foreign_containers.second_writers([filled], "/other", lambda *_: ""))
-    (said,) = foreign_containers.second_writers([filled], "/other", lambda *_: "hellas.store.db")
+    (output,) = foreign_containers.second_writers([filled], "/other", lambda *_: "hellas.store.db")
     stand_ins = f'systemctl() {{ {is_active}; }}; docker() {{ echo "$@"; }}; gitmesh() {{ echo "$@"; }}; '
     did = subprocess.check_output(
-        ["sh", "-c", stand_ins + said.message.partition("on the node: ")[2]], text=True
+        ["sh", "-c", stand_ins + output.message.partition("on the node: ")[2]], text=True
     )
     assert [each for each in did.splitlines() if "update" not in each] == [
         f"{ends} old",

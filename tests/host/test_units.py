@@ -12,7 +12,7 @@ import pytest
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, enable_units, install_units
 from tests.real import require
 
-MOST = 79
+MAX_EXPOSURE = 79
 """systemd's exposure score, in tenths. The unit explains each remaining exposure."""
 
 
@@ -24,7 +24,7 @@ def units(tmp_path: Path) -> Path:
     return tmp_path / UNITS
 
 
-def said_of_ours(done: subprocess.CompletedProcess[str]) -> list[str]:
+def gitmesh_warnings(done: subprocess.CompletedProcess[str]) -> list[str]:
     """Return the warnings about gitmesh units, ignoring the host's other units."""
     return [line for line in done.stderr.splitlines() if "gitmesh" in line]
 
@@ -39,28 +39,28 @@ def analyze(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.real
-def test_systemd_finds_nothing_to_say_of_them(units: Path) -> None:
+def test_units_pass_systemd_verify(units: Path) -> None:
     done = analyze("verify", units / SERVICE, units / TIMER)
-    assert (done.returncode, said_of_ours(done)) == (0, [])
+    assert (done.returncode, gitmesh_warnings(done)) == (0, [])
 
 
 @pytest.mark.real
-def test_it_is_closed_as_far_as_it_is_said_to_be(units: Path) -> None:
+def test_service_has_the_expected_exposure_score(units: Path) -> None:
     def exposed(most: int) -> int:
         return analyze("security", "--offline=yes", f"--threshold={most}", units / SERVICE).returncode
 
-    assert exposed(MOST) == 0
-    assert exposed(MOST - 1) == 1, "it is closed further than the test says"
+    assert exposed(MAX_EXPOSURE) == 0
+    assert exposed(MAX_EXPOSURE - 1) == 1, "it is closed further than the test says"
 
 
 @pytest.mark.real
-def test_a_second_time_writes_nothing(units: Path) -> None:
+def test_second_install_writes_nothing(units: Path) -> None:
     assert install_units(units.parents[2]) == []
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("name", ["gitmesh", "100% sure", "a$b"])
-def test_it_runs_the_gitmesh_that_wrote_it(
+def test_service_runs_the_gitmesh_that_installed_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     require(shutil.which("systemd-analyze"), "systemd-analyze is not here")
@@ -72,11 +72,11 @@ def test_it_runs_the_gitmesh_that_wrote_it(
     monkeypatch.setattr(sys, "executable", str(folder / "python"))
     install_units(tmp_path)
     # The error for a non-executable program shows how systemd parsed the path.
-    assert said_of_ours(analyze("verify", tmp_path / UNITS / SERVICE)) == []
+    assert gitmesh_warnings(analyze("verify", tmp_path / UNITS / SERVICE)) == []
     (folder / "gitmesh").chmod(0o644)
     assert f"{folder}/gitmesh is not executable" in analyze("verify", tmp_path / UNITS / SERVICE).stderr
 
 
-def test_below_another_root_nothing_is_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_units_are_not_enabled_under_another_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Path, "is_dir", lambda _: True)  # as if systemd ran here
     assert not enable_units(tmp_path)

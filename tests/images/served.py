@@ -38,14 +38,14 @@ class Registry:
     def _build(self, name, tag, architecture, config):
         platform = {"architecture": architecture, "os": "linux"}
         blob = json.dumps({**platform, "config": config, "rootfs": {"type": "layers"}}).encode()
-        described = _described(blob, "config")
+        described = _descriptor(blob, "config")
         upload = self.send("POST", f"http://{self.address}/v2/{name}/blobs/uploads/")["Location"]
         self.send("PUT", f"{upload}&digest={described['digest']}", blob)
         return {**self._manifest(name, tag, "manifest", config=described, layers=[]), "platform": platform}
 
     def _manifest(self, name, tag, kind, **said):
         blob = json.dumps({"schemaVersion": 2, "mediaType": f"{OCI}.{kind}.v1+json", **said}).encode()
-        described = _described(blob, kind)
+        described = _descriptor(blob, kind)
         self.send("PUT", f"http://{self.address}/v2/{name}/manifests/{tag}", blob, described["mediaType"])
         return described
 
@@ -56,7 +56,7 @@ class Registry:
             return answer.headers
 
 
-def _described(blob, kind):
+def _descriptor(blob, kind):
     digest = f"sha256:{sha256(blob).hexdigest()}"
     return {"mediaType": f"{OCI}.{kind}.v1+json", "digest": digest, "size": len(blob)}
 
@@ -82,7 +82,7 @@ def serving(folder: Path, *, private=False):
     command = ["docker-registry", "serve", folder / "registry.yml"]
     server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        while not _answers(registry):
+        while not _is_up(registry):
             assert server.poll() is None, "the registry ended"
             time.sleep(0.02)
         with pytest.MonkeyPatch.context() as patch:
@@ -93,7 +93,7 @@ def serving(folder: Path, *, private=False):
         server.wait()
 
 
-def _answers(registry):
+def _is_up(registry):
     with suppress(OSError):
         return bool(registry.send("GET", f"http://{registry.address}/"))
     return False

@@ -9,16 +9,16 @@ import pytest
 
 import gitmesh.images
 from gitmesh.core.model.image_versions import repository
-from gitmesh.images import facts_in, facts_of
-from tests.composefile.drafts import template
+from gitmesh.images import facts_of, parse_image_facts
+from tests.composefile.drafts import template_mesh
 
 FILES = sorted(Path(gitmesh.images.__file__).parent.glob("*.yaml"))
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda each: each.stem)
-def test_a_file_of_facts_is_sound(path: Path) -> None:
-    facts = facts_in(path.name, path.read_bytes())
-    contracts = template().mesh.contracts
+def test_fact_file_is_valid(path: Path) -> None:
+    facts = parse_image_facts(path.name, path.read_bytes())
+    contracts = template_mesh().mesh.contracts
     assert "/" in facts.source or "." in facts.source
     assert [repository(each) for each in facts.images] == list(facts.images), "written out, without a tag"
     assert facts.contract is None or facts.contract in contracts
@@ -30,12 +30,14 @@ def test_a_file_of_facts_is_sound(path: Path) -> None:
 
 
 def test_an_image_has_one_file() -> None:
-    counted = Counter(each for path in FILES for each in facts_in(path.name, path.read_bytes()).images)
+    counted = Counter(
+        each for path in FILES for each in parse_image_facts(path.name, path.read_bytes()).images
+    )
     assert [each for each, number in counted.items() if number > 1] == []
     assert len(FILES) >= 60
 
 
-def test_of_one_makers_images_all_is_known_alike() -> None:
+def test_publisher_rule_applies_to_all_its_images() -> None:
     """`linuxserver` has a rule for all of its images, and more on a few."""
     sonarr, bookstack = facts_of("lscr.io/linuxserver/sonarr"), facts_of("lscr.io/linuxserver/bookstack")
     assert sonarr is not None and bookstack is not None
@@ -45,6 +47,6 @@ def test_of_one_makers_images_all_is_known_alike() -> None:
 
 
 @pytest.mark.parametrize("text", ["a: [", "images: [a]\nsource: b\ncolour: red\n", "- a\n"])
-def test_what_can_not_be_a_fact_is_named(text: str) -> None:
+def test_invalid_fact_file_is_named_in_error(text: str) -> None:
     with pytest.raises(ValueError, match=r"x\.yaml"):
-        facts_in("x.yaml", text.encode())
+        parse_image_facts("x.yaml", text.encode())

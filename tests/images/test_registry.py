@@ -6,13 +6,13 @@ import pytest
 
 from gitmesh.core.model.mesh import Registry
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name, inspect, inspect_images
-from tests.composefile.drafts import template
+from tests.composefile.drafts import template_mesh
 from tests.images.served import serving
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("built", [("riscv64", "s390x"), ("riscv64",)])
-def test_it_tells_the_digest_and_what_the_image_says_whichever_machine_asks(tmp_path, built):
+def test_inspect_returns_digest_and_config_for_any_architecture(tmp_path, built):
     with serving(tmp_path) as registry:
         ports = {"3000/tcp": {}, "53/udp": {}, "80/tcp": {}}
         known = RemoteImage(
@@ -31,7 +31,7 @@ def test_it_tells_the_digest_and_what_the_image_says_whichever_machine_asks(tmp_
 
 
 @pytest.mark.real
-def test_a_private_registry_is_told_from_one_that_is_down(tmp_path):
+def test_denied_and_unreachable_registries_differ(tmp_path):
     with serving(tmp_path, private=True) as registry, pytest.raises(RegistryError) as denied:
         inspect(f"{registry.address}/a/b:1", {})
     assert denied.value.command == f"skopeo login {registry.address}"
@@ -40,19 +40,19 @@ def test_a_private_registry_is_told_from_one_that_is_down(tmp_path):
 
 
 @pytest.mark.real
-def test_it_names_the_login_that_stands_for_the_meshs_credential(tmp_path):
+def test_denied_error_names_mesh_credential(tmp_path):
     with serving(tmp_path, private=True) as registry, pytest.raises(RegistryError) as denied:
         inspect("docker.io/a/b:1", {"docker.io": Registry(f"{registry.address}/hub", "hub-login")})
     assert "`hub-login`" in str(denied.value) and "gitmesh reveal mesh@NODE.hub-login" in str(denied.value)
     assert denied.value.command == f"skopeo login {registry.address}"
 
 
-def test_that_credential_can_be_revealed_under_that_name() -> None:
-    said = template().files["mesh.yaml"] + b"registries: {docker.io: {credential: hub-login}}\n"
-    assert "mesh@athens.hub-login" in template().with_files({"mesh.yaml": said}).resolve()[0].secrets
+def test_suggested_credential_id_exists() -> None:
+    said = template_mesh().files["mesh.yaml"] + b"registries: {docker.io: {credential: hub-login}}\n"
+    assert "mesh@athens.hub-login" in template_mesh().with_files({"mesh.yaml": said}).resolve()[0].secrets
 
 
-def test_without_skopeo_nothing_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_skopeo_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     assert inspect_images(["docker.io/a/b:1"], {}) == ({}, {"docker.io/a/b:1": "skopeo is not installed"})
 
@@ -67,5 +67,5 @@ def test_without_skopeo_nothing_is_asked(monkeypatch: pytest.MonkeyPatch) -> Non
         (f"a@sha256:{'0' * 64}", f"docker.io/library/a:latest@sha256:{'0' * 64}"),
     ],
 )
-def test_a_name_is_written_out(said: str, name: str) -> None:
+def test_short_image_name_is_expanded(said: str, name: str) -> None:
     assert full_image_name(said) == name

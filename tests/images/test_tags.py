@@ -14,7 +14,7 @@ TAGS = (
 )
 
 
-def test_the_table_of_the_page_is_true():
+def test_documented_tag_table_is_correct():
     rows = re.findall(
         r"^\| `(\S+)` \| `(\S+)` \| `(\S+)` \|$", (PROJECT / "docs/how-to/update-images.md").read_text(), re.M
     )
@@ -23,11 +23,11 @@ def test_the_table_of_the_page_is_true():
 
 
 @pytest.mark.parametrize("tag", ["18.2", "18beta1", "12ab3f0", "17.6-bookworm"])
-def test_a_tag_without_a_later_one_of_its_kind_stays(tag):
+def test_tag_without_newer_match_is_kept(tag):
     assert newest(tag, TAGS, 0) == tag
 
 
-def test_a_bare_number_after_a_whole_version_counts_builds():
+def test_numeric_suffix_of_full_version_is_build_number():
     tags = ["6.5.0-3", "6.5.0-12", "6.5.1", "17-4", "3.9.9-temurin-21"]
     assert newest("6.4.1-45", tags, 1) == "6.5.0-12"
     assert [newest(tag, tags, 0) for tag in ("17-3", "3.9.9-temurin-17")] == ["17-3", "3.9.9-temurin-17"]

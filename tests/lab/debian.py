@@ -9,14 +9,14 @@ from hashlib import sha256
 from pathlib import Path
 
 from gitmesh.app.nodes.bare_machine import PACKAGES, USERSPACE_WIREGUARD
-from gitmesh.app.nodes.own_wheel import own_constraints
+from gitmesh.app.nodes.own_wheel import build_constraints
 from tests.lab.enclosure import PATH
 from tests.lab.machine import Machine
 from tests.real import PROJECT, require
 
 CACHE = PROJECT / ".venv/bare"
 _WANTED = (*PACKAGES, USERSPACE_WIREGUARD)
-_OFFERED = sha256(" ".join(_WANTED).encode() + own_constraints()).hexdigest()[:12]
+_OFFERED = sha256(" ".join(_WANTED).encode() + build_constraints()).hexdigest()[:12]
 _PYTHONS = {"bookworm": "3.11", "trixie": "3.13"}
 
 # Lab machines need runc because they cannot run podman's default, crun. The redis client needs async-timeout
@@ -59,11 +59,11 @@ def bare_debian(release: str) -> Path:
     """Return the release's root filesystem. Skip or fail the test if it cannot be built."""
     require(os.geteuid() == 0, "only root can make a Debian")
     (CACHE / release).mkdir(parents=True, exist_ok=True)
-    done = subprocess.run(
+    result = subprocess.run(
         ["sh", "-c", _FETCH, "sh", _OFFERED, sys.executable, release, _PYTHONS[release], *_WANTED],
-        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=own_constraints(), capture_output=True,
+        cwd=CACHE / release, env={**os.environ, "PATH": PATH}, input=build_constraints(), capture_output=True,
     )  # fmt: skip
-    require(done.returncode == 0, f"no bare Debian could be made: {done.stderr.decode().strip()}")
+    require(result.returncode == 0, f"no bare Debian could be made: {result.stderr.decode().strip()}")
     return CACHE / release / "root"
 
 

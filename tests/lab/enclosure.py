@@ -22,11 +22,11 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT = {"PATH": PATH, "HOME": "/root", "LC_ALL": "C.UTF-8", "TERM": "dumb"}
 CGROUP = "gitmesh-lab"
 """The prefix of machine cgroups, which is followed by the PID of the enclosure's init."""
-_KEPT = "mount -t tmpfs tmpfs /run && mkdir /run/netns && ip link set lo up && echo ready && read -r _"
+_INIT_SCRIPT = "mount -t tmpfs tmpfs /run && mkdir /run/netns && ip link set lo up && echo ready && read -r _"
 
 
 @dataclass(frozen=True)
-class Done:
+class CommandResult:
     """An exit status and the combined stdout and stderr."""
 
     status: int
@@ -41,31 +41,31 @@ def run_in(
     given: str | bytes = b"",
     check: bool = True,
     within: float = 120,
-) -> Done:
+) -> CommandResult:
     """Run a command in the namespaces of `process`, with `given` as standard input.
 
     Fail the test after `within` seconds or, with `check`, on a non-zero exit status.
     """
     shown = " ".join(command)
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             ["nsenter", f"--target={process}", *namespaces, "--", *command],
             input=given.encode() if isinstance(given, str) else given,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=ENVIRONMENT, timeout=within, check=False,
         )  # fmt: skip
     except subprocess.TimeoutExpired as late:
         pytest.fail(f"`{shown}` did not end within {within:.0f} s; it said:\n{_text(late.output or b'')}")
-    said = _text(done.stdout)
-    if check and done.returncode:
-        pytest.fail(f"`{shown}` ended with {done.returncode}:\n{said}")
-    return Done(done.returncode, said)
+    output = _text(result.stdout)
+    if check and result.returncode:
+        pytest.fail(f"`{shown}` ended with {result.returncode}:\n{output}")
+    return CommandResult(result.returncode, output)
 
 
 def _text(blob: bytes) -> str:
     return blob.decode(errors="replace")
 
 
-def children(process: int) -> list[int]:
+def child_pids(process: int) -> list[int]:
     return [int(each) for each in Path(f"/proc/{process}/task/{process}/children").read_text().split()]
 
 
@@ -75,7 +75,7 @@ class Enclosure:
 
     first: int
 
-    def run(self, *command: str, check: bool = True) -> Done:
+    def run(self, *command: str, check: bool = True) -> CommandResult:
         """Run a command in the namespaces as root."""
         return run_in(self.first, ("--mount", "--net", "--pid"), command, check=check)
 
@@ -98,20 +98,20 @@ def enclosure() -> Iterator[Enclosure]:
     require(os.geteuid() == 0, "only root can boot machines")
     unshare = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     with subprocess.Popen(
-        [*unshare, "bash", "-c", _KEPT], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=ENVIRONMENT
+        [*unshare, "bash", "-c", _INIT_SCRIPT], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=ENVIRONMENT
     ) as holder:
         assert holder.stdin is not None and holder.stdout is not None
         try:
             if holder.stdout.readline() != b"ready\n":
                 require(False, "this machine lets root make no namespaces")
-            yield Enclosure(children(holder.pid)[0])
+            yield Enclosure(child_pids(holder.pid)[0])
         finally:
             holder.stdin.close()
             holder.wait()
-            _sweep()
+            _remove_stale_cgroups()
 
 
-def _sweep() -> None:
+def _remove_stale_cgroups() -> None:
     """Remove the empty cgroups of finished or killed labs, which the kernel keeps."""
     for space in Path("/sys/fs/cgroup").glob(f"*/{CGROUP}-*"):
         if not Path(f"/proc/{space.name.split('-')[2]}").exists():

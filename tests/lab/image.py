@@ -125,12 +125,12 @@ class Image:
 
     def _paths(self) -> list[str]:
         """Return the host files to include, with the targets of symlinks."""
-        its = {_merged(path) for path in (*self.programs, *_packaged(self.packages))}
+        its = {_usr_merged(path) for path in (*self.programs, *_package_files(self.packages))}
         found = {*_ALWAYS, *its}
         found |= {str(path) for path in Path("/usr/lib/locale/C.utf8").rglob("*")}
         found |= _libraries({*found, *self.copied.values()})
-        found = {_merged(path) for path in found}
-        found |= {_merged(os.path.realpath(path)) for path in found}
+        found = {_usr_merged(path) for path in found}
+        found |= {_usr_merged(os.path.realpath(path)) for path in found}
         return sorted(
             path
             for path in found
@@ -149,24 +149,24 @@ def _blob(file: Path, kind: str) -> dict[str, Any]:
     return {"mediaType": f"{_OCI}.{kind}", "digest": f"sha256:{digest}", "size": size}
 
 
-def _packaged(packages: Sequence[str]) -> set[str]:
+def _package_files(packages: Sequence[str]) -> set[str]:
     if not packages:
         return set()
     # PostgreSQL's JIT compiler would double the image size, and no test needs it.
-    return {path for path in _said("dpkg", "-L", *packages).splitlines() if "/llvmjit" not in path}
+    return {path for path in _command_output("dpkg", "-L", *packages).splitlines() if "/llvmjit" not in path}
 
 
 def _libraries(paths: Iterable[str]) -> set[str]:
     """Return the shared libraries that these files link to."""
     linked = [path for path in paths if Path(path).is_file() and (os.access(path, os.X_OK) or ".so" in path)]
-    words = _said("ldd", *linked, check=False).split()
+    words = _command_output("ldd", *linked, check=False).split()
     return {word for word in words if word.startswith("/") and not word.endswith(":")}
 
 
-def _merged(path: str) -> str:
+def _usr_merged(path: str) -> str:
     """Return the path's location on a system with a merged /usr."""
     return f"/usr{path}" if path.startswith(("/bin/", "/sbin/", "/lib/", "/lib64/")) else path
 
 
-def _said(*command: str, check: bool = True) -> str:
+def _command_output(*command: str, check: bool = True) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=check).stdout

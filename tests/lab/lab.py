@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tests.lab.enclosure import Done, enclosure
+from tests.lab.enclosure import CommandResult, enclosure
 from tests.lab.machine import Machine
 from tests.lab.network import MESH, WORLD, Network
 from tests.lab.quadlet import quadlet as fetch_quadlet
@@ -36,7 +36,7 @@ class Lab:
     def __getitem__(self, name: str) -> Machine:
         return self.machines[name]
 
-    def outside(self, *command: str, check: bool = True) -> Done:
+    def outside(self, *command: str, check: bool = True) -> CommandResult:
         """Run a host program as an external client."""
         return self.network.run(OUTSIDE, *command, check=check)
 

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.enclosure import CGROUP, Done, Enclosure, children, run_in
-from tests.lab.quadlet import INSTALLED, YOUNGER
+from tests.lab.enclosure import CGROUP, CommandResult, Enclosure, child_pids, run_in
+from tests.lab.quadlet import INSTALLED, PODMAN_SHIM
 from tests.real import PROJECT
 
 # Machines see nothing of the host's /root except the Python installation, if it is there.
@@ -99,7 +99,15 @@ class Machine:
 
     def install(self) -> None:
         """Create the machine's filesystem without booting it."""
-        self.enclosure.run("sh", "-c", _INSTALL, "sh", str(self.folder), self.size, str(self.debian))
+        self.enclosure.run(
+            "sh",
+            "-c",
+            _INSTALL,
+            "sh",
+            str(self.folder),
+            self.size,
+            str(self.debian),
+        )
         names = "".join(f"{address} {name}\n" for name, address in self.hosts.items())
         for path, text in {
             "etc/hostname": f"{self.name}\n",
@@ -142,7 +150,7 @@ class Machine:
             return
         if generator != INSTALLED:
             shutil.copy(self.files / "usr/bin/podman", self.files / "usr/bin/podman.old")
-            self.write("usr/bin/podman.new", YOUNGER)
+            self.write("usr/bin/podman.new", PODMAN_SHIM)
             (self.files / "usr/bin/podman.new").chmod(0o755)
             (self.files / "usr/bin/podman.new").rename(self.files / "usr/bin/podman")
         shutil.copy(generator, self.files / GENERATOR)
@@ -191,15 +199,15 @@ class Machine:
             self.enclosure.run(*inside, "iptables", "--table", "nat", verb)
 
     def _await_boot(self) -> None:
-        said = ""
+        output = ""
         for _ in range(600):
             if self._init() is not None:
-                said = self.run("systemctl", "is-system-running", check=False).said.strip()
-                if said in ("running", "degraded"):
+                output = self.run("systemctl", "is-system-running", check=False).said.strip()
+                if output in ("running", "degraded"):
                     return
             time.sleep(0.1)
         console = (self.folder / "console").read_text(errors="replace")
-        pytest.fail(f"{self.name} did not boot: {said}\n{console[-3000:]}")
+        pytest.fail(f"{self.name} did not boot: {output}\n{console[-3000:]}")
 
     @property
     def is_on(self) -> bool:
@@ -209,15 +217,17 @@ class Machine:
         """Return the host PID of the machine's init, or None if it is off."""
         assert self._booted is not None
         with suppress(OSError, ValueError):
-            (nspawn,) = children(self._booted.pid)
-            (init,) = children(nspawn)
+            (nspawn,) = child_pids(self._booted.pid)
+            (init,) = child_pids(nspawn)
             if Path(f"/proc/{init}/comm").read_text() == "systemd\n":
                 return init
         return None
 
     # --- Commands ---
 
-    def run(self, *command: str, given: str | bytes = b"", check: bool = True, within: float = 120) -> Done:
+    def run(
+        self, *command: str, given: str | bytes = b"", check: bool = True, within: float = 120
+    ) -> CommandResult:
         """Run a command on the machine as root. See `run_in`."""
         init = self._init()
         if init is None:

@@ -16,7 +16,7 @@ import pytest
 from tests.lab.lab import Lab
 from tests.real import PROJECT
 
-FIRST = "delphi"
+FIRST_NODE = "delphi"
 """The operator's machine, which hosts git, the vault, the controller and the public proxy."""
 REPO = "/srv/git/hellas.git"
 PAUSES = (0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 3)
@@ -29,7 +29,7 @@ systemctl reset-failed gitmesh.service
 timeout 15 systemctl start gitmesh.service
 """
 
-_GATES = (PROJECT / "docs/how-to/bare-repository.md").read_text()
+_BARE_REPO_GUIDE = (PROJECT / "docs/how-to/bare-repository.md").read_text()
 _OPERATOR = """\
 set -e
 ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
@@ -39,12 +39,12 @@ git config --global user.email ada@example.org
 """
 
 
-class House:
+class LabMesh:
     """Operator commands and status queries for a mesh in a lab."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self._first = lab[FIRST]
+        self._first = lab[FIRST_NODE]
 
     # --- Prerequisites ---
 
@@ -53,14 +53,26 @@ class House:
         for machine in self.lab.machines.values():
             machine.shell("install -d -m 0700 ~/.ssh && systemctl --quiet enable --now ssh")
         self._first.shell(_OPERATOR)
-        account = next(each for each in blocks(_GATES) if each.startswith("useradd "))
+        account = next(each for each in code_blocks(_BARE_REPO_GUIDE) if each.startswith("useradd "))
         self._first.shell(f"set -e\n{account}")
         key = (self._first.home / ".ssh/id_ed25519.pub").read_text()
         for machine in self.lab.machines.values():
             machine.run("tee", "/root/.ssh/authorized_keys", given=key)
-        line = next(each for each in blocks(_GATES) if each.startswith('restrict,command="exec git-shell'))
+        line = next(
+            each
+            for each in code_blocks(_BARE_REPO_GUIDE)
+            if each.startswith('restrict,command="exec git-shell')
+        )
         line = line.replace("ssh-ed25519 AAAA… ada", key.strip())
-        self._first.run("runuser", "-u", "git", "--", "tee", "/srv/git/.ssh/authorized_keys", given=line)
+        self._first.run(
+            "runuser",
+            "-u",
+            "git",
+            "--",
+            "tee",
+            "/srv/git/.ssh/authorized_keys",
+            given=line,
+        )
 
     # --- Operator commands ---
 
@@ -116,8 +128,8 @@ class House:
         return found
 
     def _status(self) -> dict[str, Any]:
-        said = self.sh("gitmesh status --format json", check=False)
-        status: dict[str, Any] = json.loads(said[said.index("{") :])
+        output = self.sh("gitmesh status --format json", check=False)
+        status: dict[str, Any] = json.loads(output[output.index("{") :])
         return status
 
     def causes(self) -> dict[str, dict[str, Any]]:
@@ -131,13 +143,13 @@ class House:
     def reaches_git(self, node: str) -> bool:
         """Return whether the node's pulls reach git, according to its journal."""
         asked = "journalctl --boot --quiet -t gitmesh -o cat -n 1 --grep='keeps running deploy'"
-        said = self.lab[node].shell(asked, check=False)
-        return not said or said.startswith("resolved: ")
+        output = self.lab[node].shell(asked, check=False)
+        return not output or output.startswith("resolved: ")
 
     def doctor(self, node: str) -> dict[str, str]:
         """Return the states that `gitmesh doctor` reports on the node, by subject."""
-        said = self.lab[node].run("gitmesh", "doctor", "--format", "json", check=False).said
-        return {each["subject"]: each["state"] for each in json.loads(said)["findings"]}
+        output = self.lab[node].run("gitmesh", "doctor", "--format", "json", check=False).said
+        return {each["subject"]: each["state"] for each in json.loads(output)["findings"]}
 
     def runs(self, node: str, container: str) -> bool:
         """Return whether the container is running on the node."""
@@ -174,11 +186,11 @@ def use_image(modules: Path, name: str, reference: str) -> None:
         file.write_text(pinned.sub(reference, file.read_text()))
 
 
-def start_lines() -> list[str]:
+def manual_setup_commands() -> list[str]:
     """Return the commands of docs/how-to/manual-setup.md."""
-    return blocks((PROJECT / "docs/how-to/manual-setup.md").read_text())[0].splitlines()
+    return code_blocks((PROJECT / "docs/how-to/manual-setup.md").read_text())[0].splitlines()
 
 
-def blocks(text: str) -> list[str]:
+def code_blocks(text: str) -> list[str]:
     """Return the fenced code blocks of a Markdown page."""
     return re.findall(r"^```\w*\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tests.lab.enclosure import Done, Enclosure
+from tests.lab.enclosure import CommandResult, Enclosure
 
 MESH = "10.77.0"
 """The nodes' private network; its `.1` is the enclosure itself."""
@@ -35,7 +35,7 @@ class Network:
         self._ip("-n", name, "link", "set", "lo", "up")
         for address in addresses:
             bridge = _BRIDGES[address.rpartition(".")[0]]
-            cable = _cable(bridge, name)
+            cable = _veth_name(bridge, name)
             self._ip("link", "add", cable, "type", "veth", "peer", "name", bridge, "netns", name)
             self._ip("link", "set", cable, "master", bridge, "up")
             self._ip("-n", name, "address", "add", f"{address}/24", "dev", bridge)
@@ -52,14 +52,14 @@ class Network:
 
         Neighbour caches are flushed, or other machines would take half a minute to notice.
         """
-        self._ip("link", "set", _cable("mesh", name), "down")
+        self._ip("link", "set", _veth_name("mesh", name), "down")
         self._ip("-all", "netns", "exec", "ip", "neighbour", "flush", "all")
 
     def restore(self, name: str) -> None:
         """Reconnect the machine."""
-        self._ip("link", "set", _cable("mesh", name), "up")
+        self._ip("link", "set", _veth_name("mesh", name), "up")
 
-    def run(self, name: str, *command: str, check: bool = True) -> Done:
+    def run(self, name: str, *command: str, check: bool = True) -> CommandResult:
         """Run a host program in the namespace `name`."""
         return self.enclosure.run("nsenter", f"--net=/run/netns/{name}", "--", *command, check=check)
 
@@ -67,6 +67,6 @@ class Network:
         self.enclosure.run("ip", *arguments)
 
 
-def _cable(bridge: str, name: str) -> str:
+def _veth_name(bridge: str, name: str) -> str:
     """Return the name of the bridge-side interface, which may have at most 15 characters."""
     return f"{bridge[0]}-{name}"

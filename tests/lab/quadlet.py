@@ -30,7 +30,7 @@ mv quadlet.new quadlet
 rm -r lists archives podman_*.deb trixie.list
 """
 
-YOUNGER = """\
+PODMAN_SHIM = """\
 #!/bin/sh
 case "$2 $3" in
 "create --ignore")
@@ -63,8 +63,8 @@ def quadlet() -> Path:
     if not found.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         environment = {**os.environ, "LC_ALL": "C.UTF-8"}
-        done = subprocess.run(
+        result = subprocess.run(
             ["sh", "-c", _FETCH], cwd=CACHE, env=environment, capture_output=True, text=True, check=False
         )
-        require(done.returncode == 0, f"podman's Quadlet could not be fetched: {done.stderr.strip()}")
+        require(result.returncode == 0, f"podman's Quadlet could not be fetched: {result.stderr.strip()}")
     return found

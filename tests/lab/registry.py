@@ -10,14 +10,14 @@ from tests.lab.lab import Lab
 from tests.lab.network import MESH
 from tests.real import require
 
-PLACE = f"{MESH}.1:5000"
+REGISTRY_ADDRESS = f"{MESH}.1:5000"
 _CONFIG = """\
 version: 0.1
 storage: {{filesystem: {{rootdirectory: {folder}/images}}}}
 http: {{addr: '{place}'}}
 log: {{level: error}}
 """
-_TRUST = f'[[registry]]\nlocation = "{PLACE}"\ninsecure = true\n'
+_TRUST = f'[[registry]]\nlocation = "{REGISTRY_ADDRESS}"\ninsecure = true\n'
 """Podman configuration that allows this registry without TLS."""
 
 
@@ -29,7 +29,7 @@ class Registry:
         self._around = lab.network.enclosure
         self._folder = folder = lab.folder / "registry"
         folder.mkdir()
-        (folder / "config.yml").write_text(_CONFIG.format(folder=folder, place=PLACE))
+        (folder / "config.yml").write_text(_CONFIG.format(folder=folder, place=REGISTRY_ADDRESS))
         self._around.start("docker-registry", "serve", str(folder / "config.yml"), log=folder / "log")
         for machine in lab.machines.values():
             machine.write("etc/containers/registries.conf", _TRUST)
@@ -39,9 +39,11 @@ class Registry:
         files = self._folder / name.replace("/", "-").replace(":", "-")
         digest = image.write(files)
         plainly = ("--insecure-policy", "--dest-tls-verify=false", "--preserve-digests")
-        self._around.run("skopeo", "copy", "--quiet", *plainly, f"dir:{files}", f"docker://{PLACE}/{name}")
+        self._around.run(
+            "skopeo", "copy", "--quiet", *plainly, f"dir:{files}", f"docker://{REGISTRY_ADDRESS}/{name}"
+        )
         shutil.rmtree(files)
-        return f"{PLACE}/{name}@{digest}"
+        return f"{REGISTRY_ADDRESS}/{name}@{digest}"
 
     def publish_all(self, images: dict[str, Image]) -> dict[str, str]:
         """Push the images, and return their pinned references by name."""

@@ -51,7 +51,7 @@ def images() -> dict[str, Image]:
     }
 
 
-def first_hour(authority: str) -> dict[str, Image]:
+def quick_start_images(authority: str) -> dict[str, Image]:
     """Return the template's images with conda-forge's Gitea and a Caddy that trusts `authority`."""
     forge = PROJECT / ".venv/forge/bin"
     for each in ("gitea", "caddy"):

@@ -21,19 +21,19 @@ import pytest
 from gitmesh.app.nodes.bare_machine import VENV
 from tests.house import recipes, sections
 from tests.lab.debian import bare_debian, offer_packages
-from tests.lab.enclosure import Done
+from tests.lab.enclosure import CommandResult
 from tests.lab.lab import Lab, lab
-from tests.lab.mesh import blocks, use_image
+from tests.lab.mesh import code_blocks, use_image
 from tests.lab.network import FAR, MESH, WORLD
 from tests.lab.registry import Registry
-from tests.lab.software import first_hour
+from tests.lab.software import quick_start_images
 from tests.real import PROJECT, require
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
 LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
 SITE, SECOND_SITE = "gitea.example.org", f"gitea-{SECOND}.example.org"
 ACME = f"{MESH}.9"
-START, ADD = blocks((PROJECT / "README.md").read_text().partition("## Quick start")[2])[0].splitlines()
+START, ADD = code_blocks((PROJECT / "README.md").read_text().partition("## Quick start")[2])[0].splitlines()
 _BROWSER = PROJECT / "tests/lab/programs/sign_in.py"
 _MODULES = PROJECT / "mesh-repo-template/modules"
 
@@ -54,7 +54,7 @@ certutil -d sql:.pki/nssdb -A -t C,, -n pebble -i authority.crt
 
 
 @contextmanager
-def world(folder: Path) -> Iterator[Lab]:
+def boot_machines(folder: Path) -> Iterator[Lab]:
     """Boot two minimal servers, and a laptop with root SSH access to both."""
     for program in ("pebble", "chromedriver", "certutil"):
         require(shutil.which(program), f"{program} is not installed")
@@ -70,7 +70,7 @@ def world(folder: Path) -> Iterator[Lab]:
             server.run("sh", "-c", "mkdir -p ~/.ssh && cat > ~/.ssh/authorized_keys", given=key)
             offer_packages(server)
         modules = shutil.copytree(_MODULES, laptop.home / "modules")
-        images = first_hour((laptop.home / "pebble.crt").read_text())
+        images = quick_start_images((laptop.home / "pebble.crt").read_text())
         for name, reference in Registry(booted).publish_all(images).items():
             use_image(modules, name, reference)
         caddy, authority = modules / "caddy/module.yaml", f"acme_ca https://{ACME}:14000/dir"
@@ -81,11 +81,11 @@ def world(folder: Path) -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with world(tmp_path_factory.mktemp("lab") / "machines") as made:
+    with boot_machines(tmp_path_factory.mktemp("lab") / "machines") as made:
         yield made
 
 
-def typed(booted: Lab, line: str, check: bool = True) -> Done:
+def run_on_laptop(booted: Lab, line: str, check: bool = True) -> CommandResult:
     """Run a line on the laptop, which trusts the lab's authority."""
     trust = [f"{each}=/root/authority.crt" for each in ("SSL_CERT_FILE", "CURL_CA_BUNDLE")]
     return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=900)
@@ -93,8 +93,8 @@ def typed(booted: Lab, line: str, check: bool = True) -> Done:
 
 @pytest.mark.integration
 def test_a_dry_run_leaves_the_machine_bare(booted: Lab) -> None:
-    said = typed(booted, f"{START} --dry-run").said
-    assert "install --no-install-recommends" in said
+    output = run_on_laptop(booted, f"{START} --dry-run").said
+    assert "install --no-install-recommends" in output
     found = booted[SERVER].shell("for each in python3 git podman gitmesh; do command -v $each; done; true")
     assert not found
 
@@ -103,8 +103,8 @@ def password_in(said: str) -> str:
     return str(re.findall(r"^  password +(\S+)$", said, re.MULTILINE)[0])
 
 
-def revealed(booted: Lab, node: str) -> str:
-    return typed(booted, f"cd example && gitmesh reveal gitea@{node}.admin --now --stdout").said
+def reveal_password(booted: Lab, node: str) -> str:
+    return run_on_laptop(booted, f"cd example && gitmesh reveal gitea@{node}.admin --now --stdout").said
 
 
 def recipe(title: str) -> str:
@@ -119,39 +119,43 @@ def sign_in(booted: Lab, site: str, password: str) -> None:
 
 
 @pytest.mark.integration
-def test_two_commands_end_signed_in(booted: Lab, capsys: pytest.CaptureFixture[str]) -> None:
+def test_start_and_add_lead_to_a_working_sign_in(booted: Lab, capsys: pytest.CaptureFixture[str]) -> None:
     began = time.monotonic()
-    said = typed(booted, f"{START} --yes").said
+    output = run_on_laptop(booted, f"{START} --yes").said
     started = time.monotonic()
-    said += typed(booted, f"{ADD} --yes").said
+    output += run_on_laptop(booted, f"{ADD} --yes").said
     with capsys.disabled():
         took = f"start {started - began:.0f} s, add {time.monotonic() - started:.0f} s"
         print(f"\nfrom a bare Debian: {took}", file=sys.stderr)  # xdist does not forward standard output
-    sign_in(booted, SITE, password_in(said))
+    sign_in(booted, SITE, password_in(output))
     assert not booted[SERVER].shell("find /etc /root /srv -name root.key -o -name recovery.age")
-    prose = re.sub(r"(?m)^\S*[$#] .*", "", said)
+    prose = re.sub(r"(?m)^\S*[$#] .*", "", output)
     assert not re.findall(r"\b(?:seat|pin|record|mailbox|epoch|genesis)\b", prose)
 
 
-def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
+def test_laptop_inspects_and_restarts_a_service(booted: Lab) -> None:
     """Follows docs/how-to/troubleshooting.md, adapted to a single node."""
     (block,) = sections("how-to/troubleshooting.md")["View logs and inspect a service"]
     logs, *others = re.sub("athens|sparta", SERVER, block).splitlines()
 
     def at_a_terminal(line: str) -> str:
-        return typed(booted, f"cd example && script -qec {shlex.quote(line)} /dev/null", check=False).said
+        return run_on_laptop(
+            booted, f"cd example && script -qec {shlex.quote(line)} /dev/null", check=False
+        ).said
 
     assert "Starting new Web server" in at_a_terminal(f"timeout --foreground 10 {logs}")
     shown, restarted, password, lost = map(at_a_terminal, others)
     assert "GITEA__database__HOST" in shown and f"restarted gitea@{SERVER}:" in restarted
-    assert revealed(booted, SERVER) in password and "/var/lib/mesh/gitea/data" in lost
+    assert reveal_password(booted, SERVER) in password and "/var/lib/mesh/gitea/data" in lost
 
 
-def test_a_second_machine_in_another_network_takes_the_databases_consumer(booted: Lab) -> None:
-    join, add = blocks((PROJECT / "docs/tutorial/second-node.md").read_text())[0].splitlines()
+def test_node_in_another_network_uses_the_database(booted: Lab) -> None:
+    join, add = code_blocks((PROJECT / "docs/tutorial/second-node.md").read_text())[0].splitlines()
     assert recipe("Add an application") == f"{add}\n"
-    typed(booted, f"cd example && echo y | script --quiet --return --command {shlex.quote(join)} /dev/null")
-    sign_in(booted, SECOND_SITE, password_in(typed(booted, f"cd example && {add} --yes").said))
+    run_on_laptop(
+        booted, f"cd example && echo y | script --quiet --return --command {shlex.quote(join)} /dev/null"
+    )
+    sign_in(booted, SECOND_SITE, password_in(run_on_laptop(booted, f"cd example && {add} --yes").said))
     assert booted[SECOND].shell("ls /etc/containers/systemd")
     (published,) = booted[SERVER].shell("podman port example.postgres.postgres").splitlines()
     address, _, port = published.split()[-1].partition(":")
@@ -161,21 +165,21 @@ def test_a_second_machine_in_another_network_takes_the_databases_consumer(booted
         assert not booted[name].shell(knock.format(booted.addresses[SERVER]), check=False)
 
 
-def test_another_machine_takes_its_place(booted: Lab) -> None:
+def test_second_node_is_replaced(booted: Lab) -> None:
     """Only packages and data directories remain, as after restoring a backup."""
-    password = revealed(booted, SECOND)
+    password = reveal_password(booted, SECOND)
     booted[SECOND].shell("gitmesh leave --yes && rm -rf /etc/gitmesh")
-    typed(booted, f"set -e; cd example\n{recipe('Replace a node')}")
-    typed(booted, f"cd example && gitmesh add gitea --node {SECOND}")
+    run_on_laptop(booted, f"set -e; cd example\n{recipe('Replace a node')}")
+    run_on_laptop(booted, f"cd example && gitmesh add gitea --node {SECOND}")
     sign_in(booted, SECOND_SITE, password)
 
 
-def unasked(title: str) -> str:
+def unattended_recipe(title: str) -> str:
     """Return a script that runs the recipe in the mesh repository without prompts."""
     return f"set -e; cd example\n{recipe(title).replace(START, f'{START} --yes')}"
 
 
-def test_run_again_both_bring_this_gitmesh_and_commit_nothing_of_the_owners(booted: Lab) -> None:
+def test_upgrade_reinstalls_gitmesh_and_commits_no_user_edits(booted: Lab) -> None:
     """The first node has a different build. The second lost its packages, as after a Python upgrade."""
     hook = "/srv/git/example.git/hooks/post-receive"
     source = f"{VENV}/lib/*/site-packages/gitmesh/fsops.py"
@@ -184,53 +188,55 @@ def test_run_again_both_bring_this_gitmesh_and_commit_nothing_of_the_owners(boot
     # The same failure as when the controller's timer fires during the reinstallation.
     job = "example.gitmesh-controller.deploy.job.service"
     booted[SERVER].shell(f"cd {VENV}/bin && mv gitmesh away && ! systemctl start {job} && mv away gitmesh")
-    said = typed(booted, f"echo mine >> example/README.md; {unasked('Upgrade gitmesh')}").said
-    assert "each push to main is deployed" in said and "gitmesh add gitea" not in said
+    output = run_on_laptop(
+        booted, f"echo mine >> example/README.md; {unattended_recipe('Upgrade gitmesh')}"
+    ).said
+    assert "each push to main is deployed" in output and "gitmesh add gitea" not in output
     assert not booted[SERVER].shell(f"grep -l '# of old' {hook} {source}", check=False)
     booted[SECOND].shell("gitmesh --version")
-    assert typed(booted, "git -C example status --short").said == " M README.md\n"
-    assert "pip install" not in typed(booted, f"{START} --dry-run").said
+    assert run_on_laptop(booted, "git -C example status --short").said == " M README.md\n"
+    assert "pip install" not in run_on_laptop(booted, f"{START} --dry-run").said
 
 
-def test_undo_leaves_the_data_and_start_takes_it_up_again(booted: Lab) -> None:
-    password = revealed(booted, SERVER)
-    typed(booted, f"{START} --undo --yes")
+def test_undo_keeps_data_that_start_reuses(booted: Lab) -> None:
+    password = reveal_password(booted, SERVER)
+    run_on_laptop(booted, f"{START} --undo --yes")
     assert not booted[SERVER].shell(
         "podman ps --quiet; command -v gitmesh; ls /etc/systemd/system | grep 'mesh.*[re]$'; true"
     )
-    refused = typed(booted, f"{START} --folder new --yes", check=False).said
+    refused = run_on_laptop(booted, f"{START} --folder new --yes", check=False).said
     assert "mv /etc/gitmesh " in refused and "mv /var/lib/mesh " in refused
-    typed(booted, f"{START} --yes && cd example && gitmesh add gitea --node {SERVER}")
+    run_on_laptop(booted, f"{START} --yes && cd example && gitmesh add gitea --node {SERVER}")
     sign_in(booted, SITE, password)
-    assert "was seen before" not in typed(booted, "cd example && gitmesh status").said
+    assert "was seen before" not in run_on_laptop(booted, "cd example && gitmesh status").said
 
 
-def pull_until_well(booted: Lab) -> None:
+def pull_until_healthy(booted: Lab) -> None:
     for _ in range(20):
         time.sleep(4)  # stay within systemd's start rate limit
         for name in (SERVER, SECOND):
             booted[name].shell("systemctl start gitmesh.service", check=False)
         if "all services are healthy" in (
-            said := typed(booted, "cd example && gitmesh status", check=False).said
+            output := run_on_laptop(booted, "cd example && gitmesh status", check=False).said
         ):
             return
-    pytest.fail(said)
+    pytest.fail(output)
 
 
-def test_the_first_machine_comes_back_from_a_backup_that_is_older_than_a_secret(booted: Lab) -> None:
+def test_first_node_is_restored_from_an_outdated_backup(booted: Lab) -> None:
     """Only packages and images remain on the machine."""
-    passwords = {SITE: revealed(booted, SERVER), SECOND_SITE: revealed(booted, SECOND)}
-    typed(booted, unasked("Back up the first node"))
+    passwords = {SITE: reveal_password(booted, SERVER), SECOND_SITE: reveal_password(booted, SECOND)}
+    run_on_laptop(booted, unattended_recipe("Back up the first node"))
     rotate = f"gitmesh rotate gitea@{SECOND}.internal && git add rotations.d && git commit -m later"
-    typed(booted, f"cd example && {rotate} && git push")
-    pull_until_well(booted)
+    run_on_laptop(booted, f"cd example && {rotate} && git push")
+    pull_until_healthy(booted)
     booted[SERVER].shell(
         f"gitmesh leave --yes && userdel --force git; rm -rf /etc/gitmesh /srv/git /var/lib/mesh {VENV} "
         "/usr/local/bin/gitmesh /etc/ssh/ssh_config.d/gitmesh.conf /etc/ssh/ssh_host_* && ssh-keygen -A"
     )
     booted[SERVER].reboot()
-    typed(booted, unasked("Restore the first node"))
-    pull_until_well(booted)
+    run_on_laptop(booted, unattended_recipe("Restore the first node"))
+    pull_until_healthy(booted)
     assert booted[SERVER].shell("runuser -u git -- git -C ~git/example.git log -1 --format=%s") == "later\n"
     for site, password in passwords.items():
         sign_in(booted, site, password)

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.mesh import FIRST
-from tests.lab.test_status import NO_AUTHORITY, begun
+from tests.lab.mesh import FIRST_NODE
+from tests.lab.test_status import NO_AUTHORITY, deployed_lab
 from tests.world import with_api_at_a_port
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G12")]
@@ -17,9 +17,9 @@ SITE = "curl -sk -m 5 -o /dev/null -w '%{http_code}' --resolve git.example.org:4
 CERTIFICATE = "cat /var/lib/mesh/caddy/data/caddy/certificates/local/git.example.org/*.crt"
 
 
-def test_no_neighbour_reaches_the_api_and_the_way_there_and_back_needs_no_hand(tmp_path: Path) -> None:
-    with begun(tmp_path / "machines") as house:
-        delphi, image = house.lab[FIRST], house.file("../busybox").read_text()
+def test_admin_api_switches_to_a_private_socket_and_back(tmp_path: Path) -> None:
+    with deployed_lab(tmp_path / "machines") as house:
+        delphi, image = house.lab[FIRST_NODE], house.file("../busybox").read_text()
 
         def neighbour_gets(port: int, path: str) -> bool:
             url = f"http://$({INNER}):{port}{path}"

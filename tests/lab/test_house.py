@@ -17,12 +17,12 @@ from threading import Event
 import pytest
 
 from tests.lab.lab import ORIGIN, lab
-from tests.lab.mesh import FIRST, House, start_lines
+from tests.lab.mesh import FIRST_NODE, LabMesh, manual_setup_commands
 from tests.lab.registry import Registry
 from tests.lab.software import images
 
 pytestmark = [pytest.mark.system, pytest.mark.real]
-NODES = {"athens": 11, "sparta": 12, FIRST: 13}
+NODES = {"athens": 11, "sparta": 12, FIRST_NODE: 13}
 SITE = "git.example.org"
 GITEA, POSTGRES = "hellas.gitea.gitea", "hellas.postgres.postgres"
 
@@ -30,7 +30,7 @@ GITEA, POSTGRES = "hellas.gitea.gitea", "hellas.postgres.postgres"
 class Site:
     """An external client of the Gitea stand-in."""
 
-    def __init__(self, house: House) -> None:
+    def __init__(self, house: LabMesh) -> None:
         self._house = house
         self._tries = 0
         self.visits: list[str] = []
@@ -42,17 +42,17 @@ class Site:
         """Visit the site and return whether it responded. A response must list all earlier visits."""
         self._tries += 1
         path = f"{path}-{self._tries}"
-        said = self._house.lab.outside(
+        output = self._house.lab.outside(
             *("curl", "--silent", "--fail-with-body", "--location", "--insecure", "--max-time", "5"),
             *("--resolve", f"{SITE}:80:203.0.113.13", "--resolve", f"{SITE}:443:203.0.113.13"),
             f"http://{SITE}/{path}",
             check=False,
         )
-        self.wrong = said.said if said.status else ""
-        if said.status:
+        self.wrong = output.said if output.status else ""
+        if output.status:
             return False
         self.visits.append(path)
-        self.shows_all(said.said)
+        self.shows_all(output.said)
         return True
 
     def shows_all(self, said: str) -> None:
@@ -73,8 +73,8 @@ class Site:
                 self.answers("meanwhile")
                 assert not self.wrong
 
-        with ThreadPoolExecutor() as beside:
-            visiting = beside.submit(visit)
+        with ThreadPoolExecutor() as pool:
+            visiting = pool.submit(visit)
             try:
                 yield
             finally:
@@ -83,27 +83,27 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
     folder = tmp_path_factory.mktemp("lab")
-    with lab(folder / "machines", NODES, public=FIRST, quadlet=["sparta"], origin=FIRST) as booted:
-        house = House(booted)
+    with lab(folder / "machines", NODES, public=FIRST_NODE, quadlet=["sparta"], origin=FIRST_NODE) as booted:
+        house = LabMesh(booted)
         house.prepare()
         yield house
 
 
 @pytest.fixture(scope="module")
-def site(house: House) -> Site:
+def site(house: LabMesh) -> Site:
     return Site(house)
 
 
 @pytest.mark.rule("C6", "E1")
-def test_ten_lines_make_a_site_with_its_database_on_another_machine(house: House, site: Site) -> None:
+def test_manual_setup_serves_a_site_with_a_remote_database(house: LabMesh, site: Site) -> None:
     """Runs docs/how-to/manual-setup.md, with the lab's registry and local certificates."""
-    lines = start_lines()
+    lines = manual_setup_commands()
     assert len(lines) <= 10
     registry = Registry(house.lab)
-    with ThreadPoolExecutor() as beside:
-        published = beside.submit(registry.publish_all, images())
+    with ThreadPoolExecutor() as pool:
+        published = pool.submit(registry.publish_all, images())
         house.sh("\n".join(lines[:-1]), folder="~")
         for name, reference in published.result().items():
             house.use_image(name, reference)
@@ -115,7 +115,7 @@ def test_ten_lines_make_a_site_with_its_database_on_another_machine(house: House
 
 
 @pytest.mark.rule("E2")
-def test_a_boot_without_a_network_brings_everything_back(house: House, site: Site) -> None:
+def test_services_start_after_an_offline_boot(house: LabMesh, site: Site) -> None:
     """Secrets exist only in memory, so they must be restored from the last accepted deploy."""
     lab = house.lab
     lab.network.cut("sparta")
@@ -123,20 +123,20 @@ def test_a_boot_without_a_network_brings_everything_back(house: House, site: Sit
     lab["sparta"].boot()
     house.until("postgres runs", lambda: house.runs("sparta", POSTGRES))
     lab.network.restore("sparta")
-    lab[FIRST].reboot()
+    lab[FIRST_NODE].reboot()
     site.comes_back("after-boots")
 
 
 @pytest.mark.rule("E3")
-def test_a_killed_and_a_removed_container_come_back(house: House, site: Site) -> None:
-    house.lab[FIRST].run("podman", "kill", GITEA)
+def test_a_killed_and_a_removed_container_come_back(house: LabMesh, site: Site) -> None:
+    house.lab[FIRST_NODE].run("podman", "kill", GITEA)
     site.comes_back("killed")
-    house.lab[FIRST].run("podman", "rm", "--force", GITEA)
+    house.lab[FIRST_NODE].run("podman", "rm", "--force", GITEA)
     site.comes_back("removed")
 
 
 @pytest.mark.rule("E3")
-def test_an_edited_file_is_repaired(house: House, site: Site) -> None:
+def test_an_edited_file_is_repaired(house: LabMesh, site: Site) -> None:
     delphi = house.lab["delphi"]
     path = delphi.files / "var/lib/gitmesh/files/caddy@delphi/caddy/etc/caddy/Caddyfile"
     before = path.read_text()
@@ -146,7 +146,7 @@ def test_an_edited_file_is_repaired(house: House, site: Site) -> None:
 
 
 @pytest.mark.rule("E2", "G9")
-def test_a_full_disk_loses_nothing(house: House, site: Site) -> None:
+def test_a_full_disk_loses_nothing(house: LabMesh, site: Site) -> None:
     with house.lab["sparta"].full_disk():
         for _ in range(2):
             house.next_minute()
@@ -155,7 +155,7 @@ def test_a_full_disk_loses_nothing(house: House, site: Site) -> None:
 
 
 @pytest.mark.rule("E2")
-def test_without_git_a_node_goes_on(house: House, site: Site) -> None:
+def test_disconnected_node_keeps_its_services(house: LabMesh, site: Site) -> None:
     sparta = house.lab["sparta"]
     house.lab.network.cut("sparta")
     assert sparta.run("gitmesh", "pull", check=False).status == 75
@@ -165,15 +165,15 @@ def test_without_git_a_node_goes_on(house: House, site: Site) -> None:
 
 
 @pytest.mark.rule("E2", "E3")
-def test_a_mesh_goes_on_while_nobody_reaches_git(house: House, site: Site) -> None:
+def test_mesh_repairs_itself_while_git_is_unreachable(house: LabMesh, site: Site) -> None:
     """Nodes still reach each other, and accept new deploys once git is back."""
-    nodes = (FIRST, "sparta")
+    nodes = (FIRST_NODE, "sparta")
     house.lab.network.cut(ORIGIN)
     house.until("all say so", lambda: not any(house.reaches_git(each) for each in nodes))
     assert [house.doctor(each)["origin"] for each in nodes] == ["wrong", "wrong"]
     assert "connect to host delphi" in house.sh("gitmesh status", check=False)
     assert site.answers("without-git")
-    house.lab[FIRST].run("podman", "kill", GITEA)
+    house.lab[FIRST_NODE].run("podman", "kill", GITEA)
     house.lab["sparta"].run("podman", "rmi", "--all", "--force")
     site.comes_back("repaired-without-git")
     house.lab.network.restore(ORIGIN)
@@ -181,12 +181,12 @@ def test_a_mesh_goes_on_while_nobody_reaches_git(house: House, site: Site) -> No
     house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")
     house.deploy("fewer connections")
     house.until("all run it", house.is_settled)
-    assert asked(house, "show max_connections") == "200\n"
+    assert run_sql(house, "show max_connections") == "200\n"
     site.comes_back("with-git")
 
 
 @pytest.mark.rule("E4", "G6")
-def test_what_does_not_become_healthy_is_put_back(house: House, site: Site) -> None:
+def test_unhealthy_change_is_rolled_back(house: LabMesh, site: Site) -> None:
     module = "modules/gitea/module.yaml"
     good = "{http: {port: http, path: /api/healthz}, within: 120s}"
     house.edit(module, good, "{http: {port: http, path: /api/no/such}, within: 5s}")
@@ -199,7 +199,7 @@ def test_what_does_not_become_healthy_is_put_back(house: House, site: Site) -> N
 
 
 @pytest.mark.rule("G8")
-def test_a_directory_that_is_placed_elsewhere_waits_for_its_data(house: House, site: Site) -> None:
+def test_a_directory_that_is_placed_elsewhere_waits_for_its_data(house: LabMesh, site: Site) -> None:
     """The service stays stopped until the operator runs the command that status prints."""
     sparta = house.lab["sparta"]
     house.sh("gitmesh place postgres@sparta data /srv/postgres")
@@ -214,10 +214,10 @@ def test_a_directory_that_is_placed_elsewhere_waits_for_its_data(house: House, s
 
 
 @pytest.mark.rule("B14", "G8")
-def test_a_site_moves_to_another_node_with_its_database(house: House, site: Site) -> None:
+def test_a_site_moves_to_another_node_with_its_database(house: LabMesh, site: Site) -> None:
     house.sh("gitmesh node add athens --address 10.77.0.11 --public athens.example.org --on root@athens")
     data = "var/lib/mesh/gitea/data"
-    (house.lab[FIRST].files / data / "repository").write_text("kept\n")
+    (house.lab[FIRST_NODE].files / data / "repository").write_text("kept\n")
     house.sh("gitmesh move gitea@delphi athens")
     house.deploy("gitea moves")
     house.until("it waits for its data", lambda: "--moved data" in house.why("gitea@athens"))
@@ -227,11 +227,11 @@ def test_a_site_moves_to_another_node_with_its_database(house: House, site: Site
     house.deploy("its data is there")
     site.comes_back("moved")
     assert (house.lab["athens"].files / data / "repository").read_text() == "kept\n"
-    house.until("it left", lambda: not house.runs(FIRST, GITEA))
+    house.until("it left", lambda: not house.runs(FIRST_NODE, GITEA))
 
 
 @pytest.mark.rule("D2", "D3", "S44")
-def test_a_rotation_waits_for_a_machine_that_is_off(house: House, site: Site) -> None:
+def test_a_rotation_waits_for_a_machine_that_is_off(house: LabMesh, site: Site) -> None:
     """The old login is kept until the node returns and uses the new one."""
     secret, athens = "gitea@athens.database", house.lab["athens"]
     (before,) = logins(house)
@@ -252,19 +252,19 @@ def test_a_rotation_waits_for_a_machine_that_is_off(house: House, site: Site) ->
     site.comes_back("rotated")
 
 
-def logins(house: House) -> list[str]:
+def logins(house: LabMesh) -> list[str]:
     """Return the site's PostgreSQL logins."""
-    return asked(house, "select rolname from pg_roles where rolcanlogin and rolname like 'gitea%'").split()
+    return run_sql(house, "select rolname from pg_roles where rolcanlogin and rolname like 'gitea%'").split()
 
 
-def asked(house: House, statement: str, database: str = "postgres") -> str:
+def run_sql(house: LabMesh, statement: str, database: str = "postgres") -> str:
     """Run a statement as the administrator, and return its output."""
     psql = ("psql", "--username=postgres", f"--dbname={database}", "-At", "--command", statement)
     return house.lab["sparta"].run("podman", "exec", POSTGRES, *psql).said
 
 
 @pytest.mark.rule("E5", "D5", "G3")
-def test_what_is_unassigned_leaves_its_data(house: House, site: Site) -> None:
+def test_unassigning_keeps_the_data(house: LabMesh, site: Site) -> None:
     house.sh("gitmesh unassign gitea athens --yes")
     # Removing a node's last assignment needs explicit permission.
     house.edit("mesh.yaml", "mesh: hellas\n", "mesh: hellas\nallow: {drop: [athens]}\n")
@@ -272,4 +272,4 @@ def test_what_is_unassigned_leaves_its_data(house: House, site: Site) -> None:
     house.until("it stopped", lambda: not house.runs("athens", GITEA))
     house.until("nobody can come in", lambda: not site.answers("gone"))
     assert (house.lab["athens"].files / "var/lib/mesh/gitea/data/repository").read_text() == "kept\n"
-    site.shows_all(asked(house, "select string_agg(path, ' ' order by number) from visit", "gitea_delphi"))
+    site.shows_all(run_sql(house, "select string_agg(path, ' ' order by number) from visit", "gitea_delphi"))

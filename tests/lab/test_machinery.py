@@ -13,7 +13,7 @@ pytestmark = pytest.mark.system
 
 
 @pytest.mark.real
-def test_machines_boot_and_end(tmp_path: Path) -> None:
+def test_machines_boot_reboot_and_are_cleaned_up(tmp_path: Path) -> None:
     with lab(tmp_path / "lab", {"athens": 11, "sparta": 12}, public="sparta") as booted:
         athens, sparta = booted["athens"], booted["sparta"]
         sparta.shell("systemd-run --quiet --collect busybox httpd -f -p 80 -h /etc")

@@ -15,9 +15,9 @@ import pytest
 
 from tests.lab.image import Image
 from tests.lab.lab import lab
-from tests.lab.mesh import FIRST, House, start_lines
+from tests.lab.mesh import FIRST_NODE, LabMesh, manual_setup_commands
 from tests.lab.network import MESH
-from tests.lab.registry import PLACE, Registry
+from tests.lab.registry import REGISTRY_ADDRESS, Registry
 from tests.lab.software import images
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G10")]
@@ -28,14 +28,14 @@ NO_DATABASE = "gitea@delphi has no database"
 
 
 @contextmanager
-def begun(folder: Path) -> Iterator[House]:
+def deployed_lab(folder: Path) -> Iterator[LabMesh]:
     """Deploy a mesh whose Caddy gets no certificate. The file ~/busybox names a spare image."""
-    with lab(folder, {"sparta": 12, FIRST: 13}, public=FIRST, quadlet=["sparta"]) as booted:
-        house, lines = House(booted), start_lines()
+    with lab(folder, {"sparta": 12, FIRST_NODE: 13}, public=FIRST_NODE, quadlet=["sparta"]) as booted:
+        house, lines = LabMesh(booted), manual_setup_commands()
         house.prepare()
-        with ThreadPoolExecutor() as beside:
+        with ThreadPoolExecutor() as pool:
             wanted = images() | {"example/busybox:1": Image(changes=("ENV PATH=/usr/bin",))}
-            published = beside.submit(Registry(booted).publish_all, wanted)
+            published = pool.submit(Registry(booted).publish_all, wanted)
             house.sh("\n".join(lines[:-1]), folder="~")
             for name, reference in published.result().items():
                 house.use_image(name, reference)
@@ -47,12 +47,12 @@ def begun(folder: Path) -> Iterator[House]:
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
-    with begun(tmp_path_factory.mktemp("lab") / "machines") as house:
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
+    with deployed_lab(tmp_path_factory.mktemp("lab") / "machines") as house:
         yield house
 
 
-def blames(house: House, reasons: dict[str, str]) -> dict[str, str]:
+def wait_for_causes(house: LabMesh, reasons: dict[str, str]) -> dict[str, str]:
     """Wait until status reports exactly these reasons, none merely waiting, and return their messages."""
     found = {}
 
@@ -66,16 +66,16 @@ def blames(house: House, reasons: dict[str, str]) -> dict[str, str]:
     return {subject: each["text"] for subject, each in found.items()}
 
 
-def test_a_certificate_that_does_not_come(house: House) -> None:
-    said = blames(house, {"caddy@delphi": "awaits-certificate"})["caddy@delphi"]
-    assert "the certificate of git.example.org" in said and "ports 80 and 443" in said
+def test_missing_certificate_is_reported(house: LabMesh) -> None:
+    output = wait_for_causes(house, {"caddy@delphi": "awaits-certificate"})["caddy@delphi"]
+    assert "the certificate of git.example.org" in output and "ports 80 and 443" in output
     house.edit("modules/caddy/module.yaml", NO_AUTHORITY, "local_certs")
     house.deploy("an authority of its own")
-    blames(house, {})
+    wait_for_causes(house, {})
     assert house.sh("gitmesh status --watch").startswith("hellas: all services are healthy\n")
 
 
-def test_looking_and_doing_from_another_machine(house: House) -> None:
+def test_reveal_show_logs_and_restart_work_remotely(house: LabMesh) -> None:
     password = house.sh("gitmesh reveal postgres@sparta.superuser --now --stdout")
     there = house.lab["sparta"].run("podman", "exec", POSTGRES, "cat", "/run/secrets/postgres_password_file")
     assert password == there.said
@@ -88,17 +88,19 @@ def test_looking_and_doing_from_another_machine(house: House) -> None:
     assert house.sh("gitmesh restart postgres").endswith("restarted postgres@sparta: postgres\n")
     here = house.lab["sparta"].run("gitmesh", "logs", "postgres", "--since", "1h").said
     assert here.count("ready to accept connections") == before + 1 > 1
-    blames(house, {})
+    wait_for_causes(house, {})
     assert "drift" not in house.sh("gitmesh status")
 
 
-def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
+def test_bad_command_missing_image_and_taken_port_are_reported(house: LabMesh) -> None:
     image = house.file("../busybox").read_text()
     serve = "command: [busybox, httpd, -f, -p, '8080'], publish: [http]"
     port = "requires: {http: {host: port, listens: 8080, number: 8099}}\n"
     modules = {
         "hello": f"containers: {{hello: {{image: '{image}', command: [busybox, respnd]}}}}",
-        "absent": f"containers: {{absent: {{image: '{PLACE}/example/busybox:1@sha256:{'0' * 64}'}}}}",
+        "absent": (
+            f"containers: {{absent: {{image: '{REGISTRY_ADDRESS}/example/busybox:1@sha256:{'0' * 64}'}}}}"
+        ),
         "second": f"{port}containers: {{second: {{image: '{image}', {serve}}}}}",
     }
     house.lab["sparta"].run("systemd-run", "--unit=first", "busybox", "httpd", "-f", "-p", "8099")
@@ -108,37 +110,37 @@ def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
         house.sh(f"gitmesh assign {name} sparta")
     house.deploy("three mistakes")
     wrong = {"hello@sparta": "container-ended", "absent@sparta": "image-unavailable"}
-    said = blames(house, wrong | {"second@sparta": "port-taken"})
-    assert said["hello@sparta"] == "hello@sparta exited with status 127: respnd: applet not found"
-    assert "manifest unknown" in said["absent@sparta"] and ":8099" in said["second@sparta"]
+    output = wait_for_causes(house, wrong | {"second@sparta": "port-taken"})
+    assert output["hello@sparta"] == "hello@sparta exited with status 127: respnd: applet not found"
+    assert "manifest unknown" in output["absent@sparta"] and ":8099" in output["second@sparta"]
     assert "drift" not in house.sh("gitmesh status", check=False), "it ends by itself"
 
     house.lab["sparta"].run("systemctl", "stop", "first")
-    blames(house, wrong)
+    wait_for_causes(house, wrong)
 
     # A later failure of the same container must not be blamed on the port.
     house.edit("modules/second/module.yaml", "httpd, -f", "htpd, -f")
     house.deploy("another mistake")
     assert (
         "htpd: applet not found"
-        in blames(house, wrong | {"second@sparta": "container-ended"})["second@sparta"]
+        in wait_for_causes(house, wrong | {"second@sparta": "container-ended"})["second@sparta"]
     )
     house.sh("for each in hello absent second; do gitmesh unassign $each sparta --yes; done")
     house.deploy("no mistakes")
-    blames(house, {})
+    wait_for_causes(house, {})
 
 
-def test_a_database_that_is_down(house: House) -> None:
+def test_database_outage_is_reported(house: LabMesh) -> None:
     sparta, settings = house.lab["sparta"], "/var/lib/mesh/postgres/data/pgdata/postgresql.conf"
     sparta.shell(f"echo nonsense = 1 >> {settings} && podman kill {POSTGRES}")
-    said = blames(house, {"postgres@sparta": "container-ended"})["postgres@sparta"]
-    assert "postgresql.conf" in said and said.endswith(NO_DATABASE)
+    output = wait_for_causes(house, {"postgres@sparta": "container-ended"})["postgres@sparta"]
+    assert "postgresql.conf" in output and output.endswith(NO_DATABASE)
     sparta.shell(f"sed -i '$d' {settings}")
-    blames(house, {})
+    wait_for_causes(house, {})
 
 
 @pytest.mark.rule("E3")
-def test_a_firewall_that_is_loaded_anew_and_one_that_drops(house: House) -> None:
+def test_flushed_firewall_is_repaired_and_drops_are_reported(house: LabMesh) -> None:
     sparta = house.lab["sparta"]
     sparta.shell("iptables -t nat -F && iptables -t nat -X")
     house.until(
@@ -146,59 +148,59 @@ def test_a_firewall_that_is_loaded_anew_and_one_that_drops(house: House) -> None
     )
     assert "DNAT" in sparta.shell("iptables -t nat -S")
     sparta.shell("iptables -I FORWARD -i mesh -j DROP")
-    said = blames(house, {"postgres@sparta": "port-unreachable"})["postgres@sparta"]
-    assert "from delphi: no response at" in said and said.endswith(NO_DATABASE)
+    output = wait_for_causes(house, {"postgres@sparta": "port-unreachable"})["postgres@sparta"]
+    assert "from delphi: no response at" in output and output.endswith(NO_DATABASE)
     sparta.shell("iptables -D FORWARD -i mesh -j DROP")
-    blames(house, {})
+    wait_for_causes(house, {})
 
 
 @pytest.mark.rule("E3")
-def test_an_image_that_is_gone_is_pulled_again(house: House) -> None:
+def test_an_image_that_is_gone_is_pulled_again(house: LabMesh) -> None:
     sparta = house.lab["sparta"]
     sparta.shell("podman rmi --all --force")
     house.until("it runs", lambda: house.runs("sparta", POSTGRES))
-    blames(house, {})
+    wait_for_causes(house, {})
 
 
-@pytest.mark.parametrize("node", ["sparta", FIRST])
-def test_a_full_disk_also_where_git_lies_on_it(house: House, node: str) -> None:
+@pytest.mark.parametrize("node", ["sparta", FIRST_NODE])
+def test_full_disk_is_reported_even_on_the_git_host(house: LabMesh, node: str) -> None:
     with house.lab[node].full_disk():
-        assert blames(house, {node: "disk-full"})[node].startswith(f"{node} has a full disk at /")
-    blames(house, {})
+        assert wait_for_causes(house, {node: "disk-full"})[node].startswith(f"{node} has a full disk at /")
+    wait_for_causes(house, {})
 
 
-def test_a_full_disk_on_which_root_alone_finds_room(house: House) -> None:
+def test_disk_with_only_reserved_space_is_reported_full(house: LabMesh) -> None:
     """ext4 reserves space for root. Lab disks do not, so git is configured to reject pushes."""
-    delphi, config = house.lab[FIRST], "git config --file /srv/git/hellas.git/config"
+    delphi, config = house.lab[FIRST_NODE], "git config --file /srv/git/hellas.git/config"
     delphi.shell(f"{config} receive.hideRefs refs/gitmesh")
     with delphi.full_disk():
-        blames(house, {FIRST: "disk-full"})
+        wait_for_causes(house, {FIRST_NODE: "disk-full"})
     delphi.shell(f"{config} --unset receive.hideRefs")
-    blames(house, {})
+    wait_for_causes(house, {})
 
 
-def test_a_deploy_that_fails_and_a_main_that_does_not_resolve(house: House) -> None:
+def test_failed_deploy_and_invalid_main_are_reported(house: LabMesh) -> None:
     key, job = "/etc/gitmesh/controller/deploy.key", "systemctl start hellas.gitmesh-controller.deploy.job"
     house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")
     house.sh(f"mv {key} ~ && git commit -qam 'fewer connections' && git push -q; {job} || true")
     controller = "gitmesh-controller@delphi"
-    assert blames(house, {controller: "job-failed"})[controller].endswith("main is not deployed")
+    assert wait_for_causes(house, {controller: "job-failed"})[controller].endswith("main is not deployed")
     assert key in "".join(house.causes()[controller]["lines"])
     house.sh(
         f"git rm -q assignments/sparta/postgres.yaml && git commit -qm wrong && git push -q; mv ~/*.key {key}"
     )
-    assert blames(house, {"main": "main-refused"})["main"].startswith(
+    assert wait_for_causes(house, {"main": "main-refused"})["main"].startswith(
         "main is 2 commits ahead and does not resolve: "
     )
     house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
-    blames(house, {})
+    wait_for_causes(house, {})
 
 
-def test_a_machine_that_is_killed(house: House) -> None:
+def test_powered_off_node_is_reported(house: LabMesh) -> None:
     house.lab["sparta"].cut_power()
     house.lab.network.cut("sparta")  # its namespace would otherwise keep responding
-    said = blames(house, {"sparta": "node-silent"})
-    assert said["sparta"].endswith(f", and delphi cannot reach it: {NO_DATABASE}")
+    output = wait_for_causes(house, {"sparta": "node-silent"})
+    assert output["sparta"].endswith(f", and delphi cannot reach it: {NO_DATABASE}")
     assert house.stands("postgres@sparta") == "stale"
     lost = json.loads(house.sh("gitmesh what-if sparta --format json"))
     assert [each["where"] for each in lost["only-there"]] == [
@@ -207,4 +209,4 @@ def test_a_machine_that_is_killed(house: House) -> None:
     ]
     house.lab.network.restore("sparta")
     house.lab["sparta"].boot()
-    blames(house, {})
+    wait_for_causes(house, {})

@@ -15,7 +15,7 @@ import pytest
 from tests.house import recipes
 from tests.lab.image import Image
 from tests.lab.lab import lab
-from tests.lab.mesh import FIRST, REPO, House
+from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
 from tests.lab.network import MESH
 from tests.lab.registry import Registry
 from tests.lab.software import images
@@ -37,7 +37,7 @@ gitmesh assign postgres delphi --hold mesh-store
 MODULE, SERVER = "modules/postgres/module.yaml", "hellas.postgres.postgres"
 OLD, NEW = "/var/lib/mesh/postgres/data", "/var/lib/mesh/postgres/data-18"
 BEGIN, UPGRADE, FINISH = (
-    each.partition("\n")[2].replace("sparta", FIRST)
+    each.partition("\n")[2].replace("sparta", FIRST_NODE)
     for each in recipes()["Upgrade PostgreSQL to a new major version"]
 )
 BEFORE = """\
@@ -62,7 +62,7 @@ NEVER_LOADS = """\
 CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN pg_sleep(600) IS NULL ELSE true END));
 INSERT INTO odd VALUES (1);
 """
-BREAKS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
+INTERRUPTIONS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
 """The first two run by default. Set GITMESH_BROKEN_UPGRADES=4 to run all."""
 
 
@@ -93,7 +93,7 @@ def later_image(earlier: Image) -> Image:
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabMesh]:
     """A mesh whose old server has data, with the new image uncommitted in the clone."""
     debians = images()["library/postgres:17.6"]
     major = debians.packages[0].removeprefix("postgresql-")
@@ -101,15 +101,15 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     files = {name: each.replace("initdb ", "initdb --no-sync ") for name, each in debians.files.items()}
     earlier = Image(debians.packages, ("/usr/bin/bash",), files, changes)
     both = {f"library/postgres:{major}.1": earlier, "library/postgres:18.1": later_image(earlier)}
-    with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST: 13}) as booted:
-        house = House(booted)
+    with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST_NODE: 13}) as booted:
+        house = LabMesh(booted)
         house.prepare()
         old, new = Registry(booted).publish_all(both).values()
         house.sh(INIT, folder="~")
         house.use_image("library/postgres:17.6", old)
         house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
-        house.until("it works", lambda: works(house), within=120)
-        asked(house, BEFORE)
+        house.until("it works", lambda: pull_and_check(house), within=120)
+        run_sql(house, BEFORE)
         house.edit(MODULE, old, new)
         house.edit(MODULE, "      PGDATA: '${cluster:value}'\n", "      POSTGRES_DB: first\n")
         house.edit(MODULE, "/var/lib/postgresql/data: data", "/var/lib/postgresql: data")
@@ -117,74 +117,74 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
         yield house
 
 
-def works(house: House) -> bool:
-    house.lab[FIRST].shell(f"podman healthcheck run {SERVER}; gitmesh pull", check=False)
+def pull_and_check(house: LabMesh) -> bool:
+    house.lab[FIRST_NODE].shell(f"podman healthcheck run {SERVER}; gitmesh pull", check=False)
     return house.stands("postgres@delphi") == "applied"
 
 
-def asked(house: House, statements: str) -> str:
+def run_sql(house: LabMesh, statements: str) -> str:
     """Wait for the server that systemd manages, run the statements, and return their output."""
-    machine = house.lab[FIRST]
+    machine = house.lab[FIRST_NODE]
     ready = f"systemctl -q is-active {SERVER} && podman exec {SERVER} pg_isready -h 127.0.0.1"
     house.until("it answers", lambda: "accepting" in machine.shell(ready, check=False), within=60)
     psql = ("psql", "-qtAU", "postgres", "-v", "ON_ERROR_STOP=1")
     return machine.run("podman", "exec", "-i", SERVER, *psql, given=statements).said
 
 
-def refused(house: House) -> str:
-    done = house.lab[FIRST].run("sh", "-c", UPGRADE, check=False)
-    assert done.status == 1 and "Traceback" not in done.said, done.said
-    return done.said
+def upgrade_error(house: LabMesh) -> str:
+    result = house.lab[FIRST_NODE].run("sh", "-c", UPGRADE, check=False)
+    assert result.status == 1 and "Traceback" not in result.said, result.said
+    return result.said
 
 
-def is_as_before(house: House) -> bool:
-    asked(house, "SELECT")
+def is_cleaned_up(house: LabMesh) -> bool:
+    run_sql(house, "SELECT")
     left = house.sh(f"podman ps --all --format {{{{.Names}}}}; ls -A {NEW}; ls /run/gitmesh/secrets")
     return left.split() == [SERVER, "postgres@delphi"]
 
 
-def test_what_can_be_known_is_refused_while_the_old_server_runs(house: House) -> None:
+def test_preflight_failures_leave_the_old_server_running(house: LabMesh) -> None:
     running = house.sh("podman ps --quiet")
-    assert "no upgrade is pending" in refused(house)
+    assert "no upgrade is pending" in upgrade_error(house)
     house.sh("gitmesh node pause --reason upgrade --until 2099-01-01")
-    assert refused(house).endswith("gitmesh node resume\n")
+    assert upgrade_error(house).endswith("gitmesh node resume\n")
     house.sh("gitmesh node resume")
     house.sh(f"{BEGIN}gitmesh deploy\nmkdir {NEW} && mount -t tmpfs -o size=4m tmpfs {NEW}")
-    assert "has 4 MiB free" in refused(house)
+    assert "has 4 MiB free" in upgrade_error(house)
     house.sh(f"umount {NEW}")
-    asked(house, "CREATE EXTENSION citext; ALTER DATABASE first ALLOW_CONNECTIONS false")
-    assert "would omit first" in refused(house)
-    asked(house, "ALTER DATABASE first ALLOW_CONNECTIONS true")
-    assert "the extension citext" in refused(house)
-    asked(house, "DROP EXTENSION citext; SET password_encryption = md5; CREATE USER aged PASSWORD 'b'")
+    run_sql(house, "CREATE EXTENSION citext; ALTER DATABASE first ALLOW_CONNECTIONS false")
+    assert "would omit first" in upgrade_error(house)
+    run_sql(house, "ALTER DATABASE first ALLOW_CONNECTIONS true")
+    assert "the extension citext" in upgrade_error(house)
+    run_sql(house, "DROP EXTENSION citext; SET password_encryption = md5; CREATE USER aged PASSWORD 'b'")
     house.sh(f"echo 'host all aged all md5' >> {OLD}/pgdata/pg_hba.conf")
-    assert "the password of aged" in refused(house)
+    assert "the password of aged" in upgrade_error(house)
     house.sh(f"sed -i '$d' {OLD}/pgdata/pg_hba.conf")
-    assert is_as_before(house) and house.sh("podman ps --quiet") == running
+    assert is_cleaned_up(house) and house.sh("podman ps --quiet") == running
 
 
-def test_no_server_starts_on_files_that_another_may_have(house: House) -> None:
+def test_upgrade_rejects_data_that_may_be_in_use(house: LabMesh) -> None:
     house.sh(f"systemctl stop {SERVER} && echo 1 > {OLD}/pgdata/postmaster.pid")
-    assert "or was killed" in refused(house) and not house.sh("podman ps --all --quiet")
+    assert "or was killed" in upgrade_error(house) and not house.sh("podman ps --all --quiet")
     house.sh(f"rm {OLD}/pgdata/postmaster.pid && systemctl start {SERVER}")
 
 
-def test_the_old_server_runs_again_after_an_error(house: House) -> None:
-    asked(house, NEEDS_A_PATH)
-    said = refused(house)
-    assert 'in the database "first"' in said and is_as_before(house)
-    asked(house, f"{NEVER_LOADS}\\connect first\n{said[said.index('ALTER FUNCTION') :]}")
+def test_the_old_server_runs_again_after_an_error(house: LabMesh) -> None:
+    run_sql(house, NEEDS_A_PATH)
+    output = upgrade_error(house)
+    assert 'in the database "first"' in output and is_cleaned_up(house)
+    run_sql(house, f"{NEVER_LOADS}\\connect first\n{output[output.index('ALTER FUNCTION') :]}")
 
 
-@pytest.mark.parametrize("how", BREAKS[: int(os.environ.get("GITMESH_BROKEN_UPGRADES", "2"))])
-def test_the_old_server_runs_again_after(house: House, how: str) -> None:
-    machine = house.lab[FIRST]
+@pytest.mark.parametrize("how", INTERRUPTIONS[: int(os.environ.get("GITMESH_BROKEN_UPGRADES", "2"))])
+def test_old_server_restarts_after_an_interruption(house: LabMesh, how: str) -> None:
+    machine = house.lab[FIRST_NODE]
     machine.shell(f"systemd-run --collect --unit=typed --property=KillMode=process {UPGRADE}")
     house.until("it loads", lambda: machine.shell("pgrep -f '^postgres: .* COPY'", check=False), within=90)
     if how == "a power cut":
         machine.cut_power()
         machine.boot()
-        asked(house, "SELECT")
+        run_sql(house, "SELECT")
     else:
         for each in house.sh("podman ps --quiet").split():
             made = house.sh(f"podman inspect {each}")
@@ -194,41 +194,41 @@ def test_the_old_server_runs_again_after(house: House, how: str) -> None:
         machine.shell("while systemctl -q is-active typed; do sleep 0.2; done")
     if how == "a kill and a start":
         house.sh(f"systemctl start {SERVER}")
-        asked(house, "SELECT")
+        run_sql(house, "SELECT")
         assert "not properly shut down" not in house.sh(f"journalctl --unit={SERVER}"), "one after the other"
     if how != "a hang-up":
         house.sh("gitmesh pull", check=False)
-    assert is_as_before(house)
+    assert is_cleaned_up(house)
 
 
-def test_the_old_server_starts_until_its_data_is_brought_over_and_after_a_revert(house: House) -> None:
-    asked(house, "DROP TABLE odd")
-    said = house.sh(UPGRADE)
-    assert said.splitlines()[-1].strip() == FINISH.splitlines()[0]
-    assert re.findall("not migrated: .*/(.*)", said) == ["postgresql.auto.conf"]
-    assert "not migrated: ALTER ROLE ALL SET DateStyle" in said
-    assert house.sh(UPGRADE).splitlines() == said.splitlines()[-2:], "once more, it says what comes next"
-    assert house.lab[FIRST].run("systemctl", "start", SERVER, check=False).status
+def test_old_server_is_blocked_after_migration_until_a_revert(house: LabMesh) -> None:
+    run_sql(house, "DROP TABLE odd")
+    output = house.sh(UPGRADE)
+    assert output.splitlines()[-1].strip() == FINISH.splitlines()[0]
+    assert re.findall("not migrated: .*/(.*)", output) == ["postgresql.auto.conf"]
+    assert "not migrated: ALTER ROLE ALL SET DateStyle" in output
+    assert house.sh(UPGRADE).splitlines() == output.splitlines()[-2:], "once more, it says what comes next"
+    assert house.lab[FIRST_NODE].run("systemctl", "start", SERVER, check=False).status
     house.sh(f"systemctl stop {SERVER}\ngit revert --no-edit HEAD && git push -q && gitmesh deploy")
-    house.until("it works", lambda: works(house), within=120)
-    asked(house, "CREATE TABLE since AS SELECT 'the revert' AS text")
+    house.until("it works", lambda: pull_and_check(house), within=120)
+    run_sql(house, "CREATE TABLE since AS SELECT 'the revert' AS text")
 
 
-def test_roles_passwords_and_rows_come_along_also_where_moved_was_said_too_early(house: House) -> None:
+def test_upgrade_keeps_all_data_despite_early_confirmation(house: LabMesh) -> None:
     house.sh(f"systemctl stop {SERVER} && tar -C / -cf ~/backup.tar var/lib/gitmesh {OLD[1:]}")
     house.sh(f"systemctl start {SERVER}")
     house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
-    assert "older copy" in refused(house)
+    assert "older copy" in upgrade_error(house)
     house.sh(f"rm -r {NEW}\ngit fetch -q\n{FINISH}gitmesh deploy")
     assert "starts within the next few pulls" in house.sh(UPGRADE)
-    house.until("it works", lambda: works(house), within=120)
-    assert asked(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
-    assert asked(house, "SHOW timezone") == "Asia/Tokyo\n", "pg_dumpall has no setting of `postgres`"
+    house.until("it works", lambda: pull_and_check(house), within=120)
+    assert run_sql(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
+    assert run_sql(house, "SHOW timezone") == "Asia/Tokyo\n", "pg_dumpall has no setting of `postgres`"
     login = "dbname='git ea=' host=127.0.0.1 user=gitea_a password=GMCANARYa"
-    assert asked(house, f'\\connect "{login}"\nTABLE pages') == "CREATE ROLE postgres;\n"
+    assert run_sql(house, f'\\connect "{login}"\nTABLE pages') == "CREATE ROLE postgres;\n"
 
 
-def test_a_backup_from_before_the_upgrade_is_brought_over_after_the_purge_too(house: House) -> None:
+def test_old_backup_can_be_upgraded_after_the_purge(house: LabMesh) -> None:
     deploy = "git add -A && git commit -qm Purge && git push -q && gitmesh deploy"
     (orphan,) = re.findall(
         rf"^(o\d+) +{OLD} ", house.sh("gitmesh deploy && git fetch -q && gitmesh purge"), re.M
@@ -236,8 +236,8 @@ def test_a_backup_from_before_the_upgrade_is_brought_over_after_the_purge_too(ho
     house.sh(f"gitmesh purge {orphan} --yes && {deploy}\ngitmesh pull\ngitmesh deploy && git fetch -q")
     house.sh(f"gitmesh purge {orphan} --done && {deploy}\ntest ! -e {OLD}")
     house.sh(f"systemctl stop {SERVER} && rm -r /var/lib/gitmesh {NEW} && tar -C / -xf ~/backup.tar")
-    said = house.sh("gitmesh pull", check=False)
-    assert "the new image cannot read it" in said and "mv -T" not in said
+    output = house.sh("gitmesh pull", check=False)
+    assert "the new image cannot read it" in output and "mv -T" not in output
     house.sh(UPGRADE)
-    house.until("it works", lambda: works(house), within=120)
-    assert asked(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
+    house.until("it works", lambda: pull_and_check(house), within=120)
+    assert run_sql(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab.lab import lab
-from tests.lab.mesh import FIRST, REPO, House
+from tests.lab.mesh import FIRST_NODE, REPO, LabMesh
 from tests.lab.network import WORLD
 from tests.lab.registry import Registry
 from tests.lab.software import images
@@ -46,18 +46,18 @@ SIGN_IN = (
 )
 
 
-def test_a_consumer_signs_in_through_the_tunnel_and_nobody_beside_it(tmp_path: Path) -> None:
+def test_database_is_reachable_only_through_the_tunnel(tmp_path: Path) -> None:
     for program in ("wg-quick", "wireguard-go"):
         require(shutil.which(program), f"{program} is not installed")
-    names = {"sparta": 12, FIRST: 13}
+    names = {"sparta": 12, FIRST_NODE: 13}
     with lab(tmp_path / "machines", names, networks=dict.fromkeys(names, WORLD)) as booted:
-        house, delphi, sparta = House(booted), booted[FIRST], booted["sparta"]
+        house, delphi, sparta = LabMesh(booted), booted[FIRST_NODE], booted["sparta"]
 
         def signs_in() -> bool:
             inside = ("podman", "exec", "hellas.client.client", "busybox", "sh", "-c", SIGN_IN)
-            said = delphi.run(*inside, check=False).said.strip()
-            print(said)  # shown if the test fails
-            return said == "10.213.4.1"
+            output = delphi.run(*inside, check=False).said.strip()
+            print(output)  # shown if the test fails
+            return output == "10.213.4.1"
 
         delphi.shell("ip route add 10.213.1.0/24 dev world")  # occupy the default subnet
         house.prepare()

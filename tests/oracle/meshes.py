@@ -19,7 +19,7 @@ NAMES = ("a.example.org", "A.Example.org", "a.example.org.", "b.example.org")
 
 
 @dataclass(frozen=True)
-class Want:
+class GeneratedRequirement:
     """A requirement with a `size` parameter. The `delta` contract also needs a public name."""
 
     name: str
@@ -30,11 +30,11 @@ class Want:
 
 
 @dataclass(frozen=True)
-class Kind:
+class GeneratedModule:
     """A module with its requirements and the largest size it accepts for each provided contract."""
 
     name: str
-    wants: tuple[Want, ...] = ()
+    wants: tuple[GeneratedRequirement, ...] = ()
     offers: tuple[tuple[str, int], ...] = ()
     seats: tuple[str, ...] = ()
     ports: int = 0
@@ -43,7 +43,7 @@ class Kind:
 
 
 @dataclass(frozen=True)
-class Machine:
+class GeneratedNode:
     """A node with few ports, so that they run out."""
 
     name: str
@@ -54,7 +54,7 @@ class Machine:
 
 
 @dataclass(frozen=True)
-class Place:
+class GeneratedAssignment:
     """An assignment and its settings."""
 
     module: str
@@ -74,12 +74,12 @@ class Place:
 
 
 @dataclass(frozen=True)
-class World:
+class GeneratedMesh:
     """One commit."""
 
-    machines: tuple[Machine, ...]
-    kinds: tuple[Kind, ...]
-    places: tuple[Place, ...]
+    machines: tuple[GeneratedNode, ...]
+    kinds: tuple[GeneratedModule, ...]
+    places: tuple[GeneratedAssignment, ...]
     choose: tuple[tuple[str, str], ...] = ()
     for_mesh: tuple[str, ...] = ()
     """Modules that have a value for the whole mesh."""
@@ -88,7 +88,7 @@ class World:
     drops: tuple[str, ...] = field(default=())
     """Nodes that are allowed to lose all assignments."""
 
-    def kind(self, name: str) -> Kind:
+    def kind(self, name: str) -> GeneratedModule:
         """Return the module with the given name."""
         return next(each for each in self.kinds if each.name == name)
 
@@ -97,11 +97,11 @@ class World:
 
 MODULES = ("app", "base", "core-store", "dns", "edgeworksuite")
 NODES = ("athens", "delphi", "sparta")
-VAULT = Kind("vault", seats=("mesh-vault",), offers=(("secret", 9),))
+VAULT = GeneratedModule("vault", seats=("mesh-vault",), offers=(("secret", 9),))
 
 
 @st.composite
-def _kinds(draw: st.DrawFn, name: str) -> Kind:
+def _kinds(draw: st.DrawFn, name: str) -> GeneratedModule:
     offered = draw(st.sets(st.sampled_from(CONTRACTS), max_size=2))
     wanted = draw(
         st.lists(
@@ -112,7 +112,7 @@ def _kinds(draw: st.DrawFn, name: str) -> Kind:
     )
     wants = tuple(_want(draw, contract) for contract in wanted)
     seats = [seat for seat, contract in SEATS.items() if contract in offered]
-    return Kind(
+    return GeneratedModule(
         name,
         wants,
         tuple((each, draw(st.integers(1, 3))) for each in sorted(offered)),
@@ -122,16 +122,18 @@ def _kinds(draw: st.DrawFn, name: str) -> Kind:
     )
 
 
-def _want(draw: st.DrawFn, contract: str) -> Want:
+def _want(draw: st.DrawFn, contract: str) -> GeneratedRequirement:
     seat = next((seat for seat, delivers in SEATS.items() if delivers == contract), None)
     named = seat if draw(st.integers(0, 9)) == 9 else None
     size = draw(st.sampled_from((None, 1, 2, 3))) if contract == "alpha" else None
     optional = contract != "secret" and draw(st.integers(0, 4)) == 0
-    return Want(f"{contract[0]}x", contract, named, optional, size)
+    return GeneratedRequirement(f"{contract[0]}x", contract, named, optional, size)
 
 
 @st.composite
-def _places(draw: st.DrawFn, kind: Kind, node: str, others: dict[str, Kind]) -> Place:
+def _places(
+    draw: st.DrawFn, kind: GeneratedModule, node: str, others: dict[str, GeneratedModule]
+) -> GeneratedAssignment:
     pins = {}
     uses = []
     for want in kind.wants:
@@ -150,11 +152,13 @@ def _places(draw: st.DrawFn, kind: Kind, node: str, others: dict[str, Kind]) -> 
     )
     value = draw(st.one_of(st.none(), st.integers(1, 9))) if kind.value != "none" else None
     fixed = draw(st.sampled_from((None, None, 31000, 31001, 40000))) if kind.ports else None
-    return Place(kind.name, node, tuple(sorted(pins.items())), tuple(uses), holds, value, fixed, names)
+    return GeneratedAssignment(
+        kind.name, node, tuple(sorted(pins.items())), tuple(uses), holds, value, fixed, names
+    )
 
 
 @st.composite
-def worlds(draw: st.DrawFn) -> World:
+def worlds(draw: st.DrawFn) -> GeneratedMesh:
     """Generate a mesh with up to three nodes and a dozen assignments."""
     machines = tuple(_machine(draw, name) for name in NODES[: draw(st.integers(1, 3))])
     kinds = tuple(draw(_kinds(name)) for name in MODULES[: draw(st.integers(1, 5))])
@@ -163,10 +167,10 @@ def worlds(draw: st.DrawFn) -> World:
     others = {f"{kind.name}@{node}": kind for kind, node in chosen}
     places = [draw(_places(kind, node, others)) for kind, node in chosen]
     if draw(st.integers(0, 9)) < 9:
-        places.append(Place("vault", machines[0].name, holds=("mesh-vault",)))
+        places.append(GeneratedAssignment("vault", machines[0].name, holds=("mesh-vault",)))
     with_value = [kind.name for kind in kinds if kind.value != "none"]
     modules = st.sets(st.sampled_from(with_value)) if with_value else st.just(set())
-    return World(
+    return GeneratedMesh(
         machines,
         (*kinds, VAULT),
         tuple(places),
@@ -176,12 +180,12 @@ def worlds(draw: st.DrawFn) -> World:
     )
 
 
-def _pair(pair: tuple[Kind, str]) -> tuple[str, str]:
+def _pair(pair: tuple[GeneratedModule, str]) -> tuple[str, str]:
     return pair[0].name, pair[1]
 
 
-def _machine(draw: st.DrawFn, name: str) -> Machine:
-    return Machine(
+def _machine(draw: st.DrawFn, name: str) -> GeneratedNode:
+    return GeneratedNode(
         name,
         31000,
         31000 + draw(st.integers(1, 8)),
@@ -190,7 +194,9 @@ def _machine(draw: st.DrawFn, name: str) -> Machine:
     )
 
 
-def _choices(draw: st.DrawFn, kinds: tuple[Kind, ...], places: list[Place]) -> tuple[tuple[str, str], ...]:
+def _choices(
+    draw: st.DrawFn, kinds: tuple[GeneratedModule, ...], places: list[GeneratedAssignment]
+) -> tuple[tuple[str, str], ...]:
     choices = {}
     offers = {kind.name: {contract for contract, _ in kind.offers} for kind in kinds}
     for contract in CONTRACTS:
@@ -203,7 +209,7 @@ def _choices(draw: st.DrawFn, kinds: tuple[Kind, ...], places: list[Place]) -> t
 # --- rendering as files --------------------------------------------------------------------------------
 
 
-def files_of(world: World) -> dict[str, bytes]:
+def files_of(world: GeneratedMesh) -> dict[str, bytes]:
     """Return the mesh's files, encoded as JSON, which is also valid YAML."""
     files: dict[str, object] = {
         "mesh.yaml": {
@@ -266,7 +272,7 @@ _CONTRACTS = {
 _IMAGE = "docker.io/library/app:1.0@sha256:" + "0" * 64
 
 
-def _module(kind: Kind) -> dict[str, object]:
+def _module(kind: GeneratedModule) -> dict[str, object]:
     if kind.name == "vault":
         return {
             "module": "vault",
@@ -288,7 +294,7 @@ def _module(kind: Kind) -> dict[str, object]:
     }
 
 
-def _requirement(want: Want) -> dict[str, object]:
+def _requirement(want: GeneratedRequirement) -> dict[str, object]:
     return {
         "module": want.contract,
         **({"seat": want.seat} if want.seat else {}),
@@ -307,7 +313,7 @@ def _provision(contract: str, most: int) -> dict[str, object]:
     return {**accepts, "serves": {"word": "hello"}}
 
 
-def _node(world: World, machine: Machine) -> dict[str, object]:
+def _node(world: GeneratedMesh, machine: GeneratedNode) -> dict[str, object]:
     return {
         "address": f"10.7.0.{11 + world.machines.index(machine)}",
         "ports": {"from": machine.first, "to": machine.last, "reserved": list(machine.reserved)},
@@ -315,7 +321,7 @@ def _node(world: World, machine: Machine) -> dict[str, object]:
     }
 
 
-def _assignment(kind: Kind, place: Place) -> dict[str, object]:
+def _assignment(kind: GeneratedModule, place: GeneratedAssignment) -> dict[str, object]:
     values: dict[str, object] = {f"{want}.name": name for want, name in place.names}
     if place.value is not None:
         values["v"] = place.value

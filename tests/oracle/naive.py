@@ -8,11 +8,11 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field, replace
 
-from tests.oracle.meshes import Kind, Place, Want, World
+from tests.oracle.meshes import GeneratedAssignment, GeneratedMesh, GeneratedModule, GeneratedRequirement
 
 
 @dataclass
-class Said:
+class Prediction:
     """The expected result for a commit: refusals as (code, subject), and the resolved values."""
 
     refused: set[tuple[str, str]] = field(default_factory=set)
@@ -24,29 +24,29 @@ class Said:
     """Assignments that have a provisioned resource or a directory."""
 
 
-def say(world: World, before: Said | None = None) -> Said:
+def predict(world: GeneratedMesh, before: Prediction | None = None) -> Prediction:
     """Return the expected result for `world`, given the result `before` of the last deploy."""
-    said = Said()
-    before = before or Said()
-    moved = _moved(world, before, said)
-    before = _followed(before, moved)
-    holders = _seats(world, said)
+    prediction = Prediction()
+    before = before or Prediction()
+    moved = _detect_moves(world, before, prediction)
+    before = _apply_moves(before, moved)
+    holders = _seats(world, prediction)
     for place in sorted(world.places, key=lambda each: each.id):
-        said.identities[place.id] = _identity(place)
-        _value(world, place, said)
+        prediction.identities[place.id] = _identity(place)
+        _value(world, place, prediction)
         for want in _used(world.kind(place.module), place):
-            _provider(world, holders, place, want, before, said)
-    _unheld(world, holders, before, said)
-    _left_behind(world, before, said)
-    _dropped(world, before, set(moved), said)
-    _made(world, said)
-    _names(world, said)
-    _ports(world, before, said)
-    _circles(world, said)
-    return said
+            _provider(world, holders, place, want, before, prediction)
+    _check_unheld_seats(world, holders, before, prediction)
+    _left_behind(world, before, prediction)
+    _check_mass_removal(world, before, set(moved), prediction)
+    _made(world, prediction)
+    _names(world, prediction)
+    _ports(world, before, prediction)
+    _circles(world, prediction)
+    return prediction
 
 
-def _seats(world: World, said: Said) -> dict[str, str]:
+def _seats(world: GeneratedMesh, said: Prediction) -> dict[str, str]:
     """Return the holder of each seat, refusing any second claim."""
     holders: dict[str, str] = {}
     for place in sorted(world.places, key=lambda each: each.id):
@@ -58,7 +58,7 @@ def _seats(world: World, said: Said) -> dict[str, str]:
     return holders
 
 
-def _used(kind: Kind, place: Place) -> list[Want]:
+def _used(kind: GeneratedModule, place: GeneratedAssignment) -> list[GeneratedRequirement]:
     pinned = dict(place.pins)
     return [
         each for each in kind.wants if not each.optional or each.name in place.uses or each.name in pinned
@@ -66,12 +66,17 @@ def _used(kind: Kind, place: Place) -> list[Want]:
 
 
 def _provider(
-    world: World, holders: dict[str, str], place: Place, want: Want, before: Said, said: Said
+    world: GeneratedMesh,
+    holders: dict[str, str],
+    place: GeneratedAssignment,
+    want: GeneratedRequirement,
+    before: Prediction,
+    said: Prediction,
 ) -> None:
     """Choose the seat holder, pin, same-node provider or sole provider, else require a choice."""
     key = (place.id, want.name)
     subject = f"{place.id}.{want.name}"
-    able = [each.id for each in world.places if _answers(world.kind(each.module), want)]
+    able = [each.id for each in world.places if _can_provide(world.kind(each.module), want)]
     seat = "mesh-vault" if want.contract == "secret" else want.seat
     pin = dict(place.pins).get(want.name)
     recorded = before.providers.get(key)
@@ -110,7 +115,7 @@ def _provider(
         said.refused.add(("no-provider", subject))
 
 
-def _answers(kind: Kind, want: Want) -> bool:
+def _can_provide(kind: GeneratedModule, want: GeneratedRequirement) -> bool:
     """Return whether the module provides the contract and accepts the size, which defaults to 1."""
     most = dict(kind.offers).get(want.contract)
     if most is None:
@@ -118,19 +123,21 @@ def _answers(kind: Kind, want: Want) -> bool:
     return want.contract != "alpha" or (want.size or 1) <= most
 
 
-def _unheld(world: World, holders: dict[str, str], before: Said, said: Said) -> None:
+def _check_unheld_seats(
+    world: GeneratedMesh, holders: dict[str, str], before: Prediction, said: Prediction
+) -> None:
     """Refuse required seats without a holder. Every credential requires the vault seat.
 
     If the holder was unassigned while in use, only that removal is refused.
     """
-    standing = {each.id for each in world.places}
+    assigned = {each.id for each in world.places}
     needed = set()
     known = set()
     for place in world.places:
         for want in _used(world.kind(place.module), place):
             if want.seat is not None:
                 needed.add(want.seat)
-                if before.providers.get((place.id, want.name), place.id) not in standing:
+                if before.providers.get((place.id, want.name), place.id) not in assigned:
                     known.add(want.seat)
             if want.contract in ("secret", "beta"):
                 needed.add("mesh-vault")
@@ -138,19 +145,19 @@ def _unheld(world: World, holders: dict[str, str], before: Said, said: Said) -> 
         said.refused.add(("seat-unheld", seat))
 
 
-def _left_behind(world: World, before: Said, said: Said) -> None:
+def _left_behind(world: GeneratedMesh, before: Prediction, said: Prediction) -> None:
     """Refuse to unassign a provider that has consumers."""
-    standing = {each.id for each in world.places}
+    assigned = {each.id for each in world.places}
     for place in world.places:
         for want in _used(world.kind(place.module), place):
             provider = before.providers.get((place.id, want.name))
             # A secret belongs to its consumer, whoever holds the vault.
             counts = want.contract != "secret" and want.name not in dict(place.pins)
-            if counts and provider is not None and provider not in standing:
+            if counts and provider is not None and provider not in assigned:
                 said.refused.add(("provider-in-use", provider))
 
 
-def _dropped(world: World, before: Said, moved: set[str], said: Said) -> None:
+def _check_mass_removal(world: GeneratedMesh, before: Prediction, moved: set[str], said: Prediction) -> None:
     """Refuse mass removals that `drop` does not allow, and `drop` entries that remove nothing.
 
     A mass removal empties a node, or removes at least three assignments and over half of the mesh.
@@ -169,7 +176,7 @@ def _dropped(world: World, before: Said, moved: set[str], said: Said) -> None:
             said.refused.add(("drop-leftover", node))
 
 
-def _made(world: World, said: Said) -> None:
+def _made(world: GeneratedMesh, said: Prediction) -> None:
     """Record the assignments for which a provider stores an account or an answer."""
     for place in world.places:
         if place.module == "vault":
@@ -179,12 +186,12 @@ def _made(world: World, said: Said) -> None:
                 said.made.add(place.id)
 
 
-def _moved(world: World, before: Said, said: Said) -> dict[str, str]:
+def _detect_moves(world: GeneratedMesh, before: Prediction, said: Prediction) -> dict[str, str]:
     """Detect undeclared moves: a removed stateful assignment and a new one of the same module."""
-    standing = {each.id for each in world.places}
+    assigned = {each.id for each in world.places}
     new = sorted(each.id for each in world.places if each.id not in before.identities)
     moved = {}
-    for gone in sorted(before.made - standing):
+    for gone in sorted(before.made - assigned):
         like = [each for each in new if each.split("@")[0] == gone.split("@")[0]]
         if like:
             said.refused.add(("move-unsaid", like[0]))
@@ -192,7 +199,7 @@ def _moved(world: World, before: Said, said: Said) -> dict[str, str]:
     return moved
 
 
-def _followed(before: Said, moved: dict[str, str]) -> Said:
+def _apply_moves(before: Prediction, moved: dict[str, str]) -> Prediction:
     """Carry providers and consumers across undeclared moves, so the fix causes no new refusal.
 
     If several old assignments match a new one, the last wins.
@@ -205,7 +212,7 @@ def _followed(before: Said, moved: dict[str, str]) -> Said:
     return replace(before, providers=providers)
 
 
-def _value(world: World, place: Place, said: Said) -> None:
+def _value(world: GeneratedMesh, place: GeneratedAssignment, said: Prediction) -> None:
     """Take the value from the assignment, label, mesh or default, in that order, or refuse."""
     kind = world.kind(place.module)
     if kind.value == "none":
@@ -223,7 +230,7 @@ def _value(world: World, place: Place, said: Said) -> None:
         said.refused.add(("value-missing", f"{place.id}.v"))
 
 
-def _names(world: World, said: Said) -> None:
+def _names(world: GeneratedMesh, said: Prediction) -> None:
     """Refuse duplicate public names, ignoring case and a trailing dot."""
     held = set()
     for place in sorted(world.places, key=lambda each: each.id):
@@ -236,7 +243,7 @@ def _names(world: World, said: Said) -> None:
             held.add(normal)
 
 
-def _ports(world: World, before: Said, said: Said) -> None:
+def _ports(world: GeneratedMesh, before: Prediction, said: Prediction) -> None:
     """Allocate recorded ports, then placed ports, then the lowest free ports in assignment order."""
     for machine in world.machines:
         mine = [each for each in sorted(world.places, key=lambda each: each.id) if each.node == machine.name]
@@ -274,7 +281,7 @@ def _ports(world: World, before: Said, said: Said) -> None:
                 said.refused.add(("ports-exhausted", f"{key[0]}.{key[1]}"))
 
 
-def _circles(world: World, said: Said) -> None:
+def _circles(world: GeneratedMesh, said: Prediction) -> None:
     """Refuse cycles among requirements that wait for a credential or an answer."""
     wants = {(place.id, want.name): want for place in world.places for want in world.kind(place.module).wants}
     edges = {
@@ -290,7 +297,7 @@ def _circles(world: World, said: Said) -> None:
                 said.refused.add(("cycle", ""))
 
 
-def _identity(place: Place) -> str:
+def _identity(place: GeneratedAssignment) -> str:
     readable = f"{place.module}_{place.node}"
     if "-" in readable or len(readable) > 18:
         digest = hashlib.sha256(place.id.encode()).hexdigest()[:5]

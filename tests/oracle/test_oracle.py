@@ -12,8 +12,16 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from tests.oracle.meshes import Kind, Machine, Place, Want, World, files_of, worlds
-from tests.oracle.naive import Said, say
+from tests.oracle.meshes import (
+    GeneratedAssignment,
+    GeneratedMesh,
+    GeneratedModule,
+    GeneratedNode,
+    GeneratedRequirement,
+    files_of,
+    worlds,
+)
+from tests.oracle.naive import Prediction, predict
 
 pytestmark = pytest.mark.integration
 
@@ -21,7 +29,7 @@ WITHOUT_SUBJECT = {Code.CYCLE, Code.PROVIDER_CHANGED, Code.DROP_UNSAID}
 """Codes reported once for many subjects. The subject they name is not compared."""
 
 
-def _resolve(world: World, record: Record) -> tuple[Resolution, set[tuple[str, str]]]:
+def _resolve(world: GeneratedMesh, record: Record) -> tuple[Resolution, set[tuple[str, str]]]:
     mesh, refusals = load(files_of(world))
     resolution = resolve(mesh, record)
     found = set()
@@ -33,7 +41,7 @@ def _resolve(world: World, record: Record) -> tuple[Resolution, set[tuple[str, s
     return resolution, found
 
 
-def _agree(world: World, said: Said, record: Record) -> Resolution:
+def _assert_agreement(world: GeneratedMesh, said: Prediction, record: Record) -> Resolution:
     resolution, found = _resolve(world, record)
     assert found == said.refused
     providers = {
@@ -65,15 +73,15 @@ def _agree(world: World, said: Said, record: Record) -> Resolution:
 @pytest.mark.rule("B14")
 @pytest.mark.rule("B17")
 @pytest.mark.rule("B21")
-def test_a_first_commit(world: World) -> None:
-    _agree(world, say(world), Record())
+def test_first_commit_matches_oracle(world: GeneratedMesh) -> None:
+    _assert_agreement(world, predict(world), Record())
 
 
 @st.composite
-def _changed(draw: st.DrawFn) -> tuple[World, World]:
+def _changed(draw: st.DrawFn) -> tuple[GeneratedMesh, GeneratedMesh]:
     """Generate a mesh and a successor that adds, removes or unpins assignments."""
     world = draw(worlds())
-    used = sorted(say(world).providers.items())
+    used = sorted(predict(world).providers.items())
     kept = [each for each in world.places if draw(st.integers(0, 9)) > 0]
     new = [each for each in _possible(world) if draw(st.integers(0, 9)) == 9]
     if used:
@@ -87,7 +95,7 @@ def _changed(draw: st.DrawFn) -> tuple[World, World]:
     new = list(dict.fromkeys(new))
     names = {each.id for each in (*kept, *new)}
     unpinned: bool = draw(st.booleans())
-    kept = [_without(world, each, set() if unpinned else names) for each in kept]
+    kept = [_restrict_pins(world, each, set() if unpinned else names) for each in kept]
     choose = tuple(each for each in world.choose if each[1] in names)
     losing = sorted({each.node for each in world.places if each.id not in names})
     drops = tuple(
@@ -96,10 +104,12 @@ def _changed(draw: st.DrawFn) -> tuple[World, World]:
     return world, dataclasses.replace(world, places=(*kept, *new), choose=choose, drops=drops)
 
 
-def _possible(world: World) -> list[Place]:
+def _possible(world: GeneratedMesh) -> list[GeneratedAssignment]:
     """Return the assignments that could be added with an empty file."""
     standing = {each.id for each in world.places}
-    every = [Place(kind.name, machine.name) for kind in world.kinds for machine in world.machines]
+    every = [
+        GeneratedAssignment(kind.name, machine.name) for kind in world.kinds for machine in world.machines
+    ]
     return [
         each
         for each in every
@@ -107,12 +117,12 @@ def _possible(world: World) -> list[Place]:
     ]
 
 
-def _nameless(kind: Kind) -> bool:
+def _nameless(kind: GeneratedModule) -> bool:
     """Return whether the module can be assigned without a public name."""
     return all(want.contract != "delta" or want.optional for want in kind.wants)
 
 
-def _without(world: World, place: Place, names: set[str]) -> Place:
+def _restrict_pins(world: GeneratedMesh, place: GeneratedAssignment, names: set[str]) -> GeneratedAssignment:
     """Keep only the assignment's pins to `names`, and drop public names that become unused."""
     pins = tuple(pin for pin in place.pins if pin[1] in names)
     optional = {each.name for each in world.kind(place.module).wants if each.optional}
@@ -121,41 +131,48 @@ def _without(world: World, place: Place, names: set[str]) -> Place:
     return dataclasses.replace(place, pins=pins, names=kept)
 
 
-def _of(*ids: str) -> World:
+def _mesh_with(*ids: str) -> GeneratedMesh:
     """Return a mesh with these assignments, in which app requires base and base requires dns."""
     kinds = (
-        Kind("app", (Want("store", "alpha"),)),
-        Kind("base", (Want("zone", "gamma"),), offers=(("alpha", 9),)),
-        Kind("dns", offers=(("gamma", 9),)),
+        GeneratedModule("app", (GeneratedRequirement("store", "alpha"),)),
+        GeneratedModule("base", (GeneratedRequirement("zone", "gamma"),), offers=(("alpha", 9),)),
+        GeneratedModule("dns", offers=(("gamma", 9),)),
     )
-    machines = tuple(Machine(name, 31000, 31009) for name in ("athens", "delphi", "sparta"))
-    return World(machines, kinds, tuple(Place(id_.split("@")[0], id_.split("@")[1]) for id_ in ids))
+    machines = tuple(GeneratedNode(name, 31000, 31009) for name in ("athens", "delphi", "sparta"))
+    return GeneratedMesh(
+        machines, kinds, tuple(GeneratedAssignment(id_.split("@")[0], id_.split("@")[1]) for id_ in ids)
+    )
 
 
 @given(_changed())
 # A consumer moves while its provider goes, and a provider moves under its consumer.
-@example((_of("base@delphi", "dns@athens"), _of("base@sparta")))
-@example((_of("app@athens", "base@delphi", "dns@athens"), _of("app@athens", "base@sparta", "dns@athens")))
+@example((_mesh_with("base@delphi", "dns@athens"), _mesh_with("base@sparta")))
+@example(
+    (
+        _mesh_with("app@athens", "base@delphi", "dns@athens"),
+        _mesh_with("app@athens", "base@sparta", "dns@athens"),
+    )
+)
 @settings(max_examples=1000, deadline=None)
 @pytest.mark.rule("G1")
 @pytest.mark.rule("G3")
 @pytest.mark.rule("G8")
 @pytest.mark.rule("B17")
 @pytest.mark.rule("B21")
-def test_a_commit_after_another(meshes: tuple[World, World]) -> None:
+def test_second_commit_matches_oracle(meshes: tuple[GeneratedMesh, GeneratedMesh]) -> None:
     before, after = meshes
-    said = say(before)
+    prediction = predict(before)
     first, found = _resolve(before, Record())
     if found:
         return
-    _agree(after, say(after, said), first.record)
+    _assert_agreement(after, predict(after, prediction), first.record)
 
 
 @given(worlds(), st.data())
 @settings(max_examples=500, deadline=None)
 @pytest.mark.rule("B17")
 @pytest.mark.rule("B14")
-def test_what_stands_does_not_move_while_others_come_and_go(world: World, data: st.DataObject) -> None:
+def test_allocations_survive_unrelated_changes(world: GeneratedMesh, data: st.DataObject) -> None:
     first, found = _resolve(world, Record())
     if found:
         return

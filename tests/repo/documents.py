@@ -27,5 +27,5 @@ def value_of(text: str | bytes) -> Any:
     return value
 
 
-def slowly(text: str) -> tuple[Any, list[Refusal]]:
+def read_slowly(text: str) -> tuple[Any, list[Refusal]]:
     return document._read_slowly("f.yaml", text)

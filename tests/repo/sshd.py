@@ -80,14 +80,14 @@ def serve(folder: Path, accounts: Mapping[str, str]) -> Iterator[Server]:
     with (folder / "log").open("w") as log:
         daemon = subprocess.Popen([SSHD, "-D", "-e", "-f", str(folder / "sshd_config")], stderr=log)
     try:
-        _await(server, daemon)
+        _wait_until_listening(server, daemon)
         yield server
     finally:
         daemon.terminate()
         daemon.wait()
 
 
-def _await(server: Server, daemon: subprocess.Popen[bytes]) -> None:
+def _wait_until_listening(server: Server, daemon: subprocess.Popen[bytes]) -> None:
     for _ in range(200):
         with socket.socket() as probe:
             if probe.connect_ex(("127.0.0.1", server.port)) == 0:

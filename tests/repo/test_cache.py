@@ -40,7 +40,7 @@ def loaded(files: Mapping[str, bytes], path: Path) -> tuple[Mesh, list[Refusal]]
 
 @pytest.mark.integration
 @pytest.mark.parametrize("case", CASES)
-def test_every_case_is_answered_alike_without_cold_and_warm(case: str, tmp_path: Path) -> None:
+def test_cases_load_identically_uncached_cold_and_warm(case: str, tmp_path: Path) -> None:
     files = mesh_files(HERE / case)
     path = tmp_path / "mesh.read"
     without = load(files)
@@ -49,14 +49,14 @@ def test_every_case_is_answered_alike_without_cold_and_warm(case: str, tmp_path:
     assert loaded(files, path) == without
 
 
-def test_the_example_mesh_too(example_mesh: Path, tmp_path: Path) -> None:
+def test_example_mesh_loads_identically_with_cache(example_mesh: Path, tmp_path: Path) -> None:
     found = (each for each in sorted(example_mesh.rglob("*")) if each.is_file())
     files = {str(each.relative_to(example_mesh)): each.read_bytes() for each in found}
     path = tmp_path / "mesh.read"
     assert loaded(files, path) == loaded(files, path) == load(files)
 
 
-def test_a_warm_cache_spares_reading(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_warm_cache_skips_parsing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = template()
     path = tmp_path / "mesh.read"
     first = loaded(files, path)
@@ -68,7 +68,7 @@ def test_a_warm_cache_spares_reading(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert loaded(files, path) == first
 
 
-def test_a_changed_file_is_read_anew(tmp_path: Path) -> None:
+def test_changed_file_is_parsed_again(tmp_path: Path) -> None:
     files = template()
     path = tmp_path / "mesh.read"
     loaded(files, path)
@@ -79,7 +79,7 @@ def test_a_changed_file_is_read_anew(tmp_path: Path) -> None:
     assert loaded(files, path) == load(files)
 
 
-def test_the_kind_counts_and_not_the_place(tmp_path: Path) -> None:
+def test_cache_key_is_kind_and_content(tmp_path: Path) -> None:
     cache = Cache(tmp_path / "mesh.read")
     cache.add("node", NODE, {"address": "10.7.0.11"})
     assert cache.find("node", NODE) == (True, {"address": "10.7.0.11"})
@@ -87,7 +87,7 @@ def test_the_kind_counts_and_not_the_place(tmp_path: Path) -> None:
     assert cache.find("node", NODE + b"\n") == (False, None)
 
 
-def test_each_finding_is_a_value_of_its_own(tmp_path: Path) -> None:
+def test_each_lookup_returns_a_copy(tmp_path: Path) -> None:
     cache = Cache(tmp_path / "mesh.read")
     cache.add("node", NODE, {"labels": ["linux"]})
     cache.find("node", NODE)[1]["labels"].append("changed")
@@ -98,10 +98,14 @@ def test_each_finding_is_a_value_of_its_own(tmp_path: Path) -> None:
 
 
 def _signed(body: bytes) -> bytes:
-    return b"gitmesh %s %s\n" % (caching._maker().encode(), hashlib.sha256(body).hexdigest().encode()) + body
+    return (
+        b"gitmesh %s %s\n"
+        % (caching._reader_fingerprint().encode(), hashlib.sha256(body).hexdigest().encode())
+        + body
+    )
 
 
-SPOILT: dict[str, Callable[[bytes], bytes]] = {
+CORRUPTIONS: dict[str, Callable[[bytes], bytes]] = {
     "empty": lambda kept: b"",
     "torn": lambda kept: kept[: len(kept) // 2],
     "a bit turned": lambda kept: kept[:-5] + bytes([kept[-5] ^ 1]) + kept[-4:],
@@ -116,19 +120,19 @@ def _without_values(kept: bytes) -> list[bytes]:
     return [line.partition(b"\t")[0] + b"\t{\n" for line in kept.splitlines()[1:]]
 
 
-@pytest.mark.parametrize("how", SPOILT)
-def test_what_is_spoilt_is_ignored_and_written_anew(how: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("how", CORRUPTIONS)
+def test_corrupt_cache_is_ignored_and_rewritten(how: str, tmp_path: Path) -> None:
     files = template()
     path = tmp_path / "mesh.read"
     expected = loaded(files, path)
     whole = path.read_bytes()
-    fsops.write(path, SPOILT[how](whole), 0o600)
+    fsops.write(path, CORRUPTIONS[how](whole), 0o600)
     assert loaded(files, path) == expected
     assert loaded(files, path) == expected
     assert sorted(path.read_bytes().splitlines()) == sorted(whole.splitlines()) or how == "whole, and no JSON"
 
 
-def test_what_others_may_read_or_a_link_gives_is_ignored(tmp_path: Path) -> None:
+def test_world_readable_or_symlinked_cache_is_ignored(tmp_path: Path) -> None:
     path, elsewhere = tmp_path / "mesh.read", tmp_path / "elsewhere"
     loaded(template(), path)
     path.chmod(0o644)
@@ -140,30 +144,28 @@ def test_what_others_may_read_or_a_link_gives_is_ignored(tmp_path: Path) -> None
     assert not Cache(path)._kept
 
 
-def test_a_folder_that_can_not_be_written_is_no_mistake(tmp_path: Path) -> None:
+def test_unwritable_cache_folder_is_tolerated(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     assert loaded(template(), tmp_path / "file/mesh.read") == load(template())
 
 
-def test_other_schemas_or_readers_make_other_values(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_changed_reader_invalidates_cache(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     path = tmp_path / "mesh.read"
     loaded(template(), path)
     monkeypatch.setattr(caching, "_READERS", caching._READERS[1:])
-    caching._maker.cache_clear()
+    caching._reader_fingerprint.cache_clear()
     try:
         assert not Cache(path)._kept
     finally:
-        caching._maker.cache_clear()
+        caching._reader_fingerprint.cache_clear()
 
 
 # --- bounds --------------------------------------------------------------------------------------------
 
 
-def test_it_is_bounded_and_what_was_not_used_goes_first(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_size_limit_evicts_unused_entries_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(caching, "LIMIT", 2_000)
-    monkeypatch.setattr(caching, "WORTH", 1_000)
+    monkeypatch.setattr(caching, "REWRITE_RATIO", 1_000)
     path = tmp_path / "mesh.read"
     for number in range(40):
         cache = Cache(path)
@@ -177,7 +179,7 @@ def test_it_is_bounded_and_what_was_not_used_goes_first(
     assert not last.find("node", b"1")[0]
 
 
-def test_little_that_is_new_is_not_worth_writing(tmp_path: Path) -> None:
+def test_small_change_does_not_rewrite_cache(tmp_path: Path) -> None:
     path = tmp_path / "mesh.read"
     cache = Cache(path)
     for number in range(100):
@@ -190,8 +192,10 @@ def test_little_that_is_new_is_not_worth_writing(tmp_path: Path) -> None:
     assert path.stat().st_ino == before
 
 
-def test_few_repos_are_kept_and_in_private(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(caching, "MOST_FILES", 3)
+def test_cache_files_are_private_and_limited_in_number(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(caching, "MAX_FILES", 3)
     for number in range(5):
         cache = Cache.of(tmp_path / f"repo{number}", {"XDG_CACHE_HOME": str(tmp_path)})
         cache.add("node", NODE, {})
@@ -214,7 +218,9 @@ def test_few_repos_are_kept_and_in_private(tmp_path: Path, monkeypatch: pytest.M
         ({}, None),
     ],
 )
-def test_where_it_is(environment: dict[str, str], place: str | None, tmp_path: Path) -> None:
+def test_cache_location_follows_environment(
+    environment: dict[str, str], place: str | None, tmp_path: Path
+) -> None:
     path = Cache.of(tmp_path, environment).path
     assert (None if path is None else str(path.parent)) == place
 
@@ -230,7 +236,7 @@ def check(mesh: Path, home: Path, **environment: str) -> subprocess.CompletedPro
 
 
 @pytest.mark.parametrize("spoilt", [False, True])
-def test_check_says_the_same_with_it_on_and_off(spoilt: bool, tmp_path: Path) -> None:
+def test_check_output_is_identical_without_cache(spoilt: bool, tmp_path: Path) -> None:
     mesh = tmp_path / "mesh"
     shutil.copytree(PROJECT / "mesh-repo-template", mesh)
     if spoilt:
@@ -245,7 +251,7 @@ def test_check_says_the_same_with_it_on_and_off(spoilt: bool, tmp_path: Path) ->
     assert off.returncode == (3 if spoilt else 0)
 
 
-def test_two_runs_at_once_leave_one_whole_file(tmp_path: Path) -> None:
+def test_concurrent_runs_leave_valid_cache(tmp_path: Path) -> None:
     mesh = tmp_path / "mesh"
     shutil.copytree(PROJECT / "mesh-repo-template", mesh)
     command = [sys.executable, "-m", "gitmesh", "check", "--repo", str(mesh)]
@@ -269,7 +275,7 @@ EDITS = st.lists(
 @pytest.mark.integration
 @given(edits=EDITS)
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_any_edits_are_answered_as_without(edits: list[tuple[str, int, int]], tmp_path: Path) -> None:
+def test_random_edits_load_identically_with_cache(edits: list[tuple[str, int, int]], tmp_path: Path) -> None:
     files = template()
     path = tmp_path / "mesh.read"
     for name, place, byte in edits:

@@ -12,7 +12,7 @@ import pytest
 from gitmesh.core.model.refusal import At, Code, Span
 from gitmesh.repo.yaml import document, parse
 from gitmesh.repo.yaml.strict import MAX_BYTES, MAX_DEPTH, MAX_EVENTS, strictly_equal
-from tests.repo.documents import refused, slowly, start, value_of
+from tests.repo.documents import read_slowly, refused, start, value_of
 
 # --- scalars -------------------------------------------------------------------------------------------
 
@@ -52,12 +52,12 @@ from tests.repo.documents import refused, slowly, start, value_of
         ("2026-01-01T", "2026-01-01T"),
     ],
 )
-def test_row_26_a_scalar_is_what_every_reader_takes_it_for(written: str, value: Any) -> None:
+def test_row_26_unambiguous_scalar_is_accepted(written: str, value: Any) -> None:
     if written == "-":
         assert refused("k: -\n")
         return
     assert strictly_equal(value_of(f"k: {written}\n"), {"k": value})
-    assert strictly_equal(slowly(f"k: {written}\n")[0], {"k": value})
+    assert strictly_equal(read_slowly(f"k: {written}\n")[0], {"k": value})
 
 
 AMBIGUOUS = [
@@ -109,12 +109,12 @@ def test_row_26_an_ambiguous_scalar_is_refused_with_its_quoted_form(written: str
 
 @pytest.mark.rule("S26")
 @pytest.mark.parametrize("written", ["017", "1", "true", "~", "1.5", "2026-01-01"])
-def test_row_26_a_key_that_is_no_text_is_refused(written: str) -> None:
+def test_row_26_non_string_key_is_refused(written: str) -> None:
     assert refused(f"a: 1\n{written}: b\n") == [(Code.YAML_SCALAR, 2, 1)]
     assert value_of(f"'{written}': b\n") == {written: "b"}
 
 
-def test_what_lies_below_a_bad_key_is_read_too() -> None:
+def test_value_under_invalid_key_is_checked() -> None:
     assert refused("1:\n  a: 017\n") == [(Code.YAML_SCALAR, 1, 1), (Code.YAML_SCALAR, 2, 6)]
 
 
@@ -154,9 +154,7 @@ def test_what_lies_below_a_bad_key_is_read_too() -> None:
         ('a: "\\ud83d"\n', [(Code.YAML_SCALAR, 1, 4)]),
     ],
 )
-def test_row_25_what_yaml_has_beyond_json_is_refused(
-    text: str, expected: list[tuple[Code, int, int]]
-) -> None:
+def test_row_25_features_beyond_json_are_refused(text: str, expected: list[tuple[Code, int, int]]) -> None:
     assert refused(text) == expected
 
 
@@ -170,7 +168,7 @@ def test_row_25_a_duplicate_names_both_lines() -> None:
     assert [related.at.span for related in refusal.related] == [Span(2, 3, 2, 7)]
 
 
-def test_everything_wrong_is_said_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     text = "a: &x 1\nb: *x\nc: 1.10\nc: 017\n1: x\nd:\n- 2026-01-01\n"
     assert [(code, line) for code, line, _ in refused(text)] == [
         (Code.YAML_FEATURE, 1),
@@ -197,7 +195,7 @@ def test_everything_wrong_is_said_at_once() -> None:
         ("a: b\rc: d\n", (1, 5)),
     ],
 )
-def test_a_syntax_error_has_its_place(text: str, place: tuple[int, int]) -> None:
+def test_syntax_error_has_location(text: str, place: tuple[int, int]) -> None:
     code, line, column = refused(text)[0]
     assert (code, (line, column)) == (Code.YAML_SYNTAX, place)
 
@@ -208,13 +206,13 @@ def test_no_refusal_quotes_content() -> None:
         assert "GMCANARY" not in repr(document.read("f.yaml", text[:cut].encode())[1])
 
 
-def test_bytes_that_are_not_utf8_are_placed() -> None:
+def test_invalid_utf8_has_location() -> None:
     value, [refusal] = document.read("f.yaml", "a: é\nb: é".encode() + b"\xff\n")
     assert value is None
     assert (refusal.code, refusal.at.span) == (Code.YAML_SYNTAX, Span(2, 5, 2, 6))
 
 
-def test_a_key_is_shown_without_what_a_terminal_would_obey() -> None:
+def test_control_characters_in_key_are_escaped() -> None:
     _, [refusal] = document.read("f.yaml", b'"\\e[31mred": 017\n')
     assert refusal.message.isprintable()
 
@@ -222,15 +220,15 @@ def test_a_key_is_shown_without_what_a_terminal_would_obey() -> None:
 # --- bounds --------------------------------------------------------------------------------------------
 
 
-def never(*_: object, **__: object) -> Any:
+def fail_if_parsed(*_: object, **__: object) -> Any:
     raise AssertionError("a parser was asked")
 
 
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("content", [b"k: v\n" * 1_000_000, b"[" * 5_000_000, b"\xff" * (MAX_BYTES + 1)])
 def test_row_24_a_large_file_is_refused_unparsed(monkeypatch: pytest.MonkeyPatch, content: bytes) -> None:
-    monkeypatch.setattr(document, "_load", never)
-    monkeypatch.setattr(document, "_read_slowly", never)
+    monkeypatch.setattr(document, "_load", fail_if_parsed)
+    monkeypatch.setattr(document, "_read_slowly", fail_if_parsed)
     value, [refusal] = document.read("f.yaml", content)
     assert (value, refusal.code) == (None, Code.FILE_TOO_LARGE)
 
@@ -244,7 +242,7 @@ BOMB = "a: &a [x, x]\n" + "".join(
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("text", [BOMB, "a: &a [*a]\n", "&a a: *a\n"])
 def test_row_24_an_alias_bomb_is_never_expanded(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    monkeypatch.setattr(document, "_load", never)
+    monkeypatch.setattr(document, "_load", fail_if_parsed)
     assert {code for code, _, _ in refused(text)} == {Code.YAML_FEATURE}
 
 
@@ -262,7 +260,7 @@ def test_row_24_depth_is_bounded_alike_for_both_readers() -> None:
         block = "".join(f"{'  ' * level}k:\n" for level in range(depth))
         flow = "[" * depth + "]" * depth
         for text in (block, flow):
-            fast, slow = document.read("f", text.encode())[1], slowly(text)[1]
+            fast, slow = document.read("f", text.encode())[1], read_slowly(text)[1]
             assert bool(fast) == bool(slow) == (depth > MAX_DEPTH)
 
 
@@ -299,7 +297,7 @@ def test_an_empty_file_is_none(content: bytes) -> None:
         b"a: 1\nb: [\n  x,\n  y\n]\n",
     ],
 )
-def test_a_mark_line_ends_and_a_missing_newline_are_tolerated(content: bytes) -> None:
+def test_bom_crlf_and_missing_newline_are_accepted(content: bytes) -> None:
     assert value_of(content) == {"a": 1, "b": ["x", "y"]}
 
 
@@ -348,16 +346,16 @@ end: 1
         ((), True, Span(2, 1, 2, 2)),
     ],
 )
-def test_keys_lead_to_a_place(keys: tuple[str | int, ...], value: bool, expected: Span) -> None:
+def test_key_path_resolves_to_span(keys: tuple[str | int, ...], value: bool, expected: Span) -> None:
     assert document.locate(TEXT, At("f.yaml", keys, value)) == expected
 
 
-def test_a_place_that_is_known_stays() -> None:
+def test_explicit_span_is_kept() -> None:
     assert document.locate(b"", At("f", ("a",), span=Span(7, 1, 7, 2))) == Span(7, 1, 7, 2)
 
 
 @pytest.mark.parametrize("content", [b"", b"# c\n", b"a: [", b"\xff"])
-def test_there_is_always_a_place(content: bytes) -> None:
+def test_location_falls_back_to_file_start(content: bytes) -> None:
     span = document.locate(content, At("f", ("a", "b")))
     assert (span.line, span.column) == (1, 1)
 
@@ -366,7 +364,7 @@ def test_crlf_moves_no_column() -> None:
     assert document.locate(b"a: 1\r\nb: 'x'\r\n", At("f", ("b",), value=True)) == Span(2, 4, 2, 7)
 
 
-def test_nodes_hold_their_text() -> None:
+def test_node_offsets_match_source_text() -> None:
     text = "a: 'x'\nb: [1, {c: d}]\n"
     root = parse.parse(text).root
     assert root is not None
@@ -405,7 +403,7 @@ def test_reading_needs_no_slow_import() -> None:
         ("a: git\u200bea\n", 1, 7, r"U\+200B", "remove it"),
     ],
 )
-def test_a_character_that_a_word_processor_made_is_named_with_yamls_own(
+def test_typographic_character_gets_ascii_suggestion(
     text: str, line: int, column: int, said: str, answer: str
 ) -> None:
     value, (first, *_) = document.read("f.yaml", text.encode())
@@ -426,5 +424,5 @@ def test_a_character_that_a_word_processor_made_is_named_with_yamls_own(
         "a: 10\u00a0GB –\n",
     ],
 )
-def test_such_a_character_may_stand_in_text(text: str) -> None:
+def test_typographic_character_is_allowed_inside_text(text: str) -> None:
     assert value_of(text)

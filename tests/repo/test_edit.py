@@ -23,7 +23,7 @@ def value_of(blob: bytes) -> Any:
     return value
 
 
-def test_a_pin_leaves_every_other_byte() -> None:
+def test_adding_pin_preserves_other_bytes() -> None:
     before = (shared("example-mesh") / "assignments/athens/gitea.yaml").read_bytes()
     after = put(before, ["pins", "database"], "postgres@sparta")
     assert after == before + b"pins:   {database: postgres@sparta}\n"
@@ -51,7 +51,7 @@ EDITS = [
 @pytest.mark.integration
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("folder", ["assignments", "nodes", "spreads", "modules", "contracts"])
-def test_put_then_drop_gives_back_every_byte(form: str, folder: str) -> None:
+def test_put_then_drop_restores_original_bytes(form: str, folder: str) -> None:
     files = sorted((shared("example-mesh") / folder).rglob("*.yaml"))
     assert files
     for file in files:
@@ -155,12 +155,12 @@ def test_drop(before: bytes, keys: list[str], after: bytes) -> None:
         (b"a: |+\n  x\n\n", ["b"], "edit the file by hand"),
     ],
 )
-def test_what_cannot_be_edited_says_why(before: bytes, keys: list[str], why: str) -> None:
+def test_impossible_edit_is_explained(before: bytes, keys: list[str], why: str) -> None:
     with pytest.raises(UneditableError, match=why):
         put(before, keys, 1)
 
 
-def test_a_drop_names_something() -> None:
+def test_drop_requires_a_key() -> None:
     with pytest.raises(UneditableError, match="no key to remove"):
         drop(b"a: 1\n", [])
 
@@ -196,7 +196,7 @@ def test_a_drop_names_something() -> None:
         "😀",
     ],
 )
-def test_text_is_read_back_as_it_was(text: str) -> None:
+def test_rendered_text_round_trips(text: str) -> None:
     for value in (text, [text], {"k": text}, {text: [text, text]}):
         assert strictly_equal(value_of(f"k: {render(value)}\n".encode()), {"k": value})
 
@@ -223,7 +223,7 @@ def blocks(value: Any, indent: str = "") -> str:
 
 @settings(max_examples=150, deadline=None)
 @given(st.dictionaries(KEYS, VALUES, max_size=4), st.lists(KEYS, min_size=1, max_size=3), VALUES)
-def test_an_edit_says_just_what_was_asked(old: dict[str, Any], keys: list[str], new: Any) -> None:
+def test_edit_changes_only_requested_value(old: dict[str, Any], keys: list[str], new: Any) -> None:
     blob = blocks(old).encode()
     assert strictly_equal(value_of(blob) or {}, old)
     inner: Any = old
@@ -271,7 +271,7 @@ NEW = st.sampled_from(["new", "web.name", "pins", "values", "place", "as", "0", 
 @pytest.mark.parametrize("mesh", ["template", "example-mesh"])
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
-def test_what_is_set_and_unset_again_leaves_every_byte(mesh: str, data: st.DataObject) -> None:
+def test_set_then_unset_restores_original_bytes(mesh: str, data: st.DataObject) -> None:
     form = FORMS[data.draw(st.sampled_from(sorted(FORMS)))]
     before = form(data.draw(st.sampled_from(documents(mesh))))
     blob, put_at = before, []
@@ -291,7 +291,7 @@ def test_what_is_set_and_unset_again_leaves_every_byte(mesh: str, data: st.DataO
 @pytest.mark.parametrize("mesh", ["template", "example-mesh"])
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
-def test_a_value_that_is_changed_and_changed_back_leaves_every_byte(mesh: str, data: st.DataObject) -> None:
+def test_change_then_revert_restores_original_bytes(mesh: str, data: st.DataObject) -> None:
     before = data.draw(st.sampled_from(documents(mesh)))
     texts = [
         (*at, key)

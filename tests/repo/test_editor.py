@@ -41,7 +41,7 @@ def mapped(mesh: Mesh, path: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
-def test_each_file_of_the_template_fits_the_schema_that_its_editor_takes(mesh: Mesh, name: str) -> None:
+def test_template_files_match_their_editor_schemas(mesh: Mesh, name: str) -> None:
     value, _ = read(name, (TEMPLATE / name).read_bytes())
     for dialect in (Draft202012Validator, Draft7Validator):
         wanted = dialect(mapped(mesh, name))
@@ -49,7 +49,7 @@ def test_each_file_of_the_template_fits_the_schema_that_its_editor_takes(mesh: M
         assert not wanted.is_valid({**(value or {}), "misspelt": 1})
 
 
-def test_the_template_holds_nothing_that_schema_write_makes() -> None:
+def test_template_contains_no_generated_schemas() -> None:
     assert not (TEMPLATE / SETTINGS).exists()
     assert f"{FOLDER.partition('/')[0]}/" in (TEMPLATE / ".gitignore").read_text().splitlines()
     for name in ("extensions", "tasks"):
@@ -87,7 +87,7 @@ def test_every_file_of_a_mesh_is_found_by_its_path() -> None:
         ("spreads/x.yaml", "spreads/<name>.yaml"),
     ],
 )
-def test_a_file_that_is_not_there_yet_has_its_schema_too(mesh: Mesh, path: str, title: str) -> None:
+def test_file_not_yet_created_has_schema(mesh: Mesh, path: str, title: str) -> None:
     found = schema_of_file(mesh, path)
     assert found is not None
     assert found["title"] == title
@@ -96,11 +96,11 @@ def test_a_file_that_is_not_there_yet_has_its_schema_too(mesh: Mesh, path: str, 
 @pytest.mark.parametrize(
     "path", ["README.md", "other.yaml", "assignments/athens/nothing.yaml", "a/mesh.yaml", "handed/x.yaml"]
 )
-def test_a_file_that_gitmesh_does_not_read_has_none(mesh: Mesh, path: str) -> None:
+def test_unrelated_file_has_no_schema(mesh: Mesh, path: str) -> None:
     assert schema_of_file(mesh, path) is None
 
 
-def test_an_assignment_of_a_refused_module_may_say_anything_an_assignment_could() -> None:
+def test_refused_module_gets_generic_assignment_schema() -> None:
     files = {**files_of(TEMPLATE), "modules/gitea/module.yaml": b"module: gitea\nrequires: [\n"}
     mesh, refusals = load(files)
     assert refusals
@@ -112,7 +112,7 @@ def test_an_assignment_of_a_refused_module_may_say_anything_an_assignment_could(
 # --- the workspace's settings --------------------------------------------------------------------------
 
 
-def test_settings_keep_what_is_a_person_s(mesh: Mesh) -> None:
+def test_user_settings_are_preserved(mesh: Mesh) -> None:
     schemas = editor_schemas(mesh)
     old = {
         "editor.rulers": [110],
@@ -127,5 +127,5 @@ def test_settings_keep_what_is_a_person_s(mesh: Mesh) -> None:
 
 
 @pytest.mark.parametrize("settings", [b"// mine\n{}\n", b"[]", b'{"yaml.schemas": []}', b"\xff", b""])
-def test_settings_that_can_t_be_kept_are_left_alone(mesh: Mesh, settings: bytes) -> None:
+def test_unmergeable_settings_are_left_unchanged(mesh: Mesh, settings: bytes) -> None:
     assert with_schemas(settings, editor_schemas(mesh)) is None

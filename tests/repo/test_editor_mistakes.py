@@ -83,14 +83,14 @@ RIGHT = [
 ]
 
 
-def written(files: dict[str, bytes]) -> list[EditorSchema]:
+def generate_schemas(files: dict[str, bytes]) -> list[EditorSchema]:
     mesh, _ = load(files)
     return [*editor_schemas(mesh), *file_schemas(mesh, EMPTY, files)]
 
 
 @pytest.fixture(scope="module")
 def schemas() -> list[EditorSchema]:
-    return written(FILES)
+    return generate_schemas(FILES)
 
 
 def flagged(schemas: list[EditorSchema], path: str, blob: bytes) -> bool:
@@ -114,21 +114,21 @@ def test_the_editor_and_check_agree(schemas: list[EditorSchema], path: str, old:
 
 def test_no_file_of_a_mesh_that_resolves_is_flagged() -> None:
     for files in (FILES, *meshes()):
-        schemas = written(files)
+        schemas = generate_schemas(files)
         assert not [each.path for each in schemas if "@" in each.path], (
             "the language server would not find it"
         )
         assert not [path for path in files if path.endswith(".yaml") and flagged(schemas, path, files[path])]
 
 
-def test_what_the_http_line_requires_is_known_before_and_after_the_schemas_are_written() -> None:
+def test_http_shorthand_is_valid_with_stale_and_new_schemas() -> None:
     bare = b"module: wiki\ncontainers:\n  wiki:\n    image: wiki:1@sha256:a\n"
     blob = bare + b"    http: 80\n    env: {URL: '${web:url}'}\n"
-    before, after = (written({**FILES, MODULE: each}) for each in (bare, blob))
+    before, after = (generate_schemas({**FILES, MODULE: each}) for each in (bare, blob))
     assert not flagged(before, MODULE, blob) and not flagged(after, MODULE, blob)
     assert flagged(after, MODULE, blob.replace(b":url", b":uri"))
 
 
-def test_a_mistake_stays_flagged_when_the_schemas_are_written_anew() -> None:
+def test_mistake_stays_flagged_after_regeneration() -> None:
     blob = WIKI.replace("web:url", "web:uri").encode()
-    assert flagged(written({**FILES, MODULE: blob}), MODULE, blob)
+    assert flagged(generate_schemas({**FILES, MODULE: blob}), MODULE, blob)

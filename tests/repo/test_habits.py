@@ -20,12 +20,12 @@ def answers(text: str) -> list[tuple[str, list[str]]]:
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("word", [each for each in COMPOSE if each != "services"])
-def test_composes_word_is_answered_with_the_modules(word: str) -> None:
+def test_compose_key_gets_module_equivalent(word: str) -> None:
     found = answers(f"module: app\ncontainers: {{app: {{image: '{IMAGE}', {word}: x}}}}\n")
     assert found == [(f"`containers.app.{word}`: unknown key", [COMPOSE[word]])]
 
 
-def test_a_compose_file() -> None:
+def test_compose_file_is_recognised() -> None:
     assert ("`services`: unknown key", [COMPOSE["services"]]) in answers("services: {}\n")
 
 
@@ -42,12 +42,12 @@ def test_a_compose_file() -> None:
         ),
     ],
 )
-def test_a_value_in_another_form(said: str, place: str, answer: str) -> None:
+def test_wrong_value_syntax_gets_specific_fix(said: str, place: str, answer: str) -> None:
     ((message, ways),) = answers(f"module: app\n{said}\n")
     assert place in message
     assert answer in ways[0]
 
 
-def test_a_word_elsewhere_is_none_of_composes() -> None:
+def test_container_hint_is_not_used_at_top_level() -> None:
     ((_, ways),) = answers("module: app\nvolumes: {}\n")
     assert ways[0].startswith("use one of the valid keys: `module`")

@@ -72,7 +72,7 @@ def commit(repo: Path, code: int) -> str:
     return git(repo, "rev-parse", "HEAD").stdout.strip()
 
 
-def alone(repo: Path, message: str = "another") -> str:
+def parentless_commit(repo: Path, message: str = "another") -> str:
     """Create a parentless commit, as nodes do."""
     return git(repo, "commit-tree", "-m", message, "HEAD^{tree}").stdout.strip()
 
@@ -87,7 +87,7 @@ def push(clone: Path, served: Path, *refs: str, **env: str) -> subprocess.Comple
 def test_a_node_updates_its_own_refs(clone: Path, served: Path, own: str) -> None:
     ref = f"refs/gitmesh/{own}"
     assert push(clone, served, ref, GITMESH_NODE="athens").returncode == 0
-    assert push(clone, served, f"{alone(clone)}:{ref}", GITMESH_NODE="athens").returncode == 0
+    assert push(clone, served, f"{parentless_commit(clone)}:{ref}", GITMESH_NODE="athens").returncode == 0
     assert push(clone, served, f":{ref}", GITMESH_NODE="athens").returncode == 0
 
 
@@ -114,7 +114,7 @@ def test_a_node_updates_nothing_else(clone: Path, served: Path, ref: str) -> Non
 
 
 @pytest.mark.rule("F7")
-def test_a_node_deletes_and_smuggles_nothing(clone: Path, served: Path) -> None:
+def test_node_cannot_delete_or_bundle_foreign_refs(clone: Path, served: Path) -> None:
     assert push(clone, served, "refs/gitmesh/report/sparta", GITMESH_NODE="sparta").returncode == 0
     assert push(clone, served, ":refs/gitmesh/report/sparta", GITMESH_NODE="athens").returncode != 0
     both = push(clone, served, "refs/gitmesh/report/athens", "refs/heads/main", GITMESH_NODE="athens")
@@ -128,7 +128,7 @@ def test_a_node_deletes_and_smuggles_nothing(clone: Path, served: Path) -> None:
 def test_row_60_a_machines_ref_is_one_commit_without_history(clone: Path, served: Path, vault: str) -> None:
     who = {"GITMESH_NODE": "delphi", "GITMESH_VAULT": vault}
     commit(clone, 0)
-    git(clone, "tag", "-a", "-m", "x", "labelled", alone(clone))
+    git(clone, "tag", "-a", "-m", "x", "labelled", parentless_commit(clone))
     for new, said in (
         ("HEAD", "without history"),
         ("HEAD:mesh.yaml", "must point to a commit"),
@@ -165,7 +165,7 @@ def test_row_60_answers_go_to_nodes_of_the_mesh_and_have_a_limit(clone: Path, se
 
 
 @pytest.mark.rule("F7", "G14")
-def test_who_is_revoked_here_pushes_nothing(clone: Path, served: Path) -> None:
+def test_revoked_node_cannot_push(clone: Path, served: Path) -> None:
     for node in ("sparta", "athens"):
         git(served, "config", "--add", "gitmesh.revoked", node)
     done = push(clone, served, "refs/gitmesh/report/athens", GITMESH_NODE="athens")
@@ -177,7 +177,7 @@ def test_who_is_revoked_here_pushes_nothing(clone: Path, served: Path) -> None:
 
 @pytest.mark.rule("F7")
 @pytest.mark.parametrize("name", ["", "*", "a/b", "Athens", "athens ", "-a", "a\nb", "?thens", "[a]thens"])
-def test_what_is_no_node_updates_nothing(clone: Path, served: Path, name: str) -> None:
+def test_invalid_node_name_cannot_push(clone: Path, served: Path, name: str) -> None:
     for ref in ("refs/gitmesh/report/athens", "refs/heads/main"):
         done = push(clone, served, ref, GITMESH_NODE=name)
         assert done.returncode != 0
@@ -206,7 +206,7 @@ def test_an_operator_updates_what_the_controller_publishes(clone: Path, served: 
 
 
 @pytest.mark.rule("F5")
-def test_what_resolves_reaches_main(clone: Path, served: Path) -> None:
+def test_valid_commit_reaches_main(clone: Path, served: Path) -> None:
     new = git(clone, "rev-parse", "HEAD").stdout.strip()
     done = push(clone, served, "refs/heads/main")
     assert done.returncode == 0, done.stderr
@@ -216,7 +216,7 @@ def test_what_resolves_reaches_main(clone: Path, served: Path) -> None:
 
 @pytest.mark.rule("F5")
 @pytest.mark.parametrize(("code", "said"), [(3, "does not resolve"), (1, "the check itself failed")])
-def test_what_does_not_resolve_never_reaches_main(clone: Path, served: Path, code: int, said: str) -> None:
+def test_invalid_commit_cannot_reach_main(clone: Path, served: Path, code: int, said: str) -> None:
     push(clone, served, "refs/heads/main")
     before = git(served, "rev-parse", "main").stdout
     new = commit(clone, code)
@@ -229,7 +229,7 @@ def test_what_does_not_resolve_never_reaches_main(clone: Path, served: Path, cod
 
 
 @pytest.mark.rule("F5")
-def test_main_is_not_deleted_and_not_taken_unchecked(clone: Path, served: Path) -> None:
+def test_main_cannot_be_deleted_or_updated_unchecked(clone: Path, served: Path) -> None:
     push(clone, served, "refs/heads/main")
     commit(clone, 3)
     assert push(clone, served, ":refs/heads/main").returncode != 0
@@ -245,7 +245,7 @@ def test_main_is_not_deleted_and_not_taken_unchecked(clone: Path, served: Path) 
 
 @pytest.mark.real
 @pytest.mark.rule("F7")
-def test_the_key_says_which_node_pushes(clone: Path, served: Path, tmp_path: Path) -> None:
+def test_ssh_key_identifies_node(clone: Path, served: Path, tmp_path: Path) -> None:
     accounts = {
         "athens": "GITMESH_NODE=athens",
         "delphi": "GITMESH_NODE=delphi GITMESH_VAULT=1",

@@ -21,7 +21,7 @@ from gitmesh.repo.git.transport import (
 )
 from tests.real import PROJECT, require
 from tests.repo import test_transport
-from tests.repo.test_objects import raw, raw_commit, raw_tree
+from tests.repo.test_objects import raw_commit, raw_object, raw_tree
 from tests.repo.test_transport import ATHENS, commit, git
 
 served, own = test_transport.served, test_transport.own
@@ -32,8 +32,8 @@ served, own = test_transport.served, test_transport.own
 @pytest.mark.parametrize(
     ("mode", "name"), [("100644", b".."), ("100644", b".git"), ("100644", b"a/b"), ("120000", b".gitmodules")]
 )
-def test_row_29_a_hostile_tree_does_not_come_in(served: Path, own: Path, mode: str, name: bytes) -> None:
-    bad = raw_commit(served, raw_tree(served, (mode, name, raw(served, "blob", b"/etc/shadow"))))
+def test_row_29_hostile_tree_is_not_fetched(served: Path, own: Path, mode: str, name: bytes) -> None:
+    bad = raw_commit(served, raw_tree(served, (mode, name, raw_object(served, "blob", b"/etc/shadow"))))
     git(served, "update-ref", ATHENS, bad)
     with pytest.raises(RemoteError):
         fetch(own, str(served), [ATHENS])
@@ -44,7 +44,7 @@ def test_row_29_a_hostile_tree_does_not_come_in(served: Path, own: Path, mode: s
 @pytest.mark.integration
 @pytest.mark.rule("F6")
 @pytest.mark.rule("S31")
-def test_row_31_a_pack_bomb_ends_by_its_limit_and_the_next_fetch_works(served: Path, own: Path) -> None:
+def test_row_31_pack_bomb_is_stopped_and_next_fetch_works(served: Path, own: Path) -> None:
     good = git(served, "rev-parse", ATHENS)
     with (served / "zeros").open("wb") as zeros:
         zeros.truncate(300 << 20)
@@ -61,7 +61,7 @@ def test_row_31_a_pack_bomb_ends_by_its_limit_and_the_next_fetch_works(served: P
 
 
 @pytest.mark.rule("S31")
-def test_row_31_a_file_that_grows_without_end_stops_at_its_limit(served: Path, own: Path) -> None:
+def test_row_31_fetch_stops_at_file_size_limit(served: Path, own: Path) -> None:
     git(served, "update-ref", ATHENS, commit(served, os.urandom(3 << 20)))
     with pytest.raises(RemoteError):
         fetch(own, str(served), [ATHENS], ResourceLimits(file=1 << 20))
@@ -70,7 +70,7 @@ def test_row_31_a_file_that_grows_without_end_stops_at_its_limit(served: Path, o
 
 
 @pytest.mark.rule("S31")
-def test_row_31_a_server_that_says_nothing_ends_by_the_clock(own: Path) -> None:
+def test_row_31_silent_server_times_out(own: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}/mesh.git"
         with pytest.raises(RemoteError, match=r"no response within 0\.5 seconds"):
@@ -85,7 +85,7 @@ def test_row_30_nothing_of_the_served_repository_runs(served: Path, own: Path, t
         ".gitmodules": b'[submodule "x"]\n\tpath = x\n\turl = ./x\n',
         ".gitattributes": b"* filter=x\n",
     }
-    git(served, "update-ref", ATHENS, write_commit(served, tricks, [], "x", 1, "x"))
+    git(served, "update-ref", ATHENS, write_commit(served, tricks, [], message="x", when=1, author="x"))
     trap = tmp_path / "trap"
     trap.write_text(f"#!/bin/sh\ntouch {tmp_path / 'sprung'}\n")
     trap.chmod(0o755)

@@ -40,13 +40,11 @@ def node(tmp_path: Path, address: str) -> Iterator[Installation]:
 
 
 @pytest.mark.rule("C6", "C10")
-def test_a_node_reaches_a_forge_with_the_credentials_that_it_was_handed(
-    node: Installation, tmp_path: Path
-) -> None:
+def test_node_authenticates_with_stored_credentials(node: Installation, tmp_path: Path) -> None:
     access = replace(node.access(), plain_http=True)
     own = tmp_path / "own.git"
     init_bare(own)
-    commit = write_commit(own, {"report.json": b"{}"}, [], "x", 1, "athens")
+    commit = write_commit(own, {"report.json": b"{}"}, [], message="x", when=1, author="athens")
     push(own, node.mailbox, [Update(REF, commit)], access=access)
     assert remote_refs(node.origin, access=access) == fetch(own, node.origin, [REF], access=access)
     for wrong in (Access(plain_http=True), replace(access, credentials=tmp_path / "nothing")):
@@ -56,7 +54,7 @@ def test_a_node_reaches_a_forge_with_the_credentials_that_it_was_handed(
 
 
 @pytest.mark.rule("C6")
-def test_what_a_forge_refuses_once_stays_in_the_file(node: Installation, tmp_path: Path) -> None:
+def test_rejected_credentials_are_not_erased(node: Installation, tmp_path: Path) -> None:
     """Git's own helper would erase the password, so a brief server fault would lock nodes out."""
     file = node.root / CREDENTIALS
     own = tmp_path / "own.git"
@@ -78,7 +76,7 @@ def test_credentials_that_others_may_read_are_refused_with_the_fix(node: Install
 
 
 @pytest.mark.rule("C10")
-def test_a_person_reaches_it_with_what_their_own_git_asks(
+def test_user_credential_helper_is_used(
     address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The user's credential helper is queried but never updated, even if it is clone-local."""

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.repo.git.tree import open_tree
-from tests.cli.small_mesh import commit, git, make
+from tests.cli.small_mesh import commit, git, write_mesh
 
 
 @pytest.mark.parametrize(
@@ -24,9 +24,9 @@ from tests.cli.small_mesh import commit, git, make
 def test_files_beside_a_module_are_read_as_git_commits_them(
     tmp_path: Path, autocrlf: str, attribute: str
 ) -> None:
-    commit(make(tmp_path, {"modules/app/was-lf": "a\n", "modules/app/was-crlf": "a\r\n"}))
+    commit(write_mesh(tmp_path, {"modules/app/was-lf": "a\n", "modules/app/was-crlf": "a\r\n"}))
     git(tmp_path, "config", "core.autocrlf", autocrlf)
-    make(tmp_path, {f"modules/app/{name}": "a\r\nb\r\n" for name in ("was-lf", "was-crlf", "new")})
-    make(tmp_path, {"modules/app/binary": "\0\r\n", ".gitattributes": f"* {attribute}\n"})
+    write_mesh(tmp_path, {f"modules/app/{name}": "a\r\nb\r\n" for name in ("was-lf", "was-crlf", "new")})
+    write_mesh(tmp_path, {"modules/app/binary": "\0\r\n", ".gitattributes": f"* {attribute}\n"})
     lying = open_tree(tmp_path).files
     assert lying == open_tree(tmp_path, commit(tmp_path)).files

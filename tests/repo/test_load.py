@@ -74,11 +74,11 @@ def _refused(**changed: str | None) -> list[tuple[Code, str, tuple[str | int, ..
     return [(each.code, each.at.file, each.at.keys) for each in _load(**changed)[1]]
 
 
-def _said(refusal: Refusal) -> str:
+def _refusal_text(refusal: Refusal) -> str:
     return " | ".join([refusal.message, *(each.text for each in refusal.answers)])
 
 
-def test_a_mesh() -> None:
+def test_valid_mesh_loads() -> None:
     mesh, refusals = _load(
         nodes__athens="""
 address: 10.7.0.11
@@ -135,7 +135,7 @@ as: app_old
     assert mesh.broken == frozenset()
 
 
-def test_the_example_mesh(example_mesh: Path) -> None:
+def test_example_mesh_loads(example_mesh: Path) -> None:
     mesh, refusals = load(_files(example_mesh))
     assert refusals == []
     assert (len(mesh.modules), len(mesh.contracts), len(mesh.assignments)) == (21, 12, 23)
@@ -155,7 +155,7 @@ def _files(folder: Path) -> dict[str, bytes]:
 # --- files and names -----------------------------------------------------------------------------------
 
 
-def test_a_repo_without_mesh_yaml() -> None:
+def test_missing_mesh_file_is_refused() -> None:
     mesh, refusals = load({})
     assert [(each.code, each.at.file) for each in refusals] == [(Code.FILE_MISSING, "mesh.yaml")]
     assert mesh.seats == SHIPPED_SEATS
@@ -168,18 +168,18 @@ def test_a_repo_without_mesh_yaml() -> None:
         ("contracts__other", "contract: database\nfields: {}\n", ("contract",)),
     ],
 )
-def test_a_name_that_is_not_its_place(path: str, text: str, keys: tuple[str, ...]) -> None:
+def test_name_must_match_file_path(path: str, text: str, keys: tuple[str, ...]) -> None:
     assert _refused(**{path: text}) == [(Code.SCHEMA, path.replace("__", "/") + ".yaml", keys)]
 
 
-def test_two_definitions_of_one_name() -> None:
+def test_duplicate_definition_is_refused() -> None:
     text = BASE["contracts/route.yaml"]
     mesh, refusals = _load(catalogue__shop__contracts__route=text)
     assert [each.code for each in refusals] == [Code.DEFINED_TWICE, Code.CATALOGUE_UNPINNED]
     assert "contracts/route" in mesh.broken
 
 
-def test_a_vendored_catalogue() -> None:
+def test_vendored_catalogue_loads() -> None:
     mesh, refusals = _load_files(
         {
             "catalogue/shop/modules/tool/module.yaml": "module: tool\nrequires: {c: {module: ticket}}\n",
@@ -193,7 +193,7 @@ def test_a_vendored_catalogue() -> None:
 
 
 @pytest.mark.rule("B7")
-def test_names_that_differ_in_case_only() -> None:
+def test_names_differing_only_in_case_are_refused() -> None:
     assert [each.code for each in _load_files({"assignments/athens/App.yaml": ""})[1]] == [
         Code.ASSIGNMENT_TWICE
     ]
@@ -201,7 +201,7 @@ def test_names_that_differ_in_case_only() -> None:
     assert [each.code for each in _load_files({"nodes/Other.yaml": "address: a\n"})[1]] == [Code.FILE_NAME]
 
 
-def test_what_has_no_place_is_not_read() -> None:
+def test_unrelated_files_are_ignored() -> None:
     files = {"README.md": "${", "docs/x.yaml": "&a", "nodes/readme.txt": "x", "modules/notes.yaml": "- &a"}
     assert _load_files(dict(files))[1] == []
 
@@ -209,7 +209,7 @@ def test_what_has_no_place_is_not_read() -> None:
 # --- one mistake, one refusal --------------------------------------------------------------------------
 
 
-def test_what_stands_on_a_refused_file_is_silent() -> None:
+def test_refused_file_causes_no_follow_on_refusals() -> None:
     mesh, refusals = _load(
         modules__app__module="module: app\nrequires: {x: 3}\n", assignments__athens__app="uses: [y]\n"
     )
@@ -244,15 +244,15 @@ def test_a_module_with_a_mistake_is_broken() -> None:
 # --- assignments ---------------------------------------------------------------------------------------
 
 
-def test_an_unknown_module_or_node() -> None:
+def test_unknown_module_or_node_is_refused() -> None:
     mesh, refusals = _load_files({"assignments/athens/stor.yaml": "", "assignments/sparta/stor.yaml": ""})
     assert [(each.code, each.subject) for each in refusals] == [(Code.MODULE_UNKNOWN, "stor@athens")]
-    assert "did you mean `store`?" in _said(refusals[0])
+    assert "did you mean `store`?" in _refusal_text(refusals[0])
     assert "1 more" in refusals[0].message
     assert "stor@athens" in mesh.assignments
     _, refusals = _load_files({"assignments/atens/app.yaml": "", "assignments/atens/store.yaml": ""})
     assert [each.code for each in refusals] == [Code.NODE_UNKNOWN]
-    assert "did you mean `athens`?" in _said(refusals[0])
+    assert "did you mean `athens`?" in _refusal_text(refusals[0])
 
 
 @pytest.mark.parametrize(
@@ -283,7 +283,7 @@ def test_an_unknown_module_or_node() -> None:
 @pytest.mark.rule("B1")
 @pytest.mark.rule("B5")
 @pytest.mark.rule("B6")
-def test_what_an_assignment_may_not_say(text: str, code: Code, keys: tuple[str | int, ...]) -> None:
+def test_invalid_assignment_is_refused(text: str, code: Code, keys: tuple[str | int, ...]) -> None:
     _, refusals = _load(assignments__athens__app=text + "\n")
     assert [(each.code, each.at.keys) for each in refusals] == [(code, keys)]
     assert refusals[0].subject.startswith("app@athens")
@@ -291,14 +291,14 @@ def test_what_an_assignment_may_not_say(text: str, code: Code, keys: tuple[str |
 
 
 @pytest.mark.rule("B6")
-def test_a_place_names_no_other_node() -> None:
+def test_placement_cannot_name_another_node() -> None:
     assert _refused(assignments__athens__app="place: {data: 'sparta:/srv/app'}\n") == [
         (Code.SCHEMA, "assignments/athens/app.yaml", ("place", "data"))
     ]
 
 
 @pytest.mark.rule("B5")
-def test_layers_say_what_an_assignment_may() -> None:
+def test_shared_values_are_checked_like_assignments() -> None:
     text = "mesh: {counts: 3}\nlabels: {big: {web.nam: x}}\n"
     assert _refused(values__app=text) == [
         (Code.KEY_UNKNOWN, "values/app.yaml", ("mesh", "counts")),
@@ -309,7 +309,7 @@ def test_layers_say_what_an_assignment_may() -> None:
 
 @pytest.mark.rule("A8")
 @pytest.mark.rule("A15")
-def test_seats_and_choices() -> None:
+def test_seats_and_provider_choices_are_validated() -> None:
     mesh = BASE["mesh.yaml"]
     hall = mesh + "seats: {hall: database}\n"
     assert _refused(mesh=hall + "choose: {database: store@sparta}\n") == []
@@ -329,7 +329,7 @@ def test_seats_and_choices() -> None:
 # --- spreads -------------------------------------------------------------------------------------------
 
 
-def test_a_spread() -> None:
+def test_spread_creates_assignments() -> None:
     mesh, refusals = _load(
         spreads__apps="module: app\nlabel: linux\nvalues: {count: 5}\n",
         spreads__stores="module: store\nevery: true\n",
@@ -344,7 +344,7 @@ def test_a_spread() -> None:
 
 
 @pytest.mark.rule("B7")
-def test_two_spreads_on_one_pair() -> None:
+def test_overlapping_spreads_are_refused() -> None:
     mesh, refusals = _load(
         spreads__one="module: app\nevery: true\n",
         spreads__two="module: app\nlabel: linux\n",
@@ -379,13 +379,13 @@ def test_a_spread_is_refused_once() -> None:
         ("address: 10.7.0.11\nports: {from: 200, to: 100}", ("ports",)),
     ],
 )
-def test_a_node_that_is_refused(text: str, keys: tuple[str, ...]) -> None:
+def test_invalid_node_is_refused(text: str, keys: tuple[str, ...]) -> None:
     assert _refused(nodes__athens=text + "\n") == [(Code.SCHEMA, "nodes/athens.yaml", keys)]
 
 
 @pytest.mark.rule("C4")
 @pytest.mark.rule("C10")
-def test_a_handed_value_must_be_encrypted() -> None:
+def test_supplied_secret_must_be_encrypted() -> None:
     good = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
     mesh, refusals = _load(handed__relay=good)
     assert refusals == []
@@ -399,7 +399,7 @@ def test_a_handed_value_must_be_encrypted() -> None:
         assert _refused(handed__relay=good.replace("ENC[b]", f"ENC[b,type:{kind}]")) == refused
 
 
-def test_rotations_name_what_there_is() -> None:
+def test_rotation_must_name_existing_requirement() -> None:
     assert _refused(rotations="app@atens.db: 1\n") == [
         (Code.KEY_UNKNOWN, "rotations.yaml", ("app@atens.db",))
     ]
@@ -410,7 +410,7 @@ def test_rotations_name_what_there_is() -> None:
 
 
 @pytest.mark.rule("B10")
-def test_everything_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     codes = {
         each[0]
         for each in _refused(

@@ -13,7 +13,7 @@ MESH = BASE["mesh.yaml"] + "seats: {hall: database}\n"
 HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 
-def test_everything_that_it_may_say() -> None:
+def test_all_mesh_settings_load() -> None:
     mesh, refusals = _load(
         mesh=MESH
         + "registries: {docker.io: {mirror: mirror.example.org, credential: hub}, ghcr.io: {}}\n"
@@ -59,7 +59,7 @@ def test_everything_that_it_may_say() -> None:
     ],
 )
 @pytest.mark.rule("B10")
-def test_what_it_may_not_say(text: str, code: Code, keys: tuple[str, ...]) -> None:
+def test_invalid_mesh_setting_is_refused(text: str, code: Code, keys: tuple[str, ...]) -> None:
     base = "\n".join(each for each in MESH.splitlines() if each.partition(":")[0] != text.partition(":")[0])
     _, refusals = _load(mesh=f"{base}\n{text}\n")
     assert [(each.code, each.at.file, each.at.keys) for each in refusals] == [(code, "mesh.yaml", keys)]
@@ -77,7 +77,7 @@ def test_what_it_may_not_say(text: str, code: Code, keys: tuple[str, ...]) -> No
         "/srv/hellas.git",
     ],
 )
-def test_remotes_that_git_reads(remote: str) -> None:
+def test_valid_git_remote_is_accepted(remote: str) -> None:
     assert _refused(mesh=f"{MESH}origin: '{remote}'\nmailbox: '{remote}'\n") == []
 
 
@@ -88,14 +88,14 @@ def test_time_zones_come_with_gitmesh() -> None:
     assert refusals[0].answers[0].text == "did you mean `Europe/Berlin`?"
 
 
-def test_a_refused_mesh_file_makes_no_second_mistake_of_its_seats() -> None:
+def test_refused_mesh_file_causes_no_seat_refusals() -> None:
     assert _refused(mesh=MESH + "colour: red\n") == [(Code.SCHEMA, "mesh.yaml", ("colour",))]
 
 
 # --- nodes ---------------------------------------------------------------------------------------------
 
 
-def test_a_paused_node_says_why_and_until_when() -> None:
+def test_paused_node_has_reason_and_end_date() -> None:
     token = f"ed25519:{'B' * 42}A="
     state = "{paused: {reason: new disk, until: '2027-01-31'}}"
     text = f"address: 10.7.0.11\nstate: {state}\nenrol: '{token}'\n"
@@ -119,7 +119,7 @@ def test_a_paused_node_says_why_and_until_when() -> None:
         ("Athens.lan", "athens.lan."),
     ],
 )
-def test_two_nodes_with_one_address(one: str, other: str) -> None:
+def test_duplicate_node_address_is_refused(one: str, other: str) -> None:
     _, refusals = _load(nodes__athens=f"address: '{one}'\n", nodes__sparta=f"address: '{other}'\n")
     assert [(each.code, each.subject) for each in refusals] == [(Code.ADDRESS_HELD, "node sparta")]
 
@@ -148,7 +148,7 @@ def test_a_port_is_from_1_to_65535(ports: str) -> None:
     ],
 )
 @pytest.mark.rule("B7")
-def test_c83_names_that_one_file_system_holds_once_are_one(one: str, other: str) -> None:
+def test_c83_names_colliding_on_some_file_systems_are_refused(one: str, other: str) -> None:
     for first, second in ((one, other), (other, one)):
         _, refusals = _load_files({first: "address: 10.7.0.19\n", second: "address: 10.7.0.19\n"})
         same = [each for each in refusals if "case or spelling" in each.message]
@@ -172,7 +172,7 @@ def test_c83_names_that_one_file_system_holds_once_are_one(one: str, other: str)
         f"nodes/{'a' * 64}.yaml",
     ],
 )
-def test_c80_a_name_is_one_before_it_becomes_a_path(path: str) -> None:
+def test_c80_names_cannot_contain_path_characters(path: str) -> None:
     mesh, refusals = _load_files({path: "address: 10.7.0.19\n"})
     assert not {".", "/", "%"} & set("".join([*mesh.nodes, *mesh.modules, *mesh.values]))
     assert all(each.code is Code.FILE_NAME for each in refusals)

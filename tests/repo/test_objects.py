@@ -37,10 +37,10 @@ def bare(tmp_path: Path) -> Path:
 
 
 def write(repo: Path, files: dict[str, bytes], *parents: str, when: int = 1_700_000_000) -> str:
-    return write_commit(repo, files, parents, "a deploy", when, "controller")
+    return write_commit(repo, files, parents, message="a deploy", when=when, author="controller")
 
 
-def raw(repo: Path, kind: str, content: bytes) -> str:
+def raw_object(repo: Path, kind: str, content: bytes) -> str:
     """Write a git object without validation."""
     blob = f"{kind} {len(content)}".encode() + b"\0" + content
     name = hashlib.sha1(blob).hexdigest()
@@ -51,17 +51,17 @@ def raw(repo: Path, kind: str, content: bytes) -> str:
 
 
 def raw_tree(repo: Path, *entries: tuple[str, bytes, str]) -> str:
-    return raw(
+    return raw_object(
         repo, "tree", b"".join(m.encode() + b" " + n + b"\0" + bytes.fromhex(i) for m, n, i in entries)
     )
 
 
 def raw_commit(repo: Path, tree: str) -> str:
     who = "x <x@x> 1700000000 +0000"
-    return raw(repo, "commit", f"tree {tree}\nauthor {who}\ncommitter {who}\n\nx\n".encode())
+    return raw_object(repo, "commit", f"tree {tree}\nauthor {who}\ncommitter {who}\n\nx\n".encode())
 
 
-def test_what_is_written_is_read_back(bare: Path) -> None:
+def test_files_round_trip(bare: Path) -> None:
     commit = write(bare, FILES)
     assert read_files(bare, commit) == FILES
     assert read_file(bare, commit, "nodes/athens/slice.json") == FILES["nodes/athens/slice.json"]
@@ -77,7 +77,7 @@ def test_the_same_content_is_the_same_commit(bare: Path, tmp_path: Path) -> None
     assert write(bare, FILES) != write(bare, FILES, when=1_700_000_001)
 
 
-def test_a_commit_tells_its_tree_and_its_parents(bare: Path) -> None:
+def test_commit_has_tree_and_parents(bare: Path) -> None:
     first = write(bare, FILES)
     second = write(bare, FILES, first)
     assert second != first
@@ -90,7 +90,7 @@ def test_a_commit_tells_its_tree_and_its_parents(bare: Path) -> None:
 
 @pytest.mark.parametrize(("count", "durable"), [(1, True), (200, True), (1, False), (200, False)])
 @pytest.mark.real
-def test_what_is_written_is_synced(bare: Path, tmp_path: Path, count: int, durable: bool) -> None:
+def test_durable_write_syncs_objects(bare: Path, tmp_path: Path, count: int, durable: bool) -> None:
     require(shutil.which("strace"), "strace is needed")
     program = (
         "from pathlib import Path; from gitmesh.repo.git.objects import write_commit\n"
@@ -117,7 +117,7 @@ def test_unchanged_content_is_not_written_again(bare: Path) -> None:
     assert read_files(bare, second)["nodes/sparta/slice.json"] == b"{}"
 
 
-def test_a_file_is_one_only_where_it_is_a_plain_one(bare: Path) -> None:
+def test_read_file_requires_regular_file(bare: Path) -> None:
     commit = write(bare, FILES)
     with pytest.raises(MalformedCommitError, match="found 040000"):
         read_file(bare, commit, "nodes/athens")
@@ -148,8 +148,8 @@ def test_a_file_is_one_only_where_it_is_a_plain_one(bare: Path) -> None:
         ("x", b"approval.json"),
     ],
 )
-def test_row_29_a_strange_entry_is_refused_whole(bare: Path, mode: str, name: bytes) -> None:
-    secret = raw(bare, "blob", b"GMCANARY-strange")
+def test_row_29_unsafe_entry_rejects_whole_commit(bare: Path, mode: str, name: bytes) -> None:
+    secret = raw_object(bare, "blob", b"GMCANARY-strange")
     inner = raw_tree(bare, ("100644", b"slice.json", secret))
     commit = raw_commit(bare, raw_tree(bare, (mode, name, inner if mode == "40000" else secret)))
     with pytest.raises(MalformedCommitError) as caught:
@@ -161,8 +161,8 @@ def test_row_29_a_strange_entry_is_refused_whole(bare: Path, mode: str, name: by
 
 
 @pytest.mark.rule("S29")
-def test_row_29_a_name_twice_is_refused(bare: Path) -> None:
-    one, two = raw(bare, "blob", b"1"), raw(bare, "blob", b"2")
+def test_row_29_duplicate_entry_is_refused(bare: Path) -> None:
+    one, two = raw_object(bare, "blob", b"1"), raw_object(bare, "blob", b"2")
     commit = raw_commit(bare, raw_tree(bare, ("100644", b"a", one), ("100644", b"a", two)))
     with pytest.raises(MalformedCommitError, match="duplicate name"):
         read_files(bare, commit)
@@ -171,7 +171,7 @@ def test_row_29_a_name_twice_is_refused(bare: Path) -> None:
 
 
 @pytest.mark.rule("S31")
-def test_row_31_what_is_too_large_is_refused_before_it_is_read(bare: Path) -> None:
+def test_row_31_oversized_blob_is_refused_before_reading(bare: Path) -> None:
     commit = write(bare, {"small": b"1", "large": b"x" * 2000})
     assert read_file(bare, commit, "small", limit=1000) == b"1"
     with pytest.raises(MalformedCommitError, match="2000 bytes"):
@@ -182,11 +182,9 @@ def test_row_31_what_is_too_large_is_refused_before_it_is_read(bare: Path) -> No
 
 @pytest.mark.rule("S31")
 @pytest.mark.parametrize("leaf", ["blob", "tree"])
-def test_row_31_a_tree_of_trees_that_explodes_is_refused(
-    bare: Path, leaf: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_row_31_tree_bomb_is_refused(bare: Path, leaf: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.repo.git.objects.ENTRY_LIMIT", 5000)
-    tree, mode = raw(bare, leaf, b""), "100644" if leaf == "blob" else "40000"
+    tree, mode = raw_object(bare, leaf, b""), "100644" if leaf == "blob" else "40000"
     for _ in range(7):
         tree, mode = raw_tree(bare, *((mode, b"%d" % n, tree) for n in range(10))), "40000"
     with pytest.raises(MalformedCommitError, match="entries"):
@@ -195,7 +193,7 @@ def test_row_31_a_tree_of_trees_that_explodes_is_refused(
 
 @pytest.mark.rule("S31")
 def test_row_31_a_tree_too_deep_is_refused(bare: Path) -> None:
-    tree = raw_tree(bare, ("100644", b"a", raw(bare, "blob", b"")))
+    tree = raw_tree(bare, ("100644", b"a", raw_object(bare, "blob", b"")))
     for _ in range(2000):
         tree = raw_tree(bare, ("40000", b"d", tree))
     with pytest.raises(MalformedCommitError, match="levels"):
@@ -229,18 +227,18 @@ def test_row_32_an_object_that_is_missing_or_broken_is_refused(bare: Path) -> No
 )
 def test_a_commit_that_names_no_tree_is_refused(bare: Path, lie: str) -> None:
     with pytest.raises(MalformedCommitError):
-        read_files(bare, raw(bare, "commit", lie.encode()))
+        read_files(bare, raw_object(bare, "commit", lie.encode()))
 
 
-def test_a_commit_that_is_no_id_or_not_there(bare: Path) -> None:
+def test_invalid_or_missing_commit_id_raises(bare: Path) -> None:
     for commit in ("0" * 40, "main", "refs/heads/main", "abc", ""):
         with pytest.raises(RepoError):
             read_files(bare, commit)
     with pytest.raises(MalformedCommitError):
-        read_files(bare, raw(bare, "blob", b"tree"))
+        read_files(bare, raw_object(bare, "blob", b"tree"))
 
 
-def test_no_repository(tmp_path: Path) -> None:
+def test_missing_repository_raises(tmp_path: Path) -> None:
     with pytest.raises(DamagedRepoError, match="not a git repository"):
         read_files(tmp_path, "0" * 40)
     with pytest.raises(DamagedRepoError):

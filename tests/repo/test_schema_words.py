@@ -45,12 +45,12 @@ def _undescribed(loaded: Any, part: Any, at: str) -> Any:
 
 
 @pytest.mark.parametrize("kind", validate.KINDS)
-def test_every_property_says_what_it_is(kind: str) -> None:
+def test_every_input_property_has_description(kind: str) -> None:
     assert list(_undescribed(validate.schema(kind), validate.schema(kind), kind)) == []
 
 
 @pytest.mark.parametrize("name", ["edited", "record", "refusals", "status"])
-def test_every_property_that_a_program_reads_says_what_it_is(name: str) -> None:
+def test_every_output_property_has_description(name: str) -> None:
     loaded = json.loads((assets.asset("schemas") / f"{name}.json").read_bytes())
     parts = {key: part for key, part in loaded.items() if key in ("properties", "$defs")}
     assert list(_undescribed(loaded, parts, name)) == []
@@ -68,7 +68,7 @@ def test_a_property_without_a_description_is_found() -> None:
 
 
 @pytest.mark.rule("A6")
-def test_one_definition_of_a_contract_s_schema_and_the_code_agrees_with_it() -> None:
+def test_schema_subset_definitions_agree_with_code() -> None:
     subset = validate.schema("contract")["$defs"]["schema"]["properties"]
     assert set(subset) == set(KEYWORDS)
     assert validate.schema("module")["$defs"]["schema"] == validate.schema("contract")["$defs"]["schema"]
@@ -103,17 +103,17 @@ SCHEMAS = st.recursive(
 @pytest.mark.rule("A6")
 @settings(max_examples=400, deadline=None)
 @given(SCHEMAS)
-def test_what_the_meta_schema_refuses_the_code_refuses_too(written: Any) -> None:
+def test_code_agrees_with_meta_schema(written: Any) -> None:
     fits_meta = META.is_valid(written)
     faults = check_schema(written)
     if not fits_meta:
-        assert faults or _only_said_by_the_file(written)
+        assert faults or _only_checked_by_meta_schema(written)
     for _, said in faults:
         # JSON Schema cannot express keyword interactions or the cost of a pattern.
         assert not fits_meta or re.search("does not apply to|is greater than|the pattern", said), said
 
 
-def _only_said_by_the_file(written: Any) -> bool:
+def _only_checked_by_meta_schema(written: Any) -> bool:
     """Return whether the schema has annotations or repeated types, which only the meta-schema checks."""
     return any(
         isinstance(part, dict) and ({"title", "description", "examples"} & part.keys() or _repeats(part))
@@ -129,7 +129,7 @@ def _repeats(part: Any) -> bool:
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize("kind", ["assignment", "spread"])
 @pytest.mark.parametrize("wrong", [True, "x", None, 1.5])
-def test_a_key_with_a_value_of_another_type_is_answered_with_one_that_fits(kind: str, wrong: Any) -> None:
+def test_type_error_suggests_valid_example(kind: str, wrong: Any) -> None:
     shown = 0
     for key in (
         validate.schema("assignment")["properties"].keys() & validate.schema(kind)["properties"].keys()

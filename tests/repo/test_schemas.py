@@ -211,13 +211,13 @@ FULL = {
 
 
 @pytest.mark.parametrize("kind", validate.KINDS)
-def test_every_key_of_the_formats_is_taken(kind: str) -> None:
+def test_every_supported_key_is_accepted(kind: str) -> None:
     text = "\n".join(line.removeprefix("        ") for line in FULL[kind].split("\n"))
     assert messages(kind, text) == []
 
 
 @pytest.mark.parametrize("kind", validate.KINDS)
-def test_the_schemas_are_schemas(kind: str) -> None:
+def test_schemas_are_valid_json_schema(kind: str) -> None:
     loaded = validate.schema(kind)
     assert loaded["$schema"] == "https://json-schema.org/draft/2020-12/schema"
     assert loaded["title"]
@@ -254,15 +254,15 @@ def test_every_pattern_is_anchored_and_closed_maps_are_closed(kind: str) -> None
 @pytest.mark.parametrize(
     "name", ["abc\n", "\nabc", "Abc", "a_b", "a-", "-a", "1a", "a" * 64, "ab\u0663", "", "a b"]
 )
-def test_a_name_is_a_name_for_both_validators(name: str) -> None:
+def test_validators_agree_on_names(name: str) -> None:
     for kind, value in (
         ("module", {"module": name}),
         ("module", {"module": "x", "requires": {name: {"host": "volume"}}}),
         ("assignment", {"pins": {"a": f"{name}@b"}}),
         ("assignment", {"pins": {"a": f"b@{name}"}}),
     ):
-        assert not validate._quick(kind).is_valid(value)
-        assert list(validate._thorough(kind).iter_errors(value))
+        assert not validate._fast_validator(kind).is_valid(value)
+        assert list(validate._detailed_validator(kind).iter_errors(value))
         [refusal] = check(kind, "f", value)
         assert "expected" in refusal.message
         assert refusal.message.isprintable()
@@ -364,13 +364,11 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         ),
     ],
 )
-def test_a_refusal_says_what_is_wrong_and_what_would_be_right(
-    kind: str, text: str, expected: list[str]
-) -> None:
+def test_refusal_states_problem_and_expected_value(kind: str, text: str, expected: list[str]) -> None:
     assert messages(kind, text) == expected
 
 
-def test_the_fix_for_a_missing_key_quotes_only_the_first_paragraph_of_its_description() -> None:
+def test_missing_key_fix_quotes_only_first_paragraph() -> None:
     summary, *details = validate.schema("module")["properties"]["module"]["description"].split("\n\n")
     (refusal,) = validate.check("module", "module.yaml", {})
     assert details and refusal.answers[0].text.endswith(summary)
@@ -400,12 +398,12 @@ EXACTLY = "a requirement needs exactly one of `module`, `host`, `mesh` and `oper
         ("{host: volume, module: x}", [f"`requires.a`: {EXACTLY}"]),
     ],
 )
-def test_the_kinds_of_requirement_are_four(requirement: str, expected: list[str]) -> None:
+def test_requirement_needs_exactly_one_valid_kind(requirement: str, expected: list[str]) -> None:
     assert messages("module", f"module: x\nrequires: {{a: {requirement}}}\n") == expected
 
 
 @pytest.mark.rule("A1")
-def test_asks_are_open_and_the_options_of_the_other_kinds_closed() -> None:
+def test_only_module_requirements_allow_extra_keys() -> None:
     assert messages("module", "module: x\nrequires: {a: {module: y, any-ask: [1]}}\n") == []
     for requirement in ("{host: port, any: 1}", "{mesh: facts, any: 1}", "{operator: {}, any: 1}"):
         assert messages("module", f"module: x\nrequires: {{a: {requirement}}}\n") == [
@@ -419,7 +417,7 @@ def test_a_directory_has_no_flag_for_persistence() -> None:
     assert messages("module", text) == ["`requires.a.persistent`: unknown key"]
 
 
-def test_a_refusal_stands_at_its_key_or_value() -> None:
+def test_refusal_points_at_key_or_value() -> None:
     text = "module: x\nrequires:\n  a: {modul: y}\n  b: {host: prt}\n"
     first, second = refusals_of("module", text)
     places = [locate(text.encode(), refusal.at) for refusal in (first, second)]
@@ -437,7 +435,7 @@ def test_no_content_is_quoted() -> None:
     assert "GMCANARY" not in repr(found)
 
 
-def test_a_file_with_a_thousand_mistakes_gives_fifty() -> None:
+def test_refusals_are_limited_to_fifty_per_file() -> None:
     assert len(check("assignment", "f", {f"x{number}": 1 for number in range(1000)})) == 50
 
 
@@ -447,7 +445,7 @@ def test_an_empty_file_counts_as_an_empty_map_or_list(kind: str) -> None:
     assert check(kind, "f", None) == check(kind, "f", empty)
 
 
-def test_an_unknown_kind_is_a_mistake_of_the_caller() -> None:
+def test_unknown_file_kind_raises() -> None:
     with pytest.raises(ValueError, match="unknown file kind"):
         check("modules", "f", {})
 
@@ -496,10 +494,10 @@ ANY = st.recursive(
 
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(validate.KINDS), ANY)
-def test_the_validators_agree_and_every_violation_has_words(kind: str, value: Any) -> None:
+def test_validators_agree_and_every_violation_has_message(kind: str, value: Any) -> None:
     if value is not None:
-        valid = validate._quick(kind).is_valid(value)
-        assert valid == (not list(validate._thorough(kind).iter_errors(value)))
+        valid = validate._fast_validator(kind).is_valid(value)
+        assert valid == (not list(validate._detailed_validator(kind).iter_errors(value)))
     for refusal in check(kind, "f", value):
         assert refusal.message
         assert "the expected format" not in refusal.message
@@ -513,7 +511,7 @@ def test_the_assets_are_found() -> None:
         assets.asset("docs")
 
 
-def test_a_wheel_s_assets_come_first(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_packaged_assets_take_precedence(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     package = tmp_path / "gitmesh"
     (package / "_assets" / "schemas").mkdir(parents=True)
     monkeypatch.setattr(assets, "_PACKAGE", package)

@@ -44,11 +44,11 @@ def check(folder: Path, *arguments: str) -> Result:
     return CliRunner().invoke(cli, ["check", "--repo", str(folder), *arguments])
 
 
-def never(*_: object, **__: object) -> None:
+def fail_if_git_runs(*_: object, **__: object) -> None:
     pytest.fail("git was called")
 
 
-def everything(folder: Path) -> dict[str, bytes]:
+def snapshot_files(folder: Path) -> dict[str, bytes]:
     return {str(each): each.read_bytes() for each in sorted(folder.rglob("*")) if each.is_file()}
 
 
@@ -56,12 +56,12 @@ def everything(folder: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("arguments", [(), ("--revision", "HEAD"), ("--staged",)])
-def test_a_detached_head(mesh: Path, arguments: tuple[str, ...]) -> None:
+def test_check_works_on_detached_head(mesh: Path, arguments: tuple[str, ...]) -> None:
     git(mesh, "checkout", "-q", "--detach")
     assert check(mesh, *arguments).exit_code == 0
 
 
-def test_a_merge_queues_ref(mesh: Path) -> None:
+def test_check_works_on_merge_queue_ref(mesh: Path) -> None:
     name = "gh-readonly-queue/main/pr-7-" + git(mesh, "rev-parse", "HEAD")
     git(mesh, "branch", name)
     git(mesh, "clone", "-q", "--single-branch", "-b", name, mesh.as_uri(), "../queue")
@@ -79,11 +79,11 @@ def test_c74_a_linked_worktree_is_read_and_nothing_is_written(mesh: Path, bare: 
     git(source, "worktree", "add", "-q", str(linked), "-b", "other")
     (linked / "assignments/delphi/gitmesh-vault.yaml").unlink()
     git(linked, "add", "-A")
-    before = everything(source)
+    before = snapshot_files(source)
     assert check(linked).exit_code == check(linked, "--staged").exit_code == 3
     assert check(linked, "--revision", "HEAD").exit_code == 0
     assert open_staged(linked).files.keys() == open_tree(linked, None).files.keys()
-    assert everything(source) == before
+    assert snapshot_files(source) == before
 
 
 def test_a_shallow_clone_is_checked_and_names_what_it_lacks(mesh: Path) -> None:
@@ -100,7 +100,7 @@ def test_a_shallow_clone_is_checked_and_names_what_it_lacks(mesh: Path) -> None:
 @pytest.mark.real
 @pytest.mark.parametrize("arguments", [(), ("--revision", "HEAD"), ("--staged",)])
 @pytest.mark.parametrize("below", [False, True])
-def test_c77_a_repository_of_another_user_is_named_and_nothing_is_configured(
+def test_c77_foreign_owner_is_reported_without_changing_config(
     mesh: Path, arguments: tuple[str, ...], below: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     require(os.geteuid() == 0, "only root can give a repository to another user")
@@ -170,24 +170,24 @@ def test_c73_hooks_of_the_users_settings_are_not_run(
 
 @pytest.mark.rule("F6")
 @pytest.mark.parametrize("name", [*UNSAFE, "-n1"])
-def test_c85_an_unsafe_revision_is_refused_before_git_is_asked(
+def test_c85_unsafe_revision_is_refused_before_git_runs(
     mesh: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(subprocess, "run", never)
+    monkeypatch.setattr(subprocess, "run", fail_if_git_runs)
     with pytest.raises(RepoError, match="not a valid revision"):
         open_tree(mesh, name)
 
 
 @pytest.mark.rule("F6")
 @pytest.mark.parametrize("name", [*UNSAFE, "x.lock", "x/", "/x", ".x", "x/.y", "ä", "x~1", "@{1}"])
-def test_c85_an_unsafe_ref_is_refused_before_git_is_asked(
+def test_c85_unsafe_ref_is_refused_before_git_runs(
     mesh: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = mesh.parent / "own.git"
     init_bare(own)
 
-    monkeypatch.setattr(subprocess, "run", never)
-    monkeypatch.setattr(subprocess, "Popen", never)
+    monkeypatch.setattr(subprocess, "run", fail_if_git_runs)
+    monkeypatch.setattr(subprocess, "Popen", fail_if_git_runs)
     for attempt in (
         lambda: fetch(own, str(mesh), [f"refs/heads/{name}"]),
         lambda: fetch(own, str(mesh), [f"refs/heads/x:refs/heads/{name}"]),
@@ -212,7 +212,7 @@ def test_c85_a_deploy_branch_of_an_unsafe_name_is_refused_in_its_file(mesh: Path
 
 @pytest.mark.rule("F6")
 @pytest.mark.parametrize("path", ["modules/gitea/module.yaml", "modules/gitea/provision.sh"])
-def test_c82_a_pointer_of_git_lfs_is_named(mesh: Path, path: str) -> None:
+def test_c82_lfs_pointer_is_refused(mesh: Path, path: str) -> None:
     (mesh / path).write_bytes(POINTER)
     _, refusals = load(open_tree(mesh).files)
     (refusal,) = [each for each in refusals if each.at.file == path]
@@ -269,7 +269,7 @@ def test_c64_c65_git_neither_merges_nor_rewrites_a_sealed_file(mesh: Path) -> No
 
 
 @pytest.mark.rule("S29")
-def test_c79_a_link_swapped_in_between_the_look_and_the_read_is_not_followed(
+def test_c79_symlink_swapped_in_after_check_is_not_followed(
     mesh: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     secret = tmp_path / "shadow"

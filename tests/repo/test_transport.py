@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from benchmarks.wire import Wire
+from benchmarks.wire import TrafficCounter
 from gitmesh.repo.git.objects import MalformedCommitError, read_files, write_commit
 from gitmesh.repo.git.transport import (
     Access,
@@ -38,7 +38,7 @@ ATHENS = "refs/gitmesh/node/athens"
 
 
 def commit(repo: Path, content: bytes, when: int = 1_700_000_000) -> str:
-    return write_commit(repo, {"slice.json": content}, [], "x", when, "controller")
+    return write_commit(repo, {"slice.json": content}, [], message="x", when=when, author="controller")
 
 
 def git(repo: Path, *arguments: str) -> str:
@@ -74,10 +74,10 @@ def test_a_fetch_takes_the_named_refs_and_nothing_else(served: Path, own: Path, 
 
 
 @pytest.mark.rule("E7")
-def test_of_a_file_that_changed_its_changes_alone_are_received(
+def test_fetch_transfers_only_deltas(
     served: Path, own: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wire = Wire.make(tmp_path / "programs")
+    wire = TrafficCounter.make(tmp_path / "programs")
     monkeypatch.setenv("PATH", wire.environment["PATH"])
     lines = [os.urandom(32).hex() for _ in range(10_000)]
     for number in range(4):
@@ -89,7 +89,7 @@ def test_of_a_file_that_changed_its_changes_alone_are_received(
     assert first > 300_000 and max(others) < 2000
 
 
-def test_a_ref_that_is_not_there_is_absent(served: Path, own: Path) -> None:
+def test_missing_ref_is_omitted(served: Path, own: Path) -> None:
     asked = [ATHENS, "refs/gitmesh/sealed/athens", "refs/heads/deploy", "refs/heads/gone"]
     for _ in range(2):
         assert fetch(own, str(served), asked).keys() == {ATHENS, "refs/heads/deploy"}
@@ -99,7 +99,7 @@ def test_a_ref_that_is_not_there_is_absent(served: Path, own: Path) -> None:
     assert fetch(own, str(served), []) == {}
 
 
-def test_of_thousands_of_refs_most_may_be_absent(served: Path, own: Path) -> None:
+def test_fetch_tolerates_thousands_of_missing_refs(served: Path, own: Path) -> None:
     """This happens with the report refs of a large mesh whose nodes have not pulled yet."""
     absent = [f"refs/gitmesh/node/n{number}" for number in range(2000)]
     assert fetch(own, str(served), absent) == {}
@@ -107,7 +107,7 @@ def test_of_thousands_of_refs_most_may_be_absent(served: Path, own: Path) -> Non
     assert git(own, "for-each-ref", "--format=%(refname)").split() == [ATHENS]
 
 
-def test_a_name_that_begins_another_hides_it_not(served: Path, own: Path) -> None:
+def test_refs_sharing_a_prefix_are_fetched_separately(served: Path, own: Path) -> None:
     for name in ("1", "12", "123", "2"):
         git(served, "update-ref", f"refs/gitmesh/shard/{name}", commit(served, name.encode()))
     asked = [f"refs/gitmesh/shard/{name}" for name in ("1", "12", "20", "9")]
@@ -116,7 +116,7 @@ def test_a_name_that_begins_another_hides_it_not(served: Path, own: Path) -> Non
     assert names == ["refs/gitmesh/shard/1", "refs/gitmesh/shard/12"]
 
 
-def test_the_controller_takes_every_ref_of_a_kind(served: Path, own: Path) -> None:
+def test_wildcard_fetches_all_matching_refs(served: Path, own: Path) -> None:
     asked = ["refs/gitmesh/node/*", "+refs/heads/*:refs/seen/*", "refs/gitmesh/fresh", ATHENS]
     nodes = {ATHENS, ATHENS + "2", ATHENS + "-east"}
     for _ in range(2):
@@ -133,7 +133,7 @@ def test_the_controller_takes_every_ref_of_a_kind(served: Path, own: Path) -> No
     assert fetch(own, str(served), ["refs/gitmesh/none/*"]) == {}
 
 
-def test_a_rewritten_ref_is_taken(served: Path, own: Path) -> None:
+def test_rewritten_ref_is_fetched(served: Path, own: Path) -> None:
     fetch(own, str(served), [ATHENS])
     newer = commit(served, b"newer")
     git(served, "update-ref", ATHENS, newer)
@@ -153,13 +153,13 @@ def test_many_packs_become_one(served: Path, own: Path, monkeypatch: pytest.Monk
     assert not (own / "objects" / pushed[:2] / pushed[2:]).exists()
 
 
-def test_what_was_pushed_before_is_no_file_each_here_nor_there(
+def test_repeated_pushes_do_not_accumulate_files(
     served: Path, own: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Hourly reports must not accumulate: git cleans up the server, and fetch cleans up locally."""
     for key, value in (("gc.autoPackLimit", "5"), ("gc.autoDetach", "false")):
         git(served, "config", key, value)
-    monkeypatch.setattr("gitmesh.repo.git.transport.LOOSE", 0)
+    monkeypatch.setattr("gitmesh.repo.git.transport.MAX_LOOSE_PER_FOLDER", 0)
     ref, before = "refs/gitmesh/report/athens", ""
     for turn in range(20):
         new = commit(own, b"%d" % turn)
@@ -175,9 +175,7 @@ def test_what_was_pushed_before_is_no_file_each_here_nor_there(
 
 
 @pytest.mark.rule("S31", "F6")
-def test_row_31_a_remote_that_sends_ever_new_megabytes_does_not_fill_the_disk(
-    served: Path, own: Path
-) -> None:
+def test_row_31_repeated_large_fetches_do_not_fill_disk(served: Path, own: Path) -> None:
     limits = ResourceLimits(file=3 << 20)
     for turn in range(8):
         git(served, "update-ref", ATHENS, commit(served, os.urandom(1 << 20)))
@@ -195,7 +193,7 @@ def test_remote_refs(served: Path) -> None:
 # --- pushing -------------------------------------------------------------------------------------------
 
 
-def test_a_push_holds_its_lease(served: Path, own: Path) -> None:
+def test_push_checks_expected_commit(served: Path, own: Path) -> None:
     first, second, third = (commit(own, content) for content in (b"1", b"2", b"3"))
     report = "refs/gitmesh/report/athens"
     push(own, str(served), [Update(report, first, expect="")])
@@ -246,7 +244,7 @@ def test_of_two_racing_pushes_one_wins(served: Path, own: Path, tmp_path: Path) 
             assert before in won
 
 
-def test_what_a_hook_says_is_told(served: Path, own: Path) -> None:
+def test_hook_message_is_reported(served: Path, own: Path) -> None:
     hook = served / "hooks" / "pre-receive"
     hook.parent.mkdir()
     # Gitea surrounds its message with empty `error:` lines.
@@ -258,30 +256,30 @@ def test_what_a_hook_says_is_told(served: Path, own: Path) -> None:
 
 
 @pytest.mark.parametrize("atomic", [True, False])
-def test_a_branch_in_the_way_is_named(served: Path, own: Path, atomic: bool) -> None:
+def test_conflicting_branch_is_reported(served: Path, own: Path, atomic: bool) -> None:
     git(served, "update-ref", "refs/heads/live/staging", ATHENS)
     with pytest.raises(PushDeclinedError, match="'refs/heads/live/staging' exists"):
         push(own, str(served), [Update("refs/heads/live", commit(own, b"x"), expect="")], atomic=atomic)
 
 
 @pytest.mark.parametrize("atomic", [True, False])
-def test_a_lock_at_the_server_is_waited_for_and_named_if_it_stays(served, own, monkeypatch, atomic) -> None:
+def test_server_lock_is_retried_then_reported(served, own, monkeypatch, atomic) -> None:
     lock, updates = served / "refs/heads/x.lock", [Update("refs/heads/x", commit(own, b"x"), expect="")]
     lock.touch()
-    monkeypatch.setattr("gitmesh.repo.git.transport._LOCKED", 0)
+    monkeypatch.setattr("gitmesh.repo.git.transport._LOCK_WAIT_SECONDS", 0)
     with pytest.raises(RemoteError, match=f"remove {lock} on the git server"):
         push(own, str(served), updates, atomic=atomic)
     monkeypatch.setattr("gitmesh.repo.git.transport.time", SimpleNamespace(sleep=lambda _: lock.unlink()))
     push(own, str(served), updates, atomic=atomic)
 
 
-def test_a_ref_that_is_broken_at_the_server_is_no_damage_here(served: Path, own: Path) -> None:
+def test_broken_server_ref_is_a_remote_error(served: Path, own: Path) -> None:
     (served / "refs/heads/broken").write_text(f"{'1' * 40}\n")
     with pytest.raises(RemoteError, match="refs/heads/broken"):
         push(own, str(served), [Update("refs/heads/x", commit(own, b"x"), expect="")], atomic=True)
 
 
-def test_an_empty_ref_at_the_server_is_named_with_what_mends_it(served: Path, own: Path) -> None:
+def test_empty_server_ref_is_reported_with_fix(served: Path, own: Path) -> None:
     (served / ATHENS).parent.mkdir(parents=True, exist_ok=True)
     (served / ATHENS).write_text("")
     updates = [Update("refs/heads/x", commit(own, b"x"), expect="")]
@@ -302,7 +300,7 @@ def test_an_empty_ref_at_the_server_is_named_with_what_mends_it(served: Path, ow
     ],
     ids=["gitea", "gitlab", "github"],
 )
-def test_what_a_forge_says_over_ssh_is_told(own: Path, tmp_path: Path, monkeypatch, framed: str) -> None:
+def test_ssh_server_message_is_reported(own: Path, tmp_path: Path, monkeypatch, framed: str) -> None:
     why, url = "This key has expired.", "ssh://git@forge.invalid:2222/ops/hellas.git"
     (tmp_path / "ssh").write_text(f"#!/bin/sh\necho '{framed.format(why)}' >&2; exit 1\n")
     (tmp_path / "ssh").chmod(0o755)
@@ -314,7 +312,7 @@ def test_what_a_forge_says_over_ssh_is_told(own: Path, tmp_path: Path, monkeypat
 
 
 @pytest.mark.parametrize(("status", "told"), [(403, "It is archived."), (301, "has moved")])
-def test_what_a_forge_says_over_http_is_told(own: Path, status: int, told: str) -> None:
+def test_http_server_message_is_reported(own: Path, status: int, told: str) -> None:
     def answer(listening: socket.socket) -> None:
         with listening.accept()[0] as connection:
             connection.recv(4096)
@@ -328,7 +326,7 @@ def test_what_a_forge_says_over_http_is_told(own: Path, status: int, told: str) 
             fetch(own, url, [ATHENS], access=Access(plain_http=True))
 
 
-def test_a_branch_that_may_only_go_forward_is_no_race(served: Path, own: Path) -> None:
+def test_denied_non_fast_forward_is_not_a_race(served: Path, own: Path) -> None:
     git(served, "config", "receive.denyNonFastForwards", "true")
     before = remote_refs(str(served))["refs/heads/deploy"]
     with pytest.raises(PushDeclinedError, match="denying non-fast-forward refs/heads/deploy"):
@@ -338,7 +336,7 @@ def test_a_branch_that_may_only_go_forward_is_no_race(served: Path, own: Path) -
 # --- errors with suggested fixes -----------------------------------------------------------------------
 
 
-def test_a_remote_that_is_not_there(own: Path, tmp_path: Path) -> None:
+def test_missing_remote_is_reported(own: Path, tmp_path: Path) -> None:
     with pytest.raises(RemoteError, match="does not appear to be a git repository") as caught:
         fetch(own, str(tmp_path / "none.git"), [ATHENS])
     assert caught.value.command
@@ -361,19 +359,19 @@ def test_credentials_are_not_told(own: Path) -> None:
 @pytest.mark.parametrize(
     "url", ["http://127.0.0.1:1/x", "git://127.0.0.1:1/x", "ext::sh -c true", "ftp://127.0.0.1/x"]
 )
-def test_row_30_other_protocols_are_not_spoken(own: Path, url: str) -> None:
+def test_row_30_other_protocols_are_rejected(own: Path, url: str) -> None:
     with pytest.raises(RemoteError, match="not allowed"):
         fetch(own, url, [ATHENS])
 
 
-def test_http_is_spoken_where_it_is_asked_for(own: Path) -> None:
+def test_plain_http_can_be_enabled(own: Path) -> None:
     with pytest.raises(RemoteError) as caught:
         fetch(own, "http://127.0.0.1:1/x", [ATHENS], access=Access(plain_http=True))
     assert "not allowed" not in caught.value.message
 
 
 @pytest.mark.real
-def test_a_repository_of_another_user_names_its_mend(served: Path, own: Path) -> None:
+def test_foreign_owner_is_reported_with_fix(served: Path, own: Path) -> None:
     require(os.geteuid() == 0, "only root can give a repository to another user")
     subprocess.run(["chown", "-R", "65534", served], check=True)
     with pytest.raises(RemoteError, match="belongs to another user") as caught:
@@ -411,7 +409,7 @@ def test_row_32_ctrl_c_ends_the_child_and_leaves_the_repository_usable(served: P
 
 
 @pytest.mark.rule("S32")
-def test_row_32_what_a_killed_fetch_left_is_taken_away(served: Path, own: Path) -> None:
+def test_row_32_leftovers_of_killed_fetch_are_removed(served: Path, own: Path) -> None:
     for left in ("packed-refs.lock", "config.lock", f"{ATHENS}.lock", "objects/pack/tmp_pack_x"):
         (own / left).parent.mkdir(parents=True, exist_ok=True)
         (own / left).write_bytes(b"half")
@@ -422,7 +420,7 @@ def test_row_32_what_a_killed_fetch_left_is_taken_away(served: Path, own: Path) 
 @pytest.mark.integration
 @pytest.mark.rule("S32")
 @pytest.mark.parametrize("harm", ["gone", "empty", "short", "noise"])
-def test_row_32_every_file_of_the_repository_may_break(served: Path, tmp_path: Path, harm: str) -> None:
+def test_row_32_any_damaged_repository_file_is_recoverable(served: Path, tmp_path: Path, harm: str) -> None:
     first = tmp_path / "first.git"
     init_bare(first)
     asked = [ATHENS, "refs/heads/deploy"]
@@ -446,7 +444,7 @@ def test_row_32_every_file_of_the_repository_may_break(served: Path, tmp_path: P
         shutil.rmtree(own)
 
 
-def test_a_repository_of_someone_is_never_rebuilt(tmp_path: Path) -> None:
+def test_foreign_repository_is_never_rebuilt(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", "--bare", tmp_path / "theirs.git"], check=True)
     with pytest.raises(RepoError, match="not created by gitmesh"):
         rebuild(tmp_path / "theirs.git")
@@ -457,7 +455,7 @@ def test_a_repository_of_someone_is_never_rebuilt(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-def test_over_ssh(served: Path, own: Path, tmp_path: Path) -> None:
+def test_fetch_and_push_over_ssh(served: Path, own: Path, tmp_path: Path) -> None:
     with serve(tmp_path / "sshd", {"athens": "GITMESH_NODE=athens"}) as server:
         access = Access(ssh=server.options("athens"))
         url = server.url(served)
@@ -489,7 +487,7 @@ def test_row_30_a_changed_host_key_is_refused(served: Path, own: Path, tmp_path:
 
 @pytest.mark.real
 @pytest.mark.rule("S31")
-def test_a_server_that_goes_away_meanwhile_is_given_up(served: Path, own: Path, tmp_path: Path) -> None:
+def test_unresponsive_ssh_server_is_detected(served: Path, own: Path, tmp_path: Path) -> None:
     """Simulate a pulled cable: the connection stays open, and the overall timeout takes minutes."""
     session = tmp_path / "session"
     gone = f"echo $PPID > {session}; kill -STOP $PPID;"

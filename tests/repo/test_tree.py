@@ -15,7 +15,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.transport import RepoError, init_bare
 from gitmesh.repo.git.tree import Tree, open_tree
 from tests.real import require, shared
-from tests.repo.test_objects import raw, raw_commit, raw_tree
+from tests.repo.test_objects import raw_commit, raw_object, raw_tree
 
 GOOD = {
     "mesh.yaml": b"mesh: lab\n",
@@ -57,7 +57,7 @@ IGNORED = {
 Read = Callable[[Path], Tree]
 
 
-def lay(folder: Path, files: dict[str, bytes]) -> None:
+def write_tree_files(folder: Path, files: dict[str, bytes]) -> None:
     for name, content in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
@@ -92,16 +92,16 @@ def refused(tree: Tree) -> dict[str, Code]:
 
 
 @both
-def test_what_counts_is_read_and_nothing_else(tmp_path: Path, read: Read) -> None:
-    lay(tmp_path, GOOD | IGNORED)
+def test_only_mesh_files_are_read(tmp_path: Path, read: Read) -> None:
+    write_tree_files(tmp_path, GOOD | IGNORED)
     tree = read(tmp_path)
     assert tree.refusals == ()
     assert dict(tree.files) == GOOD
     assert list(tree.files) == sorted(GOOD)
 
 
-def test_a_commit_names_itself_and_its_blobs(tmp_path: Path) -> None:
-    lay(tmp_path, GOOD)
+def test_tree_has_commit_and_blob_ids(tmp_path: Path) -> None:
+    write_tree_files(tmp_path, GOOD)
     tree = committed(tmp_path)
     assert tree.commit == git(tmp_path, "rev-parse", "HEAD")
     assert tree.ids["mesh.yaml"] == git(tmp_path, "rev-parse", "HEAD:mesh.yaml")
@@ -114,7 +114,7 @@ def test_a_commit_names_itself_and_its_blobs(tmp_path: Path) -> None:
 
 
 def test_a_bare_clone_is_read(tmp_path: Path) -> None:
-    lay(tmp_path / "work", GOOD)
+    write_tree_files(tmp_path / "work", GOOD)
     committed(tmp_path / "work")
     git(tmp_path, "clone", "-q", "--bare", "work", "bare.git")
     assert dict(open_tree(tmp_path / "bare.git", "main").files) == GOOD
@@ -125,7 +125,7 @@ def test_the_example_mesh_is_read(tmp_path: Path, read: Read) -> None:
     source = shared("example-mesh")
     for path in source.rglob("*"):
         if path.is_file():
-            lay(tmp_path, {str(path.relative_to(source)): path.read_bytes()})
+            write_tree_files(tmp_path, {str(path.relative_to(source)): path.read_bytes()})
     tree = read(tmp_path)
     assert tree.refusals == ()
     assert "assignments/athens/gitea.yaml" in tree.files
@@ -164,7 +164,7 @@ def test_the_example_mesh_is_read(tmp_path: Path, read: Read) -> None:
 def test_row_61_a_name_outside_the_grammar_is_refused(
     tmp_path: Path, read: Read, path: str, right: str | None
 ) -> None:
-    lay(tmp_path, {path: b"x: GMCANARY-name\n"})
+    write_tree_files(tmp_path, {path: b"x: GMCANARY-name\n"})
     tree = read(tmp_path)
     (refusal,) = tree.refusals
     assert refusal.code is Code.FILE_NAME
@@ -188,10 +188,8 @@ def test_row_61_a_name_outside_the_grammar_is_refused(
         "modules/gitea/la\u0308sen",
     ],
 )
-def test_row_29_a_name_that_can_not_be_shown_is_refused_and_never_shown(
-    tmp_path: Path, read: Read, path: str
-) -> None:
-    lay(tmp_path, {path: b"x"})
+def test_row_29_unprintable_name_is_refused_and_not_printed(tmp_path: Path, read: Read, path: str) -> None:
+    write_tree_files(tmp_path, {path: b"x"})
     tree = read(tmp_path)
     assert list(refused(tree).values()) == [Code.FILE_NAME]
     assert tree.files == {}
@@ -199,7 +197,7 @@ def test_row_29_a_name_that_can_not_be_shown_is_refused_and_never_shown(
 
 
 @both
-def test_bytes_that_are_no_text_are_refused(tmp_path: Path, read: Read) -> None:
+def test_non_utf8_name_is_refused(tmp_path: Path, read: Read) -> None:
     (tmp_path / "nodes").mkdir()
     (tmp_path / "nodes" / os.fsdecode(b"\xff\xfe.yaml")).write_bytes(b"x")
     assert list(refused(read(tmp_path)).values()) == [Code.FILE_NAME]
@@ -223,7 +221,7 @@ def test_bytes_that_are_no_text_are_refused(tmp_path: Path, read: Read) -> None:
 )
 def test_row_29_a_link_is_refused_and_not_followed(tmp_path: Path, read: Read, path: str) -> None:
     outside = tmp_path / "outside"
-    lay(
+    write_tree_files(
         outside,
         {"file": b"GMCANARY-link", "athens.yaml": b"GMCANARY-link", "gitea/module.yaml": b"GMCANARY-link"},
     )
@@ -238,8 +236,8 @@ def test_row_29_a_link_is_refused_and_not_followed(tmp_path: Path, read: Read, p
 
 @pytest.mark.rule("S29")
 @both
-def test_row_29_a_run_bit_is_for_sources_only(tmp_path: Path, read: Read) -> None:
-    lay(tmp_path, GOOD)
+def test_row_29_only_sources_may_be_executable(tmp_path: Path, read: Read) -> None:
+    write_tree_files(tmp_path, GOOD)
     for path in ("nodes/athens.yaml", "modules/gitea/module.yaml", "modules/gitea/provision.sh"):
         (tmp_path / path).chmod(0o755)
     tree = read(tmp_path)
@@ -263,16 +261,16 @@ def test_row_29_a_run_bit_is_for_sources_only(tmp_path: Path, read: Read) -> Non
         ("modules/gitea/module.yaml/x", "modules/gitea/module.yaml"),
     ],
 )
-def test_a_folder_for_a_file_and_a_file_for_a_folder(tmp_path: Path, read: Read, path: str, at: str) -> None:
-    lay(tmp_path, {path: b"x"})
+def test_file_and_folder_mix_up_is_refused(tmp_path: Path, read: Read, path: str, at: str) -> None:
+    write_tree_files(tmp_path, {path: b"x"})
     tree = read(tmp_path)
     assert refused(tree) == {at: Code.FILE_KIND}
     assert tree.files == {}
 
 
 @both
-def test_what_lies_too_deep_is_refused(tmp_path: Path, read: Read) -> None:
-    lay(tmp_path, {"modules/gitea/a/b/c/d": b"x", "modules/gitea/e/f/g/h/i": b"x"})
+def test_deeply_nested_path_is_refused(tmp_path: Path, read: Read) -> None:
+    write_tree_files(tmp_path, {"modules/gitea/a/b/c/d": b"x", "modules/gitea/e/f/g/h/i": b"x"})
     tree = read(tmp_path)
     assert list(tree.files) == ["modules/gitea/a/b/c/d"]
     assert refused(tree) == {"modules/gitea/e/f/g/h": Code.FILE_NAME}
@@ -280,7 +278,7 @@ def test_what_lies_too_deep_is_refused(tmp_path: Path, read: Read) -> None:
 
 @both
 def test_names_that_differ_by_case_alone_are_refused(tmp_path: Path, read: Read) -> None:
-    lay(
+    write_tree_files(
         tmp_path,
         {"modules/x/Run.sh": b"1", "modules/x/run.sh": b"2", "modules/y/A/f": b"1", "modules/y/a/g": b"2"},
     )
@@ -291,19 +289,21 @@ def test_names_that_differ_by_case_alone_are_refused(tmp_path: Path, read: Read)
 
 @pytest.mark.rule("S31")
 @both
-def test_row_31_what_is_too_large_is_not_read(tmp_path: Path, read: Read) -> None:
+def test_row_31_oversized_file_is_not_read(tmp_path: Path, read: Read) -> None:
     sizes = {
         "nodes/athens.yaml": 256 << 10,
         "nodes/big.yaml": (256 << 10) + 1,
         "modules/x/big": (1 << 20) + 1,
     }
-    lay(tmp_path, {name: b"#" * size for name, size in sizes.items()} | {"modules/x/fits": b"x" * (1 << 20)})
+    write_tree_files(
+        tmp_path, {name: b"#" * size for name, size in sizes.items()} | {"modules/x/fits": b"x" * (1 << 20)}
+    )
     tree = read(tmp_path)
     assert refused(tree) == dict.fromkeys(("modules/x/big", "nodes/big.yaml"), Code.FILE_TOO_LARGE)
     assert tree.files.keys() == {"nodes/athens.yaml", "modules/x/fits"}
 
 
-def test_a_sparse_file_of_any_size_costs_nothing(tmp_path: Path) -> None:
+def test_huge_sparse_file_is_refused(tmp_path: Path) -> None:
     (tmp_path / "nodes").mkdir()
     with (tmp_path / "nodes" / "athens.yaml").open("wb") as file:
         file.truncate(1 << 40)
@@ -317,7 +317,7 @@ def test_a_pipe_is_refused_and_not_waited_for(tmp_path: Path) -> None:
 
 
 def test_an_editors_lock_is_ignored(tmp_path: Path) -> None:
-    lay(tmp_path, {"nodes/athens.yaml": b"x", "modules/gitea/module.yaml": b"x"})
+    write_tree_files(tmp_path, {"nodes/athens.yaml": b"x", "modules/gitea/module.yaml": b"x"})
     for path in ("nodes/.#athens.yaml", "modules/gitea/.#module.yaml"):
         (tmp_path / path).symlink_to("me@host.123")
     assert open_tree(tmp_path, None).refusals == ()
@@ -351,7 +351,7 @@ def bare(tmp_path: Path) -> Path:
 def test_row_29_a_hostile_entry_is_refused_or_ignored(
     bare: Path, mode: str, name: bytes, code: Code | None
 ) -> None:
-    blob = raw(bare, "blob", b"GMCANARY-raw")
+    blob = raw_object(bare, "blob", b"GMCANARY-raw")
     nodes = raw_tree(bare, (mode, name, blob))
     tree = open_tree(bare, raw_commit(bare, raw_tree(bare, ("40000", b"nodes", nodes))))
     assert tree.files == {}
@@ -361,7 +361,7 @@ def test_row_29_a_hostile_entry_is_refused_or_ignored(
 @pytest.mark.rule("S29")
 @pytest.mark.parametrize("name", [b".git", b".GIT", b"git~1", b"..", b"."])
 def test_row_29_a_name_that_git_itself_uses_is_refused_beside_a_module(bare: Path, name: bytes) -> None:
-    tree = raw_tree(bare, ("100644", name, raw(bare, "blob", b"x")))
+    tree = raw_tree(bare, ("100644", name, raw_object(bare, "blob", b"x")))
     for place in (b"gitea", b"modules"):
         tree = raw_tree(bare, ("40000", place, tree))
     found = open_tree(bare, raw_commit(bare, tree))
@@ -370,8 +370,8 @@ def test_row_29_a_name_that_git_itself_uses_is_refused_beside_a_module(bare: Pat
 
 
 @pytest.mark.rule("S29")
-def test_row_29_an_entry_twice_is_refused(bare: Path) -> None:
-    one, two = raw(bare, "blob", b"1"), raw(bare, "blob", b"2")
+def test_row_29_duplicate_entry_is_refused(bare: Path) -> None:
+    one, two = raw_object(bare, "blob", b"1"), raw_object(bare, "blob", b"2")
     nodes = raw_tree(bare, ("100644", b"athens.yaml", one), ("100644", b"athens.yaml", two))
     other = raw_tree(bare, ("100644", b"athens.yaml", one))
     tree = open_tree(bare, raw_commit(bare, raw_tree(bare, ("40000", b"nodes", nodes))))
@@ -389,11 +389,9 @@ def test_row_29_an_entry_twice_is_refused(bare: Path) -> None:
 
 @pytest.mark.rule("S31")
 @pytest.mark.parametrize("leaf", ["blob", "tree"])
-def test_row_31_a_tree_that_explodes_is_refused(
-    bare: Path, leaf: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_row_31_tree_bomb_is_refused(bare: Path, leaf: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.repo.git.tree.ENTRY_LIMIT", 20_000)
-    tree, mode = raw(bare, leaf, b""), "100644" if leaf == "blob" else "40000"
+    tree, mode = raw_object(bare, leaf, b""), "100644" if leaf == "blob" else "40000"
     for _ in range(9):
         tree, mode = raw_tree(bare, *((mode, b"d%d" % n, tree) for n in range(10))), "40000"
     for top in (b"modules", b"docs"):
@@ -406,11 +404,9 @@ def test_row_31_a_tree_that_explodes_is_refused(
 
 
 @pytest.mark.rule("S31")
-def test_row_31_more_bytes_than_a_mesh_has_are_not_read(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_row_31_total_size_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gitmesh.repo.git.tree.TOTAL_LIMIT", 1000)
-    lay(tmp_path, {f"modules/x/{n}": b"%d" % n * 600 for n in range(2)})
+    write_tree_files(tmp_path, {f"modules/x/{n}": b"%d" % n * 600 for n in range(2)})
     with pytest.raises(RepoError, match="exceeds the limit"):
         committed(tmp_path)
     with pytest.raises(RepoError, match="exceeds the limit"):
@@ -419,7 +415,7 @@ def test_row_31_more_bytes_than_a_mesh_has_are_not_read(
 
 @pytest.mark.rule("S32")
 def test_row_32_a_missing_or_broken_object_is_a_named_error(tmp_path: Path) -> None:
-    lay(tmp_path, {"mesh.yaml": b"mesh: lab\n", "nodes/athens.yaml": b"x\n"})
+    write_tree_files(tmp_path, {"mesh.yaml": b"mesh: lab\n", "nodes/athens.yaml": b"x\n"})
     committed(tmp_path)
     for path in sorted((tmp_path / ".git" / "objects").glob("??/*")):
         kept = path.read_bytes()
@@ -439,7 +435,7 @@ def test_row_32_a_missing_or_broken_object_is_a_named_error(tmp_path: Path) -> N
 # --- errors with suggested fixes -----------------------------------------------------------------------
 
 
-def test_no_repository_no_commit_no_revision(tmp_path: Path) -> None:
+def test_missing_repository_commit_or_revision_is_reported(tmp_path: Path) -> None:
     with pytest.raises(RepoError, match="not a git repository") as caught:
         open_tree(tmp_path, "HEAD")
     assert caught.value.command == f"git init {tmp_path}"
@@ -458,7 +454,7 @@ def test_no_repository_no_commit_no_revision(tmp_path: Path) -> None:
             open_tree(missing, "HEAD")
 
 
-def test_a_shallow_clone(tmp_path: Path) -> None:
+def test_commit_missing_from_shallow_clone_is_reported(tmp_path: Path) -> None:
     (tmp_path / "work").mkdir()
     first = committed(tmp_path / "work").commit
     committed(tmp_path / "work")
@@ -470,11 +466,11 @@ def test_a_shallow_clone(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-def test_a_repository_of_another_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_foreign_owner_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     require(os.geteuid() == 0, "only root can give a repository to another user")
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     (tmp_path / "home").mkdir()
-    lay(tmp_path / "work", GOOD)
+    write_tree_files(tmp_path / "work", GOOD)
     committed(tmp_path / "work")
     subprocess.run(["chown", "-R", "65534", tmp_path / "work"], check=True)
     with pytest.raises(RepoError, match="belongs to another user") as caught:
@@ -485,13 +481,13 @@ def test_a_repository_of_another_user(tmp_path: Path, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.rule("S30")
-def test_row_30_hostile_settings_of_the_environment_and_replacements_do_nothing(
+def test_row_30_git_environment_and_replace_refs_are_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lay(tmp_path / "work", GOOD)
+    write_tree_files(tmp_path / "work", GOOD)
     commit = committed(tmp_path / "work").commit
     assert commit
-    lay(tmp_path / "work", {"mesh.yaml": b"mesh: other\n"})
+    write_tree_files(tmp_path / "work", {"mesh.yaml": b"mesh: other\n"})
     other = committed(tmp_path / "work").commit
     assert other
     git(tmp_path / "work", "replace", commit, other)
@@ -501,7 +497,7 @@ def test_row_30_hostile_settings_of_the_environment_and_replacements_do_nothing(
 
 
 def test_reading_leaves_no_trace(tmp_path: Path) -> None:
-    lay(tmp_path, GOOD)
+    write_tree_files(tmp_path, GOOD)
     committed(tmp_path)
     shutil.copytree(tmp_path, tmp_path.parent / "copy", symlinks=True)
     open_tree(tmp_path, "HEAD")

@@ -19,15 +19,15 @@ from gitmesh.repo.yaml import document, fast_path
 from gitmesh.repo.yaml.fast_path import is_safe_for_fast_reader
 from gitmesh.repo.yaml.strict import strictly_equal
 from tests.real import PROJECT, shared
-from tests.repo.documents import slowly, value_of
+from tests.repo.documents import read_slowly, value_of
 
 
-def agree(text: str) -> None:
+def assert_readers_agree(text: str) -> None:
     """Assert that `read` gives the same result as the slow reader."""
     if re.search(fast_path._DOUBTFUL, text):
-        assert fast_path._suspicious(text)
+        assert fast_path._may_be_ambiguous(text)
     value, refusals = document.read("f.yaml", text.encode("utf-8", "surrogatepass"))
-    slow_value, slow_refusals = slowly(text.removeprefix("\ufeff"))
+    slow_value, slow_refusals = read_slowly(text.removeprefix("\ufeff"))
     assert strictly_equal(value, slow_value)
     assert bool(refusals) == bool(slow_refusals)
 
@@ -37,12 +37,12 @@ def test_the_readers_agree_on_real_files(folder: str) -> None:
     files = sorted(shared(folder).rglob("*.yaml"))
     assert files
     for file in files:
-        agree(file.read_text("utf-8"))
+        assert_readers_agree(file.read_text("utf-8"))
 
 
 def test_the_template_is_read_fast() -> None:
     """Importing the slow reader would take a sixth of the time to check the template."""
-    assert [text for text in real("template") if not is_safe_for_fast_reader(text)] == []
+    assert [text for text in real_documents("template") if not is_safe_for_fast_reader(text)] == []
 
 
 def test_the_example_mesh_is_read_fast() -> None:
@@ -150,11 +150,11 @@ ENDINGS = ("", "]", "}", "\n", "\nz: 1\n", '"\n', "'\n")
 @example("k: 'a:'\n", ["j: 'a", "\n"], "b'\n")
 @given(st.sampled_from(OPENINGS), st.lists(st.sampled_from(PIECES), max_size=12), st.sampled_from(ENDINGS))
 def test_the_readers_agree_on_anything(opening: str, pieces: list[str], ending: str) -> None:
-    agree(opening + "".join(pieces) + ending)
+    assert_readers_agree(opening + "".join(pieces) + ending)
 
 
 @lru_cache(maxsize=2)
-def real(folder: str) -> list[str]:
+def real_documents(folder: str) -> list[str]:
     """Return the YAML documents of a reference folder or the template."""
     base = asset("mesh-repo-template") if folder == "template" else shared(folder)
     return [file.read_text("utf-8") for file in sorted(base.rglob("*.yaml"))]
@@ -178,7 +178,7 @@ def mutated(data: st.DataObject, text: str) -> str:
 @settings(max_examples=150, deadline=None)
 @given(data=st.data())
 def test_the_readers_agree_on_real_files_with_mistakes(folder: str, data: st.DataObject) -> None:
-    agree(mutated(data, data.draw(st.sampled_from(real(folder)))))
+    assert_readers_agree(mutated(data, data.draw(st.sampled_from(real_documents(folder)))))
 
 
 @settings(max_examples=200, deadline=None)
@@ -235,7 +235,7 @@ def test_row_25_every_invalid_case_of_the_suite_is_refused() -> None:
 
 
 @pytest.mark.rule("S25")
-def test_row_25_the_valid_cases_that_are_refused_are_those_written_down() -> None:
+def test_row_25_refused_valid_cases_match_known_list() -> None:
     listed = tomllib.loads((PROJECT / "tests/repo/yaml_refused.toml").read_text())
     assert all(each["why"] for each in listed.values())
     refused_ones = [
@@ -246,7 +246,7 @@ def test_row_25_the_valid_cases_that_are_refused_are_those_written_down() -> Non
     assert sorted(refused_ones) == sorted(name for each in listed.values() for name in each["cases"])
 
 
-def test_what_is_read_of_the_suite_is_what_it_says() -> None:
+def test_accepted_suite_cases_have_expected_values() -> None:
     read = 0
     for name, case in suite():
         value, refusals = document.read(name, plain(case["yaml"]).encode())

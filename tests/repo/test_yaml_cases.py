@@ -52,7 +52,7 @@ def test_c02_a_bare_equals_sign_is_text() -> None:
 
 
 @pytest.mark.rule("S25")
-def test_c04_a_key_that_stands_twice_is_refused_with_both_lines() -> None:
+def test_c04_duplicate_key_is_refused_with_both_lines() -> None:
     value, [refusal] = read("f", b"name: a\nother: x\nname: b\n")
     assert value is None
     assert (refusal.code, place(refusal)) == (Code.YAML_DUPLICATE_KEY, (3, 1))
@@ -82,7 +82,7 @@ def test_c07_an_octal_number_is_refused_and_written_quoted() -> None:
     st.text(st.characters(exclude_categories=["C", "Z"]), max_size=6)
     | st.from_regex(r"[-+.0-9_:eExo]{1,6}", fullmatch=True)
 )
-def test_c07_what_is_written_reads_alike_under_yaml_1_1_and_1_2(text: str) -> None:
+def test_c07_output_parses_identically_in_yaml_1_1_and_1_2(text: str) -> None:
     written = f"k: {render(text)}\n"
     assert strictly_equal(read("f", written.encode())[0], {"k": text})
     for version in ((1, 1), (1, 2)):
@@ -93,7 +93,7 @@ def test_c07_what_is_written_reads_alike_under_yaml_1_1_and_1_2(text: str) -> No
 
 @pytest.mark.rule("S26")
 @pytest.mark.parametrize("written", ["On", "yes", "no", "off", "n", "Y"])
-def test_c08_a_word_that_yaml_1_1_takes_for_a_boolean_is_the_word(written: str) -> None:
+def test_c08_yaml_1_1_boolean_stays_a_string(written: str) -> None:
     assert environment(written) == (written,)
 
 
@@ -106,7 +106,7 @@ def test_c08_a_value_that_readers_disagree_about_is_refused(written: str) -> Non
 
 @pytest.mark.rule("S26")
 @pytest.mark.parametrize("written", ["12: x\n", "~: x\n", "true: x\n", "a: {12: x}\n", "? 12\n: x\n"])
-def test_c10_a_key_that_is_no_text_is_refused_at_its_place(written: str) -> None:
+def test_c10_non_string_key_is_refused_at_its_location(written: str) -> None:
     assert all(code in (Code.YAML_SCALAR, Code.YAML_FEATURE) for code, _ in refused(written))
     _, refusals = read("f", written.encode())
     where = place(refusals[-1])
@@ -142,7 +142,7 @@ def test_c16_a_tag_is_refused_and_nothing_is_run(tmp_path: Path, tag: str) -> No
     assert not witness.exists()
 
 
-def test_c65_git_that_rewrites_line_ends_changes_no_sealed_file_and_no_meaning(tmp_path: Path) -> None:
+def test_c65_autocrlf_changes_no_encrypted_file_or_value(tmp_path: Path) -> None:
     folder = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
     sealed = {f"{each}/one.yaml": b"id: ENC[one]\nvalue: ENC[two]\n" for each in ("handed", "trust")}
     for name, blob in sealed.items():

@@ -14,7 +14,7 @@ from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code
 from gitmesh.report.causes import Cause, fold_causes
 from gitmesh.report.notices import problems_in
-from gitmesh.report.overview import Overview, render, sentence
+from gitmesh.report.overview import Overview, describe_cause, render
 from gitmesh.report.report_summary import read_report, with_neighbour_reports
 from gitmesh.report.status import MeshStatus
 from gitmesh.report.uses import Use
@@ -41,11 +41,11 @@ def failed(subject: str, reason: Reason, message: str = "is broken", **more) -> 
     return Condition(subject, reason, message, Severity.FAILED, NOW - 90, **more)
 
 
-def cut_off(reason: Reason, who=APPS, whom: str = DATABASE) -> list[Condition]:
+def unreachable_conditions(reason: Reason, who=APPS, whom: str = DATABASE) -> list[Condition]:
     return [failed(each, reason, f"can't reach {whom}: no answer at 10.7.0.12:5432", on=whom) for each in who]
 
 
-def told(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
+def build_overview(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
     """Return the overview for nodes that report `conditions`.
 
     Unless `ages` overrides it, those nodes reported just now and the others at 12:38.
@@ -59,7 +59,7 @@ def told(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
             conditions=tuple(conditions.get(name, ())),
             paused=ReportedPause("repair", NOW + 600) if name in paused else None,
         )  # fmt: skip
-        found.append(read_report(report, approved, ids, RECORD, NOW))
+        found.append(read_report(report, approved, ids, record=RECORD, now=NOW))
     nodes = with_neighbour_reports(found, NOW)
     return Overview.of(
         MeshStatus("hellas", 1, "c" * 40, nodes, now=NOW, approved=NOW - 600, uses=USES, vault=VAULT)
@@ -67,11 +67,11 @@ def told(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
 
 
 def sentences(overview: Overview) -> list[str]:
-    return [f"{each.condition.severity} {sentence(each)}" for each in overview.causes]
+    return [f"{each.condition.severity} {describe_cause(each)}" for each in overview.causes]
 
 
-def test_all_is_well_in_three_lines() -> None:
-    assert render(told()) == (
+def test_healthy_status_has_three_lines() -> None:
+    assert render(build_overview()) == (
         "hellas: all services are healthy\n\n"
         "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, running on all nodes\n"
         "healthy: caddy@delphi, gitea@athens, gitmesh-vault@delphi, miniflux@athens, postgres@sparta "
@@ -81,9 +81,9 @@ def test_all_is_well_in_three_lines() -> None:
 
 def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
     sick = [failed(APPS[0], Reason.UNHEALTHY), failed(APPS[1], Reason.CONTAINER_ENDED)]
-    found = told(
-        athens=[*cut_off(Reason.NODE_UNREACHABLE), *sick],
-        delphi=cut_off(Reason.PORT_UNREACHABLE, [EDGE], APPS[1]),
+    found = build_overview(
+        athens=[*unreachable_conditions(Reason.NODE_UNREACHABLE), *sick],
+        delphi=unreachable_conditions(Reason.PORT_UNREACHABLE, [EDGE], APPS[1]),
     )
     assert render(found) == (
         "hellas: something is wrong with sparta\n\n"
@@ -100,7 +100,9 @@ def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
 
 
 def test_a_machine_that_reports_is_not_called_silent() -> None:
-    (said,) = sentences(told(athens=cut_off(Reason.NODE_UNREACHABLE), sparta=[], ages={"sparta": 30}))
+    (said,) = sentences(
+        build_overview(athens=unreachable_conditions(Reason.NODE_UNREACHABLE), sparta=[], ages={"sparta": 30})
+    )
     assert (
         said == f"failed sparta cannot be reached from athens: no answer at 10.7.0.12:5432; so {NO_DATABASE}"
     )
@@ -108,39 +110,43 @@ def test_a_machine_that_reports_is_not_called_silent() -> None:
 
 def test_two_that_are_cut_off_from_each_other_are_both_alive() -> None:
     nodes = {"athens": APPS, "sparta": (DATABASE, "caddy@sparta")}
-    found = told(
+    found = build_overview(
         nodes,
-        athens=cut_off(Reason.NODE_UNREACHABLE),
-        sparta=cut_off(Reason.NODE_UNREACHABLE, ["caddy@sparta"], APPS[0]),
+        athens=unreachable_conditions(Reason.NODE_UNREACHABLE),
+        sparta=unreachable_conditions(Reason.NODE_UNREACHABLE, ["caddy@sparta"], APPS[0]),
         ages={"sparta": 100},
     )
     assert found.wrong and all(each.condition.reason is not Reason.NODE_SILENT for each in found.causes)
 
 
-def test_one_witness_of_a_dead_machine_speaks_for_all_who_need_it() -> None:
-    (said,) = sentences(told(athens=cut_off(Reason.NODE_UNREACHABLE, APPS[:1])))
+def test_one_unreachable_report_covers_all_consumers() -> None:
+    (said,) = sentences(build_overview(athens=unreachable_conditions(Reason.NODE_UNREACHABLE, APPS[:1])))
     assert said.endswith(NO_DATABASE)
 
 
-def test_a_silent_machine_that_nobody_misses_is_said_to_take_nothing_away() -> None:
-    assert sentences(told(ages={"sparta": 7200})) == ["failed sparta has not reported since 10:40 UTC"]
+def test_stale_report_alone_implies_no_outage() -> None:
+    assert sentences(build_overview(ages={"sparta": 7200})) == [
+        "failed sparta has not reported since 10:40 UTC"
+    ]
 
 
-def test_a_machine_that_is_paused_for_repair_is_no_alarm() -> None:
-    found = told(athens=cut_off(Reason.NODE_UNREACHABLE), paused=["sparta"], ages={"sparta": 9 * 3600})
+def test_paused_node_raises_no_alarm() -> None:
+    found = build_overview(
+        athens=unreachable_conditions(Reason.NODE_UNREACHABLE), paused=["sparta"], ages={"sparta": 9 * 3600}
+    )
     assert not found.wrong and not found.under_way and not problems_in(found).causes
     assert sentences(found) == [
         f"paused sparta is paused until 2027-01-15 12:50 UTC: repair; so {NO_DATABASE}"
     ]
 
 
-def test_a_database_that_ended_is_told_with_its_last_line() -> None:
+def test_exited_database_shows_last_log_line() -> None:
     ended = failed(
         DATABASE, Reason.CONTAINER_ENDED, "ended with status 1", lines=("starting", "FATAL: no space")
     )
-    found = told(
+    found = build_overview(
         sparta=[failed(DATABASE, Reason.BACKEND_DOWN), ended],
-        athens=[*cut_off(Reason.PORT_UNREACHABLE), failed(APPS[2], Reason.UNHEALTHY)],
+        athens=[*unreachable_conditions(Reason.PORT_UNREACHABLE), failed(APPS[2], Reason.UNHEALTHY)],
     )
     assert sentences(found) == [
         f"failed postgres@sparta ended with status 1: FATAL: no space; so {NO_DATABASE}"
@@ -148,48 +154,51 @@ def test_a_database_that_ended_is_told_with_its_last_line() -> None:
     assert "         | starting\n         | FATAL: no space\n" in render(found)
 
 
-def test_a_job_that_fails_without_its_database_is_no_cause() -> None:
+def test_job_failure_is_attributed_to_missing_database() -> None:
     jobs = [failed(APPS[0], Reason.START_FAILED), failed(APPS[1], Reason.JOB_FAILED)]
-    assert told(athens=[*cut_off(Reason.NODE_UNREACHABLE), *jobs]).summary == "something is wrong with sparta"
-    assert told(athens=jobs, sparta=[failed(DATABASE, Reason.DATA_MISSING)]).summary.endswith(
+    assert (
+        build_overview(athens=[*unreachable_conditions(Reason.NODE_UNREACHABLE), *jobs]).summary
+        == "something is wrong with sparta"
+    )
+    assert build_overview(athens=jobs, sparta=[failed(DATABASE, Reason.DATA_MISSING)]).summary.endswith(
         f"with {DATABASE}"
     )
 
 
-def test_what_ended_before_it_was_put_back_is_no_second_cause() -> None:
+def test_exit_before_rollback_is_not_a_second_cause() -> None:
     back, ended = failed(APPS[0], Reason.ROLLED_BACK, "was put back"), failed(APPS[0], Reason.CONTAINER_ENDED)
-    assert sentences(told(athens=[back, replace(ended, since=NOW - 200)])) == [
+    assert sentences(build_overview(athens=[back, replace(ended, since=NOW - 200)])) == [
         f"failed {APPS[0]} was put back"
     ]
-    assert len(told(athens=[back, replace(ended, since=NOW - 10)]).causes) == 2
+    assert len(build_overview(athens=[back, replace(ended, since=NOW - 10)]).causes) == 2
 
 
-def test_a_full_disk_explains_what_ended_on_it() -> None:
+def test_full_disk_explains_container_exits() -> None:
     theirs = [
         failed("sparta", Reason.DISK_FULL, "has a full disk at /srv"),
         failed(DATABASE, Reason.CONTAINER_ENDED),
     ]
-    found = told(sparta=[*theirs, failed(DATABASE, Reason.BACKEND_DOWN)])
+    found = build_overview(sparta=[*theirs, failed(DATABASE, Reason.BACKEND_DOWN)])
     assert sentences(found) == [f"failed sparta has a full disk at /srv: {NO_DATABASE}"]
 
 
-def test_two_things_that_are_wrong_are_two_causes() -> None:
-    found = told(
+def test_independent_failures_are_separate_causes() -> None:
+    found = build_overview(
         sparta=[failed(DATABASE, Reason.JOB_FAILED)], athens=[failed(APPS[0], Reason.CONTAINER_ENDED)]
     )
     assert found.summary == "something is wrong with gitea@athens and postgres@sparta"
 
 
-def test_those_who_have_not_looked_again_do_not_keep_a_database_wrong() -> None:
-    stale = {"athens": cut_off(Reason.PORT_UNREACHABLE)}
-    assert told(**stale, ages={"athens": 40, "sparta": 900}).wrong
-    back = told(**stale, ages={"athens": 40, "sparta": 10})
+def test_stale_consumer_reports_do_not_mask_recovery() -> None:
+    stale = {"athens": unreachable_conditions(Reason.PORT_UNREACHABLE)}
+    assert build_overview(**stale, ages={"athens": 40, "sparta": 900}).wrong
+    back = build_overview(**stale, ages={"athens": 40, "sparta": 10})
     assert back.under_way and not back.wrong
 
 
-def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing() -> None:
+def test_wait_becomes_failure_when_overdue() -> None:
     wait = waiting_condition(APPS[0], "mesh-vault", f"{APPS[0]}.key")
-    soon, late = (told(athens=[replace(wait, since=NOW - each)]) for each in (300, 900))
+    soon, late = (build_overview(athens=[replace(wait, since=NOW - each)]) for each in (300, 900))
     assert sentences(soon) == [
         "waiting gitea@athens is waiting for key from the vault"
     ] and "try:" not in render(soon)
@@ -197,7 +206,7 @@ def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing(
         "usual: the vault has not sealed the secret for this node"
     )
     assert "try: gitmesh vault status  # as root on delphi" in render(late)
-    dead = told(athens=[replace(wait, since=NOW - 900)], ages={"delphi": 7200})
+    dead = build_overview(athens=[replace(wait, since=NOW - 900)], ages={"delphi": 7200})
     assert sentences(dead) == [
         "failed delphi has not reported since 10:40 UTC: gitea@athens is waiting for it"
     ]
@@ -205,7 +214,7 @@ def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing(
 
 def test_the_controller_is_blamed_for_its_own_failures_alone() -> None:
     job = failed(VAULT, Reason.JOB_FAILED)
-    status = replace(told(delphi=[job]).status, controller=VAULT)
+    status = replace(build_overview(delphi=[job]).status, controller=VAULT)
     refused, waits = failed("main", Reason.MAIN_REFUSED), Condition("main", Reason.AWAITS_DEPLOY, "is ahead")
     assert sentences(Overview.of(replace(status, conditions=[refused]))) == ["failed main is broken"]
     (said,) = sentences(Overview.of(replace(status, conditions=[waits])))
@@ -215,39 +224,39 @@ def test_the_controller_is_blamed_for_its_own_failures_alone() -> None:
 
 def test_a_node_blames_nobody_that_it_does_not_serve() -> None:
     lies = [failed(APPS[0], Reason.CONTAINER_ENDED), failed(VAULT, Reason.PROVIDER_REFUSED)]
-    assert {each.condition.subject for each in told(sparta=lies).causes} == {"sparta"}
-    assert "gitmesh logs" not in render(told(sparta=lies))
-    assert told(sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED)]).summary.endswith(APPS[0])
+    assert {each.condition.subject for each in build_overview(sparta=lies).causes} == {"sparta"}
+    assert "gitmesh logs" not in render(build_overview(sparta=lies))
+    assert build_overview(sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED)]).summary.endswith(APPS[0])
 
 
-def test_the_same_on_forty_nodes_is_said_once() -> None:
+def test_same_failure_on_many_nodes_is_folded() -> None:
     nodes = {f"n{number:02}": (f"exporter@n{number:02}", f"agent@n{number:02}") for number in range(40)}
     ended = {
         name: [failed(ids[0], Reason.CONTAINER_ENDED, "ended with status 2")] for name, ids in nodes.items()
     }
-    text = render(told(nodes, **ended))
+    text = render(build_overview(nodes, **ended))
     assert "the same on 39 more nodes: n01, n02, n03, n04, n05 and 34 more" in text
     assert text.endswith("healthy: agent on 40 nodes\n") and len(text.splitlines()) <= 10
 
 
-def test_each_node_gets_the_commands_that_are_its_own() -> None:
+def test_node_specific_commands_are_not_folded() -> None:
     nodes = {name: (f"postgres@{name}",) for name in ("athens", "sparta")}
     says = "lacks its data: then say so: gitmesh assign postgres {} --moved data"
     waits = {name: [failed(ids[0], Reason.DATA_MISSING, says.format(name))] for name, ids in nodes.items()}
-    text = render(told(nodes, **waits))
+    text = render(build_overview(nodes, **waits))
     assert all(says.format(name) in text for name in nodes)
 
 
-def test_each_reason_has_its_page_in_order_and_none_is_a_refusals_code() -> None:
+def test_every_reason_has_page_and_distinct_code() -> None:
     assert list(explain.reasons()) == list(Reason)
     assert not set(Reason) & set(Code)
     assert all(re.match(r"# \S+\n\n[A-Za-z].{60}", each, re.DOTALL) for each in explain.reasons().values())
 
 
-def test_a_vault_without_its_store_is_one_cause_with_the_command_that_ends_it() -> None:
+def test_lost_vault_store_is_one_cause_with_fix() -> None:
     unsigned = "vault-index: no signature of a key that may sign it"
     lost = "it did not run: its store is not there; bring it back: gitmesh vault recover --key RECOVERY.age"
-    found = told(
+    found = build_overview(
         delphi=[
             *(
                 failed(VAULT, Reason.VAULT_FAILED, f"makes and seals no secrets: {e}")
@@ -263,9 +272,9 @@ def test_a_vault_without_its_store_is_one_cause_with_the_command_that_ends_it() 
     ]
 
 
-def test_a_server_that_refuses_its_administrator_is_not_said_to_be_silent() -> None:
+def test_rejected_admin_login_is_not_reported_as_down() -> None:
     refuses = "has trouble: refuses its administrator; what `gitmesh reveal x` shows has to be its password"
-    found = told(
+    found = build_overview(
         sparta=[failed(DATABASE, Reason.PROVIDER_REFUSED, refuses), failed(DATABASE, Reason.BACKEND_DOWN)]
     )
     assert sentences(found) == [f"failed {DATABASE} {refuses}; so {NO_DATABASE}"]
@@ -285,8 +294,10 @@ ANEW = "or let it begin anew: gitmesh assign gitea athens --fresh database"
         ("the server says no", ["gitmesh logs gitea@athens"]),
     ],
 )
-def test_what_a_provider_has_lost_is_not_looked_for_in_a_log(ways: str, offered: list[str]) -> None:
-    found = told(sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED, f"has trouble with its database: {ways}")])
+def test_lost_provider_data_suggests_recovery_not_logs(ways: str, offered: list[str]) -> None:
+    found = build_overview(
+        sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED, f"has trouble with its database: {ways}")]
+    )
     assert re.findall("try: (.*)", render(found)) == offered
 
 

@@ -15,7 +15,7 @@ SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "edited.
 
 
 @pytest.mark.parametrize("action", ACTIONS)
-def test_an_edit_that_resolves(action: str) -> None:
+def test_resolved_edit_matches_schema(action: str) -> None:
     found = edit_result_json([("assignments/athens/gitea.yaml", action)], [], {}, ["copy its directory"])
     SCHEMA.validate(found)
     assert found == {
@@ -28,7 +28,7 @@ def test_an_edit_that_resolves(action: str) -> None:
 
 
 @pytest.mark.rule("B10")
-def test_an_edit_says_what_is_still_refused() -> None:
+def test_edit_lists_remaining_refusals() -> None:
     refusals = [Refusal(Code.SCHEMA, each, "wrong", At("a.yaml", (each,))) for each in ("one", "two")]
     found = edit_result_json([("a.yaml", "changed")], refusals, {"a.yaml": b"one: 1\ntwo: 2\n"})
     SCHEMA.validate(found)
@@ -36,11 +36,11 @@ def test_an_edit_says_what_is_still_refused() -> None:
     assert [(each["subject"], each["at"]["line"]) for each in found["refusals"]] == [("one", 1), ("two", 2)]
 
 
-def test_another_action_is_none() -> None:
+def test_unknown_action_raises() -> None:
     with pytest.raises(ValueError, match="added, changed, removed, unchanged"):
         edit_result_json([("a.yaml", "edited")], [], {})
 
 
-def test_the_schema_refuses_a_result_that_its_refusals_deny() -> None:
+def test_schema_rejects_refused_result_without_refusals() -> None:
     with pytest.raises(jsonschema.ValidationError):
         SCHEMA.validate(edit_result_json([], [], {}) | {"result": "refused"})

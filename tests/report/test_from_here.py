@@ -49,11 +49,11 @@ def copy(tmp_path: Path) -> str:
     return with_ssh(said, "athens", lambda _: "sh -c")
 
 
-def pasted(line: str) -> subprocess.CompletedProcess[str]:
+def run_shell(line: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["sh", "-c", line], capture_output=True, text=True, check=False)
 
 
-def looks(folder: Path) -> dict[str, object]:
+def snapshot(folder: Path) -> dict[str, object]:
     """Return the content and metadata that a copy must preserve."""
     found: dict[str, object] = {}
     for each in (folder, *folder.iterdir()):
@@ -69,14 +69,14 @@ def looks(folder: Path) -> dict[str, object]:
 
 @pytest.mark.real
 @pytest.mark.parametrize("older", [False, True])
-def test_a_copy_is_the_same_and_keeps_what_it_replaces(tmp_path: Path, copy: str, older: bool) -> None:
+def test_copy_is_exact_and_keeps_replaced_data(tmp_path: Path, copy: str, older: bool) -> None:
     new = tmp_path / "at/$new one"
     if older:
         new.mkdir(parents=True)
         for name in ("file", "deleted"):
             (new / name).write_text("older")
-    assert (done := pasted(copy)).returncode == 0, done.stderr
-    assert looks(new) == looks(tmp_path / "old's")
+    assert (done := run_shell(copy)).returncode == 0, done.stderr
+    assert snapshot(new) == snapshot(tmp_path / "old's")
     kept = {each.name: each.read_text() for each in new.parent.glob("*.until-*/*")}
     assert kept == ({"file": "older", "deleted": "older"} if older else {})
     assert not list(new.parent.glob("*.coming-*"))
@@ -95,36 +95,36 @@ def test_a_copy_is_the_same_and_keeps_what_it_replaces(tmp_path: Path, copy: str
 def test_a_copy_that_fails_changes_nothing(tmp_path: Path, copy: str, whole: str, broken: str) -> None:
     (new := tmp_path / "at/$new one").mkdir(parents=True)
     (new / "older").touch()
-    assert whole in copy and pasted(copy.replace(whole, broken)).returncode
+    assert whole in copy and run_shell(copy.replace(whole, broken)).returncode
     assert set(new.parent.rglob("*")) == {new, new / "older"}
 
 
 @pytest.mark.real
 @pytest.mark.parametrize("empty", [False, True])
-def test_a_copy_of_nothing_says_so_and_puts_no_good_one_aside(tmp_path: Path, copy: str, empty: bool) -> None:
+def test_empty_source_fails_and_leaves_target_intact(tmp_path: Path, copy: str, empty: bool) -> None:
     (tmp_path / "at").mkdir()
     new = (tmp_path / "old's").rename(tmp_path / "at/$new one")
     if empty:
         (tmp_path / "old's/lost+found").mkdir(parents=True)
-    done = pasted(copy)
+    done = run_shell(copy)
     assert done.returncode and "the source has no files" in done.stderr
     assert list(new.parent.iterdir()) == [new] and (new / "file").exists()
 
 
-def test_what_a_node_means_for_itself_is_one_word_to_the_shell_here(tmp_path: Path) -> None:
+def test_remote_command_is_quoted_as_one_argument(tmp_path: Path) -> None:
     with RootDir(tmp_path) as root:
         said = guarded(root, "touch 'a b' $(reboot)")
     ssh, host, there = shlex.split(with_ssh(said, "athens", by_address))
     assert (ssh, host) == ("ssh", "root@athens.example.org") and "; then touch 'a b' $(reboot); " in there
 
 
-def test_each_machine_of_a_databases_copy_is_reached_its_own_way() -> None:
+def test_database_copy_uses_each_nodes_ssh_address() -> None:
     said = guarded_by("athens", 'ssh root@sparta "dump" | ssh root@delphi "load"')
     assert GUARDED.fullmatch(said)
     assert with_ssh(said, "athens", by_address).count(".example.org ") == 3
 
 
-def test_a_hint_names_the_way_unless_this_is_the_node() -> None:
+def test_hint_uses_ssh_unless_node_is_local() -> None:
     hint = Hint("gitmesh pull --retry", "sparta", remark="unless a commit has to mend it")
     there = "ssh root@sparta.example.org 'gitmesh pull --retry'  # unless a commit has to mend it"
     assert hint_with_ssh(hint, by_address) == there

@@ -24,13 +24,13 @@ def refusal(at: At = NOWHERE, text: str = "wrong") -> Refusal:
         (NOWHERE, "title=schema"),
     ],
 )
-def test_an_annotation_stands_at_its_place(at: At, head: str) -> None:
+def test_annotation_has_location(at: At, head: str) -> None:
     line = f"::error {head}::a.yaml: wrong%0Amend it: git mv a b%0Aor not\n"
     assert github.render([refusal(at)], FILES) == line
 
 
 @pytest.mark.rule("F6")
-def test_an_annotation_begins_no_command_of_its_own() -> None:
+def test_annotation_cannot_inject_workflow_commands() -> None:
     hostile = "100%\n::set-env name=PATH::/opt/x\r\n::error::x"
     printed = github.render([refusal(At("x,line=9:\n::stop-commands::y"), hostile)], {})
     assert printed.count("\n") == 1
@@ -53,13 +53,13 @@ def test_an_annotation_begins_no_command_of_its_own() -> None:
         ("é 漢 😀", "é 漢 😀", "é 漢 😀"),
     ],
 )
-def test_it_escapes_as_the_runners_own_toolkit(said: str, in_message: str, in_property: str) -> None:
+def test_escaping_matches_actions_toolkit(said: str, in_message: str, in_property: str) -> None:
     # `escapeData` and `escapeProperty` of actions/toolkit, packages/core/src/command.ts.
     assert github.escape_message(said) == in_message
     assert github.escape_property(said) == in_property
 
 
-def test_a_comment_has_everything_and_a_heading() -> None:
+def test_comment_has_heading_and_all_refusals() -> None:
     found = [refusal(At("a.yaml", ("two",))), refusal(At("a.yaml", ("one",)))]
     text = markdown.render(found, FILES)
     assert text.startswith(
@@ -70,7 +70,7 @@ def test_a_comment_has_everything_and_a_heading() -> None:
 
 
 @pytest.mark.rule("F6")
-def test_nothing_in_a_comment_closes_its_block() -> None:
+def test_content_cannot_close_code_fence() -> None:
     at = At("a.yaml", span=Span(2, 1, 2, 2))
     text = markdown.render([refusal(at, "`````` @everyone")], {"a.yaml": b"a: |\n```` [x](https://evil)\n"})
     lines = text.split("\n")
@@ -80,7 +80,7 @@ def test_nothing_in_a_comment_closes_its_block() -> None:
     assert lines.index(fence) > next(number for number, line in enumerate(lines) if "evil" in line)
 
 
-def test_nothing_refused_says_nothing() -> None:
+def test_no_refusals_produce_no_output() -> None:
     assert markdown.render([], {}) == github.render([], {}) == ""
 
 
@@ -90,14 +90,14 @@ def many(count: int, text: str = "wrong") -> list[Refusal]:
 
 @pytest.mark.rule("B10")
 @pytest.mark.parametrize(("count", "lines", "left"), [(9, 9, 0), (10, 10, 0), (11, 10, 2), (40, 10, 31)])
-def test_the_tenth_annotation_counts_what_the_runner_would_drop(count: int, lines: int, left: int) -> None:
+def test_tenth_annotation_counts_omitted_refusals(count: int, lines: int, left: int) -> None:
     printed = github.render(many(count), {}).splitlines()
     assert len(printed) == lines
     assert all(each.startswith("::error file=") for each in printed[: lines - 1])
     assert printed[-1].startswith(f"::error title=gitmesh::{left} more refusals") == bool(left)
 
 
-def test_a_comment_is_no_longer_than_a_forge_takes() -> None:
+def test_comment_length_is_limited() -> None:
     whole = markdown.render(many(400), {})
     assert "more; run" not in whole
     found = many(2000)
@@ -114,5 +114,5 @@ def test_a_comment_is_no_longer_than_a_forge_takes() -> None:
     ("text", "shown"),
     [("a", "`a`"), ("`@ada`", "`` `@ada` ``"), ("a``b", "``` a``b ```"), ("a\nb\x1b", r"`a\nb\x1b`")],
 )
-def test_code_on_a_line_stays_code(text: str, shown: str) -> None:
+def test_inline_code_is_escaped(text: str, shown: str) -> None:
     assert markdown.code(text) == shown

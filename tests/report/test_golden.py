@@ -17,19 +17,23 @@ from tests.cases.test_cases import refusals_of
 from tests.real import PROJECT
 
 GOLDEN = PROJECT / "tests/report/golden"
-KEPT = ["name-held--by-another-app", "secret-exposed--in-a-remotes-url", "yaml-syntax--a-bracket-left-open"]
+GOLDEN_CASES = [
+    "name-held--by-another-app",
+    "secret-exposed--in-a-remotes-url",
+    "yaml-syntax--a-bracket-left-open",
+]
 
 
 @pytest.mark.rule("B10")
-@pytest.mark.parametrize("name", KEPT)
+@pytest.mark.parametrize("name", GOLDEN_CASES)
 @pytest.mark.parametrize("face", ["json", "sarif.json", "md", "github.txt"])
-def test_a_face_is_what_it_was(name: str, face: str) -> None:
+def test_output_matches_golden_file(name: str, face: str) -> None:
     files, refusals = refusals_of(CASES / "refused" / name)
     match face:
         case "json":
             found = json.dumps(as_json.refused(refusals, files), indent=1) + "\n"
         case "sarif.json":
-            log = sarif.log(refusals, files)
+            log = sarif.build_log(refusals, files)
             # The version and help text change independently of the format.
             driver = log["runs"][0]["tool"]["driver"]
             del driver["semanticVersion"]

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
-from tests.report.test_causes import APPS, DATABASE, cut_off, failed, told
+from tests.report.test_causes import APPS, DATABASE, build_overview, failed, unreachable_conditions
 
 pytestmark = pytest.mark.rule("G10")
 STOPPED = Condition(DATABASE, Reason.ASSIGNMENT_PAUSED, "is stopped", Severity.PAUSED)
 RESTARTING = Condition(DATABASE, Reason.STARTING, "is starting")
-UNREACHABLE = cut_off(Reason.PORT_UNREACHABLE)[0]
+UNREACHABLE = unreachable_conditions(Reason.PORT_UNREACHABLE)[0]
 
 
 @pytest.mark.parametrize(
@@ -18,13 +18,13 @@ UNREACHABLE = cut_off(Reason.PORT_UNREACHABLE)[0]
     [(STOPPED, UNREACHABLE), (STOPPED, failed(APPS[0], Reason.UNHEALTHY)), (RESTARTING, UNREACHABLE)],
 )
 def test_headline_starts_with_the_service_that_is_down(cause: Condition, symptom: Condition) -> None:
-    overview = told(sparta=[cause], athens=[symptom])
+    overview = build_overview(sparta=[cause], athens=[symptom])
     assert overview.summary.startswith(APPS[0]) and DATABASE in overview.summary
     assert overview.down == [APPS[0]]
     assert not overview.wrong, "the exit code stays 0"
 
 
 def test_a_wait_is_not_an_outage_and_does_not_hide_a_pause() -> None:
-    overview = told(sparta=[STOPPED], athens=[waiting_condition(APPS[1], "mesh-vault", "key")])
+    overview = build_overview(sparta=[STOPPED], athens=[waiting_condition(APPS[1], "mesh-vault", "key")])
     assert DATABASE in overview.summary and APPS[1] in overview.summary
     assert not overview.down

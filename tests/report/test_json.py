@@ -35,7 +35,7 @@ def refusal(code: Code = Code.AMBIGUOUS_PROVIDER, at: At = NOWHERE) -> Refusal:
     )
 
 
-def test_the_whole_form() -> None:
+def test_refusal_has_expected_json() -> None:
     files = {
         "assignments/athens/gitea.yaml": b"pins: {}\n",
         "modules/gitea/module.yaml": b"module: gitea\nrequires: {}\n",
@@ -86,7 +86,7 @@ def test_the_whole_form() -> None:
 
 
 @pytest.mark.parametrize("code", list(Code))
-def test_every_code_keeps_to_the_schema(code: Code, schema: jsonschema.Draft202012Validator) -> None:
+def test_every_code_matches_schema(code: Code, schema: jsonschema.Draft202012Validator) -> None:
     places = [NOWHERE, At("no/such/file.yaml"), At("x.yaml", span=Span(2, 3, 2, 9))]
     found = as_json.refused([refusal(code, at) for at in places], {"x.yaml": b"a: 1\nb: 2\n"}, None)
     schema.validate(json.loads(as_json.dump(found)))
@@ -105,7 +105,7 @@ def test_every_code_keeps_to_the_schema(code: Code, schema: jsonschema.Draft2020
         as_json.failed("no commit yet", "git commit"),
     ],
 )
-def test_the_other_outcomes_keep_to_the_schema(
+def test_other_outcomes_match_schema(
     outcome: dict[str, Json], schema: jsonschema.Draft202012Validator
 ) -> None:
     schema.validate(json.loads(as_json.dump(outcome)))
@@ -126,13 +126,15 @@ def test_the_other_outcomes_keep_to_the_schema(
         {"v": 1, "result": "failed", "commit": None, "refusals": []},
     ],
 )
-def test_the_schema_refuses(wrong: dict[str, Json], schema: jsonschema.Draft202012Validator) -> None:
+def test_schema_rejects_invalid_output(
+    wrong: dict[str, Json], schema: jsonschema.Draft202012Validator
+) -> None:
     with pytest.raises(jsonschema.ValidationError):
         schema.validate(wrong)
 
 
 @pytest.mark.rule("F6")
-def test_what_is_printed_is_ascii() -> None:
+def test_output_is_printable_ascii() -> None:
     hostile = Refusal(Code.SCHEMA, "\x1b[2J", "\u202e", At("\x1b.yaml"))
     printed = as_json.dump(as_json.refused([hostile], {}))
     assert printed.isascii() and printed.isprintable()

@@ -16,7 +16,7 @@ def changed(module: str, node: str, why: str = "image") -> OutlineItem:
     return OutlineItem(f"{module}@{node}: changed", steps)
 
 
-def test_the_same_change_is_said_once_and_what_differs_stays() -> None:
+def test_identical_changes_are_folded_across_nodes() -> None:
     own = {"web-7": (changed("gitea", "web-7"),), "web-9": (changed("agent", "web-9", "user"),)}
     nodes = [
         OutlineItem(each, own.get(each, ()) + (changed("agent", each),) * (each != "web-9")) for each in NODES

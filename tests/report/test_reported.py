@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.heartbeat import SILENT
+from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.record import EMPTY, AssignmentRecord, DataOrigin, Orphan, Record
 from gitmesh.core.model.rotation import Phase
 from gitmesh.report.overview import Overview
@@ -39,7 +39,7 @@ BACK = AssignmentNote(APP, RunState.ROLLED_BACK, NOW, "HTTP 503")
 
 
 def read(report: Report = REPORT, now: int = NOW, record: Record = EMPTY, **approved: Any) -> NodeStatus:
-    return read_report(report, replace(SLICE, **approved), [APP], record, now)
+    return read_report(report, replace(SLICE, **approved), [APP], record=record, now=now)
 
 
 @pytest.mark.rule("G10")
@@ -58,36 +58,36 @@ def read(report: Report = REPORT, now: int = NOW, record: Record = EMPTY, **appr
             "on delphi",
         ),
         ({"stale": "deploy: expired"}, "stale", "deploy: expired"),
-        ({"issued": NOW - SILENT - 1}, "stale", "has not reported since 20"),
+        ({"issued": NOW - SILENT_AFTER_SECONDS - 1}, "stale", "has not reported since 20"),
         ({"paused": ReportedPause("new disk", NOW + 1, here=True), "failed": (FAILED,)}, "paused", ""),
         ({"paused": ReportedPause("new disk", NOW)}, "applied", ""),
     ],
 )
-def test_one_word_for_how_it_stands(said: dict[str, Any], state: str, why: str) -> None:
+def test_report_maps_to_assignment_state(said: dict[str, Any], state: str, why: str) -> None:
     found = read(replace(REPORT, **said))
     assert found.assignments == {APP: state}
     assert why in "".join(found.why.get(APP, ()))
 
 
 @pytest.mark.rule("G10")
-def test_a_consumer_is_told_what_its_provider_says() -> None:
+def test_provider_failure_is_shown_on_consumer() -> None:
     gone = "store@sparta had the database app_athens for it, which is gone since 2027-01-02 03:04 UTC"
     report = replace(
         REPORT, node="sparta", failed=(ApplyFailure(f"{APP}.database", gone),), remarks=("a remark",)
     )
     app = NodeStatus("athens", assignments={APP: "applied"})
-    store = read_report(report, SLICE, ["store@sparta"], EMPTY, NOW)
+    store = read_report(report, SLICE, ["store@sparta"], record=EMPTY, now=NOW)
     athens, sparta = with_provider_reports([app, store])
     assert (athens.assignments, athens.why) == ({APP: "failed"}, {APP: [gone]})
     assert (sparta.assignments, sparta.all_notes) == ({"store@sparta": "applied"}, ["a remark"])
-    stranger = read_report(replace(report, node="delphi"), SLICE, [], EMPTY, NOW)
+    stranger = read_report(replace(report, node="delphi"), SLICE, [], record=EMPTY, now=NOW)
     assert with_provider_reports([app, stranger]) == [app, stranger], "it has no such provider"
     silent = NodeStatus("athens", assignments={APP: "stale"})
     assert with_provider_reports([silent, store]) == [silent, store], "nothing is known of it"
 
 
 @pytest.mark.rule("G7")
-def test_a_pause_is_said_with_reason_and_end_and_ends_by_itself() -> None:
+def test_pause_shows_reason_and_expires() -> None:
     here = read(replace(REPORT, paused=ReportedPause("new disk", NOW + 60, here=True)))
     assert here.paused.startswith("paused on the machine until 20") and here.paused.endswith(" UTC: new disk")
     # A pause in git applies even before the node has pulled it.
@@ -97,7 +97,7 @@ def test_a_pause_is_said_with_reason_and_end_and_ends_by_itself() -> None:
 
 
 @pytest.mark.rule("G10", "E5")
-def test_drift_and_orphans_are_told() -> None:
+def test_drift_and_orphans_are_reported() -> None:
     drifted = AssignmentNote(APP, RunState.DRIFTED, NOW, "/etc/a, container web")
     orphan = Orphan("directory", "old@athens", "data", "athens", "/srv/old")
     record = Record(orphans={"o3": orphan, "o4": replace(orphan, node="sparta")})
@@ -112,7 +112,7 @@ def test_drift_and_orphans_are_told() -> None:
     ]
 
 
-def test_what_was_left_by_one_that_lacks_its_data_is_not_called_orphaned() -> None:
+def test_old_data_is_not_orphaned_while_service_lacks_data() -> None:
     record = Record(
         assignments={APP: AssignmentRecord("app_athens", places={"data": "/srv/new"})},
         orphans={"o1": Orphan("directory", APP, "data", "athens", "/srv/old", as_="app_athens")},
@@ -123,7 +123,7 @@ def test_what_was_left_by_one_that_lacks_its_data_is_not_called_orphaned() -> No
 
 
 @pytest.mark.rule("G10", "E5")
-def test_what_an_assignment_has_is_not_nobodys() -> None:
+def test_directory_in_use_is_not_reported_as_orphan() -> None:
     """A directory left under an old name may be, or contain, another assignment's data."""
     has = AssignmentRecord("app_old", places={"data": "/srv/app", "films": "/srv/media/films"})
     moving = {"data": DataOrigin("athens", "/srv/moving")}
@@ -137,7 +137,7 @@ def test_what_an_assignment_has_is_not_nobodys() -> None:
 
 
 @pytest.mark.rule("G10", "S7")
-def test_a_report_of_a_day_to_come_names_the_clocks() -> None:
+def test_future_report_warns_about_clocks() -> None:
     assert read(replace(REPORT, issued=NOW + 60)).notes == []
     (said,) = read(replace(REPORT, issued=NOW + 400 * 86_400)).notes
     assert said.startswith("the report is dated 20") and said.endswith("or the local clock is wrong")
@@ -154,17 +154,17 @@ def test_a_vault_that_does_not_run_has_failed() -> None:
 @pytest.mark.parametrize(
     ("subject", "fails"), [("vault", True), ("o3", True), ("gitea@sparta.database", False)]
 )
-def test_what_fails_of_a_node_itself_counts_too(subject: str, fails: bool) -> None:
+def test_node_level_failure_makes_status_fail(subject: str, fails: bool) -> None:
     found = read(replace(REPORT, failed=(ApplyFailure(subject, "no space"),)))
     node = NodeStatus("athens", 1, assignments={APP: "applied"}, conditions=found.conditions)
     assert Overview.of(MeshStatus("hellas", 1, "0" * 40, [node])).wrong is fails
 
 
 @pytest.mark.rule("D3", "G10")
-def test_a_login_at_a_new_provider_is_given_up_by_staying_with_the_old_one() -> None:
+def test_provider_move_is_cancelled_by_pinning_old_provider() -> None:
     database = "gitea@athens.database"
     moves = RotationProgress(database, Phase.ENSURE, 0, {}, leaves="postgres@sparta")
-    assert [each.command for each in moves.ways] == ["gitmesh pin gitea@athens database postgres@sparta"]
-    assert [each.command for each in replace(moves, leaves="").ways] == [
+    assert [each.command for each in moves.hints] == ["gitmesh pin gitea@athens database postgres@sparta"]
+    assert [each.command for each in replace(moves, leaves="").hints] == [
         f"gitmesh rotate {database} --abandon"
     ]

@@ -23,11 +23,11 @@ def refusal(code: Code = Code.SCHEMA, at: At = NOWHERE, text: str = "wrong") -> 
 
 
 def results(*refusals: Refusal, files: dict[str, bytes] = FILES) -> list[Json]:
-    found: list[Json] = sarif.log(refusals, files)["runs"][0]["results"]
+    found: list[Json] = sarif.build_log(refusals, files)["runs"][0]["results"]
     return found
 
 
-def test_a_result_stands_at_its_place() -> None:
+def test_result_has_location() -> None:
     (found,) = results(refusal(at=At("a b.yaml", ("two",))))
     assert found["locations"] == [
         {
@@ -43,14 +43,14 @@ def test_a_result_stands_at_its_place() -> None:
     assert found["message"]["text"] == "a.yaml: wrong\nmend: go"
 
 
-def test_what_stands_nowhere_has_no_location() -> None:
+def test_unknown_location_is_omitted() -> None:
     assert "locations" not in results(refusal())[0]
     (missing,) = results(refusal(at=At("no.yaml")))
     assert "region" not in missing["locations"][0]["physicalLocation"]
 
 
 def test_each_code_is_a_rule_with_its_page() -> None:
-    (run,) = sarif.log([refusal(code) for code in reversed(Code)], FILES)["runs"]
+    (run,) = sarif.build_log([refusal(code) for code in reversed(Code)], FILES)["runs"]
     rules = run["tool"]["driver"]["rules"]
     assert [each["id"] for each in rules] == sorted(code.value for code in Code)
     assert all(each["help"]["text"] == explain.page(each["id"]) for each in rules)
@@ -65,7 +65,7 @@ def test_a_fingerprint_stays_when_lines_are_added_above() -> None:
     assert first["locations"] != second["locations"]
 
 
-def test_no_two_results_have_one_fingerprint() -> None:
+def test_fingerprints_are_unique() -> None:
     found = results(refusal(), refusal(text="worse"), refusal(Code.CYCLE), refusal(at=At("b.yaml")))
     prints = [each["partialFingerprints"]["gitmesh/v1"] for each in found]
     assert len(set(prints)) == 4
@@ -81,7 +81,7 @@ def test_a_message_has_no_placeholder_and_no_link() -> None:
     assert sarif.render([refusal(text="\u202e")], {}).isascii()
 
 
-def test_it_says_as_much_as_json() -> None:
+def test_sarif_and_json_list_same_codes() -> None:
     found = [refusal(code, At("b.yaml", ("x",))) for code in Code]
     codes = [each["code"] for each in refused(found, FILES)["refusals"]]
     assert [each["ruleId"] for each in results(*found)] == codes

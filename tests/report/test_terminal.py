@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gitmesh.core.model.refusal import NOWHERE, At, Code, Fix, Refusal, RelatedPlace, Span
-from gitmesh.report.locations import WIDEST, locate_refusals
-from gitmesh.report.safe import columns, safe
+from gitmesh.report.locations import MAX_LINE_COLUMNS, locate_refusals
+from gitmesh.report.safe import display_width, safe
 from gitmesh.report.terminal import render
 
 AMBIGUOUS = Refusal(
@@ -47,7 +47,7 @@ def at_span(
 
 
 @pytest.mark.rule("B10")
-def test_the_sample_of_the_design() -> None:
+def test_refusal_has_expected_layout() -> None:
     assert render([AMBIGUOUS], FILES, colour=False) == (
         "refused[ambiguous-provider]: gitea@athens.database: "
         "2 providers of `postgres-database` and no choice made\n"
@@ -76,11 +76,11 @@ def test_every_refusal_is_shown_and_counted() -> None:
     assert text.endswith("\n\n3 refusals in 2 files; nothing is deployed until they are fixed\n")
 
 
-def test_nothing_refused_says_nothing() -> None:
+def test_no_refusals_produce_no_output() -> None:
     assert render([], {}, colour=False) == ""
 
 
-def test_a_refusal_of_no_file_has_no_place() -> None:
+def test_refusal_without_file_has_no_location() -> None:
     refusal = Refusal(Code.SCHEMA, "x", "wrong", NOWHERE, related=(RelatedPlace(NOWHERE, "built in"),))
     assert shown(refusal) == (
         "refused[schema]: x: wrong\n\n1 refusal; nothing is deployed until it is fixed\n"
@@ -114,7 +114,7 @@ def test_wide_characters_and_tabs_keep_the_mark_below_its_text() -> None:
     text = shown(at_span(1, start, start + 5), x=f"{line}\n".encode())
     source, mark = text.split("\n")[2:4]
     before = mark.partition("^")[0].removeprefix("  | ")
-    assert columns(source.removeprefix("1 | ").partition("value")[0]) == len(before)
+    assert display_width(source.removeprefix("1 | ").partition("value")[0]) == len(before)
     assert "^^^^^ here" in mark
 
 
@@ -138,25 +138,25 @@ def test_a_long_line_is_cut_around_its_mark(start: int) -> None:
     left = mark.index("^")
     assert source[left : left + 5] == wanted
     assert mark[left:].startswith("^^^^^ ")
-    assert columns(source) <= WIDEST + len("1 | ") + 1
-    assert source.endswith("…") == (start + 4 + WIDEST < len(line) or start == 1)
-    assert source.startswith("1 | …") == (start > WIDEST)
+    assert display_width(source) <= MAX_LINE_COLUMNS + len("1 | ") + 1
+    assert source.endswith("…") == (start + 4 + MAX_LINE_COLUMNS < len(line) or start == 1)
+    assert source.startswith("1 | …") == (start > MAX_LINE_COLUMNS)
 
 
 def test_a_mark_longer_than_the_screen_is_cut_with_its_line() -> None:
     text = shown(at_span(1, 4, 50_000), x=b"k: " + b"v" * 60_000)
     source, mark = text.split("\n")[2:4]
-    assert len(source) <= WIDEST + 5
-    assert mark.count("^") <= WIDEST
+    assert len(source) <= MAX_LINE_COLUMNS + 5
+    assert mark.count("^") <= MAX_LINE_COLUMNS
 
 
 @pytest.mark.parametrize("line", [3, 10**9])
-def test_a_place_behind_the_end_shows_no_source(line: int) -> None:
+def test_location_past_end_of_file_shows_no_source(line: int) -> None:
     assert f"  --> x.yaml:{line}:1 (here)\n" in shown(at_span(line, 1, 2), x=b"a: 1\n")
 
 
 @pytest.mark.rule("F6")
-def test_what_a_terminal_would_obey_is_written_out() -> None:
+def test_control_characters_are_escaped() -> None:
     hostile = "\x1b]0;owned\x07 \x1b[2J \u202eevil\u202c \u200b \u2028 \x9b31m \x00"
     refusal = Refusal(
         Code.SCHEMA,
@@ -175,15 +175,15 @@ def test_what_a_terminal_would_obey_is_written_out() -> None:
 
 @pytest.mark.rule("F6")
 @given(st.binary(max_size=300), st.integers(1, 5), st.integers(1, 300), st.integers(0, 300))
-def test_no_file_makes_it_fail_or_injects(blob: bytes, line: int, column: int, width: int) -> None:
+def test_arbitrary_file_renders_safely(blob: bytes, line: int, column: int, width: int) -> None:
     text = shown(at_span(line, column, column + width), x=blob)
     assert {each for each in text if not each.isprintable()} <= {"\n"}
-    assert all(columns(each) <= WIDEST + 20 for each in text.split("\n"))
+    assert all(display_width(each) <= MAX_LINE_COLUMNS + 20 for each in text.split("\n"))
 
 
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize("file", ["handed/relay.yaml", "trust/1.root.json", "modules/x/secrets.env"])
-def test_where_a_secret_may_stand_by_mistake_only_the_place_is_shown(file: str) -> None:
+def test_source_is_hidden_for_files_that_may_hold_secrets(file: str) -> None:
     text = render([at_span(1, 1, 3, file)], {file: b"value: GMCANARY-in-the-clear\n"}, colour=False)
     assert f"  --> {file}:1:1 (here)\n" in text
     assert "GMCANARY" not in text
@@ -196,14 +196,14 @@ def test_colour_adds_nothing_but_colour() -> None:
     assert click.unstyle(coloured) == plain
 
 
-def test_safe_keeps_what_can_be_read() -> None:
+def test_safe_preserves_printable_text() -> None:
     assert safe("gitea@athens: `größe` 名前") == "gitea@athens: `größe` 名前"
 
 
 @given(st.text(max_size=60))
 def test_columns_agree_with_unicode(text: str) -> None:
     wide = sum(unicodedata.east_asian_width(each) in ("W", "F") for each in text)
-    assert columns(text) <= len(text) + wide
+    assert display_width(text) <= len(text) + wide
 
 
 def test_located_keeps_the_order() -> None:

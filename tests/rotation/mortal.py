@@ -24,14 +24,14 @@ from gitmesh.trust.secret import Secret
 from gitmesh.vault.state import SecretState, VaultState
 from gitmesh.vault.store import Store
 from tests.authoring.test_authoring import mesh_of
-from tests.crash.outside import OutsideRuntime
+from tests.crash.outside import PersistentRuntime
 from tests.crash.points import faults
 from tests.host.servers import ADDRESS
-from tests.host.steady import hand_over
+from tests.host.steady import write_credential
 from tests.host.test_served_modules import with_a_wiki
 from tests.world import NODES, World
 
-PULLS = 200
+MAX_PULLS = 200
 """The limit per rotation, including killed pulls."""
 OPERATIONS = 60
 """The range of file operations in which a pull may be killed."""
@@ -43,7 +43,7 @@ _FILE = f"{SECRETS}/{APP}/ledger/run/secrets/store"
 
 
 @dataclass(frozen=True)
-class Kind:
+class ProviderKind:
     """A provider's module, contract, fields, administrator secret and ports."""
 
     module: str
@@ -54,15 +54,15 @@ class Kind:
 
 
 KINDS = {
-    "postgres": Kind("postgres", "postgres-database", ("database",), "superuser", ("sql",)),
-    "mariadb": Kind("mariadb", "mariadb-database", ("database",), "root", ("sql",)),
-    "redis": Kind("redis", "redis", ("prefix", "db"), "admin", ("tcp",)),
-    "amqp": Kind("rabbitmq", "amqp-vhost", ("vhost",), "admin", ("amqp", "api")),
+    "postgres": ProviderKind("postgres", "postgres-database", ("database",), "superuser", ("sql",)),
+    "mariadb": ProviderKind("mariadb", "mariadb-database", ("database",), "root", ("sql",)),
+    "redis": ProviderKind("redis", "redis", ("prefix", "db"), "admin", ("tcp",)),
+    "amqp": ProviderKind("rabbitmq", "amqp-vhost", ("vhost",), "admin", ("amqp", "api")),
 }
 """The providers, by their contract's credential check."""
 
 
-class Dying(Protocol):
+class KillableServer(Protocol):
     """The server on sparta."""
 
     def start(self) -> None:
@@ -76,13 +76,13 @@ class Killed(BaseException):
     """A simulated power failure, which gitmesh does not catch."""
 
 
-def _begins(root: RootDir, consumer: Path) -> None:
+def _start_application(root: RootDir, consumer: Path) -> None:
     """Copy the credential to `consumer`, like a container that reads it only at startup."""
     said = json.loads(root.read(_FILE))
-    hand_over(Credential("a", said["user"], Secret(said["password"])), consumer)
+    write_credential(Credential("a", said["user"], Secret(said["password"])), consumer)
 
 
-class Started(OutsideRuntime):
+class SimulatedRuntime(PersistentRuntime):
     """Containers that outlive a killed pull. The file `consumer` is the application's memory."""
 
     def __init__(self, root: RootDir, consumer: Path) -> None:
@@ -93,19 +93,19 @@ class Started(OutsideRuntime):
     def _run(self, filled: FilledAssignment, container: str) -> None:
         super()._run(filled, container)
         if filled.id == APP:
-            _begins(self._root, self._consumer)
+            _start_application(self._root, self._consumer)
 
 
 @dataclass
-class Mortal:
+class CrashingMesh:
     """A mesh, its server, and the `consumer` file with the credential that the application uses.
 
     `killed` and `rebooted` count killed pulls and power failures by node.
     """
 
     world: World
-    kind: Kind
-    server: Dying
+    kind: ProviderKind
+    server: KillableServer
     consumer: Path
     chance: random.Random
     killed: Counter[str] = field(default_factory=Counter)
@@ -148,8 +148,8 @@ class Mortal:
     def deploys(self, why: str) -> None:
         """Commit everything, and deploy it."""
         self.world.commit_push(why)
-        done = self.world.deploy(self.world.pass_time(60))
-        assert not done.refusals, done.refusals
+        result = self.world.deploy(self.world.pass_time(60))
+        assert not result.refusals, result.refusals
 
     def pull(self, node: str) -> None:
         """Pull on the node, booting it first if it is off."""
@@ -196,7 +196,7 @@ class Mortal:
         root = self.world.root(node)
         if node == "athens" and (root / RUNS / f"{APP}.ledger").exists():
             with RootDir(root) as its:
-                _begins(its, self.consumer)
+                _start_application(its, self.consumer)
 
     def rotates(self, generation: int) -> None:
         """Rotate the login and, in odd generations, the administrator password.
@@ -210,7 +210,7 @@ class Mortal:
         self.deploys(f"generation {generation}")
         seldom = "athens" if generation % 2 else "sparta"
         often = [node for node in NODES if node != seldom]
-        for _ in range(PULLS):
+        for _ in range(MAX_PULLS):
             node = self.chance.choice((seldom, *often * 3))
             self.chance.choice((self.pull, self.pull, self.dies))(node)
             if self.is_settled() and all(self.version(secret) > before[secret] for secret in asked):
@@ -219,7 +219,7 @@ class Mortal:
 
     def settles(self) -> None:
         """Pull without faults until all rotations finish and the application runs."""
-        for _ in range(PULLS // len(NODES)):
+        for _ in range(MAX_PULLS // len(NODES)):
             for node in NODES:
                 self.pull(node)
             if self.is_settled():
@@ -243,7 +243,7 @@ class Mortal:
 
     def version(self, secret: str) -> int:
         """Return the current version, or 0 if there is none."""
-        current = self.states()[secret].stands.current
+        current = self.states()[secret].rotation_state.current
         return 0 if current is None else current.version
 
     def admin(self) -> Secret:

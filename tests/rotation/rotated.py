@@ -61,7 +61,7 @@ class Servers(dict[str, FakeServer]):
 
 
 @dataclass
-class ManyServers:
+class MultiServerAdapter:
     """An adapter that reaches each server at its address."""
 
     servers: Servers
@@ -93,7 +93,7 @@ class ManyServers:
 
 
 @dataclass
-class Rotated:
+class RotationMesh:
     """A mesh and its fake PostgreSQL servers."""
 
     world: World
@@ -114,8 +114,8 @@ class Rotated:
 
     def deploy(self) -> None:
         """Deploy main, which must resolve."""
-        done = self.world.deploy(self.world.pass_time(60))
-        assert not done.refusals, done.refusals
+        result = self.world.deploy(self.world.pass_time(60))
+        assert not result.refusals, result.refusals
 
     def pull(self, *nodes: str) -> None:
         """Pull on each node in order, checking gitea's login after every pull."""
@@ -135,9 +135,9 @@ class Rotated:
         store = Store(self.world.store(), Path(), ())
         return VaultState.from_json(store.read_state()).secrets[secret]
 
-    def copied(self, world: World) -> Rotated:
+    def copied(self, world: World) -> RotationMesh:
         """Return `world` with copies of these servers."""
-        return Rotated(world, self.servers.copied())
+        return RotationMesh(world, self.servers.copied())
 
     def held(self, node: str = "athens") -> str:
         """Return the login that gitea's current password opens, asserting that exactly one does."""
@@ -154,7 +154,7 @@ class Rotated:
 
 
 @contextmanager
-def backend(servers: Servers) -> Iterator[None]:
+def use_fake_servers(servers: Servers) -> Iterator[None]:
     """Route PostgreSQL access in this process to `servers`."""
 
     def authenticate(
@@ -176,14 +176,14 @@ def backend(servers: Servers) -> Iterator[None]:
 
 
 def _adapter(servers: Servers, name: str) -> Adapter:
-    return ManyServers(servers) if name == "postgres" else adapters.adapter(name)
+    return MultiServerAdapter(servers) if name == "postgres" else adapters.adapter(name)
 
 
-def begun(folder: Path) -> Rotated:
+def create_rotation_mesh(folder: Path) -> RotationMesh:
     """Create a mesh in which gitea's first login works."""
-    found = Rotated(World.begin(folder), Servers())
+    found = RotationMesh(World.begin(folder), Servers())
     found.world.deploy()
-    with backend(found.servers):
+    with use_fake_servers(found.servers):
         for _ in range(4):
             found.world.round(found.world.pass_time(60))
     found.held()

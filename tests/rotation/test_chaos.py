@@ -22,13 +22,13 @@ from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.errors import VerificationError
 from tests.crash.points import faults
 from tests.host.settled import copy_of
-from tests.rotation.rotated import OWNER, Rotated, backend, begun
+from tests.rotation.rotated import OWNER, RotationMesh, create_rotation_mesh, use_fake_servers
 from tests.world import DATABASE, git
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 SEEDS = (1, 2, 3)
-MORE = int(os.environ.get("GITMESH_HISTORIES", "0"))
+EXTRA_SEEDS = int(os.environ.get("GITMESH_HISTORIES", "0"))
 """The number of additional seeds in a long run."""
 EVENTS = 30
 ROUNDS = 12
@@ -44,7 +44,7 @@ class Killed(BaseException):
 class History:
     """A mesh and the random events applied to it."""
 
-    def __init__(self, rotated: Rotated, seed: int) -> None:
+    def __init__(self, rotated: RotationMesh, seed: int) -> None:
         self.rotated, self.world = rotated, rotated.world
         self.chance = random.Random(seed)
         self.generation = 0
@@ -171,7 +171,7 @@ class History:
         assert self.rotated.phase() is Phase.CURRENT and len(self.rotated.server.logins) == 1
 
 
-HAPPENS = (
+WEIGHTED_EVENTS = (
     *[History.pulls] * 5,
     *[History.dies] * 3,
     *[History.is_lied_to] * 2,
@@ -183,21 +183,21 @@ HAPPENS = (
 
 
 @pytest.fixture(scope="module")
-def settled(tmp_path_factory: pytest.TempPathFactory) -> Rotated:
-    return begun(tmp_path_factory.mktemp("chaos"))
+def settled(tmp_path_factory: pytest.TempPathFactory) -> RotationMesh:
+    return create_rotation_mesh(tmp_path_factory.mktemp("chaos"))
 
 
 @pytest.mark.rule("S70", "S44", "E2", "G9")
-@pytest.mark.parametrize("seed", [*SEEDS, *range(1000, 1000 + MORE)])
-def test_row_70_a_mesh_lives_through_everything_at_once(settled: Rotated, tmp_path: Path, seed: int) -> None:
+@pytest.mark.parametrize("seed", [*SEEDS, *range(1000, 1000 + EXTRA_SEEDS)])
+def test_row_70_mesh_survives_combined_faults(settled: RotationMesh, tmp_path: Path, seed: int) -> None:
     rotated = settled.copied(copy_of(settled.world, tmp_path / "world"))
-    with backend(rotated.servers):
+    with use_fake_servers(rotated.servers):
         history = History(rotated, seed)
         for number in range(EVENTS):
-            event = history.chance.choice(HAPPENS)
+            event = history.chance.choice(WEIGHTED_EVENTS)
             event(history)
             try:
                 history.holds()
-            except AssertionError as wrong:
-                raise AssertionError(f"seed {seed}, event {number}, {event.__name__}: {wrong}") from wrong
+            except AssertionError as error:
+                raise AssertionError(f"seed {seed}, event {number}, {event.__name__}: {error}") from error
         history.comes_to_rest()

@@ -53,7 +53,7 @@ _ALL_PULL: tuple[Event, ...] = (
     ("reader_pulls", "r0", 0, False),
     ("reader_pulls", "r1", 0, False),
 )
-BEGUN = ((), _ALL_PULL, (*_ALL_PULL, ("asked_for",), *_ALL_PULL[:3]))
+INITIAL_HISTORIES = ((), _ALL_PULL, (*_ALL_PULL, ("asked_for",), *_ALL_PULL[:3]))
 """Starting points: no login, a delivered login, or a rotation in progress."""
 
 
@@ -210,7 +210,7 @@ class Rotations:
             assert value is None or self._works(value), (node, value, self.world)
 
 
-def run(machine: type[Rotations], examples: int) -> None:
+def check_histories(machine: type[Rotations], examples: int) -> None:
     """Run reproducible random histories, shrinking the first failure."""
 
     @settings(
@@ -221,7 +221,7 @@ def run(machine: type[Rotations], examples: int) -> None:
         phases=[Part.generate, Part.shrink],
         suppress_health_check=list(HealthCheck),
     )
-    @given(st.sampled_from(BEGUN), st.lists(st.sampled_from(EVENTS), min_size=20, max_size=60))
+    @given(st.sampled_from(INITIAL_HISTORIES), st.lists(st.sampled_from(EVENTS), min_size=20, max_size=60))
     def histories(begun: tuple[Event, ...], events: list[Event]) -> None:
         rotating = machine()
         for each in (*begun, *events):
@@ -231,8 +231,8 @@ def run(machine: type[Rotations], examples: int) -> None:
 
 
 @pytest.mark.rule("S44", "D2", "D3")
-def test_row_44_through_every_rotation_each_reader_has_a_login_that_works() -> None:
-    run(Rotations, EXAMPLES)
+def test_row_44_every_reader_always_has_a_working_login() -> None:
+    check_histories(Rotations, EXAMPLES)
 
 
 # --- Deliberate bugs ---
@@ -299,14 +299,14 @@ MISTAKES: dict[str, Callable[..., object]] = {
 
 @pytest.mark.rule("S44")
 @pytest.mark.parametrize("name", MISTAKES, ids=lambda name: MISTAKES[name].__name__.strip("_"))
-def test_row_44_a_mistake_in_the_machine_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_row_44_model_detects_state_machine_bugs(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rotation, name.strip(), MISTAKES[name])
     with pytest.raises(AssertionError):
-        run(Rotations, EXAMPLES)
+        check_histories(Rotations, EXAMPLES)
 
 
 @pytest.mark.rule("S44")
 @pytest.mark.parametrize("machine", [Frozen, Replayed, Hasty], ids=lambda each: each.__name__.lower())
-def test_row_44_a_mistake_around_the_machine_is_found(machine: type[Rotations]) -> None:
+def test_row_44_model_detects_participant_bugs(machine: type[Rotations]) -> None:
     with pytest.raises(AssertionError):
-        run(machine, EXAMPLES)
+        check_histories(machine, EXAMPLES)

@@ -10,9 +10,9 @@ from gitmesh.host.node.installation import read_installation
 from gitmesh.host.pull.boot import boot
 from gitmesh.host.pull.pipeline import pull
 from gitmesh.trust.secret import Secret
-from tests.crash.points import How, disturbed, operations
+from tests.crash.points import FaultKind, operations, run_with_fault
 from tests.host.settled import reboot
-from tests.rotation.rotated import OWNER, backend, begun
+from tests.rotation.rotated import OWNER, create_rotation_mesh, use_fake_servers
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -30,7 +30,7 @@ def login_on(root, server):
 
 @pytest.mark.rule("D2", "E2")
 def test_a_boot_never_pairs_one_login_with_the_password_of_the_other(tmp_path):
-    rotated, root = begun(tmp_path), tmp_path / "athens"
+    rotated, root = create_rotation_mesh(tmp_path), tmp_path / "athens"
     world = rotated.world
 
     def as_before():
@@ -40,7 +40,7 @@ def test_a_boot_never_pairs_one_login_with_the_password_of_the_other(tmp_path):
     def pulls():
         pull(read_installation(root), world.now)
 
-    with backend(rotated.servers):
+    with use_fake_servers(rotated.servers):
         rotated.ask(1)
         rotated.pull("delphi", "sparta", "delphi")
         assert rotated.phase() is Phase.MOVE
@@ -49,7 +49,7 @@ def test_a_boot_never_pairs_one_login_with_the_password_of_the_other(tmp_path):
         for at, operation in enumerate(operations(pulls)):
             if operation.startswith("rename") and "/accepted/" not in operation:
                 as_before()
-                assert disturbed(pulls, at, How.KILL)
+                assert run_with_fault(pulls, at, FaultKind.KILL)
                 reboot(root)
                 boot(read_installation(root), world.now)
                 booted.append(login_on(root, rotated.server))

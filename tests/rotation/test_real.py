@@ -18,9 +18,9 @@ from gitmesh.host.adapters.base import Consumer
 from tests.host.benches import PostgresBench
 from tests.host.server_benches import RabbitMQBench
 from tests.host.servers import Servers
-from tests.host.steady import Steady
+from tests.host.steady import SteadyConsumer
 from tests.host.test_steady import BENCHES, Real, logins_of
-from tests.rotation.mortal import KINDS, LOGIN, Dying, Mortal, Started
+from tests.rotation.mortal import KINDS, LOGIN, CrashingMesh, KillableServer, SimulatedRuntime
 from tests.world import NODES, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.real]
@@ -30,7 +30,7 @@ ROTATIONS = int(os.environ.get("GITMESH_ROTATIONS_REAL", "3"))
 
 
 @dataclass
-class DyingPostgres:
+class KillablePostgres:
     """A PostgreSQL server that can simulate a power failure."""
 
     server: PostgresServer
@@ -45,9 +45,9 @@ class DyingPostgres:
         self.server.stop()
 
 
-def dying(bench: Real) -> Dying:
+def killable_server(bench: Real) -> KillableServer:
     if isinstance(bench, PostgresBench):
-        return DyingPostgres(bench.server)
+        return KillablePostgres(bench.server)
     if isinstance(bench, RabbitMQBench):
         # Like the image, create the administrator only at the first start.
         (bench.server.folder / "definitions.json").write_text("{}")
@@ -77,16 +77,20 @@ def consumer() -> Iterator[Path]:
 
 @pytest.mark.rule("D2", "D4", "S44", "S47")
 @pytest.mark.parametrize("check", KINDS)
-def test_nobody_is_refused_and_no_row_is_lost_whoever_dies(
+def test_crashes_during_rotation_lose_no_logins_or_rows(
     check: str,
     request: pytest.FixtureRequest,
     tmp_path: Path,
     consumer: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gitmesh.host.runtimes.files.create", lambda root, *_: Started(root, consumer))
+    monkeypatch.setattr(
+        "gitmesh.host.runtimes.files.create", lambda root, *_: SimulatedRuntime(root, consumer)
+    )
     bench = BENCHES[check](request)
-    mesh = Mortal(World.begin(tmp_path), KINDS[check], dying(bench), consumer, random.Random(check))
+    mesh = CrashingMesh(
+        World.begin(tmp_path), KINDS[check], killable_server(bench), consumer, random.Random(check)
+    )
     mesh.declare(ports_of(bench))
     for node in NODES:
         mesh.pull(node)
@@ -94,7 +98,7 @@ def test_nobody_is_refused_and_no_row_is_lost_whoever_dies(
     # A container would have started with this password, but the server is already running.
     bench.adapter.apply(bench.backend, mesh.admin())
     mesh.settles()
-    with Steady(check, mesh.fields(), consumer) as steady:
+    with SteadyConsumer(check, mesh.fields(), consumer) as steady:
         for generation in range(1, ROTATIONS + 1):
             mesh.rotates(generation)
             assert steady.refused == [], generation

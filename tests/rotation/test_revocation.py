@@ -16,7 +16,7 @@ from tests.cli.test_rotate import run
 from tests.host.benches import PostgresBench
 from tests.host.servers import ADDRESS, Servers
 from tests.host.settled import copy_of
-from tests.rotation.rotated import OWNER, Rotated, backend, begun
+from tests.rotation.rotated import OWNER, RotationMesh, create_rotation_mesh, use_fake_servers
 from tests.world import DATABASE, DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("D3", "G14")]
@@ -29,15 +29,15 @@ REVOKE = "node revoke athens"
 
 
 @pytest.fixture(scope="module")
-def settled(tmp_path_factory: pytest.TempPathFactory) -> Rotated:
-    return begun(tmp_path_factory.mktemp("revocation"))
+def settled(tmp_path_factory: pytest.TempPathFactory) -> RotationMesh:
+    return create_rotation_mesh(tmp_path_factory.mktemp("revocation"))
 
 
 @pytest.fixture
-def rotated(settled: Rotated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rotated]:
+def rotated(settled: RotationMesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RotationMesh]:
     found = settled.copied(copy_of(settled.world, tmp_path / "world"))
     monkeypatch.setattr("time.time", lambda: found.world.now)
-    with backend(found.servers):
+    with use_fake_servers(found.servers):
         yield found
 
 
@@ -52,8 +52,8 @@ def deploy(world: World, *commands: str) -> None:
         result = run(world, *command.split())
         assert result.exit_code == 0, result.output
     world.commit_push()
-    done = world.deploy(world.pass_time(60))
-    assert not done.refusals and done.held is None
+    deployed = world.deploy(world.pass_time(60))
+    assert not deployed.refusals and deployed.held is None
 
 
 def pull(world: World, rounds: int = 1) -> None:
@@ -111,7 +111,7 @@ def test_postgres_rejects_the_revoked_password_while_the_consumer_is_down(
 
 
 @pytest.mark.parametrize("target", ["delphi", "sparta"], ids=["another node", "the provider's node"])
-def test_a_move_after_the_revocation_does_not_delay_it(rotated: Rotated, target: str) -> None:
+def test_a_move_after_the_revocation_does_not_delay_it(rotated: RotationMesh, target: str) -> None:
     rotated.world.edit("nodes/sparta.yaml", ["public"], "sparta.example.org")
     rotated.server.sessions.add(STOLEN)
     deploy(rotated.world, REVOKE, f"move gitea@athens {target}")
@@ -122,7 +122,7 @@ def test_a_move_after_the_revocation_does_not_delay_it(rotated: Rotated, target:
     assert set(rotated.server.logins) == {f"{OWNER}_b"} and not rotated.server.sessions
 
 
-def test_an_ordinary_rotation_waits_until_the_node_is_revoked(rotated: Rotated) -> None:
+def test_an_ordinary_rotation_waits_until_the_node_is_revoked(rotated: RotationMesh) -> None:
     deploy(rotated.world, MOVE, f"rotate {MOVED}")
     pull(rotated.world, 4)
     assert rotated.state(MOVED).phase is Phase.MOVE and not exposed(rotated.world)
@@ -131,7 +131,7 @@ def test_an_ordinary_rotation_waits_until_the_node_is_revoked(rotated: Rotated) 
     assert STOLEN not in rotated.server.logins
 
 
-def test_a_revocation_cannot_be_abandoned_or_replaced_by_an_ordinary_rotation(rotated: Rotated) -> None:
+def test_a_revocation_cannot_be_abandoned_or_replaced_by_an_ordinary_rotation(rotated: RotationMesh) -> None:
     world = rotated.world
     deploy(world, MOVE, REVOKE)
     pull(world)
@@ -147,7 +147,7 @@ def test_a_revocation_cannot_be_abandoned_or_replaced_by_an_ordinary_rotation(ro
 
 
 @pytest.mark.parametrize("cause", ["request", "max-age"])
-def test_later_rotations_wait_for_the_reader_again(rotated: Rotated, cause: str) -> None:
+def test_later_rotations_wait_for_the_reader_again(rotated: RotationMesh, cause: str) -> None:
     world = rotated.world
     world.edit("contracts/postgres-database.yaml", ["credential", "max-age"], "30d")
     deploy(world, MOVE, REVOKE)
@@ -160,14 +160,14 @@ def test_later_rotations_wait_for_the_reader_again(rotated: Rotated, cause: str)
     assert rotated.state(MOVED).phase is Phase.MOVE and not exposed(world)
 
 
-def test_a_revocation_without_a_rotation_is_an_error(rotated: Rotated) -> None:
+def test_a_revocation_without_a_rotation_is_an_error(rotated: RotationMesh) -> None:
     rotated.world.edit("nodes/athens.yaml", ["state"], "revoked")
     deploy(rotated.world)
     pull(rotated.world)
     assert DATABASE in exposed(rotated.world)
 
 
-def test_a_change_of_provider_still_needs_the_readers_confirmation(rotated: Rotated) -> None:
+def test_a_change_of_provider_still_needs_the_readers_confirmation(rotated: RotationMesh) -> None:
     world = rotated.world
     world.write("assignments/delphi/postgres.yaml", "")
     world.edit("assignments/athens/gitea.yaml", ["pins", "database"], "postgres@delphi")

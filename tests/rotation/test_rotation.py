@@ -13,7 +13,14 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.rotation import Phase
 from gitmesh.trust.secret import Secret
 from tests.host.settled import copy_of
-from tests.rotation.rotated import DELPHI, OWNER, Rotated, Servers, backend, begun
+from tests.rotation.rotated import (
+    DELPHI,
+    OWNER,
+    RotationMesh,
+    Servers,
+    create_rotation_mesh,
+    use_fake_servers,
+)
 from tests.world import DATABASE, DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -25,22 +32,22 @@ moved: {data: true}
 pins: {database: postgres@sparta}
 values: {web.name: git.example.org}
 """
-WHOLE = [Phase.ENSURE, Phase.MOVE, Phase.RETIRE, Phase.CURRENT]
+ALL_PHASES = [Phase.ENSURE, Phase.MOVE, Phase.RETIRE, Phase.CURRENT]
 
 
 @pytest.fixture(scope="module")
-def settled(tmp_path_factory: pytest.TempPathFactory) -> Rotated:
-    return begun(tmp_path_factory.mktemp("rotated"))
+def settled(tmp_path_factory: pytest.TempPathFactory) -> RotationMesh:
+    return create_rotation_mesh(tmp_path_factory.mktemp("rotated"))
 
 
 @pytest.fixture
-def rotated(settled: Rotated, tmp_path: Path) -> Iterator[Rotated]:
+def rotated(settled: RotationMesh, tmp_path: Path) -> Iterator[RotationMesh]:
     found = settled.copied(copy_of(settled.world, tmp_path / "world"))
-    with backend(found.servers):
+    with use_fake_servers(found.servers):
         yield found
 
 
-def phases(rotated: Rotated, rounds: int) -> list[Phase]:
+def phases(rotated: RotationMesh, rounds: int) -> list[Phase]:
     """Run rounds of pulls, and return the rotation phase after each."""
     seen = []
     for _ in range(rounds):
@@ -51,20 +58,20 @@ def phases(rotated: Rotated, rounds: int) -> list[Phase]:
 
 @pytest.mark.smoke
 @pytest.mark.rule("D2", "D1", "S44")
-def test_a_login_is_rotated_without_a_moment_without_one(rotated: Rotated) -> None:
+def test_login_is_rotated_without_interruption(rotated: RotationMesh) -> None:
     assert rotated.held() == f"{OWNER}_a"
     rotated.ask(1)
-    assert phases(rotated, 5) == [*WHOLE, Phase.CURRENT]
+    assert phases(rotated, 5) == [*ALL_PHASES, Phase.CURRENT]
     assert rotated.held() == f"{OWNER}_b"
     assert set(rotated.server.logins) == {f"{OWNER}_b"}
 
 
 @pytest.mark.rule("D3", "S48")
-def test_row_48_a_rotation_asked_for_during_one_starts_after_it(rotated: Rotated) -> None:
+def test_row_48_a_rotation_asked_for_during_one_starts_after_it(rotated: RotationMesh) -> None:
     rotated.ask(1)
     assert phases(rotated, 1) == [Phase.ENSURE]
     rotated.ask(2)
-    assert phases(rotated, 7) == [*WHOLE[1:], *WHOLE]
+    assert phases(rotated, 7) == [*ALL_PHASES[1:], *ALL_PHASES]
     assert rotated.held() == f"{OWNER}_a"
 
 
@@ -79,7 +86,7 @@ def test_row_48_a_rotation_asked_for_during_one_starts_after_it(rotated: Rotated
     ids=["before readers move", "while they move", "too late"],
 )
 def test_a_rotation_is_abandoned_until_the_old_login_is_retired(
-    rotated: Rotated, rounds: int, then: list[Phase]
+    rotated: RotationMesh, rounds: int, then: list[Phase]
 ) -> None:
     rotated.ask(1)
     phases(rotated, rounds)
@@ -91,22 +98,22 @@ def test_a_rotation_is_abandoned_until_the_old_login_is_retired(
     rotated.ask(1)
     assert phases(rotated, 1) == [Phase.CURRENT]
     rotated.ask(2)
-    assert phases(rotated, 4) == WHOLE
+    assert phases(rotated, 4) == ALL_PHASES
 
 
 @pytest.mark.rule("D1")
-def test_a_rotation_that_was_taken_back_in_git_can_be_asked_for_again(rotated: Rotated) -> None:
+def test_reverted_rotation_can_be_requested_again(rotated: RotationMesh) -> None:
     rotated.ask(2)
-    assert phases(rotated, 4) == WHOLE
+    assert phases(rotated, 4) == ALL_PHASES
     rotated.ask(1)
     assert phases(rotated, 1) == [Phase.CURRENT]
     rotated.ask(2)
-    assert phases(rotated, 4) == WHOLE
+    assert phases(rotated, 4) == ALL_PHASES
 
 
 @pytest.mark.smoke
 @pytest.mark.rule("D3", "S43")
-def test_c59_a_reader_that_is_away_keeps_its_login_until_it_is_back(rotated: Rotated) -> None:
+def test_c59_offline_reader_keeps_its_login(rotated: RotationMesh) -> None:
     rotated.ask(1)
     for _ in range(4):
         rotated.pull("delphi", "sparta")
@@ -117,7 +124,7 @@ def test_c59_a_reader_that_is_away_keeps_its_login_until_it_is_back(rotated: Rot
 
 
 @pytest.mark.rule("D5", "E2")
-def test_a_server_from_a_backup_is_put_right_by_one_pull(rotated: Rotated) -> None:
+def test_one_pull_repairs_the_logins_of_a_restored_server(rotated: RotationMesh) -> None:
     backup = dict(rotated.server.logins)
     rotated.ask(1)
     assert phases(rotated, 4)[-1] is Phase.CURRENT
@@ -130,8 +137,8 @@ def test_a_server_from_a_backup_is_put_right_by_one_pull(rotated: Rotated) -> No
 
 
 @pytest.mark.rule("S46")
-def test_row_46_what_a_provider_refuses_is_made_anew_a_few_times_and_the_old_login_works(
-    rotated: Rotated,
+def test_row_46_rejected_password_is_regenerated_a_few_times(
+    rotated: RotationMesh,
 ) -> None:
     rotated.server.refuse = {f"{OWNER}_b"}
     rotated.ask(1)
@@ -151,7 +158,7 @@ def test_row_46_what_a_provider_refuses_is_made_anew_a_few_times_and_the_old_log
 
 
 @pytest.mark.rule("D4")
-def test_c53_an_administrators_secret_is_changed_in_place_and_then_current(rotated: Rotated) -> None:
+def test_c53_administrator_password_is_changed_in_place(rotated: RotationMesh) -> None:
     secret = "postgres@sparta.superuser"
     before = rotated.server.admin
     rotated.world.write("rotations.yaml", f"{secret}: 1\n")
@@ -168,7 +175,7 @@ def test_c53_an_administrators_secret_is_changed_in_place_and_then_current(rotat
 
 
 @pytest.mark.rule("D8")
-def test_a_login_that_is_changed_in_place_says_how_long_its_reader_lacks_one(rotated: Rotated) -> None:
+def test_in_place_rotation_reports_its_downtime(rotated: RotationMesh) -> None:
     world = rotated.world
     world.edit("contracts/postgres-database.yaml", ["credential", "rotation"], "in-place")
     rotated.ask(1)
@@ -186,17 +193,17 @@ def test_a_login_that_is_changed_in_place_says_how_long_its_reader_lacks_one(rot
 
 @pytest.mark.smoke
 @pytest.mark.rule("D1")
-def test_a_secret_that_grows_old_is_rotated_by_itself(rotated: Rotated) -> None:
+def test_secret_rotates_at_its_maximum_age(rotated: RotationMesh) -> None:
     rotated.world.edit("contracts/postgres-database.yaml", ["credential", "max-age"], "30d")
     rotated.world.commit_push("every month")
     rotated.deploy()
     assert phases(rotated, 1) == [Phase.CURRENT]
     rotated.world.deploy(rotated.world.pass_time(30 * DAY))
-    assert phases(rotated, 4) == WHOLE
+    assert phases(rotated, 4) == ALL_PHASES
 
 
 @pytest.mark.rule("D9", "D5")
-def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotated: Rotated) -> None:
+def test_old_provider_keeps_the_login_until_the_new_one_works(rotated: RotationMesh) -> None:
     rotated.world.write("assignments/delphi/postgres.yaml", "")
     rotated.world.commit_push("a second server")
     rotated.deploy()
@@ -209,8 +216,8 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     assert rotated.phase() is Phase.ENSURE
     for node in (*NODES, *NODES):
         rotated.world.pull(node, rotated.world.pass_time(60))
-    (said,) = (each for each in rotated.world.pull("athens").failed if "pg_dump" in each.message)
-    assert "is stopped, and its data is at postgres@sparta" in said.message
+    (failure,) = (each for each in rotated.world.pull("athens").failed if "pg_dump" in each.message)
+    assert "is stopped, and its data is at postgres@sparta" in failure.message
     assert [each for each in rotated.server.logins if each.startswith(OWNER)], "its data can be looked at"
     rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # copy the data
     rotated.world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})
@@ -237,7 +244,7 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
 
 @pytest.mark.rule("D9", "G8")
 @pytest.mark.parametrize("phase", [Phase.ENSURE, Phase.MOVE, Phase.RETIRE])
-def test_a_pin_during_a_rotation_waits_for_the_copy_as_any_other(rotated: Rotated, phase: Phase) -> None:
+def test_pin_during_a_rotation_still_waits_for_the_copy(rotated: RotationMesh, phase: Phase) -> None:
     world = rotated.world
     world.write("assignments/delphi/postgres.yaml", "")
     rotated.ask(1)
@@ -250,14 +257,14 @@ def test_a_pin_during_a_rotation_waits_for_the_copy_as_any_other(rotated: Rotate
     rotated.deploy()
     for node in (*NODES, *NODES):
         world.pull(node, world.pass_time(60))
-    (said,) = world.pull("athens").failed
-    assert "its data is at postgres@sparta" in said.message and "pg_dump" in said.message
+    (failure,) = world.pull("athens").failed
+    assert "its data is at postgres@sparta" in failure.message and "pg_dump" in failure.message
     state = rotated.state()
     assert state.by == "postgres@sparta" or state.version > 2, "no value counts where it was never set"
 
 
 @pytest.mark.rule("D9", "G10")
-def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: Rotated) -> None:
+def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: RotationMesh) -> None:
     """The new server, on the consumer's node, never starts. The old login is sealed again."""
     world = rotated.world
     world.write("assignments/athens/postgres.yaml", "")
@@ -278,7 +285,7 @@ def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: 
 
 
 @pytest.mark.rule("G8", "D2")
-def test_a_consumer_that_moves_takes_its_login_along(rotated: Rotated) -> None:
+def test_a_consumer_that_moves_takes_its_login_along(rotated: RotationMesh) -> None:
     rotated.ask(1)
     phases(rotated, 4)
     (before,) = rotated.server.logins.items()
@@ -300,7 +307,7 @@ def test_a_consumer_that_moves_takes_its_login_along(rotated: Rotated) -> None:
 def test_c112_a_consumer_gets_nothing_until_its_provider_has_confirmed(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()
-    with backend(Servers()):
+    with use_fake_servers(Servers()):
         world.pull("delphi")
         pulled = world.pull("athens")
         assert ("gitea@athens", "postgres@sparta", DATABASE) in [
@@ -313,18 +320,18 @@ def test_c112_a_consumer_gets_nothing_until_its_provider_has_confirmed(tmp_path:
 
 
 @pytest.mark.rule("D5", "S44")
-def test_a_consumer_that_is_back_before_anybody_heard_that_it_left_gets_another_login(
-    rotated: Rotated,
+def test_quickly_reassigned_consumer_gets_a_new_login(
+    rotated: RotationMesh,
 ) -> None:
     (before,) = rotated.server.logins.values()
-    said = rotated.world.mesh / "assignments/athens/gitea.yaml"
-    text = said.read_text()
-    said.unlink()
+    assignment = rotated.world.mesh / "assignments/athens/gitea.yaml"
+    text = assignment.read_text()
+    assignment.unlink()
     rotated.world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
     rotated.world.commit_push("a mistake")
     rotated.deploy()
     rotated.pull("delphi")
-    said.write_text(text)
+    assignment.write_text(text)
     rotated.world.edit("mesh.yaml", ["allow"], {"drop": []})
     rotated.world.commit_push("taken back")
     rotated.deploy()
@@ -336,7 +343,7 @@ def test_a_consumer_that_is_back_before_anybody_heard_that_it_left_gets_another_
 
 
 @pytest.mark.rule("D7", "D9")
-def test_a_login_that_its_application_takes_once_is_the_same_at_another_provider(rotated: Rotated) -> None:
+def test_first_start_login_is_kept_at_a_new_provider(rotated: RotationMesh) -> None:
     (before,) = rotated.server.logins.items()
     world = rotated.world
     world.edit("modules/gitea/module.yaml", ["requires", "database", "takes"], "first-start")
@@ -359,7 +366,7 @@ def test_a_login_that_its_application_takes_once_is_the_same_at_another_provider
 
 @pytest.mark.rule("G8", "D2")
 @pytest.mark.parametrize("rounds", [0, 2], ids=["at rest", "during a rotation"])
-def test_a_database_that_begins_anew_gets_a_new_login(rotated: Rotated, rounds: int) -> None:
+def test_fresh_database_gets_a_new_login(rotated: RotationMesh, rounds: int) -> None:
     """The new login restarts the application, which recreates its tables and administrator."""
     if rounds:
         rotated.ask(1)

@@ -15,7 +15,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import ApplyResult, apply
 from gitmesh.host.fill.holes import Values, fill
-from gitmesh.host.runtimes.create import runtime_of
+from gitmesh.host.runtimes.create import create_runtime
 from tests.lab.lab import lab
 from tests.lab.machine import Machine
 from tests.real import PROJECT
@@ -72,7 +72,7 @@ class FolderBench:
 
     def apply(self, declaration: Declaration, values: Values) -> dict[str, ApplyResult]:
         with RootDir(self.root) as root:
-            runtime = runtime_of(root, declaration, values, self.runtime)
+            runtime = create_runtime(root, declaration, values, self.runtime)
             outcomes = apply(root, fill(declaration, values), runtime, now=NOW)
         return {each.assignment: each for each in outcomes}
 
@@ -112,13 +112,13 @@ class PodmanBench:
         """Apply, allowing takeover of the containers in `ending`. If `looks`, also collect `obstacles`."""
         self._first = {}
         secrets = {id_: (each.version, each.value.text()) for id_, each in values.secrets.items()}
-        said = {"declaration": codec.encode(declaration), "secrets": secrets, "now": NOW, "ending": ending}
-        given = json.dumps({**said, "looks": looks})
+        output = {"declaration": codec.encode(declaration), "secrets": secrets, "now": NOW, "ending": ending}
+        given = json.dumps({**output, "looks": looks})
         program = ("env", f"PYTHONPATH={PROJECT}", sys.executable, "-m", "tests.runtimes.inside")
         done = self.booted.run(*program, self.runtime, given=given)
-        said = json.loads(done.said)
-        self.health, self.obstacles = said["health"], said["obstacles"]
-        outcomes = [codec.decode(ApplyResult, each) for each in said["outcomes"]]
+        output = json.loads(done.said)
+        self.health, self.obstacles = output["health"], output["obstacles"]
+        outcomes = [codec.decode(ApplyResult, each) for each in output["outcomes"]]
         return {each.assignment: each for each in outcomes}
 
     def inside(self, assignment: str, container: str, *command: str) -> str:
@@ -134,8 +134,8 @@ class PodmanBench:
 
     def first(self, assignment: str, container: str) -> str:
         if not self._first:
-            said = self.booted.run("podman", "ps", "--format={{.Names}} {{.Pid}}").said
-            self._first = dict(line.split() for line in said.splitlines())
+            output = self.booted.run("podman", "ps", "--format={{.Names}} {{.Pid}}").said
+            self._first = dict(line.split() for line in output.splitlines())
         name = f"hellas.{assignment.partition('@')[0]}.{container}"
         if name not in self._first:
             self._first = {}

@@ -38,13 +38,17 @@ HUB = "mesh@athens.hub"
 DATA = "/var/lib/mesh/app/data"
 SHARED = "/srv/shared"
 """An operator's folder, which gitmesh neither makes nor changes."""
-ODD = (
+TRICKY_ARGUMENTS = (
     "", " ", "two words", "100% of %h %%", "$HOME ${HOME} $$", "a\\", "\\\\", "'single'", '"double"',
     "tab\tand\nline", "--flag=x y", ";", "#no comment", "é 日本 \U0001f600", "trailing ", "{{.Names}}", "[x]",
     "*", "~", "`id`", "\x01\x7f",
 )  # fmt: skip
 """Arguments that a shell, systemd or podman could misinterpret."""
-ODD_VALUES = {f"ODD_{n}": each for n, each in enumerate(ODD) if not any(c < " " or c == "\x7f" for c in each)}
+TRICKY_VARIABLES = {
+    f"ODD_{n}": each
+    for n, each in enumerate(TRICKY_ARGUMENTS)
+    if not any(c < " " or c == "\x7f" for c in each)
+}
 HOSTS = {"athens.hellas.internal": ADDRESS, "sparta.hellas.internal": f"{lab.MESH}.12"}
 
 
@@ -72,7 +76,7 @@ def containers(image: str) -> dict[str, ContainerSpec]:
             reads_as="1000:1000",
             entrypoint=("httpd", "-f"),
             command=("-p", "8080", "-h", "/srv"),
-            env=ODD_VALUES,
+            env=TRICKY_VARIABLES,
             env_file={"KEY": TextWithHoles((SecretHole(KEY),)), "PLAIN": "a=b c"},
             files={
                 "/srv/index.html": text("hello\n"),
@@ -89,7 +93,7 @@ def containers(image: str) -> dict[str, ContainerSpec]:
         ),
         "peer": box(
             image,
-            command=("sh", "-c", "sleep inf; :", "x", *ODD),
+            command=("sh", "-c", "sleep inf; :", "x", *TRICKY_ARGUMENTS),
             hostname="old_broker",
             plain={"after": ["web"]},
         ),
@@ -174,7 +178,7 @@ def jobs(image: str) -> dict[str, JobSpec]:
     }
 
 
-def everything(image: str, **changed: ContainerSpec) -> Declaration:
+def full_declaration(image: str, **changed: ContainerSpec) -> Declaration:
     """Return the full declaration. `changed` adds or replaces containers."""
     directory = DirectorySpec(DATA, "1000:1000", "0750", ("logs",))
     app = AssignmentSpec("app_athens", {"data": directory}, {**containers(image), **changed}, jobs(image))

@@ -11,8 +11,8 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import apply
 from gitmesh.host.fill.holes import SecretValue, Values, fill
-from gitmesh.host.runtimes.create import runtime_of
-from gitmesh.host.runtimes.foreign_containers import running_here
+from gitmesh.host.runtimes.create import create_runtime
+from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.takeover import allow_takeover
 from gitmesh.trust.secret import Secret
 
@@ -26,10 +26,10 @@ def main() -> None:
     }
     values = Values(secrets)
     with RootDir(Path("/")) as root:
-        runtime = runtime_of(root, declaration, values, sys.argv[1])
+        runtime = create_runtime(root, declaration, values, sys.argv[1])
         filled = fill(declaration, values)
         if given["ending"]:
-            allow_takeover(root, running_here(), given["ending"])
+            allow_takeover(root, list_local_containers(), given["ending"])
         outcomes = apply(root, filled, runtime, now=given["now"])
         health = {
             f"{id_}/{name}": runtime.health(each, name).state
@@ -37,8 +37,8 @@ def main() -> None:
             for name in each.containers
         }
         found = runtime.obstacles(filled.assignments.values()) if given["looks"] else ()
-        said = {"health": health, "obstacles": [each.message for each in found]}
-    json.dump({"outcomes": [codec.encode(each) for each in outcomes], **said}, sys.stdout)
+        output = {"health": health, "obstacles": [each.message for each in found]}
+    json.dump({"outcomes": [codec.encode(each) for each in outcomes], **output}, sys.stdout)
 
 
 if __name__ == "__main__":

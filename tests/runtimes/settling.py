@@ -15,12 +15,12 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.pull.conditions import apply_conditions
 from gitmesh.host.runtimes import podman
-from gitmesh.host.runtimes.create import runtime_of
+from gitmesh.host.runtimes.create import create_runtime
 
 
 def main() -> None:
     """Apply with the runtime named by the first argument."""
-    start_rounds.PATIENCE = podman.PATIENCE = 2
+    start_rounds.JOB_WAIT_SECONDS = podman.IMAGE_WAIT_SECONDS = 2
     given = json.load(sys.stdin)
     declared = {name: codec.decode(Declaration, each) for name, each in given["declared"].items()}
     bundle, newest = list(declared.items())[-1]
@@ -29,14 +29,17 @@ def main() -> None:
         return fill(declared[name], Values()).assignments.get(id_)
 
     with RootDir(Path("/")) as root:
-        runtime = runtime_of(root, newest, Values(), sys.argv[1])
+        runtime = create_runtime(root, newest, Values(), sys.argv[1])
         done = apply_or_roll_back(
             root, runtime, fill(newest, Values()), earlier, now=given["now"], bundle=bundle
         )
         seen = codec.encode(runtime.snapshot())
     json.dump(
         {
-            "failing": [[each.assignment, each.why, each.put_back, each.stays] for each in done.failing],
+            "failing": [
+                [each.assignment, each.why, each.rolled_back, each.no_rollback_reason]
+                for each in done.failing
+            ],
             "starting": list(done.starting),
             "paused": dict(done.paused),
             "remarks": list(done.remarks),

@@ -14,7 +14,7 @@ import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, MountSpec
 from gitmesh.host.fill.holes import Values
 from gitmesh.repo.yaml.document import read
@@ -78,7 +78,7 @@ ENGINES: Mapping[str, Callable[[PodmanBench], None]] = {"podman": podman, "docke
 @pytest.mark.real
 @pytest.mark.rule("E6", "G12", "G13")
 @pytest.mark.parametrize("engine", ENGINES)
-def test_a_stranger_is_taken_over_once_a_person_says_so(
+def test_unmanaged_container_is_taken_over_on_request(
     request: pytest.FixtureRequest, tmp_path: Path, engine: str
 ) -> None:
     bench = PodmanBench(request, "podman")
@@ -122,21 +122,21 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
 
     bench.machine(*run, "--name=forge", options[0], IMAGE, "sleep", "inf")  # as `compose up` does
     assert bench.apply(declared, Values(), looks=True)[FORGE].result == "applied"
-    (said,) = (each for each in bench.obstacles if DATA in each)
-    assert said.startswith(f"shares {DATA} with the {engine} container forge")
+    (output,) = (each for each in bench.obstacles if DATA in each)
+    assert output.startswith(f"shares {DATA} with the {engine} container forge")
     bench.machine("systemctl", "stop", "hellas.forge.forge")
     assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {
-        "container forge": f"the service {said}"
+        "container forge": f"the service {output}"
     }
-    assert said in bench.obstacles, "its own is not started beside the other, which is still named"
-    bench.machine("sh", "-c", said.partition("node: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
+    assert output in bench.obstacles, "its own is not started beside the other, which is still named"
+    bench.machine("sh", "-c", output.partition("node: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
     assert bench.apply(declared, Values(), looks=True)[FORGE].started == ("forge",)
     assert not [each for each in bench.obstacles if DATA in each]
 
 
 @pytest.mark.real
 @pytest.mark.rule("E6", "G8")
-def test_nothing_is_ended_for_a_server_that_can_not_read_its_data(request: pytest.FixtureRequest) -> None:
+def test_takeover_is_refused_for_incompatible_data(request: pytest.FixtureRequest) -> None:
     bench = PodmanBench(request, "podman")
     data = bench.root / DATA.lstrip("/")
     data.mkdir(parents=True)
@@ -167,14 +167,14 @@ def adopted(bench: PodmanBench, folder: Path, engine: str) -> Declaration:
     (folder / "inspected").write_text(bench.machine(engine, "inspect", "forge"))
     done = gitmesh("node", "adopt", "athens", "--repo", here, "--from", folder / "inspected")
     assert done.exit_code == 0, done.output
-    for said in (on_it, done.output):
-        assert "nothing changes" in said and "changes: " not in said, said
+    for output in (on_it, done.output):
+        assert "nothing changes" in output and "changes: " not in output, output
     wrote = [(each / "assignments/athens/forge.yaml").read_bytes() for each in (there, here)]
     assert wrote[0] == wrote[1]
     assert read("x", wrote[0])[0] == {"place": {"data": DATA, "http": 3000}}
     resolution, refused = open_mesh(here).resolve()
     assert refused == ()
-    return compose(resolution)["athens"]
+    return build_declarations(resolution)["athens"]
 
 
 def running(bench: PodmanBench, engine: str) -> set[str]:

@@ -22,7 +22,7 @@ from gitmesh.core.model.declaration import (
     SecretSpec,
 )
 from gitmesh.host.fill.holes import SecretValue, Values
-from gitmesh.host.runtimes.boot_secrets import COPY, OUT_OF_SWAP
+from gitmesh.host.runtimes.boot_secrets import SEALED_COPY, MOUNT_NOSWAP
 from gitmesh.trust.keys import SealingKey
 from gitmesh.trust.secret import Secret
 from tests.real import PROJECT, require
@@ -65,13 +65,13 @@ def until(holds) -> None:
 
 
 @pytest.mark.rule("E2", "C10")
-def test_a_boot_brings_the_newest_secrets_back_though_gitmesh_does_not_start(bench: PodmanBench) -> None:
+def test_boot_restores_newest_secrets_with_broken_gitmesh(bench: PodmanBench) -> None:
     on = bench.booted
     on.write("etc/gitmesh/keys/seal", SealingKey.generate().to_file().decode())
     on.write("etc/gitmesh/node.yaml", "")
     for version in (1, 2):
         assert not bench.apply(declared(bench), values(version))[APP].failed
-    assert b"of-the-key" not in (on.files / COPY).read_bytes()
+    assert b"of-the-key" not in (on.files / SEALED_COPY).read_bytes()
     boot = on.files / "etc/systemd/system/gitmesh-boot.service"
     boot.write_text(boot.read_text().replace(sys.executable, "/usr/bin/python3.9"))
     bench.reboot()
@@ -96,7 +96,7 @@ except ContainerError as failed:
 
 
 @pytest.mark.rule("G9")
-def test_an_image_that_takes_long_is_fetched_beside_the_pull(bench: PodmanBench) -> None:
+def test_slow_image_downloads_in_the_background(bench: PodmanBench) -> None:
     on, image = bench.booted, f"{MIRROR}/library/tool@{bench.hub.partition('@')[2]}"
     login = json.dumps(
         {"auths": {"127.0.0.1:5000": {"auth": b64encode(":".join(SIGN_IN).encode()).decode()}}}
@@ -126,7 +126,7 @@ def beside_web(machine: Machine, others: dict[str, AssignmentSpec], **more) -> D
 
 
 @pytest.mark.rule("G9", "E3")
-def test_all_else_is_applied_while_an_image_comes_and_a_jobs_image_comes_back(machine: Machine) -> None:
+def test_download_blocks_nothing_and_pruned_job_image_returns(machine: Machine) -> None:
     hub, has_it = machine.bench.hub, "podman images --quiet --filter=label=tool=1"
     sh(machine, f"{has_it} | sort -u | xargs -r podman rmi --force; systemctl kill --signal=STOP registry")
     slow = AssignmentSpec("slow_athens", containers={"slow": box(hub)})
@@ -150,7 +150,7 @@ def test_all_else_is_applied_while_an_image_comes_and_a_jobs_image_comes_back(ma
 
 
 @pytest.mark.rule("G9", "G10")
-def test_first_jobs_run_side_by_side_and_one_that_hangs_is_ended_by_its_limit(machine: Machine) -> None:
+def test_init_jobs_run_concurrently_and_time_out(machine: Machine) -> None:
     def after(name: str, script: str, **plain: str) -> AssignmentSpec:
         job = JobSpec("init", "host", None, ContainerSpec("", command=("sh", "-c", script), plain=plain))
         return AssignmentSpec(name, containers={name: box(machine.bench.image)}, jobs={"first": job})
@@ -175,8 +175,8 @@ def test_first_jobs_run_side_by_side_and_one_that_hangs_is_ended_by_its_limit(ma
     assert "hellas.b.b" not in running and "hellas.d.app" in running
 
 
-def test_first_jobs_run_again_at_a_persons_start_of_a_unit_of_quadlets(machine: Machine) -> None:
-    somebody.test_first_jobs_run_again_at_a_persons_start_and_not_after_a_crash(machine)
+def test_quadlet_init_jobs_rerun_on_manual_start(machine: Machine) -> None:
+    somebody.test_init_jobs_rerun_on_manual_start_but_not_on_crash(machine)
 
 
 # --- Quadlet's units, and podman -----------------------------------------------------------------------
@@ -191,12 +191,12 @@ def test_first_jobs_run_again_at_a_persons_start_of_a_unit_of_quadlets(machine: 
     ],
     ids=["mask", "edit --full"],
 )
-def test_a_persons_word_stands_for_a_unit_of_quadlets(machine: Machine, word: str) -> None:
-    somebody.test_what_a_person_told_systemd_stands_until_the_named_command(machine, word)
+def test_quadlet_manual_changes_are_respected(machine: Machine, word: str) -> None:
+    somebody.test_manual_change_pauses_assignment_until_resumed(machine, word)
 
 
 @pytest.mark.rule("E3")
-def test_a_container_that_podman_calls_up_for_ever_is_started_again(machine: Machine) -> None:
+def test_dead_container_that_podman_lists_as_up_is_restarted(machine: Machine) -> None:
     machine.until("works", somebody.declared(machine))
     before, careless = container(machine), f"etc/systemd/system/{UNIT}.d/careless.conf"
     machine.bench.booted.write(careless, "[Service]\nRestart=no\nExecStop=\nExecStopPost=\n")
@@ -209,11 +209,11 @@ def test_a_container_that_podman_calls_up_for_ever_is_started_again(machine: Mac
 
 
 @pytest.mark.rule("C10")
-def test_secrets_lie_in_ramfs_where_tmpfs_can_not_stay_out_of_swap(machine: Machine) -> None:
+def test_secrets_fall_back_to_ramfs_without_noswap(machine: Machine) -> None:
     old_kernel = 'mount() { case "$*" in *noswap*) return 32 ;; esac; command mount "$@"; }'
-    script = f"mount -t tmpfs new /run\n{old_kernel}\n{OUT_OF_SWAP}\ncd /run/gitmesh/secrets"
-    said = machine.bench.machine("unshare", "--mount", "sh", "-c", f"{script}; stat -fc %T .; stat -c %a .")
-    assert said.split() == ["ramfs", "700"]
+    script = f"mount -t tmpfs new /run\n{old_kernel}\n{MOUNT_NOSWAP}\ncd /run/gitmesh/secrets"
+    output = machine.bench.machine("unshare", "--mount", "sh", "-c", f"{script}; stat -fc %T .; stat -c %a .")
+    assert output.split() == ["ramfs", "700"]
 
 
 # --- the network ---------------------------------------------------------------------------------------
@@ -225,7 +225,7 @@ def test_secrets_lie_in_ramfs_where_tmpfs_can_not_stay_out_of_swap(machine: Mach
     [((), "masquerade"), ((PublishSpec(ADDRESS, 51820, 51820, "udp", "mesh"),), "51820")],
     ids=["nothing", "udp"],
 )
-def test_lost_rules_are_put_back_where_no_tcp_port_tells(machine: Machine, publish: tuple, rule: str) -> None:
+def test_lost_nat_rules_are_restored_without_tcp_ports(machine: Machine, publish: tuple, rule: str) -> None:
     rules = "iptables -t nat -S; nft list ruleset"
     seen = machine.until("works", somebody.declared(machine, publish=publish))["seen"]
     assert machine.still(seen)
@@ -252,7 +252,7 @@ def test_ports_and_names_work_under_firewalld_and_after_its_reload(machine: Mach
 
 
 @pytest.mark.rule("G10")
-def test_a_podman_without_a_name_server_is_named(machine: Machine) -> None:
+def test_a_podman_without_a_name_server_is_reported(machine: Machine) -> None:
     web, server = somebody.declared(machine), "/usr/lib/podman/aardvark-dns"
     two = {**web.assignments[WEB].containers, "side": box(machine.bench.image, command=SERVE)}
     machine.settle(replace(web, assignments={}))
@@ -260,7 +260,7 @@ def test_a_podman_without_a_name_server_is_named(machine: Machine) -> None:
     try:
         found = machine.settle(replace(web, assignments={WEB: replace(web.assignments[WEB], containers=two)}))
         assert "names-unresolved" in found["conditions"]
-        said = doctor(machine, "name server")
-        assert said["verdict"] == "wrong" and "install netavark aardvark-dns" in said["command"]
+        output = doctor(machine, "name server")
+        assert output["verdict"] == "wrong" and "install netavark aardvark-dns" in output["command"]
     finally:
         sh(machine, f"mv {server}.away {server}")

@@ -17,7 +17,7 @@ FORMAT = "--format={{.Id}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{.
 
 @pytest.mark.real
 @pytest.mark.parametrize("runtime", ["podman", "quadlet"])
-def test_it_keeps_its_address_unless_that_is_taken(request, runtime):
+def test_container_keeps_its_address_unless_taken(request, runtime):
     bench, seen = PodmanBench(request, runtime), set()
 
     def apply(level, *neighbours):
@@ -72,7 +72,7 @@ def test_the_bridge_keeps_its_address_whichever_container_stops(request, runtime
 
 
 @pytest.mark.real
-def test_a_console_runs_on_and_a_modules_own_hosts_count(request):
+def test_tty_and_custom_hosts_file_work(request):
     bench = PodmanBench(request, "podman")
     files = {"/etc/hosts": text("10.1.1.1 theirs\n"), "/.dockerenv": text("")}
     console = box(bench.image, command=("sh",), files=files, plain={"tty": True})

@@ -30,14 +30,14 @@ from tests.runtimes.everything import (
     APP,
     DATA,
     HOSTS,
-    ODD,
-    ODD_VALUES,
     OTHER,
     SHARED,
+    TRICKY_ARGUMENTS,
+    TRICKY_VARIABLES,
     box,
     containers,
     declaration,
-    everything,
+    full_declaration,
     text,
     values,
 )
@@ -82,7 +82,7 @@ def applied(bench: Bench) -> Step:
     shared = bench.root / SHARED.lstrip("/")
     shared.mkdir(parents=True)
     (shared / "theirs").write_text("theirs\n")
-    return Step(bench, bench.apply(everything(bench.image), values()))
+    return Step(bench, bench.apply(full_declaration(bench.image), values()))
 
 
 def test_everything_starts(applied: Step) -> None:
@@ -94,19 +94,19 @@ def test_everything_starts(applied: Step) -> None:
 
 @pytest.mark.rule("E1")
 def test_a_second_apply_does_nothing(applied: Step) -> None:
-    for each in applied.bench.apply(everything(applied.bench.image), values()).values():
+    for each in applied.bench.apply(full_declaration(applied.bench.image), values()).values():
         assert (each.changed, each.drifted, each.started, each.stopped, each.removed) == ((), (), (), (), ())
 
 
-def test_arguments_arrive_as_they_are(applied: Step) -> None:
-    assert applied.inside("peer", "cat", "/proc/1/cmdline").split("\0")[4:-1] == list(ODD)
+def test_arguments_are_passed_unchanged(applied: Step) -> None:
+    assert applied.inside("peer", "cat", "/proc/1/cmdline").split("\0")[4:-1] == list(TRICKY_ARGUMENTS)
 
 
-def test_the_environment_arrives_as_it_is(applied: Step) -> None:
+def test_environment_is_passed_unchanged(applied: Step) -> None:
     found = dict(
         each.partition("=")[::2] for each in applied.inside("web", "cat", "/proc/1/environ").split("\0")
     )
-    assert {name: found.get(name) for name in ODD_VALUES} == ODD_VALUES
+    assert {name: found.get(name) for name in TRICKY_VARIABLES} == TRICKY_VARIABLES
     assert (found["KEY"], found["PLAIN"]) == ("GMCANARYkey", "a=b c")
 
 
@@ -121,7 +121,7 @@ def test_c38_files_with_their_owner_and_mode(applied: Step) -> None:
     assert seen.splitlines() == ["400 1000:1000", "444 0:0", "440 1000:1000"]
 
 
-def test_directories_and_what_is_read_only(applied: Step) -> None:
+def test_directory_mounts_and_read_only_flags(applied: Step) -> None:
     applied.inside("web", "touch", "/data/kept")
     assert (applied.bench.root / DATA.lstrip("/") / "kept").exists()
     denied = applied.inside("web", "sh", "-c", "touch /logs/x 2>&1 || touch /etc/own 2>&1 || true")
@@ -151,20 +151,20 @@ def test_names_in_the_assignments_network(applied: Step) -> None:
     assert [applied.inside(each, "hostname").strip() for each in ("web", "peer")] == ["web", "old_broker"]
 
 
-def test_another_assignment_is_apart(applied: Step) -> None:
-    said = applied.inside("web", "sh", "-c", "nslookup peer || echo not there", assignment=OTHER)
-    assert "not there" in said
+def test_other_assignments_do_not_resolve(applied: Step) -> None:
+    output = applied.inside("web", "sh", "-c", "nslookup peer || echo not there", assignment=OTHER)
+    assert "not there" in output
 
 
-def test_the_meshs_machines_by_name(applied: Step) -> None:
+def test_hosts_file_lists_mesh_nodes(applied: Step) -> None:
     hosts = applied.inside("web", "cat", "/etc/hosts")
     for name, address in HOSTS.items():
         assert f"{address} {name}\n" in hosts
 
 
-def test_memory_to_write_in(applied: Step) -> None:
-    said = applied.inside("bounded", "grep", "-E", " (/dev/shm|/scratch) ", "/proc/mounts")
-    assert "size=8192k" in said and "size=4096k" in said
+def test_shm_and_tmpfs_sizes(applied: Step) -> None:
+    output = applied.inside("bounded", "grep", "-E", " (/dev/shm|/scratch) ", "/proc/mounts")
+    assert "size=8192k" in output and "size=4096k" in output
 
 
 def test_volumes_outlive_their_container(applied: Step) -> None:
@@ -173,7 +173,7 @@ def test_volumes_outlive_their_container(applied: Step) -> None:
     assert applied.inside("bounded", "ls", "/cache") == "kept\n"
 
 
-def test_what_an_assignment_is_granted(applied: Step) -> None:
+def test_granted_privileges_take_effect(applied: Step) -> None:
     assert ADDRESS in applied.inside("trusted", "cat", "/proc/net/fib_trie")
     assert "systemd" in applied.inside("trusted", "cat", "/proc/1/comm")
     assert applied.inside("trusted", "head", "-c", "2", "/dev/gpu") == "\0\0"
@@ -185,11 +185,11 @@ def test_what_an_assignment_is_granted(applied: Step) -> None:
     assert granted["mighty"] >> 21 & 1
 
 
-def test_it_is_stopped_as_its_module_says(applied: Step) -> None:
-    said = applied.bench.machine(
+def test_stop_signal_and_timeout(applied: Step) -> None:
+    output = applied.bench.machine(
         "podman", "inspect", "--format={{.Config.StopSignal}} {{.Config.StopTimeout}}", "hellas.app.bounded"
     )
-    assert said.strip() in ("10 3", "SIGUSR1 3")
+    assert output.strip() in ("10 3", "SIGUSR1 3")
 
 
 def test_health_by_port_by_command_and_by_none(applied: Step) -> None:
@@ -199,13 +199,13 @@ def test_health_by_port_by_command_and_by_none(applied: Step) -> None:
     assert health[f"{APP}/web"] == "healthy"
     assert health[f"{APP}/asked"] in ("starting", "healthy"), "no check: that it runs is what tells"
     for _ in range(60):
-        said = applied.bench.machine(
+        output = applied.bench.machine(
             "podman", "ps", "--filter=name=hellas.app.bounded", "--format={{.Status}}"
         )
-        if "(healthy)" in said:
+        if "(healthy)" in output:
             return
         time.sleep(1)
-    pytest.fail(said)
+    pytest.fail(output)
 
 
 # --- jobs ----------------------------------------------------------------------------------------------
@@ -223,25 +223,25 @@ def lines(step: Step, name: str) -> list[str]:
     return []
 
 
-def test_a_first_job_is_done_before_a_container_starts(applied: Step) -> None:
+def test_init_job_finishes_before_containers_start(applied: Step) -> None:
     assert lines(applied, "first")[0] == "100% 1000"
     assert "GMCANARYadmin1" in lines(applied, "first")[1]
 
 
-def test_a_job_runs_in_its_container_again_and_again(applied: Step) -> None:
+def test_recurring_job_runs_in_its_container(applied: Step) -> None:
     assert lines(applied, "often")[0] == "in $x 1000"
 
 
-def test_a_job_has_its_time(applied: Step) -> None:
-    said = applied.bench.machine(
+def test_calendar_job_is_scheduled(applied: Step) -> None:
+    output = applied.bench.machine(
         "systemctl", "show", "--property=TimersCalendar", "hellas.app.nightly.job.timer"
     )
-    assert "OnCalendar=*-*-* 02:30:00" in said
+    assert "OnCalendar=*-*-* 02:30:00" in output
     applied.bench.machine("systemctl", "start", "hellas.app.nightly.job.service")
     assert lines(applied, "nightly") == ["0"]
 
 
-def test_a_job_of_the_machine(applied: Step) -> None:
+def test_host_job_gets_secrets_and_environment(applied: Step) -> None:
     applied.bench.machine("systemctl", "start", "hellas.app.outside.job.service")
     assert lines(applied, "outside") == ["GMCANARYkey 50% $x"]
 
@@ -266,15 +266,15 @@ class Changed(Step):
 
 def ids(bench: Bench) -> dict[str, str]:
     """Return the ids of running containers, by name."""
-    said = bench.machine("podman", "ps", "--format={{.Names}} {{.ID}}")
-    return dict(line.split() for line in said.splitlines() if not line.startswith("hellas.app.first.job"))
+    output = bench.machine("podman", "ps", "--format={{.Names}} {{.ID}}")
+    return dict(line.split() for line in output.splitlines() if not line.startswith("hellas.app.first.job"))
 
 
-def second(image: str, hub: str) -> Declaration:
+def changed_declaration(image: str, hub: str) -> Declaration:
     """Return a declaration with changed files, variables and hosts, a missing folder and image."""
     was = containers(image)
     conf = {"/etc/app.conf": text("two\n")}
-    first = everything(
+    first = full_declaration(
         image,
         told=replace(was["told"], files={**conf, "/etc/consumers/two": text("")}),
         asked=replace(was["asked"], files=conf),
@@ -297,17 +297,17 @@ def second(image: str, hub: str) -> Declaration:
 @pytest.fixture(scope="module")
 def changed(applied: Step) -> Changed:
     bench, before = applied.bench, ids(applied.bench) if applied.bench.starts_containers else {}
-    return Changed(bench, bench.apply(second(bench.image, bench.hub), values(admin=2)), before)
+    return Changed(bench, bench.apply(changed_declaration(bench.image, bench.hub), values(admin=2)), before)
 
 
 @pytest.mark.rule("E8")
-def test_only_what_changed_is_made_anew(changed: Changed) -> None:
+def test_only_changed_containers_are_recreated(changed: Changed) -> None:
     app = changed.outcomes[APP]
     assert (app.stopped, app.started, set(app.reloaded)) == (("peer",), ("peer",), {"told", "asked"})
     assert changed.anew() == {"hellas.app.peer", "hellas.broken.whole", "hellas.pulled.tool"}
 
 
-def test_c46_a_reload_shows_the_new_file_and_tells_the_program(changed: Changed) -> None:
+def test_c46_reload_updates_file_and_notifies_the_program(changed: Changed) -> None:
     for container in ("told", "asked"):
         assert changed.inside(container, "cat", "/etc/app.conf") == "two\n"
         for _ in range(50):
@@ -317,7 +317,7 @@ def test_c46_a_reload_shows_the_new_file_and_tells_the_program(changed: Changed)
             pytest.fail(f"{container} was not told")
 
 
-def test_files_for_consumers_come_and_go(changed: Changed) -> None:
+def test_consumer_files_are_added_and_removed(changed: Changed) -> None:
     assert changed.inside("told", "ls", "/etc/consumers") == "two\n"
 
 
@@ -343,7 +343,7 @@ def test_c47_a_missing_folder_fails_its_container_alone(changed: Changed) -> Non
     assert not (changed.bench.root / MISSING.lstrip("/")).exists()
 
 
-def test_what_lacks_its_image_stays_as_it_was(changed: Changed) -> None:
+def test_missing_image_leaves_the_assignment_unchanged(changed: Changed) -> None:
     if not changed.bench.starts_containers:
         raise NothingRuns
     other = changed.outcomes[OTHER]
@@ -382,11 +382,11 @@ def spoilt(changed: Changed) -> Changed:
     edited.chmod(0o644)
     edited.write_text("edited")
     before = ids(bench) if bench.starts_containers else {}
-    return Changed(bench, bench.apply(second(bench.image, bench.hub), values(admin=2)), before)
+    return Changed(bench, bench.apply(changed_declaration(bench.image, bench.hub), values(admin=2)), before)
 
 
 @pytest.mark.rule("E3")
-def test_drift_is_repaired_and_named(spoilt: Changed) -> None:
+def test_drift_is_repaired_and_reported(spoilt: Changed) -> None:
     app = spoilt.outcomes[APP]
     if not spoilt.bench.starts_containers:
         raise NothingRuns
@@ -401,7 +401,7 @@ def test_drift_is_repaired_and_named(spoilt: Changed) -> None:
     assert timer == "inactive\n", "a person's word stands"
 
 
-def test_a_network_that_somebody_removed_is_made_again(spoilt: Changed) -> None:
+def test_removed_network_is_recreated(spoilt: Changed) -> None:
     for _ in range(60):
         if "hellas.other.web" in ids(spoilt.bench):
             return
@@ -422,9 +422,9 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
     if not bench.starts_containers:
         raise NothingRuns
     dropped_in = bench.root / "etc/systemd/system/gitmesh-boot.service.d/test.conf"
-    for path, said in {dropped_in: _BOOT, bench.root / "etc/gitmesh/node.yaml": ""}.items():
+    for path, output in {dropped_in: _BOOT, bench.root / "etc/gitmesh/node.yaml": ""}.items():
         path.parent.mkdir(parents=True)
-        path.write_text(said)
+        path.write_text(output)
     bench.machine("cp", "--archive", "/run/gitmesh/secrets", "/root/secrets")
     before = ids(bench).keys() - {"hellas.theirs.web"}
     bench.reboot()
@@ -438,7 +438,7 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
     bench.machine("systemctl", "stop", late)
     bench.machine("systemd-run", "--no-block", "-pType=oneshot", f"-pBefore={late}", "sleep", "5")
     bench.machine("systemctl", "start", "--no-block", late)
-    for each in bench.apply(second(bench.image, bench.hub), values(admin=2)).values():
+    for each in bench.apply(changed_declaration(bench.image, bench.hub), values(admin=2)).values():
         assert (each.changed, each.started, each.drifted) == ((), (), ())
 
 
@@ -449,14 +449,14 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
 def renamed(spoilt: Changed) -> Changed:
     bench = spoilt.bench
     before = ids(bench) if bench.starts_containers else {}
-    said = json.dumps(encode(second(bench.image, bench.hub))).replace("@athens", "@corinth")
+    output = json.dumps(encode(changed_declaration(bench.image, bench.hub))).replace("@athens", "@corinth")
     given = values(admin=2).secrets.items()
     secrets = {id_.replace("@athens", "@corinth"): each for id_, each in given}
-    return Changed(bench, bench.apply(decode(Declaration, json.loads(said)), Values(secrets)), before)
+    return Changed(bench, bench.apply(decode(Declaration, json.loads(output)), Values(secrets)), before)
 
 
 @pytest.mark.rule("G8")
-def test_a_renamed_machine_runs_all_of_it_once_and_keeps_its_volumes(renamed: Changed) -> None:
+def test_node_rename_keeps_volumes_without_duplicates(renamed: Changed) -> None:
     assert ids(renamed.bench).keys() == renamed.ids.keys()
     assert "hellas.app.web" in renamed.anew() and "hellas.other.web" not in renamed.anew(), (
         "it lacks its image"
@@ -474,7 +474,7 @@ def dropped(renamed: Changed) -> Step:
 
 @pytest.mark.rule("E5")
 @pytest.mark.rule("G12")
-def test_what_leaves_leaves_its_data_and_nothing_else(dropped: Step) -> None:
+def test_unassignment_removes_everything_but_data(dropped: Step) -> None:
     assert {each.result for each in dropped.outcomes.values()} == {"left"}
     root = dropped.bench.root
     assert (root / DATA.lstrip("/")).is_dir() and (root / SHARED.lstrip("/") / "theirs").exists()
@@ -492,13 +492,13 @@ _LATER = """\
 from pathlib import Path
 from time import time
 from gitmesh.fsops import RootDir
-from gitmesh.host.runtimes.images import KEPT, remove_unneeded
+from gitmesh.host.runtimes.images import IMAGE_RETENTION_SECONDS, remove_unused_images
 with RootDir(Path("/")) as root:
-    remove_unneeded(root, (), int(time()) + KEPT * int("LATER"))
+    remove_unused_images(root, (), int(time()) + IMAGE_RETENTION_SECONDS * int("LATER"))
 """
 
 
-def test_an_image_that_nothing_needs_goes_after_a_while(dropped: Step) -> None:
+def test_unused_image_is_removed_after_retention(dropped: Step) -> None:
     def images(later: int) -> set[str]:
         program = _LATER.replace("LATER", str(later))
         dropped.bench.machine("env", f"PYTHONPATH={PROJECT}", sys.executable, "-c", program)

@@ -15,7 +15,7 @@ from gitmesh.host.runtimes.units import PODMAN
 @pytest.mark.parametrize(
     ("paused", "runs"), [("", True), ("hellas.web.web2", True), ("hellas.web.db", False)]
 )
-def test_it_is_left_out_while_a_container_is_paused(tmp_path: Path, paused: str, runs: bool) -> None:
+def test_job_is_skipped_while_a_container_is_paused(tmp_path: Path, paused: str, runs: bool) -> None:
     stand_ins = f"systemctl() {{ echo active; }}\npodman() {{ echo {paused}; }}\n"
     script = stand_ins + job_turn.TEXT.replace("/run/", f"{tmp_path}/").replace(PODMAN, "podman")
     asked = ["sh", "-c", script, "sh", "dump.timer", "hellas.web.web.service", "hellas.web.db.service"]

@@ -12,10 +12,10 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from gitmesh.host.fill.holes import fill
-from gitmesh.host.runtimes.units import MeshOwner, units_of
+from gitmesh.host.runtimes.units import MeshOwner, assignment_units
 from tests.lab.machine import _CONTAINERS
 from tests.real import require
-from tests.runtimes.everything import APP, MESH, box, everything, values
+from tests.runtimes.everything import APP, MESH, box, full_declaration, values
 from tests.runtimes.image import image_root
 
 IMAGE = "localhost/box:1"
@@ -47,9 +47,9 @@ def test_memory_and_processors_are_limited(store: Path) -> None:
         return done.stdout.decode()
 
     run("import", "--quiet", "-", IMAGE, given=image_root())
-    declared = everything(IMAGE, bounded=box(IMAGE, command=("sh", "-c", _SEEN), plain=LIMITS))
-    units = units_of(MeshOwner(MESH, "hellas"), fill(declared, values()).assignments[APP])
-    made = next(unit.made for unit in units if unit.whose == "bounded")
+    declared = full_declaration(IMAGE, bounded=box(IMAGE, command=("sh", "-c", _SEEN), plain=LIMITS))
+    units = assignment_units(MeshOwner(MESH, "hellas"), fill(declared, values()).assignments[APP])
+    made = next(unit.podman_options for unit in units if unit.container == "bounded")
     # No apply has written the container's /etc/hosts, and the host may have no journal.
     left_out = ("volume", "no-hosts", "log-driver")
     options = [f"--{name}={value}" for name, value in made.options if name not in left_out]

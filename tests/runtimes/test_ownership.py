@@ -9,7 +9,7 @@ import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, DirectorySpec, MountSpec
 from gitmesh.host.fill.holes import Values
@@ -42,14 +42,14 @@ def image_of_app(bench):
     return f"{IMAGE}8@" + bench.machine("podman", "image", "inspect", "-f{{.Digest}}", f"{IMAGE}8").strip()
 
 
-def whose(path):
+def owner_and_mode(path):
     return (
         (path.stat().st_uid, path.stat().st_gid, stat.S_IMODE(path.stat().st_mode)) if path.exists() else None
     )
 
 
 @pytest.mark.real
-def test_a_new_directory_is_as_its_image_needs_it_and_one_in_use_stays(request):
+def test_only_new_directories_get_owner_and_mode_from_image(request):
     bench = PodmanBench(request, "podman")
     image, srv = image_of_app(bench), bench.root / "srv"
     (srv / "disk/lost+found").mkdir(parents=True)
@@ -64,15 +64,17 @@ def test_a_new_directory_is_as_its_image_needs_it_and_one_in_use_stays(request):
     declared = declaration({"app@athens": AssignmentSpec("app_athens", directories, containers)})
 
     done = bench.apply(declared, Values())["app@athens"]
-    assert {name: whose(srv / name) for name in CASES} == {name: each[2] for name, each in CASES.items()}
+    assert {name: owner_and_mode(srv / name) for name in CASES} == {
+        name: each[2] for name, each in CASES.items()
+    }
     assert "has no `unknown` in /etc/passwd" in done.failed["/srv/nobody"]
     assert set(done.started) == CASES.keys() - {"nobody"}
     bench.inside("app@athens", "named", "chmod", "700", "/data")
     assert bench.apply(declared, Values())["app@athens"].drifted == ()
-    assert whose(srv / "named") == (1000, 1000, 0o700)
+    assert owner_and_mode(srv / "named") == (1000, 1000, 0o700)
 
 
-def test_it_is_published_only_for_nodes_that_can_read_it():
+def test_automatic_ownership_requires_a_supporting_release():
     module = f"""\
 module: app
 requires: {{data: {{host: directory}}}}
@@ -82,7 +84,7 @@ containers: {{app: {{image: 'a/b:1@sha256:{"0" * 64}', mounts: {{/data: data}}}}
     opened = open_mesh(asset("mesh-repo-template")).with_files(files)
     resolution, refusals = opened.resolve()
     assert refusals == ()
-    directory = compose(resolution)["athens"].assignments["app@athens"].directories["data"]
+    directory = build_declarations(resolution)["athens"].assignments["app@athens"].directories["data"]
     assert codec.encode(directory).keys() == {"location"}
     _, refusals = opened.with_files({"mesh.yaml": drop(opened.files["mesh.yaml"], ["gitmesh"])}).resolve()
     assert {each.code.value for each in refusals} == {"release-needed"}

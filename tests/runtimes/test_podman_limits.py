@@ -15,7 +15,7 @@ from gitmesh.catalogue.lint import lint
 from gitmesh.core.definition.podman_limits import CAPABILITIES, podman_warnings
 from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.mesh import Module
-from gitmesh.host.runtimes.options import _bind, _health, _plain
+from gitmesh.host.runtimes.options import _bind_option, _health_options, _passthrough_options
 from gitmesh.repo.load.commit import load
 from tests.catalogue.test_flaws import DATA, job, mesh, warned_by_check
 from tests.lab.machine import _CONTAINERS
@@ -90,9 +90,9 @@ def test_podman_agrees_on_settings(podman: Podman, setting: str, works: bool, tm
         ("user", container.user or "0"),
         ("ulimit", "nproc=4096:4096"),  # any --ulimit discards the configured defaults
         *([] if "nofile" in setting else [("ulimit", "nofile=1024:1024")]),
-        *_plain(container.plain),
-        *_health(ContainerSpec(IMAGE, health=container.health)),
-        *(_bind(str(tmp_path), path, read_only=False) for path in container.mounts),
+        *_passthrough_options(container.plain),
+        *_health_options(ContainerSpec(IMAGE, health=container.health)),
+        *(_bind_option(str(tmp_path), path, read_only=False) for path in container.mounts),
     ]
     arguments = (f"--{name}={value}" for name, value in options)
     done = podman("run", "--rm", "--network=none", *arguments, IMAGE, "sh", "-c", ":")

@@ -36,8 +36,15 @@ def machine(request: pytest.FixtureRequest) -> Machine:
 
 
 def declared(machine: Machine, jobs=None, hosts=HOSTS, **more) -> Declaration:
-    said = {"command": SERVE, "files": {"/srv/index.html": text("hello\n")}, "health": {"tcp": 8080}, **more}
-    web = AssignmentSpec("web_athens", containers={"web": box(machine.bench.image, **said)}, jobs=jobs or {})
+    settings = {
+        "command": SERVE,
+        "files": {"/srv/index.html": text("hello\n")},
+        "health": {"tcp": 8080},
+        **more,
+    }
+    web = AssignmentSpec(
+        "web_athens", containers={"web": box(machine.bench.image, **settings)}, jobs=jobs or {}
+    )
     return Declaration(MESH, "hellas", "athens", ADDRESS, "/var/lib/mesh", hosts, {WEB: web})
 
 
@@ -73,7 +80,7 @@ def until(holds) -> None:
     ],
     ids=["stop", "mask", "edit --full", "another ExecStart", "podman pause"],
 )
-def test_what_a_person_told_systemd_stands_until_the_named_command(machine: Machine, word: str) -> None:
+def test_manual_change_pauses_assignment_until_resumed(machine: Machine, word: str) -> None:
     machine.until("works", declared(machine))
     sh(machine, word)
     before = container(machine)
@@ -87,7 +94,7 @@ def test_what_a_person_told_systemd_stands_until_the_named_command(machine: Mach
     assert not found["paused"] and sh(machine, "podman exec hellas.web.web sh -c 'echo $NEW'") == "1"
 
 
-def test_a_stop_stands_also_while_it_keeps_ending_but_not_for_what_is_unassigned(machine: Machine) -> None:
+def test_manual_stop_holds_in_crash_loop_until_unassigned(machine: Machine) -> None:
     machine.settle(declared(machine, command=("false",)))
     until(lambda: sh(machine, f"systemctl show --value -pSubState {UNIT}") == "auto-restart")
     assert not machine.settle()["paused"]
@@ -98,14 +105,14 @@ def test_a_stop_stands_also_while_it_keeps_ending_but_not_for_what_is_unassigned
     machine.until("works", declared(machine))
 
 
-def test_a_service_that_is_down_for_what_it_needs_was_stopped_by_nobody(machine: Machine) -> None:
+def test_dependency_failure_is_not_a_manual_stop(machine: Machine) -> None:
     network = "hellas.web-network.service"
     sh(machine, f"systemctl mask {network} && podman kill hellas.web.web && (systemctl restart {UNIT}; true)")
     sh(machine, f"systemctl unmask {network}")
     assert not machine.until("works")["paused"]
 
 
-def test_a_drop_in_and_a_stopped_timer_stand_and_are_named(machine: Machine) -> None:
+def test_drop_in_and_stopped_timer_are_kept_and_reported(machine: Machine) -> None:
     timer = "hellas.web.backup.job.timer"
     jobs = {
         "backup": JobSpec("daily Europe/Berlin", "in", "web", box(machine.bench.image, command=("true",)))
@@ -125,7 +132,7 @@ def test_a_drop_in_and_a_stopped_timer_stand_and_are_named(machine: Machine) -> 
 
 
 @pytest.mark.rule("G7")
-def test_neither_a_neighbour_nor_a_timer_starts_what_is_stopped_and_jobs_are_made_up_for(
+def test_stopped_service_stays_down_and_skipped_jobs_catch_up(
     machine: Machine,
 ) -> None:
     image, job = machine.bench.image, "hellas.web.dump.job"
@@ -159,7 +166,7 @@ def test_neither_a_neighbour_nor_a_timer_starts_what_is_stopped_and_jobs_are_mad
     machine.until("works", declared(machine))
 
 
-def test_a_stranger_finds_out_what_made_it(machine: Machine) -> None:
+def test_unit_status_points_to_the_man_page(machine: Machine) -> None:
     status = sh(machine, f"systemctl status {UNIT}")
     assert "gitmesh: web of web@athens" in status and "man:gitmesh(8)" in status
     page = sh(machine, "cat /usr/local/share/man/man8/gitmesh.8")
@@ -170,7 +177,7 @@ def test_a_stranger_finds_out_what_made_it(machine: Machine) -> None:
 
 
 @pytest.mark.rule("G9")
-def test_a_first_job_that_takes_long_holds_up_no_pull_and_runs_once(machine: Machine) -> None:
+def test_slow_init_job_runs_once_without_blocking_pulls(machine: Machine) -> None:
     waits = ContainerSpec(
         "", command=("sh", "-c", "echo >> /tmp/begun; until test -e /tmp/done; do sleep 0.2; done")
     )
@@ -189,7 +196,7 @@ def test_a_first_job_that_takes_long_holds_up_no_pull_and_runs_once(machine: Mac
     assert sh(machine, "wc -l < /tmp/begun") == "1"
 
 
-def test_first_jobs_run_again_at_a_persons_start_and_not_after_a_crash(machine: Machine) -> None:
+def test_init_jobs_rerun_on_manual_start_but_not_on_crash(machine: Machine) -> None:
     def job(name: str, **plain: list[str]) -> JobSpec:
         script = f"echo {name} >> /tmp/ran; test ! -e /tmp/broken"
         return JobSpec("init", "host", None, ContainerSpec("", command=("sh", "-c", script), plain=plain))
@@ -227,7 +234,7 @@ def test_first_jobs_run_again_at_a_persons_start_and_not_after_a_crash(machine: 
     assert not machine.until("works")["jobs"]
 
 
-def test_what_was_given_up_for_its_first_job_starts_once_that_runs_well(machine: Machine) -> None:
+def test_failed_assignment_starts_once_its_init_job_succeeds(machine: Machine) -> None:
     needs = JobSpec("init", "host", None, ContainerSpec("", command=("test", "-e", "/tmp/database")))
     waits = declared(machine, {"needs": needs}, plain={"rollback": "never"})
     assert machine.settle(waits)["jobs"]
@@ -240,7 +247,7 @@ def test_what_was_given_up_for_its_first_job_starts_once_that_runs_well(machine:
 
 @pytest.mark.rule("G10")
 @pytest.mark.parametrize("where", ["in", "like", "host"])
-def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machine, where: str) -> None:
+def test_hung_job_is_killed_and_reported_until_it_succeeds(machine: Machine, where: str) -> None:
     hangs = box(machine.bench.image, command=("sleep", "4242"), plain={"within": "2s"})
     job, name = JobSpec("yearly", where, None if where == "host" else "web", hangs), "hellas.web.backup.job"
     machine.until("works", declared(machine, {"backup": job}))
@@ -255,7 +262,7 @@ def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machi
     assert not machine.settle()["jobs"]
 
 
-def test_a_job_that_was_cut_off_or_put_off_is_made_up_for(machine: Machine) -> None:
+def test_interrupted_or_overdue_job_catches_up(machine: Machine) -> None:
     job = "hellas.web.backup.job"
     slow = box(machine.bench.image, command=("sh", "-c", "echo begun; sleep 4"))
     machine.until("works", declared(machine, {"backup": JobSpec("every 1w", "in", "web", slow)}))
@@ -302,14 +309,14 @@ for _ in range(3):
 """
 
 
-def test_a_modules_program_that_hangs_is_ended_and_costs_no_second_pull_its_time(machine: Machine) -> None:
+def test_hung_provisioner_is_killed_and_not_retried_at_once(machine: Machine) -> None:
     machine.until("works", declared(machine))
     assert machine.python("-c", HANGS) == "slow\n" * 3
     assert sh(machine, "podman exec hellas.web.web wc -l /tmp/called") == "1 /tmp/called"
     assert sh(machine, "pgrep -xf 'sleep 4343'", check=False) == ""
 
 
-def test_a_timer_whose_zone_the_machine_lacks_fails_its_job_alone(machine: Machine) -> None:
+def test_unknown_time_zone_fails_only_its_job(machine: Machine) -> None:
     job = JobSpec("daily Mars/Olympus", "in", "web", box(machine.bench.image, command=("true",)))
     found = machine.until("works", declared(machine, {"far": job}))
     assert "may lack the time zone Mars/Olympus" in found["jobs"][WEB]["far"] and not found["failed"]
@@ -318,7 +325,7 @@ def test_a_timer_whose_zone_the_machine_lacks_fails_its_job_alone(machine: Machi
 # --- health --------------------------------------------------------------------------------------------
 
 
-def test_a_check_of_one_word_needs_no_shell_and_a_missing_one_is_named(machine: Machine) -> None:
+def test_health_check_needs_no_shell_and_absence_is_reported(machine: Machine) -> None:
     machine.settle(declared(machine, health={"command": ["/bin/true"]}))
     sh(machine, "podman exec hellas.web.web rm /bin/sh && podman healthcheck run hellas.web.web")
     (remark,) = machine.settle(declared(machine, health="image"))["remarks"]
@@ -343,7 +350,7 @@ print(json.dumps(codec.encode(found)))
     return json.loads(machine.python("-c", program, json.dumps(list(machine.declared.values())[-1])))
 
 
-def follow(machine: Machine, check: str) -> None:
+def run_doctor_fix(machine: Machine, check: str) -> None:
     """Assert that the check fails, run its fix command and assert that it then passes."""
     found = doctor(machine, check)
     assert found["verdict"] == "wrong"
@@ -356,7 +363,7 @@ def from_outside(machine: Machine, address: str = ADDRESS) -> bool:
     return machine.bench.booted.enclosure.run(*asked, check=False).said == "hello\n"
 
 
-KNOWS_NOTHING = """\
+NXDOMAIN_SERVER = """\
 import socket
 server = socket.socket(type=socket.SOCK_DGRAM)
 server.bind(("", 53))
@@ -367,7 +374,7 @@ while True:
 
 
 @pytest.mark.rule("E3")
-def test_a_name_server_that_has_ended_is_started_and_a_stranger_at_its_port_is_named(
+def test_dns_server_is_restarted_and_port_conflict_reported(
     machine: Machine,
 ) -> None:
     machine.until("works", declared(machine, publish=PUBLIC))
@@ -378,7 +385,7 @@ def test_a_name_server_that_has_ended_is_started_and_a_stranger_at_its_port_is_n
     found = machine.settle()
     assert found["drifted"] == ["podman's name server"] and not found["conditions"]
 
-    machine.bench.booted.write("theirs.py", KNOWS_NOTHING)
+    machine.bench.booted.write("theirs.py", NXDOMAIN_SERVER)
     sh(machine, "pkill -KILL -x aardvark-dns; systemd-run --quiet --unit=theirs python3 /theirs.py")
     until(lambda: ":53 " in sh(machine, "ss -Hlun"))
     assert machine.settle()["conditions"]["names-unresolved"].endswith(":53 does not know them")
@@ -416,7 +423,7 @@ FIREWALLS = {
 
 @pytest.mark.rule("G10")
 @pytest.mark.parametrize("program", FIREWALLS)
-def test_a_firewall_in_the_way_is_named_and_doctors_rule_lets_through(machine: Machine, program: str) -> None:
+def test_blocking_firewall_is_reported_and_doctor_fix_works(machine: Machine, program: str) -> None:
     require(shutil.which(program, path="/usr/sbin:/usr/bin"), f"{program} is not installed")
     machine.until("works", declared(machine, publish=PUBLIC))
     seen = machine.settle()["seen"]
@@ -426,9 +433,9 @@ def test_a_firewall_in_the_way_is_named_and_doctors_rule_lets_through(machine: M
         assert not machine.still(seen) and not from_outside(machine)
         expected = {"firewall-drops", *(["names-unresolved"] if program != "dockerd" else [])}
         assert machine.settle()["conditions"].keys() == expected
-        follow(machine, "firewall")
+        run_doctor_fix(machine, "firewall")
         if program != "dockerd":
-            follow(machine, "name server")
+            run_doctor_fix(machine, "name server")
         assert not machine.settle()["conditions"] and from_outside(machine)
         inner = sh(machine, f"podman inspect -f '{INNER}' hellas.web.web")
         machine.bench.booted.enclosure.run("ip", "route", "replace", inner, "via", ADDRESS)
@@ -440,14 +447,14 @@ def test_a_firewall_in_the_way_is_named_and_doctors_rule_lets_through(machine: M
             # Simulate the rules of Debian 13's podman, which this version cannot create.
             sh(machine, "iptables -F NETAVARK_FORWARD && nft add table inet netavark")
             assert "blocks connections from containers" in machine.settle()["conditions"]["firewall-drops"]
-            follow(machine, "firewall")
+            run_doctor_fix(machine, "firewall")
             assert not machine.settle()["conditions"] and from_outside(machine)
     finally:
         sh(machine, f"{off}; nft delete table inet netavark 2> /dev/null; podman network reload --all")
 
 
 @pytest.mark.rule("G6")
-def test_without_its_address_it_waits_and_is_not_put_back(machine: Machine) -> None:
+def test_missing_address_waits_without_rollback(machine: Machine) -> None:
     address = "10.77.1.11"
     private = declared(machine, publish=(PublishSpec(address, 8080, 8080, "tcp", "mesh"),))
     machine.settle(replace(private, address=address))
@@ -459,7 +466,7 @@ def test_without_its_address_it_waits_and_is_not_put_back(machine: Machine) -> N
     until(lambda: container(machine))
 
 
-def test_no_network_of_podmans_has_the_address_of_a_node(machine: Machine) -> None:
+def test_podman_subnets_avoid_node_addresses(machine: Machine) -> None:
     machine.until("works", declared(machine))
     subnet = "podman network inspect --format '{{(index .Subnets 0).Subnet}}' hellas.web"
     joins = sh(machine, subnet).replace(".0/24", ".77")
@@ -473,7 +480,7 @@ def test_no_network_of_podmans_has_the_address_of_a_node(machine: Machine) -> No
 # --- upgrades ------------------------------------------------------------------------------------------
 
 
-def test_units_that_the_first_release_wrote_make_way(machine: Machine) -> None:
+def test_units_from_the_first_release_are_replaced(machine: Machine) -> None:
     first = (
         "s/gitmesh writes and repairs this.*/gitmesh writes this file, and repairs it where it was edited/"
     )
@@ -483,7 +490,7 @@ def test_units_that_the_first_release_wrote_make_way(machine: Machine) -> None:
     assert sh(machine, f"systemctl show --value -pFragmentPath {UNIT}") == f"/{UNITS}/{UNIT}"
 
 
-def test_a_container_of_a_plain_unit_is_stopped_by_its_own_signal_once_there_is_quadlet(
+def test_stop_signal_survives_the_switch_to_quadlet(
     machine: Machine,
 ) -> None:
     own = "trap '' TERM; trap 'echo by its own signal; exit' USR1; while :; do sleep 0.2; done"
@@ -503,7 +510,7 @@ def test_a_container_of_a_plain_unit_is_stopped_by_its_own_signal_once_there_is_
 
 @pytest.mark.rule("G13")
 @pytest.mark.parametrize("runtime", ["quadlet", "podman"])
-def test_what_was_handed_over_is_taken_over_again(machine: Machine, runtime: str) -> None:
+def test_containers_kept_by_leave_can_be_taken_over_again(machine: Machine, runtime: str) -> None:
     machine.bench.runtime = runtime
     jobs = {"backup": JobSpec("daily", "in", "web", box(machine.bench.image, command=("true",)))}
     public = declared(machine, jobs, publish=PUBLIC)
@@ -517,7 +524,7 @@ def test_what_was_handed_over_is_taken_over_again(machine: Machine, runtime: str
     assert not found["remarks"] and not found["paused"] and from_outside(machine)
 
 
-def test_after_a_leave_its_stops_are_not_taken_for_a_persons(machine: Machine) -> None:
+def test_stops_by_leave_are_not_treated_as_manual(machine: Machine) -> None:
     sh(machine, "gitmesh leave --yes")
     assert not machine.until("works")["remarks"]
     assert sh(machine, "systemctl is-active hellas.web.backup.job.timer") == "active"

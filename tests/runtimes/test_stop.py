@@ -17,7 +17,7 @@ stop_container("slow.service")
 
 
 @pytest.mark.real
-def test_a_start_that_is_under_way_is_not_cut_off(tmp_path):
+def test_stop_waits_for_a_start_in_progress(tmp_path):
     with lab(tmp_path / "lab", {"athens": 11}, public="athens") as booted:
         athens = booted["athens"]
         athens.run("mkfifo", "/run/begun")

@@ -19,7 +19,7 @@ def test_a_runtime_has_its_code_and_a_bench(name):
     assert bench_of(name)
 
 
-def test_a_missing_bench_says_what_to_write():
+def test_missing_bench_error_explains_the_fix():
     with pytest.raises(pytest.fail.Exception, match=r"`other` has no bench\. In tests/runtimes/benches\.py"):
         bench_of("other")
 
@@ -33,7 +33,7 @@ def test_a_missing_bench_says_what_to_write():
         (False, "podman", True, "files"),
     ],
 )
-def test_the_first_that_fits_is_taken(monkeypatch, tmp_path, systemd, podman, generator, name):
+def test_first_suitable_runtime_is_detected(monkeypatch, tmp_path, systemd, podman, generator, name):
     monkeypatch.setattr(runtime_table, "has_systemd", lambda root: systemd)
     monkeypatch.setattr("shutil.which", {"podman": podman}.get)
     if generator:

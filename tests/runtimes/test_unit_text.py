@@ -12,10 +12,10 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from gitmesh.core.model.file_formats import breaks_a_line
-from gitmesh.host.runtimes.options import Options
-from gitmesh.host.runtimes.unit_text import words
-from gitmesh.host.runtimes.units import Unit, UnitKind, quadlet
+from gitmesh.core.model.file_formats import has_line_break_or_control
+from gitmesh.host.runtimes.options import PodmanOptions
+from gitmesh.host.runtimes.unit_text import quote_command
+from gitmesh.host.runtimes.units import Unit, UnitKind, render_quadlet
 from tests.lab.lab import lab
 from tests.lab.machine import Machine
 from tests.lab.quadlet import quadlet as generator
@@ -46,7 +46,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         yield booted["athens"]
 
 
-def arrived(machine: Machine, services: list[str]) -> list[list[str]]:
+def received_arguments(machine: Machine, services: list[str]) -> list[list[str]]:
     """Start the services and return the arguments that the program DUMP receives from each."""
     names = [f"said{number:03}" for number in range(len(services))]
     for name, lines in zip(names, services, strict=True):
@@ -54,8 +54,8 @@ def arrived(machine: Machine, services: list[str]) -> list[list[str]]:
         machine.write(f"etc/systemd/system/{name}.service", f"[Service]\nType=oneshot\n{text}\n")
     started = " ".join(f"{each}.service" for each in names)
     machine.shell(f"rm -rf /run/said; mkdir /run/said; systemctl daemon-reload; systemctl start {started}")
-    said = machine.shell("cd /run/said; for each in *; do base64 --wrap=0 $each; echo; done")
-    return [b64decode(line).decode().split("\0")[:-1] for line in said.splitlines()]
+    output = machine.shell("cd /run/said; for each in *; do base64 --wrap=0 $each; echo; done")
+    return [b64decode(line).decode().split("\0")[:-1] for line in output.splitlines()]
 
 
 @pytest.mark.real
@@ -63,7 +63,10 @@ def test_c119_every_argument_arrives_through_systemd(machine: Machine) -> None:
     @_FEW
     @given(_COMMANDS)
     def holds(commands: list[list[str]]) -> None:
-        assert arrived(machine, [f"ExecStart=DUMP {words(each)}" for each in commands]) == commands
+        assert (
+            received_arguments(machine, [f"ExecStart=DUMP {quote_command(each)}" for each in commands])
+            == commands
+        )
 
     holds()
 
@@ -74,12 +77,14 @@ def test_c119_every_argument_and_variable_arrives_through_quadlet(machine: Machi
     @given(_COMMANDS)
     def holds(commands: list[list[str]]) -> None:
         # `fill` guarantees that environment variables contain no line breaks.
-        variables = ["X=" if breaks_a_line(each[0]) else f"X={each[0]}" for each in commands]
+        variables = ["X=" if has_line_break_or_control(each[0]) else f"X={each[0]}" for each in commands]
         made = [
-            Options((("env", variable),), "a.b/c:1", tuple(command))
+            PodmanOptions((("env", variable),), "a.b/c:1", tuple(command))
             for variable, command in zip(variables, commands, strict=True)
         ]
-        said_of = zip(arrived(machine, generated(tmp_path, made)), variables, commands, strict=True)
+        said_of = zip(
+            received_arguments(machine, generated(tmp_path, made)), variables, commands, strict=True
+        )
         for said, variable, command in said_of:
             assert said[said.index("--env") + 1] == variable
             assert said[said.index("a.b/c:1") + 1 :] == command
@@ -87,11 +92,19 @@ def test_c119_every_argument_and_variable_arrives_through_quadlet(machine: Machi
     holds()
 
 
-def generated(folder: Path, made: list[Options]) -> list[str]:
+def generated(folder: Path, made: list[PodmanOptions]) -> list[str]:
     """Run the Quadlet generator and return each service's command lines, with DUMP for podman."""
     for number, options in enumerate(made):
-        unit = Unit(UnitKind.CONTAINER, f"x{number:03}", "x", closed=False, unit=(), service=(), made=options)
-        path, text = quadlet(unit)
+        unit = Unit(
+            UnitKind.CONTAINER,
+            f"x{number:03}",
+            "x",
+            root_only=False,
+            unit=(),
+            service=(),
+            podman_options=options,
+        )
+        path, text = render_quadlet(unit)
         (folder / Path(path).name).write_text(text)
     environment = {**os.environ, "QUADLET_UNIT_DIRS": str(folder)}
     done = subprocess.run([generator(), "-dryrun"], env=environment, capture_output=True, text=True)

@@ -100,7 +100,7 @@ def command(machine: Machine) -> str:
 
 @pytest.mark.rule("E4", "G6", "G9")
 @pytest.mark.real
-def test_a_real_container_is_put_back(machine: Machine) -> None:
+def test_unhealthy_container_is_rolled_back(machine: Machine) -> None:
     machine.until("works", declared(machine))
     # The clock jumps below, so a container that is still starting would miss its deadline.
     machine.until("works", who="other@athens")
@@ -119,7 +119,7 @@ def test_a_real_container_is_put_back(machine: Machine) -> None:
 
 @pytest.mark.rule("E4")
 @pytest.mark.real
-def test_a_real_crash_loop_is_put_back_also_without_a_check(machine: Machine) -> None:
+def test_crash_loop_is_rolled_back_without_a_health_check(machine: Machine) -> None:
     machine.now = 10_000
     machine.until("works", declared(machine, health=None))
     ends = declared(machine, health=None, command=("sh", "-c", "sleep 0.3; exit 3"))
@@ -133,7 +133,7 @@ def test_a_real_crash_loop_is_put_back_also_without_a_check(machine: Machine) ->
 
 @pytest.mark.rule("G10", "E4")
 @pytest.mark.real
-def test_a_real_job_that_fails_is_said_until_it_has_run_well(machine: Machine) -> None:
+def test_failed_job_is_reported_until_it_succeeds(machine: Machine) -> None:
     calm = declared(machine, health=None)
     look = ContainerSpec(machine.bench.image, command=("test", "-e", "/tmp/backup"))
     jobs = {"backup": JobSpec("every 1s", "in", "other", look)}
@@ -155,7 +155,7 @@ def test_a_real_job_that_fails_is_said_until_it_has_run_well(machine: Machine) -
 
 @pytest.mark.rule("E1", "E3")
 @pytest.mark.real
-def test_a_glance_sees_what_befalls_a_container(machine: Machine) -> None:
+def test_snapshot_detects_frozen_and_killed_containers(machine: Machine) -> None:
     machine.until("works", declared(machine))
     seen = machine.settle()["seen"]
     assert machine.still(seen)

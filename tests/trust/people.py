@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gitmesh.trust.keys import SigningKey
-from gitmesh.trust.ssh_sign import SshSigner, ssh_signer
+from gitmesh.trust.ssh_sign import SshSigner, load_ssh_signer
 from gitmesh.trust.sshsig import NAMESPACE, PLAIN, TOKEN, SshKey
 from tests.real import require
 
@@ -22,7 +22,7 @@ def operator(folder: Path, name: str, passphrase: str = "") -> SshSigner:
     path = folder / name
     command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", passphrase, "-C", name, "-f", str(path)]
     subprocess.run(command, check=True, stdin=subprocess.DEVNULL)
-    return ssh_signer(path)
+    return load_ssh_signer(path)
 
 
 def string(value: bytes) -> bytes:

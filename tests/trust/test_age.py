@@ -44,7 +44,7 @@ def vectors() -> Iterator[Vector]:
         yield Vector(file.name, said["expect"], said.get("payload", ""), said["identity"], body)
 
 
-def test_age_files_open_as_the_suite_says() -> None:
+def test_decryption_matches_age_vectors() -> None:
     wrong = {}
     count = 0
     for each in vectors():
@@ -62,7 +62,7 @@ def test_age_files_open_as_the_suite_says() -> None:
 
 
 @pytest.mark.rule("C3")
-def test_an_identity_is_read_from_its_file_and_nothing_else_is() -> None:
+def test_key_file_must_contain_one_valid_identity() -> None:
     key = AgeKey.generate()
     assert AgeKey.from_file(key.to_file().decode()).public_text == key.public_text
     for text in ("", "AGE-SECRET-KEY-1QQQ", key.public_text, key.identity() * 2, f"{key.identity()}\n" * 2):

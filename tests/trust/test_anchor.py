@@ -26,7 +26,7 @@ def roots(versions: int, key: SigningKey = CONTROLLER, issued: int = NOW) -> dic
     }
 
 
-def why(call: Callable[..., object], *arguments: object, **more: object) -> VerificationReason:
+def failure_reason(call: Callable[..., object], *arguments: object, **more: object) -> VerificationReason:
     with pytest.raises(VerificationError) as caught:
         call(*arguments, **more)
     return caught.value.why
@@ -44,40 +44,42 @@ def test_a_chain_ends_before_the_first_gap() -> None:
     assert [each.root.version for each in root_chain(files)] == [1, 2]
     assert root_chain({}) == ()
     files["trust/2.root.json"] = roots(2, STRANGER)["trust/2.root.json"]
-    assert why(root_chain, files) is VerificationReason.SIGNATURE
+    assert failure_reason(root_chain, files) is VerificationReason.SIGNATURE
 
 
 @pytest.mark.rule("F3")
 def test_other_roots_of_the_same_mesh_are_refused(anchor: Anchor) -> None:
     own = root_chain(roots(2))
-    anchor.hold(own, restored=False)
+    anchor.pin_chain(own, restored=False)
     for _ in range(2):
-        anchor.hold(root_chain(roots(3)), restored=False)
+        anchor.pin_chain(root_chain(roots(3)), restored=False)
     for other in (roots(3, STRANGER), roots(4, STRANGER), roots(3, issued=NOW + 1)):
-        assert why(anchor.check, root_chain(other)) is VerificationReason.ROOT
-        assert why(anchor.hold, root_chain(other), restored=True) is VerificationReason.ROOT
+        assert failure_reason(anchor.check, root_chain(other)) is VerificationReason.ROOT
+        assert failure_reason(anchor.pin_chain, root_chain(other), restored=True) is VerificationReason.ROOT
     anchor.check(own)  # a clone may be behind
 
 
-def test_fewer_roots_than_were_seen_are_a_restored_origin_or_an_attack(anchor: Anchor) -> None:
-    anchor.hold(root_chain(roots(3)), restored=False)
-    assert why(anchor.hold, root_chain(roots(2)), restored=False) is VerificationReason.ROLLBACK
-    anchor.hold(root_chain(roots(2)), restored=True)
+def test_shorter_chain_is_rollback_unless_restored(anchor: Anchor) -> None:
+    anchor.pin_chain(root_chain(roots(3)), restored=False)
     assert (
-        why(anchor.hold, root_chain(roots(2)), restored=False) is VerificationReason.ROLLBACK
+        failure_reason(anchor.pin_chain, root_chain(roots(2)), restored=False) is VerificationReason.ROLLBACK
+    )
+    anchor.pin_chain(root_chain(roots(2)), restored=True)
+    assert (
+        failure_reason(anchor.pin_chain, root_chain(roots(2)), restored=False) is VerificationReason.ROLLBACK
     )  # nothing is forgotten
 
 
-def test_a_clone_begins_with_the_first_root_alone(anchor: Anchor) -> None:
-    anchor.begin(())
+def test_clone_initially_pins_only_first_root(anchor: Anchor) -> None:
+    anchor.pin_first(())
     assert not anchor.file.exists()
-    anchor.begin(root_chain(roots(2)))
+    anchor.pin_first(root_chain(roots(2)))
     third = roots(1) | {"trust/2.root.json": roots(2, issued=NOW + 1)["trust/2.root.json"]}
-    anchor.begin(root_chain(third))  # the second one was never pushed
-    assert why(anchor.begin, root_chain(roots(1, STRANGER))) is VerificationReason.ROOT
+    anchor.pin_first(root_chain(third))  # the second one was never pushed
+    assert failure_reason(anchor.pin_first, root_chain(roots(1, STRANGER))) is VerificationReason.ROOT
 
 
-def test_a_damaged_file_is_said_and_not_guessed(anchor: Anchor) -> None:
-    anchor.hold(root_chain(roots(1)), restored=False)
+def test_damaged_anchor_file_is_rejected(anchor: Anchor) -> None:
+    anchor.pin_chain(root_chain(roots(1)), restored=False)
     anchor.file.write_text("[")
-    assert why(anchor.check, root_chain(roots(1))) is VerificationReason.MALFORMED
+    assert failure_reason(anchor.check, root_chain(roots(1))) is VerificationReason.MALFORMED

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gitmesh.trust import canonical
-from gitmesh.trust.canonical import DEPTH, LARGEST, NotCanonicalError, decode, encode
+from gitmesh.trust.canonical import MAX_DEPTH, MAX_INTEGER, NotCanonicalError, decode, encode
 
 WRONG = {
     "nothing": b"",
@@ -41,7 +41,7 @@ WRONG = {
     "deep lists": b"[" * 100_000 + b"]" * 100_000,
     "deep objects": b'{"a":' * 100_000 + b"1" + b"}" * 100_000,
     "unclosed depth": b"[" * 500_000,
-    "a little too deep": b"[" * (DEPTH + 1) + b"]" * (DEPTH + 1),
+    "a little too deep": b"[" * (MAX_DEPTH + 1) + b"]" * (MAX_DEPTH + 1),
     "control character": b'"\x01"',
     "two values": b"1 1",
 }
@@ -49,7 +49,7 @@ WRONG = {
 
 @pytest.mark.rule("S27")
 @pytest.mark.parametrize("name", WRONG)
-def test_row_27_refused_with_no_other_exception(name: str) -> None:
+def test_row_27_non_canonical_input_is_rejected(name: str) -> None:
     with pytest.raises(NotCanonicalError):
         decode(WRONG[name])
 
@@ -62,14 +62,14 @@ def test_row_27_refused_with_no_other_exception(name: str) -> None:
         '{"é":"\U0001f600\u2028"}'.encode(),
         b'"\\n\\u001f\\""',
         '"\\n\u0303"'.encode(),  # a combining mark does not combine with an escape
-        b"[" * DEPTH + b"]" * DEPTH,
+        b"[" * MAX_DEPTH + b"]" * MAX_DEPTH,
     ],
 )
-def test_canonical_bytes_come_back_the_same(blob: bytes) -> None:
+def test_canonical_bytes_round_trip(blob: bytes) -> None:
     assert encode(decode(blob)) == blob
 
 
-def test_the_limit_is_looked_at_first() -> None:
+def test_size_limit_is_enforced() -> None:
     assert decode(b'"abc"', limit=5) == "abc"
     with pytest.raises(NotCanonicalError, match="limit"):
         decode(b'"abc"', limit=4)
@@ -83,14 +83,14 @@ def test_the_limit_is_looked_at_first() -> None:
         {1: 2},
         b"x",
         {"a": {1}},
-        LARGEST + 1,
+        MAX_INTEGER + 1,
         "e\u0301",
         ["\ud800"],
         {"\ud800": 1},
         object(),
     ],
 )
-def test_values_that_have_no_canonical_form(value: object) -> None:
+def test_value_without_canonical_form_is_rejected(value: object) -> None:
     with pytest.raises(NotCanonicalError):
         encode(value)
 
@@ -115,14 +115,14 @@ def test_row_27_any_bytes_are_read_back_exactly_or_refused(blob: bytes) -> None:
 
 
 _VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers(-LARGEST, LARGEST) | st.text(max_size=10),
+    st.none() | st.booleans() | st.integers(-MAX_INTEGER, MAX_INTEGER) | st.text(max_size=10),
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=5), inner, max_size=4),
     max_leaves=10,
 )
 
 
 @given(_VALUES)
-def test_any_value_comes_back_or_is_refused(value: object) -> None:
+def test_any_value_round_trips_or_is_rejected(value: object) -> None:
     try:
         blob = encode(value)
     except NotCanonicalError:
@@ -132,7 +132,7 @@ def test_any_value_comes_back_or_is_refused(value: object) -> None:
 
 
 @pytest.mark.parametrize("text", ["QR==", "QQ", "QQ==\n", "Q Q=", "-_==", "é", 5, None])
-def test_base64_with_another_spelling_is_refused(text: object) -> None:
+def test_non_canonical_base64_is_rejected(text: object) -> None:
     assert canonical.from_base64("QQ==") == b"A"
     with pytest.raises(NotCanonicalError):
         canonical.from_base64(text)

@@ -128,18 +128,18 @@ def test_there_is_a_schema_for_each_kind() -> None:
     assert {*map(str, DocumentKind)} == there - {"slice", "shard"}
 
 
-_NOUNS = {"slice": Slice, "shard": Slices, **{name: kind for name, (kind, _) in _SIGNED.items()}}
+_DOCUMENT_TYPES = {"slice": Slice, "shard": Slices, **{name: kind for name, (kind, _) in _SIGNED.items()}}
 
 
-@pytest.mark.parametrize("name", _NOUNS)
+@pytest.mark.parametrize("name", _DOCUMENT_TYPES)
 def test_a_schema_names_every_field_of_its_document(name: str) -> None:
     schema = json.loads((asset("schemas") / "published" / f"{name}.json").read_text())
-    fields = {each.rstrip("_") for each in _NOUNS[name].__struct_fields__}
+    fields = {each.rstrip("_") for each in _DOCUMENT_TYPES[name].__struct_fields__}
     assert set(schema["properties"]) == {"v", *fields}
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-def test_a_sample_is_read_and_written_the_same(name: str) -> None:
+def test_sample_round_trips(name: str) -> None:
     value, read = SAMPLES[name]
     _schema(name).validate(value)
     found = read(value)
@@ -149,7 +149,7 @@ def test_a_sample_is_read_and_written_the_same(name: str) -> None:
 
 @pytest.mark.rule("S65")
 @pytest.mark.parametrize("name", SAMPLES)
-def test_row_65_another_format_is_refused_and_says_what_to_do(name: str) -> None:
+def test_row_65_newer_format_is_rejected_with_upgrade_hint(name: str) -> None:
     value, read = SAMPLES[name]
     with pytest.raises(
         VerificationError, match=r"format 2, but this gitmesh reads format 1; upgrade"
@@ -163,7 +163,7 @@ def test_row_65_another_format_is_refused_and_says_what_to_do(name: str) -> None
 
 
 @pytest.mark.rule("S65")
-def test_row_65_a_declaration_and_a_record_of_another_format() -> None:
+def test_row_65_newer_declaration_and_record_are_rejected() -> None:
     declared = canonical.decode(declaration_blob(DECLARATION))
     assert read_declaration(canonical.encode(declared)) == DECLARATION
     with pytest.raises(
@@ -196,7 +196,7 @@ def _changed(value: Json, at: tuple[str | int, ...], change: Callable[[Any, Any]
     return whole
 
 
-_SPOILS: dict[str, Callable[[Any, Any], None]] = {
+_CORRUPTIONS: dict[str, Callable[[Any, Any], None]] = {
     "null": lambda parent, key: parent.__setitem__(key, None),
     "a negative number": lambda parent, key: parent.__setitem__(key, -1),
     "text": lambda parent, key: parent.__setitem__(key, "é\n"),
@@ -208,14 +208,14 @@ _SPOILS: dict[str, Callable[[Any, Any], None]] = {
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-@pytest.mark.parametrize("spoil", _SPOILS)
-def test_reader_and_schema_agree_on_what_is_spoilt(name: str, spoil: str) -> None:
+@pytest.mark.parametrize("spoil", _CORRUPTIONS)
+def test_reader_and_schema_agree_on_corrupt_documents(name: str, spoil: str) -> None:
     value, read = SAMPLES[name]
     schema = _schema(name)
     refused = 0
     for at in _places(value):
         if at:
-            spoilt = _changed(value, at, _SPOILS[spoil])
+            spoilt = _changed(value, at, _CORRUPTIONS[spoil])
             read_accepts = _accepts(read, spoilt)
             assert read_accepts == schema.is_valid(spoilt), (at, spoil)
             refused += not read_accepts
@@ -230,7 +230,7 @@ def test_an_unknown_key_is_refused_by_both(name: str) -> None:
     assert not _schema(name).is_valid(more)
 
 
-def test_the_schema_of_a_sealed_value() -> None:
+def test_sealed_value_matches_schema() -> None:
     payload = _payload(world.sealed(world.header()))
     schema = _schema("sealed")
     schema.validate(payload)
@@ -240,12 +240,12 @@ def test_the_schema_of_a_sealed_value() -> None:
         assert not schema.is_valid({**payload, key: None})
 
 
-def test_what_is_absent_is_not_written() -> None:
+def test_absent_fields_are_omitted() -> None:
     assert "applied" not in _payload(world.report())
     assert "for" in _SIGNED["answers"][1]
 
 
-def test_a_refusal_names_the_place_and_quotes_nothing() -> None:
+def test_error_names_field_without_quoting_value() -> None:
     value = {**_SIGNED["deploy"][1], "approval_sha256": "GMCANARY"}
     with pytest.raises(VerificationError) as caught:
         from_payload(Deploy, value)

@@ -10,10 +10,10 @@ from gitmesh.trust.document_bytes import sign_document
 from gitmesh.trust.documents import Enrol
 from gitmesh.trust.enrolment import (
     Token,
+    enrolment_from_line,
+    enrolment_to_line,
     fingerprint,
-    from_line,
     make_enrolment,
-    one_line,
     open_enrolment,
 )
 from gitmesh.trust.errors import VerificationError, VerificationReason
@@ -28,14 +28,16 @@ KEYS = Keys(world.SIGN["athens"].public_text, world.SEAL["athens"].public_text, 
 GIT = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI" + "B" * 43
 
 
-def made(keys: Keys = KEYS, sign: SigningKey = world.SIGN["athens"], known: SigningKey = TOKEN.key) -> bytes:
-    return make_enrolment(MESH, "athens", keys, sign, known, NOW)
+def signed_enrolment(
+    keys: Keys = KEYS, sign: SigningKey = world.SIGN["athens"], known: SigningKey = TOKEN.key
+) -> bytes:
+    return make_enrolment(MESH, "athens", keys, sign=sign, known=known, issued=NOW)
 
 
 @pytest.mark.rule("C7")
-def test_the_new_key_and_the_tokens_bring_the_keys_in() -> None:
-    assert open_enrolment(made(), MESH, "athens", KNOWN, 1) == KEYS
-    assert open_enrolment(made(replace(KEYS, git=GIT)), MESH, "athens", KNOWN, 1).git == GIT
+def test_enrolment_signed_by_node_and_token_is_accepted() -> None:
+    assert open_enrolment(signed_enrolment(), MESH, "athens", KNOWN, 1) == KEYS
+    assert open_enrolment(signed_enrolment(replace(KEYS, git=GIT)), MESH, "athens", KNOWN, 1).git == GIT
 
 
 STOLEN = {
@@ -53,12 +55,12 @@ def test_no_other_key_of_the_mesh_vouches_for_an_enrolment(whose: str) -> None:
     theirs = world.signing("keys that the attacker made")
     keys = replace(KEYS, sign=theirs.public_text)
     with pytest.raises(VerificationError) as raised:
-        open_enrolment(made(keys, theirs, STOLEN[whose]), MESH, "athens", KNOWN, 1)
+        open_enrolment(signed_enrolment(keys, theirs, STOLEN[whose]), MESH, "athens", KNOWN, 1)
     assert raised.value.why is VerificationReason.THRESHOLD
 
 
 @pytest.mark.rule("C7")
-def test_the_token_alone_does_not_stand_for_keys_that_its_bearer_lacks() -> None:
+def test_token_signature_alone_is_rejected() -> None:
     blob = sign_document(Enrol(MESH, NOW, "athens", 1, KEYS.sign, KEYS.seal), [TOKEN.key])
     with pytest.raises(VerificationError) as raised:
         open_enrolment(blob, MESH, "athens", KNOWN, 1)
@@ -66,7 +68,7 @@ def test_the_token_alone_does_not_stand_for_keys_that_its_bearer_lacks() -> None
 
 
 @pytest.mark.rule("C7")
-def test_the_tokens_key_is_not_a_nodes_key_as_well() -> None:
+def test_token_key_cannot_be_node_key() -> None:
     blob = sign_document(Enrol(MESH, NOW, "athens", 1, KNOWN, KEYS.seal), [TOKEN.key])
     with pytest.raises(VerificationError) as raised:
         open_enrolment(blob, MESH, "athens", KNOWN, 1)
@@ -74,9 +76,9 @@ def test_the_tokens_key_is_not_a_nodes_key_as_well() -> None:
 
 
 WRONG = {
-    VerificationReason.MESH: lambda: open_enrolment(made(), "00" * 16, "athens", KNOWN, 1),
-    VerificationReason.NOT_IN_MESH: lambda: open_enrolment(made(), MESH, "sparta", KNOWN, 1),
-    VerificationReason.EPOCH: lambda: open_enrolment(made(), MESH, "athens", KNOWN, 2),
+    VerificationReason.MESH: lambda: open_enrolment(signed_enrolment(), "00" * 16, "athens", KNOWN, 1),
+    VerificationReason.NOT_IN_MESH: lambda: open_enrolment(signed_enrolment(), MESH, "sparta", KNOWN, 1),
+    VerificationReason.EPOCH: lambda: open_enrolment(signed_enrolment(), MESH, "athens", KNOWN, 2),
     VerificationReason.MALFORMED: lambda: open_enrolment(b"GMCANARY", MESH, "athens", KNOWN, 1),
     VerificationReason.KIND: lambda: open_enrolment(world.report(), MESH, "athens", KNOWN, 1),
 }
@@ -84,23 +86,23 @@ WRONG = {
 
 @pytest.mark.rule("C7", "F4")
 @pytest.mark.parametrize("why", WRONG)
-def test_one_that_was_made_for_something_else_does_not_count(why: VerificationReason) -> None:
+def test_mismatched_enrolment_is_rejected(why: VerificationReason) -> None:
     with pytest.raises(VerificationError) as raised:
         WRONG[why]()
     assert raised.value.why is why
     assert "GMCANARY" not in str(raised.value)
 
 
-def test_it_is_handed_over_as_one_line_or_as_the_file() -> None:
-    assert from_line(f"  {one_line(made())}\n".encode()) == made()
-    assert from_line(made() + b"\n") == made()
-    assert "\n" not in one_line(made())
+def test_enrolment_is_read_from_line_or_file() -> None:
+    assert enrolment_from_line(f"  {enrolment_to_line(signed_enrolment())}\n".encode()) == signed_enrolment()
+    assert enrolment_from_line(signed_enrolment() + b"\n") == signed_enrolment()
+    assert "\n" not in enrolment_to_line(signed_enrolment())
     for noise in (b"", b"?", b"\xff\x00"):
         with pytest.raises(VerificationError):
-            open_enrolment(from_line(noise), MESH, "athens", KNOWN, 1)
+            open_enrolment(enrolment_from_line(noise), MESH, "athens", KNOWN, 1)
 
 
-def test_a_token_is_carried_as_text() -> None:
+def test_token_round_trips_as_text() -> None:
     again = Token.parse(Secret(b" " + TOKEN.text.reveal() + b"\r\n"))
     assert (again.node, again.key.public_text) == ("athens", KNOWN)
     assert TOKEN.text.text().startswith("gitmesh-enrol-1:athens:")
@@ -112,17 +114,17 @@ def test_a_token_is_carried_as_text() -> None:
     [b"", b"GMCANARY", b"gitmesh-enrol-1:athens:GMCANARY", b"gitmesh-enrol-2:athens:" + b"A" * 43 + b"=",
      b"gitmesh-enrol-1:../x:" + b"A" * 43 + b"=", b"\xff", b"a:b:c:d"],
 )  # fmt: skip
-def test_what_is_no_token_is_refused_and_not_repeated(text: bytes) -> None:
+def test_invalid_token_is_rejected_without_echo(text: bytes) -> None:
     with pytest.raises(InvalidKeyError) as raised:
         Token.parse(Secret(text))
     assert "GMCANARY" not in str(raised.value)
     assert raised.value.__cause__ is None
 
 
-def test_a_fingerprint_is_said_alike_on_both_sides_and_differs_with_anything() -> None:
+def test_fingerprint_is_stable_and_covers_all_inputs() -> None:
     said = fingerprint(MESH, "athens", KEYS)
     assert [len(each) for each in said.split("-")] == [5] * 5
-    assert said == fingerprint(MESH, "athens", open_enrolment(made(), MESH, "athens", KNOWN, 1))
+    assert said == fingerprint(MESH, "athens", open_enrolment(signed_enrolment(), MESH, "athens", KNOWN, 1))
     others = {
         fingerprint("00" * 16, "athens", KEYS),
         fingerprint(MESH, "sparta", KEYS),

@@ -20,14 +20,14 @@ from tests.trust.world import CONTROLLER, STRANGER, World, files_of, pull, signi
 PAYLOAD = {"v": 1, "text": "hello"}
 
 
-def test_what_is_signed_is_what_dsse_says() -> None:
+def test_signed_bytes_match_dsse_example() -> None:
     # The example of DSSE's protocol.md.
     assert pae("http://example.com/HelloWorld", b"hello world") == (
         b"DSSEv1 29 http://example.com/HelloWorld 11 hello world"
     )
 
 
-def test_an_envelope_opens_with_its_key_and_is_the_same_each_time() -> None:
+def test_envelope_is_deterministic_and_verifies() -> None:
     blob = sign(DocumentKind.DEPLOY, PAYLOAD, [CONTROLLER, STRANGER])
     assert blob == sign(DocumentKind.DEPLOY, PAYLOAD, [STRANGER, CONTROLLER])
     found = open_envelope(blob, DocumentKind.DEPLOY, [CONTROLLER.public])
@@ -45,7 +45,7 @@ def test_row_13_a_key_named_twice_counts_once() -> None:
 
 
 @pytest.mark.rule("S13")
-def test_row_13_a_key_that_signs_as_a_machine_and_as_a_person_counts_once() -> None:
+def test_row_13_raw_and_ssh_signatures_of_one_key_count_once() -> None:
     person = Person(CONTROLLER)
     message = pae(DocumentKind.APPROVAL.type, canonical.encode(PAYLOAD))
     value = canonical.decode(sign(DocumentKind.APPROVAL, PAYLOAD, [CONTROLLER]))
@@ -74,7 +74,7 @@ def test_a_keyid_is_a_hint_and_nothing_more() -> None:
     assert open_envelope(canonical.encode(value), DocumentKind.DEPLOY, [CONTROLLER.public]).payload == PAYLOAD
 
 
-def _spoilt() -> dict[str, bytes]:
+def _malformed_envelopes() -> dict[str, bytes]:
     value = canonical.decode(sign(DocumentKind.DEPLOY, PAYLOAD, [CONTROLLER]))
     (entry,) = value["signatures"]
     listed = sign(DocumentKind.DEPLOY, PAYLOAD, [CONTROLLER])
@@ -92,15 +92,15 @@ def _spoilt() -> dict[str, bytes]:
     }
 
 
-@pytest.mark.parametrize("name", _spoilt())
-def test_what_is_no_envelope(name: str) -> None:
+@pytest.mark.parametrize("name", _malformed_envelopes())
+def test_malformed_envelope_is_rejected(name: str) -> None:
     with pytest.raises(VerificationError) as caught:
-        open_envelope(_spoilt()[name], DocumentKind.DEPLOY, [CONTROLLER.public])
+        open_envelope(_malformed_envelopes()[name], DocumentKind.DEPLOY, [CONTROLLER.public])
     assert caught.value.why is VerificationReason.MALFORMED
 
 
 @pytest.mark.parametrize("body", [b"[]", b"{", b'{"a": 1}', b'{"a":1.5}'])
-def test_a_signed_payload_that_is_no_canonical_object(body: bytes) -> None:
+def test_non_canonical_payload_is_rejected(body: bytes) -> None:
     signature = canonical.to_base64(CONTROLLER.sign(pae(DocumentKind.DEPLOY.type, body)))
     value = {
         "payload": canonical.to_base64(body),
@@ -113,7 +113,7 @@ def test_a_signed_payload_that_is_no_canonical_object(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("signature", [b"", b"x", bytes(64), bytes(65)])
-def test_signatures_of_any_length_count_for_nothing(signature: bytes) -> None:
+def test_invalid_signature_of_any_length_is_rejected(signature: bytes) -> None:
     value = canonical.decode(sign(DocumentKind.DEPLOY, PAYLOAD, [CONTROLLER]))
     value["signatures"] = [{"keyid": "", "sig": canonical.to_base64(signature)}]
     with pytest.raises(VerificationError) as caught:
@@ -121,11 +121,11 @@ def test_signatures_of_any_length_count_for_nothing(signature: bytes) -> None:
     assert caught.value.why is VerificationReason.SIGNATURE
 
 
-def test_an_envelope_holds_so_many_signatures_and_no_more() -> None:
-    keys = [signing(str(number)) for number in range(envelope.SIGNATURES)]
+def test_signature_count_is_limited() -> None:
+    keys = [signing(str(number)) for number in range(envelope.MAX_SIGNATURES)]
     full = sign(DocumentKind.APPROVAL, PAYLOAD, keys)
     public = [key.public for key in keys]
-    assert open_envelope(full, DocumentKind.APPROVAL, public, envelope.SIGNATURES).payload == PAYLOAD
+    assert open_envelope(full, DocumentKind.APPROVAL, public, envelope.MAX_SIGNATURES).payload == PAYLOAD
     assert add_signature(full, DocumentKind.APPROVAL, keys[0]) == full
     with pytest.raises(VerificationError, match="already has the maximum"):
         add_signature(full, DocumentKind.APPROVAL, STRANGER)
@@ -135,13 +135,13 @@ def test_an_envelope_holds_so_many_signatures_and_no_more() -> None:
 
 
 @pytest.mark.rule("S67")
-def test_row_67_edge_signatures_of_cctv() -> None:
+def test_row_67_ed25519_edge_cases_match_cctv_vectors() -> None:
     """43 of the 914 verify, none with a low-order or non-canonical point."""
     vectors = json.loads((shared("vectors/ed25519") / "ed25519vectors.json").read_text())
     accepted = []
     for each in vectors:
         key, signature = bytes.fromhex(each["key"]), bytes.fromhex(each["sig"])
-        if envelope._verifies(key, each["msg"].encode(), signature):
+        if envelope._is_valid_signature(key, each["msg"].encode(), signature):
             accepted.append(set(each["flags"] or ()))
     assert (len(vectors), len(accepted)) == (914, 43)
     strict = {"low_order_R", "low_order_A", "non_canonical_R", "non_canonical_A"}
@@ -149,14 +149,14 @@ def test_row_67_edge_signatures_of_cctv() -> None:
 
 
 @pytest.mark.parametrize("cut", range(0, 700, 53))
-def test_a_truncated_document(cut: int) -> None:
+def test_truncated_document_is_rejected(cut: int) -> None:
     files = files_of(World().bundle())
     for name in files:
         with pytest.raises(VerificationError):
             pull(Bundle.from_files({**files, name: files[name][:cut][:-1]}))
 
 
-def test_plain_documents_are_held_against_their_shape() -> None:
+def test_malformed_unsigned_document_is_rejected() -> None:
     with pytest.raises(VerificationError):
         read_shard(b'{"athens":"x"}')
     with pytest.raises(VerificationError):
@@ -168,7 +168,7 @@ def test_plain_documents_are_held_against_their_shape() -> None:
 def test_a_verifier_of_our_own_agrees_with_nacl() -> None:
     key = signing("any")
     message, signature = b"message", key.sign(b"message")
-    assert envelope._verifies(key.public, message, signature)
-    assert not envelope._verifies(key.public, b"another", signature)
+    assert envelope._is_valid_signature(key.public, message, signature)
+    assert not envelope._is_valid_signature(key.public, b"another", signature)
     with pytest.raises(nacl.exceptions.BadSignatureError):
         nacl.signing.VerifyKey(key.public).verify(b"another", signature)

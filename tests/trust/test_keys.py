@@ -19,8 +19,8 @@ from gitmesh.trust.keys import (
     SealingKey,
     SigningKey,
     is_age_recipient,
-    raw_seal,
-    raw_sign,
+    raw_sealing_key,
+    raw_signing_key,
     read_key,
     write_key,
 )
@@ -34,10 +34,10 @@ _READERS: dict[type[SigningKey | SealingKey | AgeKey], Callable[[Path], str]] = 
 }
 
 
-def test_a_public_key_is_read_as_it_is_written() -> None:
+def test_public_key_round_trips() -> None:
     sign, seal = SigningKey.generate(), SealingKey.generate()
-    assert raw_sign(sign.public_text) == sign.public
-    assert raw_seal(seal.public_text) == seal.public
+    assert raw_signing_key(sign.public_text) == sign.public
+    assert raw_sealing_key(seal.public_text) == seal.public
     key = PublicKey.parse(sign.public_text, Algorithm.ED25519)
     assert str(key) == sign.public_text == f"ed25519:{sign.public_text[8:]}"
 
@@ -55,13 +55,13 @@ def test_a_public_key_is_read_as_it_is_written() -> None:
         "ED25519:" + "A" * 43 + "=",
     ],
 )
-def test_what_is_no_signing_key(text: str) -> None:
+def test_malformed_signing_key_is_rejected(text: str) -> None:
     with pytest.raises(InvalidKeyError, match="base64"):
-        raw_sign(text)
+        raw_signing_key(text)
 
 
 @pytest.mark.parametrize("kind", _READERS)
-def test_a_private_key_shows_nothing_of_itself(kind: type[SigningKey | SealingKey | AgeKey]) -> None:
+def test_repr_hides_private_key(kind: type[SigningKey | SealingKey | AgeKey]) -> None:
     key = kind.generate()
     private = key.to_file().decode().split(":")[-1].split("\n")[-2 if kind is AgeKey else 0]
     assert len(private) > 40
@@ -74,7 +74,7 @@ def test_a_private_key_shows_nothing_of_itself(kind: type[SigningKey | SealingKe
 
 
 @pytest.mark.parametrize("kind", _READERS)
-def test_a_key_file_is_private_and_comes_back(
+def test_key_file_is_private_and_round_trips(
     tmp_path: Path, kind: type[SigningKey | SealingKey | AgeKey]
 ) -> None:
     tmp_path.chmod(0o755)
@@ -108,7 +108,7 @@ def _fixed_by(fix: str | None, path: Path) -> None:
 
 @pytest.mark.rule("S56")
 @pytest.mark.parametrize("mode", [0o644, 0o640, 0o604, 0o660, 0o610])
-def test_row_56_a_key_that_others_may_read(key_file: Path, mode: int) -> None:
+def test_row_56_key_accessible_to_others_is_rejected(key_file: Path, mode: int) -> None:
     key_file.chmod(mode)
     with pytest.raises(InvalidKeyError, match="accessible to other users") as caught:
         read_key(key_file, SigningKey)
@@ -118,7 +118,7 @@ def test_row_56_a_key_that_others_may_read(key_file: Path, mode: int) -> None:
 
 @pytest.mark.rule("S56")
 @pytest.mark.parametrize("mode", [0o777, 0o770, 0o1777, 0o702])
-def test_row_56_a_key_in_a_directory_that_others_may_write(key_file: Path, mode: int) -> None:
+def test_row_56_key_in_shared_writable_directory_is_rejected(key_file: Path, mode: int) -> None:
     key_file.parent.chmod(mode)
     with pytest.raises(InvalidKeyError, match="writable by other users") as caught:
         read_key(key_file, SigningKey)
@@ -127,7 +127,7 @@ def test_row_56_a_key_in_a_directory_that_others_may_write(key_file: Path, mode:
 
 
 @pytest.mark.rule("S56")
-def test_row_56_a_key_that_is_a_link(key_file: Path) -> None:
+def test_row_56_symlinked_key_is_rejected(key_file: Path) -> None:
     link = key_file.with_name("link")
     link.symlink_to(key_file)
     with pytest.raises(InvalidKeyError, match="symbolic link") as caught:
@@ -137,7 +137,7 @@ def test_row_56_a_key_that_is_a_link(key_file: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("S56")
-def test_row_56_another_users_key(key_file: Path) -> None:
+def test_row_56_key_of_another_user_is_rejected(key_file: Path) -> None:
     require(os.geteuid() == 0, "giving a file to another user needs root")
     os.chown(key_file, 65534, -1)
     with pytest.raises(InvalidKeyError, match="file belongs to another user") as caught:
@@ -149,7 +149,7 @@ def test_row_56_another_users_key(key_file: Path) -> None:
     _fixed_by(caught.value.fix, key_file)
 
 
-def test_no_key_file_and_what_is_no_key(key_file: Path) -> None:
+def test_missing_or_invalid_key_file_raises(key_file: Path) -> None:
     with pytest.raises(FileNotFoundError):
         read_key(key_file.with_name("none"), SigningKey)
     for content in (b"", b"\xff", b"ed25519-private:GMCANARY\n", key_file.read_bytes() * 2):
@@ -171,7 +171,7 @@ def test_an_age_file_holds_one_key(key_file: Path) -> None:
 
 
 @pytest.mark.rule("S53")
-def test_row_53_a_secret_shows_nothing_of_itself() -> None:
+def test_row_53_formatting_hides_secret() -> None:
     secret = Secret("GMCANARYvalue")
     for shown in (repr(secret), str(secret), f"{secret}", f"{[secret]}", "%s" % secret):  # noqa: UP031 - all ways
         assert "GMCANARY" not in shown

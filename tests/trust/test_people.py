@@ -53,8 +53,8 @@ def test_two_of_three_people_approve() -> None:
 
 
 @pytest.mark.rule("S8")
-def test_row_08_people_undo_what_a_stolen_deployer_key_ran_ahead() -> None:
-    stolen = approved(ALICE, BOB, seq=canonical.LARGEST)
+def test_row_08_operators_recover_from_fast_forward_attack() -> None:
+    stolen = approved(ALICE, BOB, seq=canonical.MAX_INTEGER)
     stolen.deploy |= {"issued": NOW + 900 * DAY, "expires": NOW + 901 * DAY}
     seen = pull(stolen.bundle(), start=start()).counters
     recovered = approved(ALICE, BOB, seq=2)
@@ -76,7 +76,7 @@ def test_row_08_people_undo_what_a_stolen_deployer_key_ran_ahead() -> None:
 
 
 @pytest.mark.rule("S11", "F3")
-def test_row_11_the_controllers_key_approves_nothing_where_people_do() -> None:
+def test_row_11_controller_cannot_approve_for_operators() -> None:
     refused(VerificationReason.SIGNATURE, lambda: pull(approved(CONTROLLER).bundle(), start=start()))
     refused(VerificationReason.THRESHOLD, lambda: pull(approved(CONTROLLER, ALICE).bundle(), start=start()))
 
@@ -102,7 +102,7 @@ def test_row_11_the_controllers_key_approves_nothing_where_people_do() -> None:
         ([BOB.key, CAROL.key], VerificationReason.SIGNATURE),
     ],
 )
-def test_row_13_what_is_no_approval_by_two_of_three_people(
+def test_row_13_insufficient_signatures_are_rejected(
     signers: Sequence[Signer], why: VerificationReason
 ) -> None:
     refused(why, lambda: pull(approved(*signers).bundle(), start=start()))
@@ -116,7 +116,7 @@ def _with_signatures(bundle: Bundle, entries: Sequence[tuple[str, str]]) -> Bund
 
 
 @pytest.mark.rule("S13")
-def test_row_13_a_persons_signature_under_two_hints_or_from_another_document() -> None:
+def test_row_13_duplicated_or_transplanted_signature_is_ignored() -> None:
     bundle = approved(ALICE).bundle()
     (own,) = canonical.decode(bundle.approval or b"")["signatures"]
     twice = _with_signatures(bundle, [("a", own["sig"]), ("b", own["sig"])])
@@ -139,7 +139,7 @@ def test_row_13_two_different_signatures_of_one_person_count_once() -> None:
 
 
 @pytest.mark.rule("S14")
-def test_row_14_people_hand_over_to_people() -> None:
+def test_row_14_root_handover_needs_old_and_new_operators() -> None:
     dora = Token(signing("dora"))
     new: tuple[Signer, ...] = (dora, Person(signing("emil")), CAROL)
     following = rooted(2, root_keys=new)
@@ -160,7 +160,7 @@ def test_row_14_people_hand_over_to_people() -> None:
 
 
 @pytest.mark.rule("S15")
-def test_row_15_an_operator_who_left_takes_their_approvals_along() -> None:
+def test_row_15_removing_operator_invalidates_their_approvals() -> None:
     seen = pull(approved(ALICE, BOB).bundle(), start=start()).counters
     deploy = approved(ALICE, BOB, seq=2)
     deploy.deploy["root_version"] = 2
@@ -172,7 +172,7 @@ def test_row_15_an_operator_who_left_takes_their_approvals_along() -> None:
 
 @pytest.mark.rule("S13")
 @pytest.mark.parametrize("role", ["root", "approver"])
-def test_row_13_a_root_that_names_one_key_in_two_spellings(role: str) -> None:
+def test_row_13_root_with_one_key_in_two_encodings_is_rejected(role: str) -> None:
     payload = payload_of(rooted())
     roles = {**payload["roles"], role: {"keys": [ALICE.public_text, ALICE.key.public_text], "threshold": 2}}
     blob = sign(DocumentKind.ROOT, {**payload, "roles": roles}, PEOPLE)
@@ -180,7 +180,7 @@ def test_row_13_a_root_that_names_one_key_in_two_spellings(role: str) -> None:
 
 
 @pytest.mark.parametrize("spelling", ["{} alice@example.org", " {}", "{}\n", "ssh-ed25519  {0[1]}"])
-def test_a_root_spells_a_key_in_one_way(spelling: str) -> None:
+def test_root_requires_canonical_key_encoding(spelling: str) -> None:
     payload = payload_of(rooted())
     key = spelling.format(ALICE.public_text if "{0" not in spelling else ALICE.public_text.split())
     roles = {**payload["roles"], "approver": {"keys": [key], "threshold": 1}}

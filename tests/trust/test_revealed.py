@@ -40,27 +40,31 @@ def forged(to: AgeKey, value: Json, **changes: Any) -> RevealedValue:
 
 
 @pytest.mark.parametrize("value", [b"GMCANARY", b"\xff\x00GMCANARY", "e\u0301 GMCANARY".encode()])
-def test_any_value_comes_back_the_same(key: tuple[AgeKey, Path], value: bytes) -> None:
+def test_revealed_value_round_trips(key: tuple[AgeKey, Path], value: bytes) -> None:
     made, file = key
-    blob = seal_revealed(Secret(value), MESH, NOW, 1, SECRET, 1, made.public_text, VAULT)
+    blob = seal_revealed(
+        Secret(value), MESH, NOW, epoch=1, secret=SECRET, version=1, to=made.public_text, vault=VAULT
+    )
     assert open_revealed(read_revealed(blob, MESH, VAULT.public), file) == Secret(value)
 
 
 @pytest.mark.rule("S68")
 @pytest.mark.parametrize("value", [{"b64": "?"}, {"b64": 1}, {"b64": "eA==", "more": 1}, {}, None, 7, ["x"]])
-def test_row_68_a_content_that_is_not_of_the_form(key: tuple[AgeKey, Path], value: Json) -> None:
+def test_row_68_malformed_content_is_rejected(key: tuple[AgeKey, Path], value: Json) -> None:
     made, file = key
     refused(VerificationReason.UNSEAL, lambda: open_revealed(forged(made, value), file))
 
 
 @pytest.mark.rule("S17")
 @pytest.mark.parametrize("changes", [{"version": 2}, {"secret": "gitea@athens.other"}, {"epoch": 2}])
-def test_row_17_a_content_under_another_header(key: tuple[AgeKey, Path], changes: dict[str, object]) -> None:
+def test_row_17_content_under_another_header_is_rejected(
+    key: tuple[AgeKey, Path], changes: dict[str, object]
+) -> None:
     made, file = key
     assert open_revealed(forged(made, "GMCANARY"), file) == Secret("GMCANARY")
     refused(VerificationReason.BINDING, lambda: open_revealed(forged(made, "GMCANARY", **changes), file))
 
 
-def test_it_opens_with_no_other_key(key: tuple[AgeKey, Path]) -> None:
+def test_wrong_key_cannot_decrypt(key: tuple[AgeKey, Path]) -> None:
     with pytest.raises(VerificationError, match="cannot be decrypted"):
         open_revealed(forged(AgeKey.generate(), "GMCANARY"), key[1])

@@ -16,7 +16,7 @@ from tests.trust.roots import sign_root
 from tests.trust.world import CONTROLLER, MESH, NOW, STRANGER, signing
 
 
-def test_the_first_root_of_a_mesh_where_a_merge_approves() -> None:
+def test_genesis_root_defaults_to_approval_by_merge() -> None:
     root = world.root()
     assert root.version == 1
     assert root.expires == NOW + 5 * 365 * 86400
@@ -28,7 +28,7 @@ def test_the_first_root_of_a_mesh_where_a_merge_approves() -> None:
     assert pinned_root(blob, found.digest) == found
 
 
-def test_another_root_than_the_pinned_one() -> None:
+def test_root_must_match_pinned_digest() -> None:
     digest = open_root(sign_root(world.root(), [CONTROLLER])).digest
     other = sign_root(world.root(issued=NOW + 1), [CONTROLLER])
     with pytest.raises(VerificationError) as caught:
@@ -36,7 +36,7 @@ def test_another_root_than_the_pinned_one() -> None:
     assert caught.value.why is VerificationReason.DIGEST
 
 
-def test_a_root_that_its_own_keys_did_not_sign() -> None:
+def test_root_must_be_self_signed() -> None:
     with pytest.raises(VerificationError) as caught:
         open_root(sign_root(world.root(), [STRANGER]))
     assert caught.value.why is VerificationReason.SIGNATURE
@@ -64,21 +64,21 @@ def _with_roles(**changes: Any) -> Root:
         _with_roles(approver=Role((CONTROLLER.public_text,), 0)),
     ],
 )
-def test_a_role_that_could_never_be_met(spoilt: Root) -> None:
+def test_unsatisfiable_role_is_rejected(spoilt: Root) -> None:
     with pytest.raises(VerificationError) as caught:
         open_root(sign_root(spoilt, [CONTROLLER]))
     assert caught.value.why is VerificationReason.MALFORMED
 
 
-def test_genesis_refuses_it_too() -> None:
+def test_genesis_rejects_unsatisfiable_role() -> None:
     spoilt = _with_roles(approver=Role((), 1)).roles
     with pytest.raises(VerificationError):
         genesis_root(MESH, NOW, spoilt, [world.RECIPIENT])
 
 
-def test_the_edges_of_a_root() -> None:
-    keys = [signing(str(number)) for number in range(roots.KEYS)]
-    root = world.root(root_keys=keys, root_threshold=roots.KEYS)
+def test_key_count_expiry_and_size_boundaries() -> None:
+    keys = [signing(str(number)) for number in range(roots.MAX_ROLE_KEYS)]
+    root = world.root(root_keys=keys, root_threshold=roots.MAX_ROLE_KEYS)
     assert open_root(sign_root(root, keys)).root == root
     check_root(root, root.expires - 1)
     with pytest.raises(VerificationError) as caught:
@@ -90,7 +90,7 @@ def test_the_edges_of_a_root() -> None:
     assert caught.value.why is VerificationReason.MALFORMED and "65536" in caught.value.message
 
 
-def test_another_meshs_root_is_not_the_next() -> None:
+def test_successor_from_another_mesh_is_rejected() -> None:
     foreign = sign_root(world.root(version=2, mesh="0" * 32), [CONTROLLER])
     with pytest.raises(VerificationError) as caught:
         next_root(world.trusted(), foreign)

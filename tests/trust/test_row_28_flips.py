@@ -43,7 +43,7 @@ _OPERATORS = open_root(sign_root(_BY_PEOPLE, _PEOPLE))
 def _enrolment() -> tuple[bytes, Opens]:
     new, token = signing("new node"), signing("one-time token")
     keys = Keys(new.public_text, world.SEAL["athens"].public_text, 1)
-    made = make_enrolment(MESH, "athens", keys, new, token, NOW)
+    made = make_enrolment(MESH, "athens", keys, sign=new, known=token, issued=NOW)
     return made, lambda blob: open_enrolment(blob, MESH, "athens", token.public_text, 1)
 
 
@@ -56,7 +56,16 @@ def _backup() -> tuple[bytes, Opens]:
 
 def _revealed() -> tuple[bytes, Opens]:
     to = AgeKey.generate().public_text
-    made = seal_revealed(Secret("GMCANARY"), MESH, NOW, 1, "app@athens.cookie", 1, to, world.VAULT)
+    made = seal_revealed(
+        Secret("GMCANARY"),
+        MESH,
+        NOW,
+        epoch=1,
+        secret="app@athens.cookie",
+        version=1,
+        to=to,
+        vault=world.VAULT,
+    )
     return made, lambda blob: read_revealed(blob, MESH, world.VAULT.public)
 
 

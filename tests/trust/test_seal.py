@@ -20,7 +20,7 @@ from gitmesh.trust.errors import VerificationReason
 from gitmesh.trust.keys import InvalidKeyError, SealingKey
 from gitmesh.trust.seal import open_confirms, open_sealed
 from gitmesh.trust.secret import Secret
-from gitmesh.trust.vault_index import IndexSecret, entry_of, rotation_state_of
+from gitmesh.trust.vault_index import IndexSecret, build_index_entry, rotation_state_of
 from gitmesh.trust.verify import expected_header, verify_index
 from tests.real import shared
 from tests.trust import world
@@ -46,20 +46,22 @@ def opened(blob: bytes, expected: SealedHeader | None = None, key: SealingKey = 
 
 
 @given(st.binary(max_size=600) | st.text(max_size=300))
-def test_any_value_comes_back_the_same(value: bytes | str) -> None:
+def test_sealed_value_round_trips(value: bytes | str) -> None:
     secret = Secret(value)
     assert opened(seal.seal(header(), secret, ATHENS.public, VAULT)) == secret
 
 
-@pytest.mark.parametrize("value", [b"", b"\0" * 1000, b"\xff" * seal.LARGEST, b"\n" * seal.LARGEST])
-def test_the_edges_of_a_value(value: bytes) -> None:
+@pytest.mark.parametrize(
+    "value", [b"", b"\0" * 1000, b"\xff" * seal.MAX_VALUE_BYTES, b"\n" * seal.MAX_VALUE_BYTES]
+)
+def test_boundary_values_round_trip(value: bytes) -> None:
     secret = Secret(value)
     assert opened(seal.seal(header(), secret, ATHENS.public, VAULT)) == secret
 
 
 def test_a_value_too_long_is_not_sealed() -> None:
     with pytest.raises(ValueError, match="longer"):
-        seal.seal(header(), Secret(b"x" * (seal.LARGEST + 1)), ATHENS.public, VAULT)
+        seal.seal(header(), Secret(b"x" * (seal.MAX_VALUE_BYTES + 1)), ATHENS.public, VAULT)
 
 
 def test_nothing_is_sealed_to_a_key_of_low_order() -> None:
@@ -67,7 +69,7 @@ def test_nothing_is_sealed_to_a_key_of_low_order() -> None:
         seal.seal(header(), Secret("GMCANARY"), bytes(32), VAULT)
 
 
-def test_lengths_do_not_show() -> None:
+def test_padding_hides_value_length() -> None:
     def size(value: str) -> int:
         return len(world.sealed(header(), value))
 
@@ -91,7 +93,7 @@ _PLACES: list[SealedHeader] = [
 
 @pytest.mark.rule("S16")
 @pytest.mark.rule("F2")
-def test_row_16_no_value_opens_in_another_place() -> None:
+def test_row_16_value_opens_only_with_matching_header() -> None:
     blobs = {place: world.sealed(place) for place in _PLACES}
     for sealed_for, wanted in itertools.product(_PLACES, _PLACES):
         if sealed_for == wanted:
@@ -102,18 +104,18 @@ def test_row_16_no_value_opens_in_another_place() -> None:
 
 @pytest.mark.rule("S16")
 def test_row_16_the_refusal_names_what_differs() -> None:
-    told = refused(
+    error = refused(
         VerificationReason.SEALED_HEADER, lambda: opened(world.sealed(header(slot="b", version=2)))
     )
-    assert told.message == f"{PASSWORD} for athens: sealed with a different slot, version"
+    assert error.message == f"{PASSWORD} for athens: sealed with a different slot, version"
 
 
 @pytest.mark.rule("S17")
 @pytest.mark.rule("F2")
-def test_row_17_a_ciphertext_under_another_header_of_the_vault() -> None:
+def test_row_17_transplanted_ciphertext_is_rejected() -> None:
     other = canonical.decode(world.sealed(header(COOKIE), world.VALUES[COOKIE]))
     ct = canonical.decode(canonical.from_base64(other["payload"]))["ct"]
-    transplanted = sign(DocumentKind.SEALED, {**seal._bound(header()), "ct": ct}, [VAULT])
+    transplanted = sign(DocumentKind.SEALED, {**seal._header_fields(header()), "ct": ct}, [VAULT])
     refused(VerificationReason.BINDING, lambda: opened(transplanted))
 
 
@@ -124,22 +126,22 @@ def test_row_18_anyone_can_seal_and_only_the_vault_signs() -> None:
         refused(VerificationReason.SIGNATURE, partial(opened, blob))
 
 
-def test_a_value_sealed_to_another_key() -> None:
+def test_wrong_key_cannot_unseal() -> None:
     refused(VerificationReason.UNSEAL, lambda: opened(world.sealed(header(), to="sparta")))
     refused(VerificationReason.UNSEAL, lambda: opened(world.sealed(header()), key=world.SEAL["sparta"]))
 
 
-def test_another_algorithm_or_key_in_the_header() -> None:
-    bound = {**seal._bound(header()), "ct": "QQ=="}
+def test_unknown_header_algorithm_or_key_is_rejected() -> None:
+    bound = {**seal._header_fields(header()), "ct": "QQ=="}
     refused(
         VerificationReason.SEALED_HEADER,
         lambda: opened(sign(DocumentKind.SEALED, {**bound, "alg": "rot13"}, [VAULT])),
     )
-    told = refused(
+    error = refused(
         VerificationReason.SEALED_HEADER,
         lambda: opened(sign(DocumentKind.SEALED, {**bound, "more": 1}, [VAULT])),
     )
-    assert "header" in told.message
+    assert "header" in error.message
     refused(VerificationReason.VERSION, lambda: opened(sign(DocumentKind.SEALED, {**bound, "v": 2}, [VAULT])))
     refused(VerificationReason.UNSEAL, lambda: opened(sign(DocumentKind.SEALED, bound, [VAULT])))
     del bound["ct"]
@@ -148,14 +150,16 @@ def test_another_algorithm_or_key_in_the_header() -> None:
 
 def _with_plaintext(padded: bytes) -> bytes:
     ct = SealedBox(PublicKey(ATHENS.public)).encrypt(padded)
-    return sign(DocumentKind.SEALED, {**seal._bound(header()), "ct": canonical.to_base64(ct)}, [VAULT])
+    return sign(
+        DocumentKind.SEALED, {**seal._header_fields(header()), "ct": canonical.to_base64(ct)}, [VAULT]
+    )
 
 
 def _inner(**changes: object) -> bytes:
-    return canonical.encode({"ctx": seal.binding_of(seal._bound(header())), "value": "x", **changes})
+    return canonical.encode({"ctx": seal.binding_of(seal._header_fields(header())), "value": "x", **changes})
 
 
-def test_the_plaintext_of_the_cases_below_opens_when_it_is_right() -> None:
+def test_well_formed_plaintext_opens() -> None:
     assert opened(_with_plaintext(sodium_pad(_inner(), 256))) == Secret("x")
     assert opened(_with_plaintext(sodium_pad(_inner(value={"b64": "eA=="}), 256))) == Secret("x")
 
@@ -178,11 +182,11 @@ def test_the_plaintext_of_the_cases_below_opens_when_it_is_right() -> None:
         sodium_pad(_inner(value=5), 256),
         sodium_pad(_inner(value={"b64": "!"}), 256),
         sodium_pad(_inner(value={"b64": "eA==", "more": 1}), 256),
-        sodium_pad(_inner(value="x" * (seal.LARGEST + 1)), 256),
+        sodium_pad(_inner(value="x" * (seal.MAX_VALUE_BYTES + 1)), 256),
         sodium_pad(b"[" * 100_000, 256),
     ],
 )
-def test_row_68_a_plaintext_that_is_not_of_the_form(padded: bytes) -> None:
+def test_row_68_malformed_plaintext_is_rejected(padded: bytes) -> None:
     refused(VerificationReason.UNSEAL, lambda: opened(_with_plaintext(padded)))
 
 
@@ -194,7 +198,7 @@ def test_row_68_any_other_plaintext_is_refused(padded: bytes) -> None:
 
 @pytest.mark.rule("S68")
 def test_row_68_a_file_too_large_is_refused_unread() -> None:
-    refused(VerificationReason.MALFORMED, lambda: opened(b"[" * (8 * seal.LARGEST + 1)))
+    refused(VerificationReason.MALFORMED, lambda: opened(b"[" * (8 * seal.MAX_VALUE_BYTES + 1)))
 
 
 def test_vectors_of_pynacl() -> None:
@@ -214,7 +218,7 @@ def test_vectors_of_pynacl() -> None:
 
 
 @pytest.mark.rule("F2")
-def test_a_node_computes_where_its_value_was_sealed_to() -> None:
+def test_node_derives_expected_header() -> None:
     verified = pull(World().bundle())
     assert expected_header(verified, PASSWORD, SecretVersion("a", 1)) == header()
     assert expected_header(verified, COOKIE, SecretVersion("a", 1)) == header(COOKIE)
@@ -223,7 +227,7 @@ def test_a_node_computes_where_its_value_was_sealed_to() -> None:
     assert sealed_name(PASSWORD, "a") == "sealed/app@athens.database.a.json"
 
 
-def test_an_index_says_where_a_rotation_stands_and_is_read_so() -> None:
+def test_rotation_state_round_trips_through_index() -> None:
     old, new = SecretVersion("a", 1), SecretVersion("b", 2)
     for stands in (
         RotationState(Phase.ENSURE, None, old),
@@ -231,7 +235,7 @@ def test_an_index_says_where_a_rotation_stands_and_is_read_so() -> None:
         RotationState(Phase.MOVE, old, new),
         RotationState(Phase.CURRENT, new),
     ):
-        entry = entry_of(stands, "postgres@sparta", 1)
+        entry = build_index_entry(stands, "postgres@sparta", 1)
         blob = world.index(secrets={PASSWORD: entry})
         index, counters = verify_index(blob, pull(World().bundle()), FRESH)
         assert rotation_state_of(PASSWORD, index.secrets[PASSWORD]) == stands
@@ -240,7 +244,7 @@ def test_an_index_says_where_a_rotation_stands_and_is_read_so() -> None:
 
 
 @pytest.mark.rule("S11")
-def test_row_11_a_secret_that_the_approval_does_not_give_this_node() -> None:
+def test_row_11_unapproved_recipient_is_rejected() -> None:
     changed = World()
     changed.slices["athens"] = world.slice_of("athens", secrets={COOKIE: world.slice_secret(COOKIE)})
     verified = pull(changed.bundle())
@@ -248,7 +252,7 @@ def test_row_11_a_secret_that_the_approval_does_not_give_this_node() -> None:
     assert expected_header(verified, COOKIE, SecretVersion("a", 1)) == header(COOKIE)
 
 
-def test_the_vaults_node_reads_only_what_it_has_a_role_in() -> None:
+def test_vault_node_reads_only_secrets_it_receives() -> None:
     verified = pull(World().bundle("sparta"), node="sparta")
     assert expected_header(verified, PASSWORD, SecretVersion("a", 1)).node == "sparta"
     refused(VerificationReason.RECIPIENT, lambda: expected_header(verified, COOKIE, SecretVersion("a", 1)))
@@ -265,7 +269,7 @@ def test_confirms_reach_the_vault() -> None:
     assert PASSWORD.encode() not in canonical.from_base64(canonical.decode(world.confirms())["payload"])
 
 
-def test_confirms_of_another_node_key_or_epoch() -> None:
+def test_confirms_with_wrong_node_key_or_epoch_are_rejected() -> None:
     mine = world.slice_of("athens", state=NodeState.PAUSED)
 
     def opens(blob: bytes, key: SealingKey = world.VAULT_SEAL, mesh: str = MESH) -> object:
@@ -280,7 +284,7 @@ def test_confirms_of_another_node_key_or_epoch() -> None:
 
 
 @pytest.mark.rule("S17")
-def test_row_17_confirms_under_another_number() -> None:
+def test_row_17_renumbered_confirms_are_rejected() -> None:
     value = canonical.decode(canonical.from_base64(canonical.decode(world.confirms())["payload"]))
     moved = sign(DocumentKind.CONFIRMS, {**value, "seq": 2}, [world.SIGN["athens"]])
     refused(
@@ -292,7 +296,7 @@ def test_row_17_confirms_under_another_number() -> None:
 @pytest.mark.parametrize(
     "confirms", [5, {"x": {}}, {PASSWORD: {"slot": "a"}}, {PASSWORD: {"slot": "a", "version": 0}}]
 )
-def test_confirms_that_are_none(confirms: object) -> None:
+def test_malformed_confirms_are_rejected(confirms: object) -> None:
     key = world.SIGN["athens"]
     value = canonical.decode(canonical.from_base64(canonical.decode(world.confirms())["payload"]))
     del value["ct"]
@@ -304,5 +308,5 @@ def test_confirms_that_are_none(confirms: object) -> None:
     )
 
 
-def test_a_header_is_a_value() -> None:
+def test_headers_compare_by_value() -> None:
     assert replace(header(), slot="b") == header(slot="b") != header()

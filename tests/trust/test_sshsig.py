@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from gitmesh.trust.envelope import DocumentKind, add_signature, open_envelope, sign, signed_by
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import InvalidKeyError, SigningKey, write_key
-from gitmesh.trust.ssh_sign import any_signer, ssh_signer
+from gitmesh.trust.ssh_sign import load_any_signer, load_ssh_signer
 from gitmesh.trust.sshsig import PLAIN, TOKEN, SshKey, VerifyingKey, parse_armoured, raw_of, verifying_key
 from tests.real import require, shared
 from tests.trust.people import Token, armour, blob, operator, string, to_sign
@@ -35,13 +35,13 @@ def inner(made: bytes, type_: str = PLAIN) -> bytes:
     return string(type_.encode()) + string(made)
 
 
-def good() -> bytes:
+def valid_signature() -> bytes:
     return blob(KEY, inner(ALICE.sign(to_sign(MESSAGE))))
 
 
 @pytest.mark.rule("S66")
 @pytest.mark.parametrize("name", ["ed25519", "ed25519_sk"])
-def test_row_66_the_signatures_of_openssh_itself(name: str) -> None:
+def test_row_66_openssh_vectors_verify(name: str) -> None:
     folder = shared(TESTDATA)
     key = SshKey.parse((folder / f"{name}.pub").read_text())
     made = parse_armoured((folder / f"{name}.sig").read_bytes())
@@ -53,7 +53,7 @@ def test_row_66_the_signatures_of_openssh_itself(name: str) -> None:
 
 @pytest.mark.rule("S66")
 @pytest.mark.parametrize("name", ["rsa", "ecdsa", "ecdsa_sk", "ecdsa_sk_webauthn", "mldsa44-ed25519"])
-def test_row_66_a_key_of_another_type_is_none(name: str) -> None:
+def test_row_66_other_key_types_are_rejected(name: str) -> None:
     folder = shared(TESTDATA)
     with pytest.raises(InvalidKeyError, match="not an OpenSSH Ed25519 key"):
         SshKey.parse((folder / f"{name}.pub").read_text())
@@ -62,8 +62,8 @@ def test_row_66_a_key_of_another_type_is_none(name: str) -> None:
 
 
 @pytest.mark.rule("S66")
-def test_row_66_what_is_not_exactly_such_a_signature_counts_for_nothing() -> None:
-    assert KEY.verifies(MESSAGE, good())
+def test_row_66_altered_signature_is_rejected() -> None:
+    assert KEY.verifies(MESSAGE, valid_signature())
     made = ALICE.sign(to_sign(MESSAGE))
     stranger = SshKey(PLAIN, signing("stranger").public)
     wrong = {
@@ -76,19 +76,19 @@ def test_row_66_what_is_not_exactly_such_a_signature_counts_for_nothing() -> Non
         "no magic": blob(KEY, inner(made), magic=b""),
         "another version": blob(KEY, inner(made), version=struct.pack(">I", 2)),
         "something reserved": blob(KEY, inner(made), reserved=b"x"),
-        "bytes at the end": good() + b"\0",
+        "bytes at the end": valid_signature() + b"\0",
         "bytes at the end of the inner": blob(KEY, inner(made) + b"\0"),
         "a short signature": blob(KEY, inner(made[:-1])),
         "an algorithm that is no text": blob(KEY, inner(made), algorithm=b"\xff"),
-        "the armour": armour(good()),
+        "the armour": armour(valid_signature()),
         "nothing": b"",
     }
     assert {name for name, each in wrong.items() if KEY.verifies(MESSAGE, each)} == set()
-    assert not KEY.verifies(MESSAGE + b".", good())
+    assert not KEY.verifies(MESSAGE + b".", valid_signature())
 
 
 @pytest.mark.rule("S66")
-def test_row_66_a_token_counts_only_where_somebody_touched_it() -> None:
+def test_row_66_token_signature_requires_touch() -> None:
     touched, alone = Token(ALICE), Token(ALICE, flags=0)
     assert touched.public.verifies(MESSAGE, touched.sign(MESSAGE))
     assert not touched.public.verifies(MESSAGE, alone.sign(MESSAGE))
@@ -98,12 +98,12 @@ def test_row_66_a_token_counts_only_where_somebody_touched_it() -> None:
     assert SshKey.parse(str(unnamed.public)) == unnamed.public
     # A plain key and a token key are distinct even if their raw bytes match.
     assert not KEY.verifies(MESSAGE, touched.sign(MESSAGE))
-    assert not touched.public.verifies(MESSAGE, good())
+    assert not touched.public.verifies(MESSAGE, valid_signature())
 
 
 @pytest.mark.rule("S66", "S28")
-def test_row_66_any_bit_flipped_is_no_signature() -> None:
-    whole = good()
+def test_row_66_any_bit_flip_invalidates_signature() -> None:
+    whole = valid_signature()
     for at in range(len(whole) * 8):
         flipped = bytearray(whole)
         flipped[at // 8] ^= 1 << at % 8
@@ -111,8 +111,8 @@ def test_row_66_any_bit_flipped_is_no_signature() -> None:
 
 
 @pytest.mark.rule("S66")
-@given(st.binary(max_size=300) | st.binary(max_size=200).map(lambda tail: good()[:40] + tail))
-def test_row_66_any_bytes_are_no_signature_and_no_other_error(made: bytes) -> None:
+@given(st.binary(max_size=300) | st.binary(max_size=200).map(lambda tail: valid_signature()[:40] + tail))
+def test_row_66_random_bytes_fail_without_exception(made: bytes) -> None:
     assert not KEY.verifies(MESSAGE, made)
 
 
@@ -139,12 +139,12 @@ def test_any_line_is_a_key_or_refused(line: str) -> None:
         f'from="*" {KEY}',
     ],
 )
-def test_a_line_that_is_no_such_key(line: str) -> None:
+def test_invalid_public_key_is_rejected(line: str) -> None:
     with pytest.raises(InvalidKeyError):
         SshKey.parse(line)
 
 
-def test_a_private_key_in_its_place_is_named_as_that() -> None:
+def test_private_key_given_as_public_key_is_reported() -> None:
     with pytest.raises(InvalidKeyError, match="is a private key"):
         SshKey.parse("-----BEGIN OPENSSH PRIVATE KEY-----\nGMCANARY")
 
@@ -174,7 +174,7 @@ def test_an_operator_signs_with_their_own_ssh_keygen(tmp_path: Path) -> None:
 
 
 @pytest.mark.rule("S13")
-def test_row_13_a_key_counts_once_however_it_is_spelled_and_added(tmp_path: Path) -> None:
+def test_row_13_repeated_key_counts_once(tmp_path: Path) -> None:
     alice, bob = operator(tmp_path, "alice"), operator(tmp_path, "bob")
     envelope = add_signature(sign(DocumentKind.APPROVAL, PAYLOAD, [alice]), DocumentKind.APPROVAL, alice)
     keys: list[VerifyingKey] = [alice.public, bob.public, alice.public.raw]
@@ -194,11 +194,11 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Run a real ssh-agent during the test."""
     require(shutil.which("ssh-agent"), "ssh-agent is not installed")
     started = subprocess.run(["ssh-agent", "-s"], check=True, capture_output=True, text=True)
-    said = dict(re.findall(r"^(SSH_[A-Z_]+)=([^;]+);", started.stdout, re.MULTILINE))
-    for name, value in said.items():
+    output = dict(re.findall(r"^(SSH_[A-Z_]+)=([^;]+);", started.stdout, re.MULTILINE))
+    for name, value in output.items():
         monkeypatch.setenv(name, value)
     yield
-    subprocess.run(["ssh-agent", "-k"], check=True, capture_output=True, env={**os.environ, **said})
+    subprocess.run(["ssh-agent", "-k"], check=True, capture_output=True, env={**os.environ, **output})
 
 
 @pytest.mark.usefixtures("agent")
@@ -206,43 +206,43 @@ def test_a_key_that_only_an_agent_holds_signs(tmp_path: Path) -> None:
     alice = operator(tmp_path, "alice")
     subprocess.run(["ssh-add", "-q", str(alice.file)], check=True, stdin=subprocess.DEVNULL)
     alice.file.unlink()
-    held = any_signer(tmp_path / "alice.pub")
+    held = load_any_signer(tmp_path / "alice.pub")
     assert (
         open_envelope(sign(DocumentKind.ROOT, PAYLOAD, [held]), DocumentKind.ROOT, [alice.public]).payload
         == PAYLOAD
     )
 
 
-def test_a_key_that_does_not_sign_is_named_and_no_traceback(tmp_path: Path) -> None:
+def test_signing_failure_raises_invalid_key_error(tmp_path: Path) -> None:
     operator(tmp_path, "alice").file.unlink()
     bob = operator(tmp_path, "bob")
     with pytest.raises(InvalidKeyError, match="could not sign"):
-        sign(DocumentKind.ROOT, PAYLOAD, [ssh_signer(tmp_path / "alice.pub")])
+        sign(DocumentKind.ROOT, PAYLOAD, [load_ssh_signer(tmp_path / "alice.pub")])
     shutil.copy(tmp_path / "alice.pub", tmp_path / "bob.pub")
     with pytest.raises(InvalidKeyError):
-        sign(DocumentKind.ROOT, PAYLOAD, [ssh_signer(tmp_path / "bob")])
+        sign(DocumentKind.ROOT, PAYLOAD, [load_ssh_signer(tmp_path / "bob")])
     (tmp_path / "bob.pub").unlink()
     with pytest.raises(InvalidKeyError) as caught:
-        ssh_signer(tmp_path / "bob")
+        load_ssh_signer(tmp_path / "bob")
     assert caught.value.fix is not None and caught.value.fix.startswith("ssh-keygen -y")
     assert bob.public_text
 
 
-def test_a_signer_is_what_its_file_holds(tmp_path: Path) -> None:
+def test_signer_type_is_detected_from_file(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     alice = operator(tmp_path, "alice")
     machine = SigningKey.generate()
     write_key(tmp_path / "machine", machine)
-    assert any_signer(tmp_path / "alice").public_text == alice.public_text
-    assert any_signer(tmp_path / "machine").public_text == machine.public_text
+    assert load_any_signer(tmp_path / "alice").public_text == alice.public_text
+    assert load_any_signer(tmp_path / "machine").public_text == machine.public_text
     assert verifying_key(alice.public_text) == alice.public
     assert verifying_key(machine.public_text) == machine.public
     with pytest.raises(OSError):
-        any_signer(tmp_path / "nothing")
+        load_any_signer(tmp_path / "nothing")
 
 
 def test_only_armour_of_ssh_keygen_is_read() -> None:
-    assert parse_armoured(armour(good())) == good()
+    assert parse_armoured(armour(valid_signature())) == valid_signature()
     for text in (b"", b"-----BEGIN SSH SIGNATURE-----\n!\n-----END SSH SIGNATURE-----", armour(b"other")):
         with pytest.raises(InvalidKeyError):
             parse_armoured(text)

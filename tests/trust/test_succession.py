@@ -13,11 +13,11 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
 from gitmesh.trust.root import TrustedRoot, next_root, open_root
 from gitmesh.trust.succession import (
-    NEXT,
-    differences,
+    PENDING_ROOT_PATH,
     display_key,
     propose,
     read_pending_root,
+    root_differences,
     successor_root,
     with_signature,
 )
@@ -29,7 +29,7 @@ OLD, NEW = signing("old root"), signing("new root")
 LATER = NOW + 30 * DAY
 
 
-def of(keys: tuple[Signer, ...], threshold: int) -> Role:
+def role_of(keys: tuple[Signer, ...], threshold: int) -> Role:
     return Role(tuple(each.public_text for each in keys), threshold)
 
 
@@ -37,17 +37,17 @@ def rooted(current: TrustedRoot, keys: tuple[Signer, ...], threshold: int) -> Tr
     """Return an unsigned successor of `current` with the given root role."""
     after = successor_root(current, LATER)
     return replace(
-        current, root=replace(after, roles=replace(after.roles, root=of(keys, threshold))), blob=b""
+        current, root=replace(after, roles=replace(after.roles, root=role_of(keys, threshold))), blob=b""
     )
 
 
 @pytest.mark.rule("S14", "S13")
-def test_row_14_a_root_is_the_next_one_when_old_and_new_signed_enough(tmp_path: Path) -> None:
+def test_row_14_successor_needs_old_and_new_thresholds(tmp_path: Path) -> None:
     current = trusted(OLD, root_keys=(OLD,))
     alice, token = operator(tmp_path, "alice"), Token(signing("token"))
     after = rooted(current, (alice, token), 2).root
     waits = propose(current, after)
-    assert waits.path == NEXT
+    assert waits.path == PENDING_ROOT_PATH
     assert [(each.version, each.count, len(each.keys)) for each in waits.lacks] == [(1, 1, 1), (2, 2, 2)]
     for key, left in ((token, [1, 2]), (OLD, [2]), (alice, [])):
         with pytest.raises(VerificationError):
@@ -68,7 +68,7 @@ def test_row_14_a_root_is_the_next_one_when_old_and_new_signed_enough(tmp_path: 
 
 
 @pytest.mark.rule("S13")
-def test_row_13_a_key_signs_once_however_often_it_is_asked(tmp_path: Path) -> None:
+def test_row_13_repeated_signing_counts_once(tmp_path: Path) -> None:
     current = trusted(OLD, STRANGER, root_keys=(OLD, STRANGER), root_threshold=2)
     alice = operator(tmp_path, "alice")
     waits = propose(current, rooted(current, (alice, OLD), 2).root)
@@ -78,7 +78,7 @@ def test_row_13_a_key_signs_once_however_often_it_is_asked(tmp_path: Path) -> No
     assert waits.lacks[0].keys == (STRANGER.public_text,)
 
 
-def test_what_can_not_follow_is_refused() -> None:
+def test_invalid_successor_is_rejected() -> None:
     current = trusted(OLD, root_keys=(OLD,))
     other = replace(successor_root(current, LATER), mesh="3c" * 16)
     with pytest.raises(VerificationError) as caught:
@@ -103,19 +103,19 @@ def test_what_can_not_follow_is_refused() -> None:
 def test_the_first_root_waits_for_its_own_keys() -> None:
     first = root(root_keys=(OLD, NEW), root_threshold=2)
     waits = with_signature(None, propose(None, first), OLD)
-    assert waits.path == NEXT and [each.keys for each in waits.lacks] == [(NEW.public_text,)]
+    assert waits.path == PENDING_ROOT_PATH and [each.keys for each in waits.lacks] == [(NEW.public_text,)]
     waits = with_signature(None, read_pending_root(None, waits.blob), NEW)
     assert waits.path == "trust/1.root.json"
     assert open_root(waits.blob).root == first
 
 
-def test_a_person_is_shown_what_differs_and_nothing_else(tmp_path: Path) -> None:
+def test_differences_lists_only_changed_fields(tmp_path: Path) -> None:
     current = trusted(OLD, root_keys=(OLD,))
-    assert differences(current.root, successor_root(current, LATER)) == {}
+    assert root_differences(current.root, successor_root(current, LATER)) == {}
     alice = operator(tmp_path, "alice")
     after = successor_root(current, LATER)
-    after = replace(after, roles=replace(after.roles, approver=of((alice,), 1)))
-    assert differences(current.root, after) == {
+    after = replace(after, roles=replace(after.roles, approver=role_of((alice,), 1)))
+    assert root_differences(current.root, after) == {
         "approver": (f"1 of 1: {CONTROLLER.public_text}", f"1 of 1: {alice.public.fingerprint}")
     }
     assert display_key(alice.public_text) == alice.public.fingerprint

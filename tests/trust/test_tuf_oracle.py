@@ -23,7 +23,7 @@ from tuf.api.metadata import Timestamp as TufTimestamp
 from tuf.ngclient._internal.trusted_metadata_set import TrustedMetadataSet
 from tuf.ngclient.config import EnvelopeType
 
-from gitmesh.trust.counters import NEVER, HighWaterMark
+from gitmesh.trust.counters import NEVER_SEEN, HighWaterMark
 from gitmesh.trust.documents import Role, Root
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import SigningKey
@@ -112,7 +112,7 @@ def set_clock(trusted: TrustedMetadataSet) -> TrustedMetadataSet:
 @pytest.mark.rule("S14", "S13")
 @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(STEPS, min_size=1, max_size=5))
-def test_row_14_tuf_takes_and_refuses_the_same_roots(steps: list[Step]) -> None:
+def test_row_14_root_verification_agrees_with_tuf(steps: list[Step]) -> None:
     first = replace(root(root_keys=(KEYS[0],)), expires=NOW + 100 * DAY)
     ours = open_root(sign_root(first, [KEYS[0]]))
     theirs = set_clock(TrustedMetadataSet(tuf_root(1, [0], 1, 100, [0]), EnvelopeType.METADATA))
@@ -154,9 +154,9 @@ def timestamp(version: int) -> bytes:
 @pytest.mark.rule("S1", "S10")
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.integers(1, 6), min_size=1, max_size=8))
-def test_row_01_tuf_takes_and_refuses_the_same_numbers(numbers: list[int]) -> None:
+def test_row_01_rollback_detection_agrees_with_tuf(numbers: list[int]) -> None:
     theirs = set_clock(TrustedMetadataSet(tuf_root(1, [0], 1, 100, [0]), EnvelopeType.METADATA))
-    ours = NEVER
+    ours = NEVER_SEEN
     for position, number in enumerate(numbers):
         try:
             theirs.update_timestamp(timestamp(number))

@@ -18,7 +18,7 @@ from tests.trust import world
 from tests.trust.world import CONTROLLER, NOW, STRANGER, World, files_of, pull, refused, signing
 
 
-def test_an_honest_pull_gives_what_was_approved() -> None:
+def test_valid_bundle_yields_approved_declaration() -> None:
     found = pull(World().bundle())
     assert found.declaration == world.DECLARATION
     assert found.slice == world.slice_of("athens")
@@ -27,7 +27,7 @@ def test_an_honest_pull_gives_what_was_approved() -> None:
     assert found.counters.newest == NOW
 
 
-def test_a_bundle_survives_its_files() -> None:
+def test_bundle_round_trips_through_files() -> None:
     bundle = replace(World().bundle(), roots={2: b"two", 13: b"thirteen"})
     assert Bundle.from_files(files_of(bundle)) == bundle
     strange = {f"trust/{name}.root.json": b"" for name in ("0", "01", "x", "", "-1", "²", "1" * 12)}
@@ -35,7 +35,7 @@ def test_a_bundle_survives_its_files() -> None:
 
 
 @pytest.mark.rule("S9")
-def test_row_09_a_deploy_beside_an_approval_that_it_does_not_name() -> None:
+def test_row_09_mismatched_deploy_and_approval_are_rejected() -> None:
     old, new = World(1, 1).bundle(), World(2, 2).bundle()
     refused(VerificationReason.DIGEST, lambda: pull(replace(new, deploy=old.deploy)))
     refused(VerificationReason.DIGEST, lambda: pull(replace(new, approval=old.approval)))
@@ -43,7 +43,7 @@ def test_row_09_a_deploy_beside_an_approval_that_it_does_not_name() -> None:
 
 @pytest.mark.rule("S9")
 @pytest.mark.parametrize("part", ["shard", "slice", "declaration"])
-def test_row_09_one_old_file_in_a_new_tree(part: str) -> None:
+def test_row_09_stale_file_in_new_bundle_is_rejected(part: str) -> None:
     other = World()
     other.slices["athens"] = world.slice_of("athens", declaration_sha256="0" * 64, epoch=2)
     old = replace(other.bundle(), declaration=b"{}")
@@ -52,7 +52,7 @@ def test_row_09_one_old_file_in_a_new_tree(part: str) -> None:
 
 
 @pytest.mark.rule("S11")
-def test_row_11_ci_changes_what_was_approved() -> None:
+def test_row_11_change_after_approval_is_rejected() -> None:
     honest = World().bundle()
     evil = canonical.encode({"v": 1, "node": "athens", "text": "something else"})
     refused(VerificationReason.DIGEST, lambda: pull(replace(honest, declaration=evil)))
@@ -68,7 +68,7 @@ def test_row_11_ci_changes_what_was_approved() -> None:
 @pytest.mark.rule("S11")
 @pytest.mark.rule("F1")
 @pytest.mark.rule("F3")
-def test_row_11_a_deployer_that_is_no_approver_approves_nothing() -> None:
+def test_row_11_deployer_cannot_approve() -> None:
     operators = [signing("operator 1"), signing("operator 2")]
     start = world.trusted(approvers=operators, threshold=2)
     forged = World()
@@ -79,7 +79,7 @@ def test_row_11_a_deployer_that_is_no_approver_approves_nothing() -> None:
 
 
 @pytest.mark.rule("S13")
-def test_row_13_what_is_no_approval_by_two_of_three() -> None:
+def test_row_13_approval_below_threshold_is_rejected() -> None:
     operators = [signing(f"operator {number}") for number in range(3)]
     start = world.trusted(approvers=operators, threshold=2)
     attempt = World()
@@ -108,7 +108,7 @@ def test_row_13_one_signature_under_two_keyids_counts_once() -> None:
 
 
 @pytest.mark.rule("S13")
-def test_row_13_a_signature_of_another_kind_counts_for_nothing() -> None:
+def test_row_13_signature_for_another_kind_is_rejected() -> None:
     bundle = World().bundle()
     assert bundle.approval is not None
     envelope = canonical.decode(bundle.approval)
@@ -120,13 +120,13 @@ def test_row_13_a_signature_of_another_kind_counts_for_nothing() -> None:
 
 
 @pytest.mark.rule("S65")
-def test_row_65_a_payload_of_a_later_format() -> None:
+def test_row_65_newer_payload_format_is_rejected() -> None:
     bundle = World().bundle()
     assert bundle.deploy is not None
     payload = canonical.decode(canonical.from_base64(canonical.decode(bundle.deploy)["payload"]))
     later = sign(DocumentKind.DEPLOY, payload | {"v": 2}, [CONTROLLER])
-    told = refused(VerificationReason.VERSION, lambda: pull(replace(bundle, deploy=later)))
-    assert "upgrade" in told.message
+    error = refused(VerificationReason.VERSION, lambda: pull(replace(bundle, deploy=later)))
+    assert "upgrade" in error.message
     never = sign(DocumentKind.DEPLOY, payload | {"v": True}, [CONTROLLER])
     refused(VerificationReason.MALFORMED, lambda: pull(replace(bundle, deploy=never)))
 
@@ -135,7 +135,7 @@ PARTS = ["approval.json", "deploy.json", "shard.json", "slice.json", "declaratio
 
 
 @pytest.mark.parametrize("part", PARTS)
-def test_a_bundle_fetched_by_half(part: str) -> None:
+def test_incomplete_bundle_is_rejected(part: str) -> None:
     files = files_of(World().bundle())
     del files[part]
     refused(VerificationReason.MISSING, lambda: pull(Bundle.from_files(files)))
@@ -145,12 +145,12 @@ def test_a_bundle_fetched_by_half(part: str) -> None:
 def test_a_file_too_large_is_refused_by_its_size(part: str) -> None:
     most = {"slice.json": 16 << 20, "declaration.json": 4 << 20}.get(part, 64 << 10)
     files = {**files_of(World().bundle()), part: b" " * (most + 1)}
-    told = refused(VerificationReason.MALFORMED, lambda: pull(Bundle.from_files(files)))
-    assert f"the limit of {most}" in told.message
+    error = refused(VerificationReason.MALFORMED, lambda: pull(Bundle.from_files(files)))
+    assert f"the limit of {most}" in error.message
 
 
 @pytest.mark.rule("F1")
-def test_documents_of_another_mesh() -> None:
+def test_documents_of_another_mesh_are_rejected() -> None:
     foreign = World()
     foreign.deploy["mesh"] = "0" * 32
     refused(VerificationReason.MESH, lambda: pull(foreign.bundle()))
@@ -159,13 +159,13 @@ def test_documents_of_another_mesh() -> None:
     refused(VerificationReason.MESH, lambda: pull(foreign.bundle()))
 
 
-def test_a_deploy_by_a_stranger() -> None:
+def test_deploy_by_unknown_key_is_rejected() -> None:
     forged = World()
     forged.deployer = STRANGER
     refused(VerificationReason.SIGNATURE, lambda: pull(forged.bundle()))
 
 
-def test_a_node_that_is_not_approved_as_itself() -> None:
+def test_revoked_or_mismatched_node_is_rejected() -> None:
     def approved(**changes: object) -> Bundle:
         changed = World()
         changed.slices["athens"] = world.slice_of("athens", **changes)
@@ -185,7 +185,7 @@ def test_a_node_that_is_not_approved_as_itself() -> None:
 
 
 @pytest.mark.parametrize("shards", [{}, {"1": "0" * 64}, {"0": "0" * 64, "1": "0" * 64, "2": "0" * 64}])
-def test_shards_that_are_not_numbered(shards: dict[str, str]) -> None:
+def test_misnumbered_shards_are_rejected(shards: dict[str, str]) -> None:
     odd = World()
     odd.approval["shards"] = shards
     refused(VerificationReason.MALFORMED, lambda: pull(odd.bundle()))

@@ -18,7 +18,7 @@ from tests.trust.roots import sign_root
 from tests.trust.world import CONTROLLER, DAY, FRESH, NOW, World, pull, refused, signing
 
 
-def test_the_same_again_and_then_a_newer_one_is_accepted() -> None:
+def test_repeated_and_newer_deploys_are_accepted() -> None:
     first = pull(World().bundle())
     again = pull(World().bundle(), first.counters)
     assert again.counters == first.counters
@@ -37,13 +37,13 @@ def test_the_same_again_and_then_a_newer_one_is_accepted() -> None:
 
 @pytest.mark.rule("S1")
 @pytest.mark.rule("F1")
-def test_row_01_a_deploy_rolled_back() -> None:
+def test_row_01_deploy_rollback_is_rejected() -> None:
     seen = pull(World(5).bundle()).counters
     refused(VerificationReason.ROLLBACK, lambda: pull(World(4).bundle(), seen))
 
 
 @pytest.mark.rule("S2")
-def test_row_02_an_approval_rolled_back_under_a_newer_deploy() -> None:
+def test_row_02_approval_rollback_is_rejected() -> None:
     seen = pull(World(1, approval_seq=7).bundle()).counters
     refused(VerificationReason.ROLLBACK, lambda: pull(World(2, approval_seq=6).bundle(), seen))
 
@@ -65,7 +65,7 @@ def test_row_05_fresh_deploys_do_not_keep_an_old_approval_alive() -> None:
 
 
 @pytest.mark.rule("S5")
-def test_row_05_a_stolen_deployer_key_cannot_sign_for_longer_than_the_root_allows() -> None:
+def test_row_05_root_limits_deploy_lifetime() -> None:
     long = World()
     long.deploy["expires"] = NOW + 15 * DAY
     refused(VerificationReason.LIFETIME, lambda: pull(long.bundle()))
@@ -86,7 +86,7 @@ def test_row_06_a_clock_set_back_does_not_unexpire() -> None:
 
 
 @pytest.mark.rule("S6", "S8")
-def test_row_06_a_time_that_was_signed_too_early_is_taken_back_by_a_newer_deploy_alone() -> None:
+def test_row_06_only_newer_deploy_corrects_future_timestamp() -> None:
     ahead = World(3)
     ahead.deploy |= {"issued": NOW + 400 * DAY, "expires": NOW + 401 * DAY}
     seen = pull(ahead.bundle()).counters
@@ -112,8 +112,8 @@ def test_row_07_a_clock_years_ahead_is_refused_and_leaves_no_trace() -> None:
 
 
 @pytest.mark.rule("S8")
-def test_row_08_a_fast_forward_by_a_stolen_deployer_key_is_undone_by_the_next_root() -> None:
-    stolen = World(canonical.LARGEST)
+def test_row_08_new_root_undoes_fast_forward() -> None:
+    stolen = World(canonical.MAX_INTEGER)
     stolen.deploy |= {"issued": NOW + 900 * DAY, "expires": NOW + 901 * DAY}
     seen = pull(stolen.bundle()).counters
     assert seen.newest == NOW + 900 * DAY
@@ -139,9 +139,11 @@ def test_row_08_a_root_that_keeps_the_deployer_keeps_its_counter() -> None:
 
 
 @pytest.mark.rule("S8")
-def test_row_08_a_new_vault_starts_its_counter_again_and_no_version() -> None:
+def test_row_08_new_vault_resets_counter_but_not_versions() -> None:
     verified = pull(World().bundle())
-    _, seen = verify_index(world.index(seq=canonical.LARGEST, versions={world.PASSWORD: 4}), verified, FRESH)
+    _, seen = verify_index(
+        world.index(seq=canonical.MAX_INTEGER, versions={world.PASSWORD: 4}), verified, FRESH
+    )
     fresh = signing("new vault")
     moved = World(2)
     moved.deploy["root_version"] = 2
@@ -161,13 +163,13 @@ def test_row_08_a_new_vault_starts_its_counter_again_and_no_version() -> None:
 @pytest.mark.parametrize(
     ("run_up", "stay", "begins_anew"),
     [
-        (canonical.LARGEST, 0, True),
-        (canonical.LARGEST, 1, True),
-        (canonical.LARGEST, 2, False),
+        (canonical.MAX_INTEGER, 0, True),
+        (canonical.MAX_INTEGER, 1, True),
+        (canonical.MAX_INTEGER, 2, False),
         (7, 0, False),
     ],
 )
-def test_row_08_an_approvals_number_begins_anew_only_where_no_older_approval_can_count(
+def test_row_08_approval_counter_resets_only_if_replay_is_impossible(
     run_up: int, stay: int, begins_anew: bool
 ) -> None:
     were = [signing(f"operator {number}") for number in range(2)]
@@ -180,7 +182,7 @@ def test_row_08_an_approvals_number_begins_anew_only_where_no_older_approval_can
 
 
 @pytest.mark.rule("S10")
-def test_row_10_two_deploys_with_one_number() -> None:
+def test_row_10_deploy_equivocation_is_rejected() -> None:
     seen = pull(World(5).bundle()).counters
     other = World(5)
     other.deploy["expires"] = NOW + DAY + 1
@@ -188,14 +190,14 @@ def test_row_10_two_deploys_with_one_number() -> None:
 
 
 @pytest.mark.rule("S10")
-def test_row_10_two_approvals_with_one_number() -> None:
+def test_row_10_approval_equivocation_is_rejected() -> None:
     seen = pull(World(1, approval_seq=7).bundle()).counters
     other = World(2, approval_seq=7)
     other.approval["expires"] = NOW + 31 * DAY
     refused(VerificationReason.EQUIVOCATION, lambda: pull(other.bundle(), seen))
 
 
-def test_a_newer_epoch_counts_before_the_number() -> None:
+def test_epoch_takes_precedence_over_sequence_number() -> None:
     old = HighWaterMark(9, "a" * 64, 1)
     assert old.advance(HighWaterMark(1, "b" * 64, 2), "answers").epoch == 2
     refused(VerificationReason.ROLLBACK, lambda: HighWaterMark(1, "b" * 64, 2).advance(old, "answers"))
@@ -204,12 +206,12 @@ def test_a_newer_epoch_counts_before_the_number() -> None:
 @pytest.mark.parametrize(
     "spoilt", [None, {}, {"v": 1}, {"v": 2, "root_version": 1}, {"v": 1, "root_version": -1}]
 )
-def test_counters_that_are_none(spoilt: object) -> None:
+def test_malformed_counters_are_rejected(spoilt: object) -> None:
     with pytest.raises(DecodeError):
         decode_document(Counters, spoilt, "counters", strict=True)
 
 
-def test_counters_of_another_format() -> None:
+def test_newer_counter_format_is_rejected() -> None:
     kept = encode_document(FRESH, strict=True)
     assert decode_document(Counters, kept, "counters", strict=True) == FRESH
     with pytest.raises(DecodeError):
@@ -217,9 +219,9 @@ def test_counters_of_another_format() -> None:
 
 
 @pytest.mark.rule("S8")
-def test_row_08_a_new_vault_key_starts_the_counter_again_within_an_epoch_too() -> None:
+def test_row_08_new_vault_key_resets_counter_within_epoch() -> None:
     verified = pull(World().bundle())
-    _, seen = verify_index(world.index(seq=canonical.LARGEST), verified, FRESH)
+    _, seen = verify_index(world.index(seq=canonical.MAX_INTEGER), verified, FRESH)
     fresh = signing("new vault")
     moved = World(2)
     moved.deploy["root_version"] = 2

@@ -17,7 +17,7 @@ from tests.trust.world import CONTROLLER, FRESH, NOW, World, pull, refused, sign
 
 
 @pytest.mark.rule("S14")
-def test_row_14_the_next_root_needs_both() -> None:
+def test_row_14_next_root_needs_old_and_new_keys() -> None:
     old = [signing(f"root {number}") for number in range(3)]
     new = [signing(f"new root {number}") for number in range(3)]
     start = world.trusted(*old[:2], root_keys=old, root_threshold=2)
@@ -50,18 +50,18 @@ def test_row_14_a_root_is_never_skipped() -> None:
 
 
 @pytest.mark.rule("S14")
-def test_row_14_an_expired_root() -> None:
+def test_row_14_expired_root_is_rejected() -> None:
     start = world.trusted(expires=NOW + 2)
     refused(VerificationReason.EXPIRED, lambda: pull(World().bundle(), start=start))
 
 
-def test_another_meshs_root_does_not_follow() -> None:
+def test_root_of_another_mesh_is_rejected() -> None:
     deploy = World()
     deploy.roots = {2: sign_root(world.root(version=2, mesh="0" * 32), [CONTROLLER])}
     refused(VerificationReason.MESH, lambda: pull(deploy.bundle()))
 
 
-def test_roots_accepted_on_the_way_are_kept_though_the_deploy_is_refused() -> None:
+def test_valid_roots_are_kept_if_deploy_is_rejected() -> None:
     second = sign_root(world.root(version=2), [CONTROLLER])
     deploy = World()
     deploy.roots = {2: second}
@@ -73,7 +73,7 @@ def test_roots_accepted_on_the_way_are_kept_though_the_deploy_is_refused() -> No
 
 
 @pytest.mark.rule("S15")
-def test_row_15_an_approver_removed_from_the_root_takes_the_cached_approval_along() -> None:
+def test_row_15_removing_approver_invalidates_cached_approval() -> None:
     operators = [signing(f"operator {number}") for number in range(3)]
     start = world.trusted(approvers=operators, threshold=2)
     deploy = World()
@@ -88,7 +88,7 @@ def test_row_15_an_approver_removed_from_the_root_takes_the_cached_approval_alon
 
 
 @pytest.mark.rule("S15", "E4")
-def test_row_15_what_ran_before_is_put_back_only_if_its_approvers_still_are() -> None:
+def test_row_15_rollback_requires_current_approvers() -> None:
     operators = [signing(f"operator {number}") for number in range(3)]
     start = world.trusted(approvers=operators, threshold=2)
     ran = World()
@@ -102,9 +102,11 @@ def test_row_15_what_ran_before_is_put_back_only_if_its_approvers_still_are() ->
 
 
 @pytest.mark.rule("S65")
-def test_row_65_a_root_that_asks_for_a_newer_gitmesh() -> None:
+def test_row_65_root_enforces_minimum_client_version() -> None:
     start = world.trusted(min_client="0.10.0")
-    told = refused(VerificationReason.MIN_CLIENT, lambda: pull(World().bundle(), start=start, client="0.9.9"))
-    assert "upgrade" in told.message
+    error = refused(
+        VerificationReason.MIN_CLIENT, lambda: pull(World().bundle(), start=start, client="0.9.9")
+    )
+    assert "upgrade" in error.message
     for client in ("0.10", "0.10.0.dev1", "1"):
         assert pull(World().bundle(), start=start, client=client).approval.seq == 1

@@ -19,7 +19,7 @@ from tests.trust.world import CONTROLLER, DECLARED, FRESH, STRANGER, World, pull
 
 
 @pytest.mark.rule("S3")
-def test_row_03_the_vaults_index_rolled_back() -> None:
+def test_row_03_vault_index_rollback_is_rejected() -> None:
     verified = pull(World().bundle())
     _, seen = verify_index(world.index(seq=5), verified, FRESH)
     refused(VerificationReason.ROLLBACK, lambda: verify_index(world.index(seq=4), verified, seen))
@@ -30,14 +30,14 @@ def test_row_03_the_vaults_index_rolled_back() -> None:
 
 
 @pytest.mark.rule("S3")
-def test_row_03_one_secrets_version_rolled_back_in_a_newer_index() -> None:
+def test_row_03_secret_version_rollback_is_rejected() -> None:
     verified = pull(World().bundle())
     _, seen = verify_index(world.index(seq=5, versions={world.PASSWORD: 4}), verified, FRESH)
-    told = refused(VerificationReason.ROLLBACK, lambda: verify_index(world.index(seq=6), verified, seen))
-    assert world.PASSWORD in told.message
+    error = refused(VerificationReason.ROLLBACK, lambda: verify_index(world.index(seq=6), verified, seen))
+    assert world.PASSWORD in error.message
 
 
-def test_a_version_never_goes_back_though_the_secret_was_gone_for_a_while() -> None:
+def test_version_counter_survives_secret_removal() -> None:
     verified = pull(World().bundle())
     _, seen = verify_index(world.index(seq=1, versions={world.PASSWORD: 4}), verified, FRESH)
     _, seen = verify_index(world.index(seq=2, secrets={}), verified, seen)
@@ -45,21 +45,21 @@ def test_a_version_never_goes_back_though_the_secret_was_gone_for_a_while() -> N
 
 
 @pytest.mark.rule("S3")
-def test_row_03_a_nodes_answers_rolled_back() -> None:
+def test_row_03_answers_rollback_is_rejected() -> None:
     verified = pull(World().bundle())
     _, seen = verify_answers(world.answers(seq=9), verified, "sparta", FRESH)
     assert seen.answers["sparta"].seq == 9
-    told = refused(
+    error = refused(
         VerificationReason.ROLLBACK, lambda: verify_answers(world.answers(seq=8), verified, "sparta", seen)
     )
-    assert "sparta" in told.message
+    assert "sparta" in error.message
     other = world.answers(seq=9, fields={})
     refused(VerificationReason.EQUIVOCATION, lambda: verify_answers(other, verified, "sparta", seen))
 
 
 @pytest.mark.rule("S19")
 @pytest.mark.rule("F4")
-def test_row_19_answers_that_are_not_its_own() -> None:
+def test_row_19_forged_answers_are_rejected() -> None:
     verified = pull(World().bundle())
     refused(
         VerificationReason.SIGNATURE,
@@ -84,7 +84,7 @@ def test_row_19_answers_that_are_not_its_own() -> None:
 
 
 @pytest.mark.rule("S19")
-def test_row_19_answers_of_a_node_that_the_approval_no_longer_asks() -> None:
+def test_row_19_answers_from_unapproved_node_are_rejected() -> None:
     revoked = World()
     revoked.slices["athens"] = world.slice_of("athens", answers_from={})
     verified = pull(revoked.bundle())
@@ -104,7 +104,7 @@ def test_row_19_answers_of_a_node_that_the_approval_no_longer_asks() -> None:
         ({"site": "abc\n"}, "a value for site that the contract does not allow"),
     ],
 )
-def test_row_20_an_answer_outside_its_contract_withholds_that_one_alone(fields: object, told: str) -> None:
+def test_row_20_invalid_answer_does_not_block_valid_answers(fields: object, told: str) -> None:
     verified = pull(World().bundle())
     blob = world.answers(fields={"stats": fields, "search": {"site": "good"}})
     found, _ = verify_answers(blob, verified, "sparta", FRESH)
@@ -126,21 +126,21 @@ def test_row_20_all_wrong_answers_are_named_at_once() -> None:
 
 
 @pytest.mark.rule("F4")
-def test_an_answer_for_what_another_node_provides_is_not_taken() -> None:
+def test_answer_from_wrong_provider_is_ignored() -> None:
     found, _ = verify_answers(world.answers(), pull(World().bundle()), "sparta", FRESH)
     elsewhere = {"app@athens.stats": replace(world.SITE, node="delphi")}
     assert accept_answers(found, elsewhere) == ({}, ())
     assert accept_answers(found, DECLARED)[0] == {"app@athens.stats": {"site": "abc"}}
 
 
-def test_an_index_for_another_node() -> None:
+def test_index_for_another_node_is_rejected() -> None:
     verified = pull(World().bundle())
     swapped = world.index(node="sparta")
     refused(VerificationReason.NOT_IN_MESH, lambda: verify_index(swapped, verified, FRESH))
     refused(VerificationReason.SIGNATURE, lambda: verify_index(world.index(CONTROLLER), verified, FRESH))
 
 
-def test_a_report_is_its_nodes_own() -> None:
+def test_report_must_be_signed_by_its_node() -> None:
     mine = world.slice_of("athens")
     found, digest = verify_report(world.report(), mine, world.MESH)
     assert (found.node, len(digest)) == ("athens", 64)

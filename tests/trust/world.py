@@ -232,7 +232,7 @@ def pull(
     **more: Any,
 ) -> VerifiedBundle:
     """Verify the bundle as `node`."""
-    return verify(bundle, start or trusted(), counters, node, own_keys(node), now, **more)
+    return verify(bundle, start or trusted(), counters, node=node, keys=own_keys(node), now=now, **more)
 
 
 def refused(why: VerificationReason, attempt: Callable[[], object]) -> VerificationError:
@@ -285,7 +285,9 @@ def confirms(signer: SigningKey | None = None, node: str = "athens", epoch: int 
     """Return a node's sealed confirmations for the vault."""
     confirmed = {PASSWORD: Confirm("a", 1, authenticated=True)}
     key = signer or SIGN[node]
-    return seal.seal_confirms(confirmed, MESH, NOW, node, epoch, seq, key, VAULT_SEAL.public)
+    return seal.seal_confirms(
+        confirmed, MESH, NOW, node=node, epoch=epoch, seq=seq, key=key, vault=VAULT_SEAL.public
+    )
 
 
 def files_of(bundle: Bundle) -> dict[str, bytes]:

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.vault.vaulted import restored
+from tests.vault.vaulted import reset_world
 from tests.world import World
 
 
@@ -24,4 +24,4 @@ def begun(tmp_path_factory: pytest.TempPathFactory) -> World:
 @pytest.fixture
 def world(begun: World) -> World:
     """The `begun` mesh, reset for this test."""
-    return restored(begun)
+    return reset_world(begun)

@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
-from tests.vault.vaulted import OWN, deploy_handed, given, hand, opened, sealed, versions
+from tests.vault.vaulted import OWN, deploy_handed, hand, sealed_files, sealed_secret_ids, unseal, versions
 from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -16,10 +16,10 @@ VALUE = "GMCANARYhanded0123456789012345678901234567"
 NEWER = VALUE.replace("0", "9")
 
 
-def handing(world: World, value: str = VALUE) -> bytes:
+def supply_token(world: World, value: str = VALUE) -> bytes:
     """Supply and deploy gitea's internal token, and return the encrypted file."""
-    said = {"module": "secret", "source": "operator"}
-    world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
+    requirement = {"module": "secret", "source": "operator"}
+    world.edit("modules/gitea/module.yaml", ["requires", "internal"], requirement)
     blob = hand(world, TOKEN, value)
     deploy_handed(world, {TOKEN: blob})
     return blob
@@ -27,41 +27,41 @@ def handing(world: World, value: str = VALUE) -> bytes:
 
 @pytest.mark.rule("C4", "S51")
 @pytest.mark.smoke
-def test_row_51_a_handed_value_is_delivered_and_a_new_one_is_a_new_version(world: World) -> None:
-    handing(world)
+def test_row_51_each_supplied_value_gets_a_new_version(world: World) -> None:
+    supply_token(world)
     world.pull("delphi")
-    assert given(world, "athens") == OWN
-    assert (opened(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 1)
-    before = sealed(world)
+    assert sealed_secret_ids(world, "athens") == OWN
+    assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 1)
+    before = sealed_files(world)
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
-    assert sealed(world) == before, "encrypted anew it is no other value"
+    assert sealed_files(world) == before, "encrypted anew it is no other value"
     deploy_handed(world, {TOKEN: hand(world, TOKEN, NEWER)})
     world.pull("delphi")
-    assert (opened(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (NEWER, 2)
+    assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (NEWER, 2)
     world.pull("sparta")
     assert world.pull("athens").stale == ""
 
 
 @pytest.mark.rule("C4", "G6", "S51")
-def test_row_51_a_commit_taken_back_brings_back_no_old_value(world: World) -> None:
-    first = handing(world)
+def test_row_51_revert_does_not_restore_an_old_value(world: World) -> None:
+    first = supply_token(world)
     world.pull("delphi")
     deploy_handed(world, {TOKEN: hand(world, TOKEN, NEWER)})
     world.pull("delphi")
-    before = sealed(world)
+    before = sealed_files(world)
     hand(world, TOKEN, "", first)
     deploy_handed(world, {TOKEN: first})
     (remark,) = [each for each in world.pull("delphi").remarks if each.startswith(f"{TOKEN}: ")]
     assert "older than the last accepted one" in remark and f"gitmesh hand {TOKEN}" in remark
-    assert sealed(world) == before and opened(world, "athens", TOKEN) == NEWER
+    assert sealed_files(world) == before and unseal(world, "athens", TOKEN) == NEWER
     # An old value is accepted if it is supplied again.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
-    assert (opened(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 3)
+    assert (unseal(world, "athens", TOKEN), versions(world, "athens")[TOKEN]) == (VALUE, 3)
 
 
-def strangers(world: World) -> bytes:
+def wrong_recipient(world: World) -> bytes:
     return seal_handed(TOKEN, Secret(NEWER), world.trusted_root().recovery.age)
 
 
@@ -75,7 +75,7 @@ def two_lines(world: World) -> bytes:
 
 WRONG = {
     "is not on the deploy branch": None,
-    "not encrypted to this key": strangers,
+    "not encrypted to this key": wrong_recipient,
     "under a different name": another_name,
     "more than one line": two_lines,
 }
@@ -83,8 +83,8 @@ WRONG = {
 
 @pytest.mark.rule("C4", "S51", "G9")
 @pytest.mark.parametrize("said", [*WRONG, "does not match the approval"])
-def test_row_51_a_handed_file_that_is_wrong_waits_and_holds_up_nothing_else(world: World, said: str) -> None:
-    approved = handing(world)
+def test_row_51_invalid_supplied_file_blocks_only_its_secret(world: World, said: str) -> None:
+    approved = supply_token(world)
     make = WRONG.get(said)
     if said in WRONG:
         blob = None if make is None else make(world)
@@ -97,15 +97,15 @@ def test_row_51_a_handed_file_that_is_wrong_waits_and_holds_up_nothing_else(worl
     pulled = world.pull("delphi")
     (remark,) = [each for each in pulled.remarks if each.startswith(f"{TOKEN}: handed/{TOKEN}.yaml: ")]
     assert said in remark and "GMCANARY" not in remark
-    assert given(world, "athens") == OWN - {TOKEN}
+    assert sealed_secret_ids(world, "athens") == OWN - {TOKEN}
     # Once a valid file is accepted, a later invalid file does not remove the value.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
     world.pull("delphi")
-    before = sealed(world)
+    before = sealed_files(world)
     hand(world, TOKEN, NEWER)
     deploy_handed(world, {TOKEN: None})
     world.pull("delphi")
-    assert sealed(world) == before and opened(world, "athens", TOKEN) == VALUE
+    assert sealed_files(world) == before and unseal(world, "athens", TOKEN) == VALUE
 
 
 @pytest.mark.rule("C4", "G9")
@@ -115,4 +115,4 @@ def test_a_registrys_credential_reaches_the_nodes_that_pull_from_it(world: World
         deploy_handed(world, {"hub": hand(world, "hub", login)})
         world.pull("delphi")
         for node in ("athens", "sparta", "delphi"):
-            assert opened(world, node, f"mesh@{node}.hub") == login
+            assert unseal(world, node, f"mesh@{node}.hub") == login

@@ -10,7 +10,7 @@ import bcrypt
 import pytest
 from passlib.hash import sha512_crypt
 
-from gitmesh.core.contract.hashes import EXAMPLES, hash_fits
+from gitmesh.core.contract.hashes import EXAMPLE_HASHES, hash_fits
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.hash import make_hash
 from gitmesh.vault.make import CannotMakeError
@@ -19,7 +19,7 @@ CANARY = "GMCANARY"
 VALUE = Secret(f"{CANARY}0123456789abcdefghijklmnopqrstuvwxy")
 
 
-def argon2id(value: bytes, hashed: str) -> bool:
+def verify_argon2id(value: bytes, hashed: str) -> bool:
     try:
         return argon2.PasswordHasher().verify(hashed, value)
     except argon2.exceptions.VerifyMismatchError:
@@ -28,7 +28,7 @@ def argon2id(value: bytes, hashed: str) -> bool:
 
 VERIFIES: dict[str, Callable[[bytes, str], bool]] = {
     "bcrypt": lambda value, hashed: bcrypt.checkpw(value, hashed.encode()),
-    "argon2id": argon2id,
+    "argon2id": verify_argon2id,
     "sha512-crypt": sha512_crypt.verify,
 }
 KNOWN = [
@@ -50,20 +50,20 @@ KNOWN = [
 ]
 
 
-def test_each_way_of_the_contracts_is_made_here() -> None:
-    assert VERIFIES.keys() == EXAMPLES.keys()
+def test_every_hash_algorithm_has_a_verifier() -> None:
+    assert VERIFIES.keys() == EXAMPLE_HASHES.keys()
 
 
 @pytest.mark.parametrize(("by", "value", "hashed"), KNOWN)
-def test_the_libraries_know_the_known_answers(by: str, value: bytes, hashed: str) -> None:
+def test_verifiers_accept_published_vectors(by: str, value: bytes, hashed: str) -> None:
     assert VERIFIES[by](value, hashed)
     assert not VERIFIES[by](value + b"x", hashed)
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("by", sorted(EXAMPLES))
+@pytest.mark.parametrize("by", sorted(EXAMPLE_HASHES))
 @pytest.mark.rule("C1")
-def test_a_hash_is_of_its_value_alone_and_is_salted(by: str) -> None:
+def test_hash_is_salted_and_matches_only_its_value(by: str) -> None:
     first, second = make_hash(by, VALUE).text(), make_hash(by, VALUE).text()
     assert first != second
     assert all(VERIFIES[by](VALUE.reveal(), each) for each in (first, second))
@@ -71,9 +71,9 @@ def test_a_hash_is_of_its_value_alone_and_is_salted(by: str) -> None:
     assert VALUE.text() not in first
 
 
-@pytest.mark.parametrize("by", sorted(EXAMPLES))
-def test_what_a_schema_is_held_against_is_what_is_made(by: str) -> None:
-    made, example = make_hash(by, VALUE).text(), EXAMPLES[by]
+@pytest.mark.parametrize("by", sorted(EXAMPLE_HASHES))
+def test_example_hash_has_the_shape_of_a_real_one(by: str) -> None:
+    made, example = make_hash(by, VALUE).text(), EXAMPLE_HASHES[by]
     assert (len(made), made.split("$")[1]) == (len(example), example.split("$")[1])
     exactly = {"type": "string", "minLength": len(made), "maxLength": len(made)}
     assert hash_fits(exactly, by)
@@ -90,7 +90,7 @@ def test_what_a_schema_is_held_against_is_what_is_made(by: str) -> None:
     ],
 )
 @pytest.mark.rule("C10")
-def test_what_cant_be_hashed_is_said_without_the_value(by: str, value: Secret) -> None:
+def test_hashing_error_does_not_leak_the_value(by: str, value: Secret) -> None:
     with pytest.raises(CannotMakeError) as caught:
         make_hash(by, value)
     said = traceback.TracebackException.from_exception(caught.value, capture_locals=True).format()

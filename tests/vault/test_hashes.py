@@ -19,11 +19,11 @@ from gitmesh.vault.store import Store
 from tests.vault.vaulted import (
     OWN,
     SUPERUSER,
-    given,
-    kept,
-    opened,
-    sealed,
-    stored,
+    sealed_files,
+    sealed_secret_ids,
+    store_files,
+    stored_values,
+    unseal,
     versions,
 )
 from tests.world import DATABASE, DAY, World
@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 HASH = f"{DATABASE}.hash"
 
 
-def hashing(world: World, by: str = "bcrypt") -> None:
+def deploy_password_hash(world: World, by: str = "bcrypt") -> None:
     """Add a password hash to the contract, use it in a PostgreSQL file, and deploy."""
     contract = world.mesh / "contracts/postgres-database.yaml"
     fields = contract.read_text().partition("  hash:")[0].partition("credential:")[0]
@@ -46,7 +46,7 @@ def hashing(world: World, by: str = "bcrypt") -> None:
     world.deploy()
 
 
-def recovered(world: World) -> Store:
+def open_store(world: World) -> Store:
     root = world.trusted_root()
     return Store(
         world.store(),
@@ -56,17 +56,17 @@ def recovered(world: World) -> Store:
 
 
 @pytest.mark.rule("C1", "C2")
-def test_a_hash_goes_to_whoever_reads_it_and_is_of_the_value_that_its_consumer_has(world: World) -> None:
-    hashing(world)
+def test_hash_reaches_its_reader_and_matches_the_password(world: World) -> None:
+    deploy_password_hash(world)
     world.pull("delphi")
-    assert given(world, "sparta") == {DATABASE, SUPERUSER, HASH}
-    assert given(world, "athens") == OWN, "its reader has the value only once it was applied"
+    assert sealed_secret_ids(world, "sparta") == {DATABASE, SUPERUSER, HASH}
+    assert sealed_secret_ids(world, "athens") == OWN, "its reader has the value only once it was applied"
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    assert given(world, "athens") == {*OWN, DATABASE}, "and no hash, which it does not read"
-    hashed = opened(world, "sparta", HASH)
-    assert hashed == stored(world)[HASH]
-    assert bcrypt.checkpw(opened(world, "athens", DATABASE).encode(), hashed.encode())
+    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE}, "and no hash, which it does not read"
+    hashed = unseal(world, "sparta", HASH)
+    assert hashed == stored_values(world)[HASH]
+    assert bcrypt.checkpw(unseal(world, "athens", DATABASE).encode(), hashed.encode())
     world.pull("sparta")
     (file,) = world.root("sparta").rglob("*/users/gitea_*")
     assert (file.read_text(), file.stat().st_mode & 0o777) == (hashed, 0o400)
@@ -81,17 +81,17 @@ def opened_from_git(world: World, node: str) -> set[str]:
         if not isinstance(blob, pygit2.Blob):
             continue
         with contextlib.suppress(VerificationError, InvalidKeyError):
-            said = read_unverified(blob.data, DocumentKind.SEALED).payload
-            key.open(canonical.from_base64(said["ct"]))
-            found.add(str(said["secret"]))
+            payload = read_unverified(blob.data, DocumentKind.SEALED).payload
+            key.open(canonical.from_base64(payload["ct"]))
+            found.add(str(payload["secret"]))
     return found
 
 
 @pytest.mark.rule("C2", "F2")
-def test_c56_what_another_value_is_made_of_or_from_is_opened_by_those_who_read_it_alone(
+def test_c56_only_readers_can_decrypt_a_value_or_its_hash(
     world: World,
 ) -> None:
-    hashing(world)
+    deploy_password_hash(world)
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
@@ -101,28 +101,28 @@ def test_c56_what_another_value_is_made_of_or_from_is_opened_by_those_who_read_i
 
 
 @pytest.mark.rule("S45")
-def test_row_45_the_same_bytes_of_a_hash_stay_until_it_is_made_otherwise(world: World) -> None:
-    hashing(world)
+def test_row_45_hash_is_stable_until_the_algorithm_changes(world: World) -> None:
+    deploy_password_hash(world)
     world.pull("delphi")
-    before, files = sealed(world), kept(world)
+    before, files = sealed_files(world), store_files(world)
     world.pull("delphi", world.now + 600)
-    assert (sealed(world), kept(world)) == (before, files)
+    assert (sealed_files(world), store_files(world)) == (before, files)
     world.pass_time(DAY)
-    hashing(world, "sha512-crypt")
+    deploy_password_hash(world, "sha512-crypt")
     world.pull("delphi")
     assert versions(world, "sparta") == {DATABASE: 1, SUPERUSER: 1, HASH: 2}
-    assert sha512_crypt.verify(stored(world)[DATABASE], opened(world, "sparta", HASH))
+    assert sha512_crypt.verify(stored_values(world)[DATABASE], unseal(world, "sparta", HASH))
 
 
 @pytest.mark.rule("C1")
 def test_a_new_version_of_a_value_has_a_new_hash(world: World) -> None:
-    hashing(world)
+    deploy_password_hash(world)
     world.pull("delphi")
-    store = recovered(world)
+    store = open_store(world)
     entries = store.read("athens")
     old = entries[DATABASE]["a"]
     entries[DATABASE] = {"a": replace(old, value=Secret("an0ther" * 5), version=2)}
     store.write("athens", entries)
     world.pull("delphi")
     assert versions(world, "sparta") == {DATABASE: 2, SUPERUSER: 1, HASH: 2}
-    assert bcrypt.checkpw(b"an0ther" * 5, opened(world, "sparta", HASH).encode())
+    assert bcrypt.checkpw(b"an0ther" * 5, unseal(world, "sparta", HASH).encode())

@@ -12,12 +12,12 @@ from gitmesh.host.adapters.base import Adapter
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers import backends
 from gitmesh.trust.documents import Confirm
-from gitmesh.trust.keys import raw_seal
+from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_confirms, seal_issued
 from gitmesh.trust.secret import Secret
 from tests.host.fake_adapter import FakeIssuer, FakeServer
-from tests.vault.vaulted import given, kept, opened, sealed, stored, versions
-from tests.world import DAY, World, objects, spellings
+from tests.vault.vaulted import sealed_files, sealed_secret_ids, store_files, stored_values, unseal, versions
+from tests.world import DAY, World, encoded_forms, git_object_bytes
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -88,10 +88,14 @@ def mesh(world: World) -> World:
 def deliver(world: World, node: str, value: str, seq: int, **of: str) -> None:
     """Publish a confirmation in which the node's backend issued `value`."""
     installed, root = world.installed(node), world.trusted_root()
-    vault = raw_seal(root.roles.vault.seal)
-    sealed_ = seal_issued(Secret(value), root.mesh, of.get("node", node), 1, of.get("secret", TOKEN), vault)
+    vault = raw_sealing_key(root.roles.vault.seal)
+    sealed_ = seal_issued(
+        Secret(value), root.mesh, of.get("node", node), epoch=1, secret=of.get("secret", TOKEN), vault=vault
+    )
     said = {TOKEN: Confirm("a", 1, issued=sealed_)}
-    blob = seal_confirms(said, root.mesh, world.now, node, 1, seq, installed.sign(), vault)
+    blob = seal_confirms(
+        said, root.mesh, world.now, node=node, epoch=1, seq=seq, key=installed.sign(), vault=vault
+    )
     world.send(f"refs/gitmesh/confirms/{node}", {"confirms.json": blob})
 
 
@@ -101,36 +105,38 @@ def test_an_issued_secret_goes_to_the_vault_and_then_to_its_reader(mesh: World, 
     assert f"{TOKEN}: the provider has not issued this secret yet; sparta will deliver it" in pulled.remarks
     assert f"delivered the login of {TOKEN}" in mesh.pull("sparta").new
     mesh.pull("delphi")
-    value = stored(mesh)[TOKEN]
-    assert value.startswith("GMCANARY") and opened(mesh, "sparta", TOKEN) == value
-    assert TOKEN not in given(mesh, "athens"), "its issuer has it back and confirms it first"
+    value = stored_values(mesh)[TOKEN]
+    assert value.startswith("GMCANARY") and unseal(mesh, "sparta", TOKEN) == value
+    assert TOKEN not in sealed_secret_ids(mesh, "athens"), "its issuer has it back and confirms it first"
     mesh.pull("sparta")
     mesh.pull("delphi")
-    assert opened(mesh, "athens", TOKEN) == value
+    assert unseal(mesh, "athens", TOKEN) == value
     assert its.server.logins == {"robot_athens": ("robot_athens", Secret(value))}
     assert f"forwarded the login of {TOKEN}" in mesh.pull("athens").new, "nothing can sign in with it"
-    (file,) = [each for each in mesh.root("athens").rglob("*") if each.is_file() and _holds(each, value)]
+    (file,) = [
+        each for each in mesh.root("athens").rglob("*") if each.is_file() and _file_contains(each, value)
+    ]
     assert file.stat().st_mode & 0o077 == 0
     mesh.pull("delphi")
-    before = sealed(mesh), kept(mesh), mesh.refs("refs/gitmesh/confirms")
+    before = sealed_files(mesh), store_files(mesh), mesh.refs("refs/gitmesh/confirms")
     for node in ("delphi", "sparta", "delphi"):
         mesh.pull(node)
-    assert (sealed(mesh), kept(mesh), mesh.refs("refs/gitmesh/confirms")) == before
+    assert (sealed_files(mesh), store_files(mesh), mesh.refs("refs/gitmesh/confirms")) == before
     assert its.said.count("issue") == 1
     # Neither git nor the issuer's outbox contains the value.
     with RootDir(mesh.root("sparta")) as root:
         assert load_outbox(root).refs and "GMCANARY" not in repr(load_outbox(root))
     for repo in (mesh.bare, *(mesh.root(each) / "var/lib/gitmesh/git" for each in ("delphi", "sparta"))):
-        held = objects(repo)
-        assert not [each for each in spellings(value) if each in held]
+        held = git_object_bytes(repo)
+        assert not [each for each in encoded_forms(value) if each in held]
 
 
-def _holds(file: Path, value: str) -> bool:
+def _file_contains(file: Path, value: str) -> bool:
     return value.encode() in file.read_bytes()
 
 
 @pytest.mark.rule("C5", "D2")
-def test_a_token_is_rotated_by_having_the_second_one_issued(mesh: World, its: FakeIssuer) -> None:
+def test_rotation_issues_a_second_token(mesh: World, its: FakeIssuer) -> None:
     for node in ("delphi", "sparta", "delphi", "sparta", "delphi", "athens"):
         mesh.pull(node)
     first = its.server.logins["robot_athens"]
@@ -157,7 +163,7 @@ def test_a_token_is_rotated_by_having_the_second_one_issued(mesh: World, its: Fa
 
 
 @pytest.mark.rule("C5", "E2")
-def test_what_a_rebuilt_backend_issues_is_the_next_version(mesh: World, its: FakeIssuer) -> None:
+def test_token_of_a_rebuilt_backend_becomes_the_next_version(mesh: World, its: FakeIssuer) -> None:
     for node in ("delphi", "sparta", "delphi", "sparta", "delphi"):
         mesh.pull(node)
     assert versions(mesh, "athens")[TOKEN] == 1
@@ -165,7 +171,7 @@ def test_what_a_rebuilt_backend_issues_is_the_next_version(mesh: World, its: Fak
     for node in ("sparta", "delphi", "sparta", "delphi"):
         mesh.pull(node)
     assert versions(mesh, "athens")[TOKEN] == 2
-    assert its.server.logins["robot_athens"][1] == Secret(opened(mesh, "athens", TOKEN))
+    assert its.server.logins["robot_athens"][1] == Secret(unseal(mesh, "athens", TOKEN))
 
 
 WRONG = {
@@ -179,15 +185,13 @@ WRONG = {
 
 @pytest.mark.rule("C5", "G9")
 @pytest.mark.parametrize("said", WRONG)
-def test_what_is_not_its_issuers_or_not_as_its_contract_says_is_refused_and_named(
-    mesh: World, said: str
-) -> None:
+def test_invalid_delivery_is_rejected_and_reported(mesh: World, said: str) -> None:
     node, value, of = WRONG[said]
     deliver(mesh, node, value, 1, **of)
     pulled = mesh.pull("delphi")
     (remark,) = [each for each in pulled.remarks if said in each]
     assert TOKEN in remark and "GMCANARY-" not in remark
-    assert TOKEN not in stored(mesh) and "gitea@athens.key" in stored(mesh)
+    assert TOKEN not in stored_values(mesh) and "gitea@athens.key" in stored_values(mesh)
 
 
 @pytest.mark.rule("C5", "S3")
@@ -197,9 +201,9 @@ def test_row_03_an_older_delivery_is_refused_and_named(mesh: World) -> None:
     mesh.pull("delphi")
     deliver(mesh, "sparta", "GMCANARY02", 2)
     mesh.pull("delphi")
-    assert (stored(mesh)[TOKEN], versions(mesh, "sparta")[TOKEN]) == ("GMCANARY02", 2)
+    assert (stored_values(mesh)[TOKEN], versions(mesh, "sparta")[TOKEN]) == ("GMCANARY02", 2)
     mesh.send("refs/gitmesh/confirms/sparta", old)
     pulled = mesh.pull("delphi")
     older = "sparta: confirmations from sparta: number 1 is older than number 2"
     assert [each for each in pulled.remarks if each.startswith(older)]
-    assert (stored(mesh)[TOKEN], versions(mesh, "sparta")[TOKEN]) == ("GMCANARY02", 2)
+    assert (stored_values(mesh)[TOKEN], versions(mesh, "sparta")[TOKEN]) == ("GMCANARY02", 2)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 import gitmesh
 from gitmesh.core.contract.values import ALPHABETS, check_value
-from gitmesh.vault.make import CannotMakeError, make
+from gitmesh.vault.make import CannotMakeError, generate_secret
 
 FORMS = ("alnum", "hex", "base64", "base64url", "mixed")
 
@@ -21,8 +21,8 @@ def test_the_forms_are_those_of_the_contracts() -> None:
     assert set(ALPHABETS) == set(FORMS)
 
 
-def test_a_value_is_43_letters_and_digits_unless_something_says_otherwise() -> None:
-    value = make("alnum", None, {"type": "string"}).text()
+def test_default_value_has_43_letters_and_digits() -> None:
+    value = generate_secret("alnum", None, {"type": "string"}).text()
     assert len(value) == 43
     assert value.isascii()
     assert value.isalnum()
@@ -34,7 +34,7 @@ def test_a_value_is_43_letters_and_digits_unless_something_says_otherwise() -> N
     least=st.none() | st.integers(4, 100),
     room=st.none() | st.integers(0, 100),
 )
-def test_a_value_is_of_its_form_and_as_long_as_allowed(
+def test_value_respects_its_form_and_length_limits(
     form: str, length: int | None, least: int | None, room: int | None
 ) -> None:
     schema: dict[str, object] = {"type": "string"}
@@ -42,7 +42,7 @@ def test_a_value_is_of_its_form_and_as_long_as_allowed(
         schema["minLength"] = least
     if room is not None:
         schema["maxLength"] = (least or 4) + room
-    value = make(form, length, schema).text()
+    value = generate_secret(form, length, schema).text()
     assert check_value(schema, value) is None
     assert set(value) <= set(ALPHABETS[form])
     wanted = length or 43
@@ -51,7 +51,7 @@ def test_a_value_is_of_its_form_and_as_long_as_allowed(
 
 @given(st.integers(4, 100))
 def test_a_mixed_value_has_every_class(length: int) -> None:
-    value = make("mixed", length, {}).text()
+    value = generate_secret("mixed", length, {}).text()
     assert any(each.islower() for each in value)
     assert any(each.isupper() for each in value)
     assert any(each.isdigit() for each in value)
@@ -60,26 +60,28 @@ def test_a_mixed_value_has_every_class(length: int) -> None:
 
 @pytest.mark.parametrize(("length", "count"), [(32, 16), (64, 32)])
 def test_an_even_hex_value_decodes(length: int, count: int) -> None:
-    assert len(bytes.fromhex(make("hex", length, {}).text())) == count
+    assert len(bytes.fromhex(generate_secret("hex", length, {}).text())) == count
 
 
 @pytest.mark.parametrize(("length", "count"), [(22, 16), (43, 32), (44, 33), (86, 64)])
-def test_a_base64_value_is_what_its_bytes_encode_to(length: int, count: int) -> None:
-    value = make("base64", length, {}).text()
+def test_base64_value_is_canonical(length: int, count: int) -> None:
+    value = generate_secret("base64", length, {}).text()
     padded = value + "=" * (-length % 4)
     assert len(b64decode(padded, validate=True)) == count
     assert b64encode(b64decode(padded)).decode() == padded
-    assert len(urlsafe_b64decode(make("base64url", length, {}).text() + "=" * (-length % 4))) == count
+    assert (
+        len(urlsafe_b64decode(generate_secret("base64url", length, {}).text() + "=" * (-length % 4))) == count
+    )
 
 
-def test_a_length_that_no_base64_has_is_kept_all_the_same() -> None:
-    assert len(make("base64url", 45, {}).text()) == 45
+def test_length_is_kept_even_if_invalid_for_base64() -> None:
+    assert len(generate_secret("base64url", 45, {}).text()) == 45
 
 
-def test_a_pattern_is_met_whole() -> None:
+def test_value_matches_the_whole_pattern() -> None:
     schema = {"type": "string", "pattern": "[a-z][A-Za-z0-9]*"}
     for _ in range(50):
-        assert make("alnum", 8, schema).text()[0].islower()
+        assert generate_secret("alnum", 8, schema).text()[0].islower()
 
 
 @pytest.mark.parametrize(
@@ -92,15 +94,15 @@ def test_a_pattern_is_met_whole() -> None:
         ("alnum", 8, {"type": "integer"}, "form `alnum` matches the schema"),
     ],
 )
-def test_what_can_not_be_made_says_why(
+def test_impossible_request_reports_the_reason(
     form: str, length: int | None, schema: dict[str, object], why: str
 ) -> None:
     with pytest.raises(CannotMakeError, match=why):
-        make(form, length, schema)
+        generate_secret(form, length, schema)
 
 
 def test_no_two_values_are_alike() -> None:
-    assert len({make(form, 24, {}).text() for form in FORMS for _ in range(100)}) == 500
+    assert len({generate_secret(form, 24, {}).text() for form in FORMS for _ in range(100)}) == 500
 
 
 def _imports(file: Path) -> set[str]:
@@ -113,7 +115,7 @@ def _imports(file: Path) -> set[str]:
     return names
 
 
-OTHER_CHANCE = {
+OTHER_RANDOMNESS = {
     "host/restore/postgres.py": "the key that confines psql for one load",
     "fsops.py": "names of staged files",
     "vault/sops.py": "the key of each file and the nonce of each value",
@@ -130,4 +132,4 @@ def test_no_other_module_makes_a_secret() -> None:
         for file in package.rglob("*.py")
         if _imports(file) & {"secrets", "random", "uuid"}
     }
-    assert makers - OTHER_CHANCE.keys() == {"vault/make.py"}
+    assert makers - OTHER_RANDOMNESS.keys() == {"vault/make.py"}

@@ -23,10 +23,10 @@ from tests.vault.vaulted import (
     SHARD,
     SUPERUSER,
     WHOLE,
-    given,
-    opened,
-    output,
-    sealed,
+    sealed_files,
+    sealed_secret_ids,
+    unseal,
+    vault_snapshot,
 )
 from tests.world import DATABASE, DAY, World
 
@@ -191,14 +191,16 @@ def another_node(attacker: Attacker) -> None:
 
 
 def enrolled_anew(attacker: Attacker) -> None:
-    said = {
+    payload = {
         "node": "athens",
         "epoch": 2,
         "sign": attacker.sign.public_text,
         "seal": attacker.seal.public_text,
     }
     blob = sign(
-        DocumentKind.ENROL, {"v": 1, "mesh": "0" * 32, "issued": attacker.world.now, **said}, [attacker.sign]
+        DocumentKind.ENROL,
+        {"v": 1, "mesh": "0" * 32, "issued": attacker.world.now, **payload},
+        [attacker.sign],
     )
     attacker.world.send("refs/gitmesh/enrol/athens", {"enrol.json": blob})
     attacker.world.send("refs/gitmesh/enrol/evil", {"enrol.json": blob})
@@ -252,26 +254,26 @@ ATTACKS = (
 
 assert len(ATTACKS) >= 20, "S12: over twenty mutated remotes"
 
-UNSEEN = [each for each in ATTACKS if each is not rolled_back]
+FIRST_PULL_ATTACKS = [each for each in ATTACKS if each is not rolled_back]
 """Attacks that a new vault can detect. It has no history that would reveal a rollback."""
 
 
 @pytest.mark.rule("S12", "F3", "C2")
 @pytest.mark.parametrize("attack", ATTACKS, ids=[each.__name__ for each in ATTACKS])
-def test_row_12_nothing_but_an_approval_changes_what_the_vault_says(
+def test_row_12_tampering_does_not_change_the_vaults_output(
     world: World, attack: Callable[[Attacker], None]
 ) -> None:
     world.pull("delphi")
-    before = output(world)
+    before = vault_snapshot(world)
     attack(Attacker(world))
     world.pass_time(60)
     world.pull("delphi")
-    assert output(world) == before
+    assert vault_snapshot(world) == before
 
 
 @pytest.mark.rule("S12", "F3")
-@pytest.mark.parametrize("attack", UNSEEN, ids=[each.__name__ for each in UNSEEN])
-def test_row_12_nothing_but_an_approval_starts_the_vault_either(
+@pytest.mark.parametrize("attack", FIRST_PULL_ATTACKS, ids=[each.__name__ for each in FIRST_PULL_ATTACKS])
+def test_row_12_tampering_before_the_first_pull_leaks_nothing(
     world: World, attack: Callable[[Attacker], None]
 ) -> None:
     attacker = Attacker(world)
@@ -279,6 +281,6 @@ def test_row_12_nothing_but_an_approval_starts_the_vault_either(
     with contextlib.suppress(VerificationError, RepoError):
         world.pull("delphi")
     for node, secrets in (("athens", OWN), ("sparta", {DATABASE, SUPERUSER})):
-        assert given(world, node) in (set(), secrets)
-        assert all(opened(world, node, each) for each in given(world, node))
-    assert set(sealed(world)) <= {"athens", "sparta"}
+        assert sealed_secret_ids(world, node) in (set(), secrets)
+        assert all(unseal(world, node, each) for each in sealed_secret_ids(world, node))
+    assert set(sealed_files(world)) <= {"athens", "sparta"}

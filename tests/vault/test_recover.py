@@ -15,9 +15,19 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.trust.keys import AgeKey, write_key
 from gitmesh.vault.sops import SopsReadError
 from gitmesh.vault.store import Store
-from tests.vault.test_delivered import TOKEN, VALUE, handing
-from tests.vault.test_restored import bring_back, moved_on, restore
-from tests.vault.vaulted import OWN, SUPERUSER, given, kept, opened, read_plainly, sealed, stored, versions
+from tests.vault.test_delivered import TOKEN, VALUE, supply_token
+from tests.vault.test_restored import deliver_second_version, recover_backup, restore_store
+from tests.vault.vaulted import (
+    OWN,
+    SUPERUSER,
+    read_with_sops,
+    sealed_files,
+    sealed_secret_ids,
+    store_files,
+    stored_values,
+    unseal,
+    versions,
+)
 from tests.world import DATABASE, DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -25,7 +35,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 BACKUP = "refs/gitmesh/backup"
 
 
-def said(*arguments: str) -> Result:
+def run_vault(*arguments: str) -> Result:
     return CliRunner().invoke(cli, ["vault", *arguments])
 
 
@@ -47,8 +57,8 @@ def break_glass(world: World, safe: Path, keys: dict[str, str], state: str = "re
     said = safe / "vault.json"
     said.write_text(json.dumps(keys))
     arguments = ["--node", "athens", "--public", str(said), "--key", str(safe / "root.key"), "--yes"]
-    done = CliRunner().invoke(cli, ["trust", "vault", *arguments, "--repo", str(world.mesh)])
-    assert done.exit_code == 0, done.output
+    result = CliRunner().invoke(cli, ["trust", "vault", *arguments, "--repo", str(world.mesh)])
+    assert result.exit_code == 0, result.output
     world.edit("nodes/delphi.yaml", ["state"], state)
     (world.mesh / "assignments/delphi/gitmesh-vault.yaml").unlink()
     world.write("assignments/athens/gitmesh-vault.yaml", "holds: [mesh-vault]\nfresh: true\n")
@@ -59,18 +69,18 @@ def break_glass(world: World, safe: Path, keys: dict[str, str], state: str = "re
 
 def files_with(world: World, node: str, values: dict[str, str]) -> dict[Path, bytes]:
     """Return the node's files that contain any of the values, by file name."""
-    spelt = [each.encode() for each in values.values()]
+    encoded = [each.encode() for each in values.values()]
     found = {}
     for file in world.root(node).rglob("*"):
-        if file.is_file() and any(each in file.read_bytes() for each in spelt):
+        if file.is_file() and any(each in file.read_bytes() for each in encoded):
             found[Path(file.name)] = file.read_bytes()
     return found
 
 
 @pytest.mark.rule("S50", "B13", "G5")
-def test_row_50_a_vault_that_an_ordinary_commit_moves_stays_where_it_is(world: World) -> None:
+def test_row_50_ordinary_commit_cannot_move_the_vault(world: World) -> None:
     world.pull("delphi")
-    before = sealed(world)
+    before = sealed_files(world)
     (world.mesh / "assignments/delphi/gitmesh-vault.yaml").unlink()
     world.write("assignments/athens/gitmesh-vault.yaml", "holds: [mesh-vault]\n")
     world.commit_push("the vault is to be on athens")
@@ -79,49 +89,49 @@ def test_row_50_a_vault_that_an_ordinary_commit_moves_stays_where_it_is(world: W
     assert "gitmesh explain seat-break-glass" in [each.command for each in refusal.answers]
     world.pull("delphi")
     world.pull("athens")
-    assert sealed(world) == before, "what was approved is renewed, and the vault runs where it did"
+    assert sealed_files(world) == before, "what was approved is renewed, and the vault runs where it did"
     assert not [*world.root("athens").rglob("_state.json")]
 
 
 @pytest.mark.rule("C9", "B13")
 @pytest.mark.parametrize("first", ["recover", "pull"])
-def test_a_vault_whose_node_is_lost_comes_back_on_another(world: World, first: str) -> None:
-    handing(world)
+def test_lost_vault_is_recovered_on_another_node(world: World, first: str) -> None:
+    supply_token(world)
     world.pull("delphi")
     world.pull("sparta")
     world.confirm("sparta", {DATABASE: 1}, seq=9)
     for node in ("delphi", "athens", "delphi"):
         world.pull(node)
-    values, numbers = stored(world), versions(world, "sparta") | versions(world, "athens")
-    assert values[TOKEN] == VALUE and DATABASE in given(world, "athens")
+    values, numbers = stored_values(world), versions(world, "sparta") | versions(world, "athens")
+    assert values[TOKEN] == VALUE and DATABASE in sealed_secret_ids(world, "athens")
     before = {node: files_with(world, node, values) for node in ("athens", "sparta")}
     assert all(before.values())
 
     safe, root = lose_delphi(world), str(world.root("athens"))
     arguments = ["recover", "--key", str(safe / "recovery.age"), "--root", root]
-    keys = json.loads(said("keys", "--root", root, "--format", "json").output)
+    keys = json.loads(run_vault("keys", "--root", root, "--format", "json").output)
     if first == "recover":
-        done = said(*arguments, "--repo", str(world.mesh))
-        assert done.exit_code == 0, done.output
-        assert f"{len(values)} secrets" in done.output and keys["sign"] in done.output
-        assert not any(value in done.output for value in values.values())
+        result = run_vault(*arguments, "--repo", str(world.mesh))
+        assert result.exit_code == 0, result.output
+        assert f"{len(values)} secrets" in result.output and keys["sign"] in result.output
+        assert not any(value in result.output for value in values.values())
         break_glass(world, safe, keys)
     else:
         break_glass(world, safe, keys)
         told = [each.message for each in world.pull("athens").failed if each.subject == "vault"]
         assert "gitmesh vault recover" in told[0], "an empty vault makes nothing anew"
-        done = said(*arguments, "--format", "json")
-        assert json.loads(done.output)["in-root"] is True, done.output
+        result = run_vault(*arguments, "--format", "json")
+        assert json.loads(result.output)["in-root"] is True, result.output
 
     pulled = world.pull("athens")
     assert "the vault switched to the recovered store" in pulled.new
     assert not [each for each in pulled.failed if each.subject == "vault"]
     for node in ("sparta", "athens", "sparta", "athens"):
         assert world.pull(node).stale == ""
-    assert set(sealed(world)) == {"athens", "sparta"}
+    assert set(sealed_files(world)) == {"athens", "sparta"}
     assert versions(world, "sparta") | versions(world, "athens") == numbers
-    assert all(opened(world, "athens", each) == values[each] for each in {*OWN, DATABASE})
-    assert all(opened(world, "sparta", each) == values[each] for each in (DATABASE, SUPERUSER))
+    assert all(unseal(world, "athens", each) == values[each] for each in {*OWN, DATABASE})
+    assert all(unseal(world, "sparta", each) == values[each] for each in (DATABASE, SUPERUSER))
     assert {node: files_with(world, node, values) for node in before} == before
 
     # The recovered vault generates new secrets and backs up its store.
@@ -131,7 +141,7 @@ def test_a_vault_whose_node_is_lost_comes_back_on_another(world: World, first: s
     world.commit_push("one secret more")
     world.deploy(world.pass_time(DAY))
     world.pull("athens")
-    assert "gitea@athens.late" in given(world, "athens")
+    assert "gitea@athens.late" in sealed_secret_ids(world, "athens")
     (store,) = world.root("athens").glob("var/lib/mesh/gitmesh-vault/*")
     assert world.files(BACKUP)["store/athens.json"] == (store / "athens.json").read_bytes()
     assert not [*world.root("athens").glob("var/lib/gitmesh/recovered/*")]
@@ -143,12 +153,14 @@ def test_a_vault_moves_to_another_machine_and_its_old_one_stays_a_node(world: Wo
         world.pull(node)
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    values, numbers = stored(world), versions(world, "sparta") | versions(world, "athens")
+    values, numbers = stored_values(world), versions(world, "sparta") | versions(world, "athens")
     delphi, athens = world.root("delphi"), str(world.root("athens"))
     world.pull("athens")
-    keys = json.loads(said("keys", "--root", athens, "--format", "json").output)
-    done = said("recover", "--key", str(delphi / RECOVERY_KEY), "--root", athens, "--repo", str(world.mesh))
-    assert done.exit_code == 0, done.output
+    keys = json.loads(run_vault("keys", "--root", athens, "--format", "json").output)
+    result = run_vault(
+        "recover", "--key", str(delphi / RECOVERY_KEY), "--root", athens, "--repo", str(world.mesh)
+    )
+    assert result.exit_code == 0, result.output
     (world.folder / "safe").mkdir(mode=0o700)
     shutil.copy2(delphi / ROOT_KEY, world.folder / "safe/root.key")
     break_glass(world, world.folder / "safe", keys, state="active")
@@ -157,31 +169,33 @@ def test_a_vault_moves_to_another_machine_and_its_old_one_stays_a_node(world: Wo
         pulled = world.pull(node)
         assert (pulled.stale, [each for each in pulled.failed if each.subject == "vault"]) == ("", [])
     assert versions(world, "sparta") | versions(world, "athens") == numbers
-    assert opened(world, "athens", DATABASE) == values[DATABASE]
+    assert unseal(world, "athens", DATABASE) == values[DATABASE]
 
 
 @pytest.mark.rule("C9", "S49")
-def test_row_49_a_new_vault_gives_the_values_of_an_old_backup_out_under_numbers_above(world: World) -> None:
+def test_row_49_new_vault_reissues_old_values_with_higher_versions(world: World) -> None:
     world.pull("delphi")
-    saved, value = world.files(BACKUP), stored(world)[DATABASE]
-    moved_on(world)
+    saved, value = world.files(BACKUP), stored_values(world)[DATABASE]
+    deliver_second_version(world)
     for node in ("sparta", "athens"):
         world.pull(node)
     world.send(BACKUP, saved)
     safe, root = lose_delphi(world), str(world.root("athens"))
-    keys = json.loads(said("keys", "--root", root, "--format", "json").output)
-    done = said("recover", "--key", str(safe / "recovery.age"), "--root", root, "--repo", str(world.mesh))
-    assert done.exit_code == 0, done.output
+    keys = json.loads(run_vault("keys", "--root", root, "--format", "json").output)
+    result = run_vault(
+        "recover", "--key", str(safe / "recovery.age"), "--root", root, "--repo", str(world.mesh)
+    )
+    assert result.exit_code == 0, result.output
     break_glass(world, safe, keys)
     # sparta saw version 2, so the backup's version 1 is reissued as version 3.
     assert "the vault switched to the recovered store" in world.pull("athens").new
     assert versions(world, "sparta") == {DATABASE: 3, SUPERUSER: 1}
-    assert opened(world, "sparta", DATABASE) == value
+    assert unseal(world, "sparta", DATABASE) == value
     pulled = world.pull("sparta")
     assert pulled.stale == "" and not [each for each in pulled.failed if each.subject == "vault"]
     world.confirm("sparta", {DATABASE: 3}, seq=99)
     world.pull("athens")
-    assert opened(world, "athens", DATABASE) == value
+    assert unseal(world, "athens", DATABASE) == value
 
 
 @pytest.mark.rule("C9")
@@ -191,20 +205,20 @@ def test_plain_sops_and_the_recovery_key_read_the_backup(world: World) -> None:
     for node in ("athens", "sparta"):
         file = world.folder / f"{node}.json"
         file.write_bytes(world.files(BACKUP)[f"store/{node}.json"])
-        found |= read_plainly(world, file)
-    assert found == stored(world)
+        found |= read_with_sops(world, file)
+    assert found == stored_values(world)
 
 
 @pytest.mark.rule("C9")
-def test_what_was_recovered_opens_with_the_new_vaults_key_and_the_recovery_key(
+def test_recovered_store_opens_with_vault_and_recovery_keys(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.pull("delphi")
-    values, safe = stored(world), lose_delphi(world)
+    values, safe = stored_values(world), lose_delphi(world)
     root = world.folder / "empty"
     monkeypatch.chdir(safe)  # use a relative key path, as the help does
-    done = said("recover", "--key", "recovery.age", "--repo", str(world.mesh), "--root", "../empty")
-    assert done.exit_code == 0, done.output
+    result = run_vault("recover", "--key", "recovery.age", "--repo", str(world.mesh), "--root", "../empty")
+    assert result.exit_code == 0, result.output
     for key in (root / "etc/gitmesh/vault/age", safe / "recovery.age"):
         store = Store(root / "var/lib/gitmesh/recovered", key, ())
         kept = {each: slots for node in store.nodes() for each, slots in store.read(node).items()}
@@ -212,20 +226,22 @@ def test_what_was_recovered_opens_with_the_new_vaults_key_and_the_recovery_key(
 
 
 @pytest.mark.rule("C9")
-def test_the_recovery_key_of_the_root_before_opens_what_was_saved_under_that(world: World) -> None:
+def test_previous_recovery_key_opens_an_older_backup(world: World) -> None:
     world.pull("delphi")
-    values, safe = stored(world), lose_delphi(world)
+    values, safe = stored_values(world), lose_delphi(world)
     new, root = AgeKey.generate(), world.folder / "empty"
     write_key(safe / "new.age", new)
     old = world.trusted_root().recovery.age[0]
     words = ["trust", "recovery", "--add", new.public_text, "--remove", old, "--yes"]
     words += ["--key", str(safe / "root.key"), "--repo", str(world.mesh)]
-    done = CliRunner().invoke(cli, words)
-    assert done.exit_code == 0, done.output
+    result = CliRunner().invoke(cli, words)
+    assert result.exit_code == 0, result.output
     arguments = ["--repo", str(world.mesh), "--root", str(root)]
-    assert "not encrypted to this key" in said("recover", "--key", str(safe / "new.age"), *arguments).output
-    done = said("recover", "--key", str(safe / "recovery.age"), *arguments)
-    assert done.exit_code == 0, done.output
+    assert (
+        "not encrypted to this key" in run_vault("recover", "--key", str(safe / "new.age"), *arguments).output
+    )
+    result = run_vault("recover", "--key", str(safe / "recovery.age"), *arguments)
+    assert result.exit_code == 0, result.output
     for key, reads in ((safe / "new.age", True), (safe / "recovery.age", False)):
         store = Store(root / "var/lib/gitmesh/recovered", key, ())
         if reads:
@@ -246,7 +262,7 @@ WRONG = {
 
 
 @pytest.mark.parametrize("message", WRONG)
-def test_what_can_not_be_recovered_says_why_and_leaves_nothing(world: World, message: str) -> None:
+def test_failed_recovery_reports_why_and_leaves_no_files(world: World, message: str) -> None:
     world.pull("delphi")
     key, root = world.root("delphi") / RECOVERY_KEY, world.folder / "empty"
     arguments = ["--repo", str(world.mesh)]
@@ -263,8 +279,8 @@ def test_what_can_not_be_recovered_says_why_and_leaves_nothing(world: World, mes
             world.send(BACKUP, {**files, "store/athens.json": files["store/sparta.json"]})
         case _:
             key = world.folder / "nowhere.age"
-    done = said("recover", "--key", str(key), "--root", str(root), *arguments)
-    assert done.exit_code in (1, 2) and message in done.output and "Traceback" not in done.output
+    result = run_vault("recover", "--key", str(key), "--root", str(root), *arguments)
+    assert result.exit_code in (1, 2) and message in result.output and "Traceback" not in result.output
     assert not [*root.glob("var/lib/gitmesh/recovered/*.json")]
 
 
@@ -272,41 +288,44 @@ def test_what_can_not_be_recovered_says_why_and_leaves_nothing(world: World, mes
 def test_a_newer_store_stays_and_one_that_is_replaced_is_set_aside(world: World) -> None:
     world.pull("delphi")
     old = world.files(BACKUP)
-    before = moved_on(world)
-    values, newest = stored(world), world.files(BACKUP)
+    before = deliver_second_version(world)
+    values, newest = stored_values(world), world.files(BACKUP)
     root = world.root("delphi")
     arguments = ("recover", "--key", str(root / RECOVERY_KEY), "--root", str(root))
 
     world.send(BACKUP, old)  # the git host was restored
-    done = said(*arguments)
-    assert done.exit_code == 1 and f"the store in {world.store()} was kept because it is newer" in done.output
+    result = run_vault(*arguments)
+    assert (
+        result.exit_code == 1
+        and f"the store in {world.store()} was kept because it is newer" in result.output
+    )
     world.pull("delphi")
-    assert stored(world) == values and world.files(BACKUP) != old, "and it is saved again"
+    assert stored_values(world) == values and world.files(BACKUP) != old, "and it is saved again"
 
     # The recovered store is already outdated when the vault finds it.
-    bring_back(world, old)
+    recover_backup(world, old)
     assert any("kept its store, which is newer" in each for each in world.pull("delphi").new)
-    assert stored(world) == values
+    assert stored_values(world) == values
 
     world.send(BACKUP, newest)
-    restore(world, before)
-    lost = kept(world)
-    assert said(*arguments).exit_code == 0
+    restore_store(world, before)
+    lost = store_files(world)
+    assert run_vault(*arguments).exit_code == 0
     (told,) = [each for each in world.pull("delphi").new if "switched to" in each]
     aside = Path(told.rpartition(" is in ")[2])
-    assert stored(world) == values
+    assert stored_values(world) == values
     found = {each.name: each.read_bytes() for each in aside.iterdir()}
     assert found == {name: blob for name, blob in lost.items() if "/" not in name}
 
 
 @pytest.mark.rule("C9", "C3")
-def test_a_store_on_a_node_that_is_no_vault_is_spoken_of_until_it_is_gone(world: World) -> None:
+def test_recovered_store_on_another_node_warns_until_removed(world: World) -> None:
     for node in ("delphi", "sparta"):
         world.pull(node)
     root, key = world.root("sparta"), str(world.root("delphi") / RECOVERY_KEY)
-    done = said("recover", "--key", key, "--root", str(root))
+    result = run_vault("recover", "--key", key, "--root", str(root))
     where = root / "var/lib/gitmesh/recovered"
-    first, fix, *_, last = done.output.splitlines()
+    first, fix, *_, last = result.output.splitlines()
     assert first.startswith("warning:") and "to sparta, although trust root 1 names delphi" in first
     assert where.is_dir()
     assert fix.endswith(f"sudo rm -r {where}") and last.endswith(f"sudo rm -r {where}")

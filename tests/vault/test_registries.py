@@ -14,7 +14,7 @@ HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 @pytest.mark.integration
 @pytest.mark.rule("C4", "G9")
-def test_a_registrys_credential_is_approved_and_withholds_nothing_else(tmp_path: Path) -> None:
+def test_unreadable_registry_credential_blocks_no_other_secret(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.edit("mesh.yaml", ["registries"], {"docker.io": {"credential": "hub"}})
     world.write("handed/hub.yaml", HANDED)

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
-from gitmesh.vault.idle import LONGEST
+from gitmesh.vault.idle import MAX_IDLE_SECONDS
 from gitmesh.vault.store import Store
-from tests.vault.vaulted import output, sealed
+from tests.vault.vaulted import sealed_files, vault_snapshot
 from tests.world import DATABASE, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
@@ -35,15 +35,15 @@ def opened(world: World, monkeypatch: pytest.MonkeyPatch) -> Callable[[int | Non
 
 
 @pytest.mark.rule("E1")
-def test_with_nothing_new_no_secret_is_opened(world: World, opened: Callable[..., int]) -> None:
-    before = output(world)
+def test_idle_vault_reads_no_secret(world: World, opened: Callable[..., int]) -> None:
+    before = vault_snapshot(world)
     assert opened() == 0
-    assert output(world) == before
+    assert vault_snapshot(world) == before
 
 
 @pytest.mark.rule("E1")
 @pytest.mark.parametrize("what", ["a confirmation", "a file of the store", "what was sealed", "a deploy"])
-def test_whatever_is_new_is_looked_at(world: World, opened: Callable[..., int], what: str) -> None:
+def test_any_change_triggers_a_full_run(world: World, opened: Callable[..., int], what: str) -> None:
     match what:
         case "a confirmation":
             world.confirm("sparta", {DATABASE: 1})
@@ -56,13 +56,11 @@ def test_whatever_is_new_is_looked_at(world: World, opened: Callable[..., int], 
             world.commit_push()
             world.deploy(world.pass_time(60))
     assert opened() > 0
-    assert "athens" in sealed(world)
+    assert "athens" in sealed_files(world)
 
 
 @pytest.mark.rule("E1")
-def test_an_hour_later_and_by_a_clock_that_was_put_back_it_looks_again(
-    world: World, opened: Callable[..., int]
-) -> None:
-    assert opened(world.now + LONGEST - 1) == 0
-    assert opened(world.now + LONGEST) > 0
+def test_full_run_follows_an_hour_or_a_backward_clock_jump(world: World, opened: Callable[..., int]) -> None:
+    assert opened(world.now + MAX_IDLE_SECONDS - 1) == 0
+    assert opened(world.now + MAX_IDLE_SECONDS) > 0
     assert opened(world.now - 60) > 0

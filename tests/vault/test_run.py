@@ -13,7 +13,7 @@ from gitmesh.host.pull.pipeline import pull
 from gitmesh.trust.documents import SealedHeader
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey, raw_sign, write_key
+from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey, raw_signing_key, write_key
 from gitmesh.trust.seal import open_sealed
 from gitmesh.vault import mailbox
 from tests.vault.vaulted import (
@@ -22,17 +22,17 @@ from tests.vault.vaulted import (
     SUPERUSER,
     WHOLE,
     Killed,
-    given,
-    kept,
     killed_after,
-    opened,
-    read_plainly,
-    restored,
-    sealed,
-    stored,
+    read_with_sops,
+    reset_world,
+    sealed_files,
+    sealed_secret_ids,
+    store_files,
+    stored_values,
+    unseal,
     versions,
 )
-from tests.world import DATABASE, DAY, World, objects, spellings
+from tests.world import DATABASE, DAY, World, encoded_forms, git_object_bytes
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
@@ -41,7 +41,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 @pytest.mark.smoke
 @pytest.mark.rule("C2", "F3")
-def test_c55_a_value_is_sealed_to_exactly_the_nodes_that_the_resolution_gives_it_to(world: World) -> None:
+def test_c55_value_is_sealed_to_exactly_its_declared_nodes(world: World) -> None:
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
@@ -52,7 +52,8 @@ def test_c55_a_value_is_sealed_to_exactly_the_nodes_that_the_resolution_gives_it
             parties.setdefault(secret, set()).add(node)
     assert parties[DATABASE] == {"athens", "sparta"} and parties[SUPERUSER] == {"sparta"}
     sealed_to = {
-        secret: {node for node in sealed(world) if secret in given(world, node)} for secret in parties
+        secret: {node for node in sealed_files(world) if secret in sealed_secret_ids(world, node)}
+        for secret in parties
     }
     assert sealed_to == parties
     slice_ = json.loads(world.deployed()["nodes/delphi/slice.json"])["secrets"]
@@ -61,9 +62,7 @@ def test_c55_a_value_is_sealed_to_exactly_the_nodes_that_the_resolution_gives_it
 
 @pytest.mark.rule("S56")
 @pytest.mark.parametrize("wrong", ["open to others", "gone", "another"])
-def test_row_56_a_vault_whose_age_key_is_not_right_does_not_run_and_says_why(
-    world: World, wrong: str
-) -> None:
+def test_row_56_invalid_age_key_stops_the_vault_with_a_reason(world: World, wrong: str) -> None:
     key = world.root("delphi") / "etc/gitmesh/vault/age"
     match wrong:
         case "open to others":
@@ -77,71 +76,79 @@ def test_row_56_a_vault_whose_age_key_is_not_right_does_not_run_and_says_why(
             told = "do not match the trust root"
     (failed,) = [each for each in world.pull("delphi").failed if each.subject == "vault"]
     assert told in failed.message and "SECRET-KEY" not in failed.message
-    assert sealed(world) == {} and not [*world.root("delphi").rglob("_state.json")]
+    assert sealed_files(world) == {} and not [*world.root("delphi").rglob("_state.json")]
 
 
 @pytest.mark.smoke
 @pytest.mark.rule("D2", "C2")
-def test_a_credential_goes_to_the_applier_first_and_an_own_secret_at_once(world: World) -> None:
+def test_credential_reaches_the_provider_before_the_consumer(world: World) -> None:
     world.pull("delphi")
-    assert given(world, "athens") == OWN
-    assert given(world, "sparta") == {DATABASE, SUPERUSER}
-    assert given(world, "delphi") == set()
+    assert sealed_secret_ids(world, "athens") == OWN
+    assert sealed_secret_ids(world, "sparta") == {DATABASE, SUPERUSER}
+    assert sealed_secret_ids(world, "delphi") == set()
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    assert given(world, "athens") == {*OWN, DATABASE}
-    assert opened(world, "athens", DATABASE) == opened(world, "sparta", DATABASE) == stored(world)[DATABASE]
+    assert sealed_secret_ids(world, "athens") == {*OWN, DATABASE}
+    assert (
+        unseal(world, "athens", DATABASE)
+        == unseal(world, "sparta", DATABASE)
+        == stored_values(world)[DATABASE]
+    )
 
 
 @pytest.mark.rule("C2")
-def test_nobody_else_opens_what_is_sealed_to_a_node(world: World) -> None:
+def test_only_the_recipient_can_open_a_sealed_value(world: World) -> None:
     world.pull("delphi")
-    blob = sealed(world)["sparta"][PLACE]
+    blob = sealed_files(world)["sparta"][PLACE]
     said = read_unverified(blob, DocumentKind.SEALED).payload
     header = SealedHeader(**{key: each for key, each in said.items() if key not in ("v", "alg", "ct")})
-    vault = raw_sign(world.trusted_root().roles.vault.sign)
+    vault = raw_signing_key(world.trusted_root().roles.vault.sign)
     for key in (world.installed("athens").seal(), world.installed("delphi").seal(), SealingKey.generate()):
         with pytest.raises(VerificationError):
             open_sealed(blob, header, key, vault)
 
 
 @pytest.mark.rule("D2")
-def test_a_confirm_that_is_not_repeated_takes_nothing_back(world: World) -> None:
+def test_deleted_confirmation_does_not_undo_delivery(world: World) -> None:
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    before = sealed(world)
+    before = sealed_files(world)
     world.send("refs/gitmesh/confirms/sparta", None)
     world.pull("delphi")
-    assert sealed(world) == before
+    assert sealed_files(world) == before
 
 
 @pytest.mark.smoke
 @pytest.mark.rule("S45")
-def test_c58_with_nothing_new_the_very_same_bytes_stay(world: World) -> None:
+def test_c58_unchanged_mesh_keeps_identical_ciphertext(world: World) -> None:
     world.pull("delphi")
-    before, refs, files = sealed(world), world.refs("refs/gitmesh/sealed"), kept(world)
+    before, refs, files = sealed_files(world), world.refs("refs/gitmesh/sealed"), store_files(world)
     world.pull("delphi", world.now + 600)
     assert world.deploy(world.pass_time(DAY)).seq == 2
     world.pull("delphi")
-    assert (sealed(world), world.refs("refs/gitmesh/sealed"), kept(world)) == (before, refs, files)
+    assert (sealed_files(world), world.refs("refs/gitmesh/sealed"), store_files(world)) == (
+        before,
+        refs,
+        files,
+    )
 
 
-def test_what_someone_removed_from_the_mailbox_comes_back_as_it_was(world: World) -> None:
+def test_deleted_mailbox_files_are_restored(world: World) -> None:
     world.pull("delphi")
-    before = sealed(world)
+    before = sealed_files(world)
     world.send("refs/gitmesh/sealed/athens", None)
     world.send("refs/gitmesh/sealed/sparta", {**before["sparta"], "index.json": b"{}"})
     world.pull("delphi")
-    assert sealed(world) == before
+    assert sealed_files(world) == before
 
 
 @pytest.mark.smoke
 @pytest.mark.rule("G14")
 @pytest.mark.parametrize("epoch", [1, 2])
-def test_new_keys_get_everything_sealed_anew_and_nobody_else_does(world: World, epoch: int) -> None:
+def test_new_node_keys_reseal_only_that_nodes_secrets(world: World, epoch: int) -> None:
     world.pull("delphi")
-    before, values = sealed(world), stored(world)
+    before, values = sealed_files(world), stored_values(world)
     keys = world.root("athens") / "etc/gitmesh/keys"
     for path, key in ((keys / "sign", SigningKey.generate()), (keys / "seal", SealingKey.generate())):
         path.unlink()
@@ -152,14 +159,14 @@ def test_new_keys_get_everything_sealed_anew_and_nobody_else_does(world: World, 
     world.commit_push("athens is replaced")
     world.deploy()
     world.pull("delphi")
-    after = sealed(world)
+    after = sealed_files(world)
     assert after["sparta"] == before["sparta"]
     assert after["athens"].keys() == before["athens"].keys()
     assert all(
         after["athens"][name] != before["athens"][name] for name in before["athens"] if "sealed/" in name
     )
-    assert {secret: opened(world, "athens", secret) for secret in OWN} == {each: values[each] for each in OWN}
-    assert stored(world) == values
+    assert {secret: unseal(world, "athens", secret) for secret in OWN} == {each: values[each] for each in OWN}
+    assert stored_values(world) == values
 
 
 @pytest.mark.smoke
@@ -171,21 +178,21 @@ def test_a_revoked_node_gets_nothing(world: World) -> None:
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")
-    assert set(sealed(world)) == {"sparta"}
+    assert set(sealed_files(world)) == {"sparta"}
 
 
 @pytest.mark.rule("G14", "C2")
-def test_c100_a_node_that_joins_under_the_name_of_one_that_left_inherits_nothing(world: World) -> None:
+def test_c100_node_that_reuses_a_name_inherits_no_secrets(world: World) -> None:
     world.pull("delphi")
     node, gitea = (world.mesh / each for each in ("nodes/athens.yaml", "assignments/athens/gitea.yaml"))
-    said, before = node.read_text(), sealed(world)["athens"]
+    said, before = node.read_text(), sealed_files(world)["athens"]
     node.unlink()
     gitea.unlink()
     world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
     world.commit_push("athens is given up")
     world.deploy()
     world.pull("delphi")
-    assert "athens" not in sealed(world)
+    assert "athens" not in sealed_files(world)
 
     shutil.rmtree(world.root("athens"))
     node.write_text(said)
@@ -195,8 +202,8 @@ def test_c100_a_node_that_joins_under_the_name_of_one_that_left_inherits_nothing
     world.commit_push("another machine is called athens")
     assert world.deploy().refusals == ()
     world.pull("delphi")
-    after = sealed(world)["athens"]
-    assert given(world, "athens") == {"redis@athens.admin"}
+    after = sealed_files(world)["athens"]
+    assert sealed_secret_ids(world, "athens") == {"redis@athens.admin"}
     assert not before.keys() & after.keys() - {"index.json"}
     assert not world.pull("athens").failed
 
@@ -209,31 +216,31 @@ def test_plain_sops_and_the_recovery_key_read_the_store(world: World) -> None:
     world.pull("delphi")
     found: dict[str, str] = {}
     for node in ("athens", "sparta"):
-        found |= read_plainly(world, world.store() / f"{node}.json")
-    assert found == stored(world)
+        found |= read_with_sops(world, world.store() / f"{node}.json")
+    assert found == stored_values(world)
     assert found.keys() == {*OWN, DATABASE, SUPERUSER}
 
 
 @pytest.mark.rule("S53", "C10")
-def test_row_53_no_value_stands_in_any_git_object_in_any_spelling(world: World) -> None:
+def test_row_53_no_git_object_contains_a_secret(world: World) -> None:
     world.pull("delphi")
     world.confirm("sparta", {DATABASE: 1})
     for pulled in world.round().values():
         assert not [each for each in pulled.failed if "sign in" not in each.message]
     repos = [world.bare, world.mesh / ".git", world.folder / "controller.git"]
     repos += [world.root(node) / "var/lib/gitmesh/git" for node in ("delphi", "sparta", "athens")]
-    values = stored(world)
+    values = stored_values(world)
     assert len(values) == 6
     for repo in repos:
-        held = objects(repo)
+        held = git_object_bytes(repo)
         assert held.count(b"tree ") >= 1, f"{repo} holds nothing to look at"
         for secret, value in values.items():
-            for spelt in spellings(value):
-                assert spelt not in held, f"{secret} stands in {repo}"
+            for encoded in encoded_forms(value):
+                assert encoded not in held, f"{secret} stands in {repo}"
 
 
 @pytest.mark.parametrize("before", ["", "x", "xy"])
-def test_a_value_is_found_in_any_spelling(before: str) -> None:
+def test_secret_is_found_in_every_encoding(before: str) -> None:
     value = "GMCANARY/+:value"
     for said in (
         f"{before}{value}",
@@ -241,7 +248,7 @@ def test_a_value_is_found_in_any_spelling(before: str) -> None:
         f"{before}{value}".encode().hex(),
         f"{before}GMCANARY%2F%2B%3Avalue",
     ):
-        assert any(spelt in said.encode() for spelt in spellings(value)), said
+        assert any(encoded in said.encode() for encoded in encoded_forms(value)), said
 
 
 # --- Crashes ---
@@ -258,31 +265,35 @@ def test_row_45_a_crash_before_publishing_publishes_the_same_bytes_later(
         patch.setattr(mailbox, "push", killed)
         with pytest.raises(Killed):
             world.pull("delphi")
-    assert sealed(world) == {}
-    values = stored(world)
+    assert sealed_files(world) == {}
+    values = stored_values(world)
     ready = {
-        node: {name: blob for path, blob in kept(world).items() if (name := below(path, node))}
+        node: {
+            name: blob
+            for path, blob in store_files(world).items()
+            if (name := path_in_sealed_ref(path, node))
+        }
         for node in ("athens", "sparta")
     }
     world.pull("delphi")
-    assert sealed(world) == ready
-    assert stored(world) == values
+    assert sealed_files(world) == ready
+    assert stored_values(world) == values
     assert set(versions(world, "sparta").values()) == {1}
 
 
-def below(path: str, node: str) -> str:
+def path_in_sealed_ref(path: str, node: str) -> str:
     """Convert a store path to its path in the node's sealed ref, or "" if it has none."""
     head = f"sealed/{node}/"
     return path.removeprefix(head) if path.startswith(head) else ""
 
 
 @pytest.mark.rule("S41", "S45")
-def test_row_41_killed_at_any_write_the_next_pull_ends_where_it_should(
+def test_row_41_pull_converges_after_a_crash_at_any_write(
     begun: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     crashed, killed_at = 0, 0
     while True:
-        world = restored(begun)
+        world = reset_world(begun)
         with killed_after(killed_at, monkeypatch):
             try:
                 world.pull("delphi")
@@ -290,17 +301,17 @@ def test_row_41_killed_at_any_write_the_next_pull_ends_where_it_should(
                 crashed += 1
             else:
                 break
-        published = sealed(world)
+        published = sealed_files(world)
         world.pull("delphi")
-        values = stored(world)
+        values = stored_values(world)
         assert values.keys() == {*OWN, DATABASE, SUPERUSER}
         for node, secrets in (("athens", OWN), ("sparta", {DATABASE, SUPERUSER})):
-            assert given(world, node) == secrets
+            assert sealed_secret_ids(world, node) == secrets
             assert set(versions(world, node).values()) == {1}
-            assert {each: opened(world, node, each) for each in secrets} == {
+            assert {each: unseal(world, node, each) for each in secrets} == {
                 each: values[each] for each in secrets
             }
-        assert all(sealed(world)[node] == held for node, held in published.items())
+        assert all(sealed_files(world)[node] == held for node, held in published.items())
         killed_at += 1
     assert crashed == killed_at >= 9, "two files of the store, its state, five values and two indexes"
 
@@ -310,7 +321,7 @@ def test_a_deploy_that_lands_during_the_pull_is_no_failure(
     world: World, monkeypatch: pytest.MonkeyPatch, signed: bool
 ) -> None:
     world.pull("delphi")
-    look, before = mailbox.Mailbox.look, versions(world, "athens")
+    look, before = mailbox.Mailbox.connect, versions(world, "athens")
     world.write("rotations.yaml", "gitea@athens.jwt: 1\n")
     world.commit_push("a rotation")
 
@@ -321,7 +332,7 @@ def test_a_deploy_that_lands_during_the_pull_is_no_failure(
         return look(*arguments)
 
     with monkeypatch.context() as patch:
-        patch.setattr(mailbox.Mailbox, "look", overtaken)
+        patch.setattr(mailbox.Mailbox, "connect", overtaken)
         failed = [each.message for each in pull(world.installed("delphi"), world.now).failed]
     if signed:
         assert not failed

@@ -25,7 +25,7 @@ from gitmesh.vault import sops
 from gitmesh.vault.handed_secrets import open_handed, seal_handed
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.store import Entries, HashOrigin, Store, StoredValue, UnstorableValueError
-from tests.frames import with_locals
+from tests.frames import format_with_locals
 from tests.plain_sops import plain_sops
 
 VALUE = "GMCANARY'one\" \\ é ü %s"
@@ -55,23 +55,25 @@ def store(tmp_path: Path, keys: dict[str, Key]) -> Store:
     )
 
 
-def kept(value: str | bytes = VALUE, version: int = 1) -> StoredValue:
+def stored_value(value: str | bytes = VALUE, version: int = 1) -> StoredValue:
     return StoredValue(Secret(value), version, 0, "ab" * 32, 1_790_000_000)
 
 
 ENTRIES: dict[str, Mapping[Slot, StoredValue]] = {
-    "gitea@athens.database": {"a": kept(), "b": kept("GMCANARYtwo\n", 2)},
+    "gitea@athens.database": {"a": stored_value(), "b": stored_value("GMCANARYtwo\n", 2)},
     "gitea@athens.database.hash": {
-        "a": replace(kept("GMCANARY$6$"), hashed=HashOrigin("gitea@athens.database", 2, "sha512-crypt"))
+        "a": replace(
+            stored_value("GMCANARY$6$"), hashed=HashOrigin("gitea@athens.database", 2, "sha512-crypt")
+        )
     },
-    "gitea@athens.key": {"a": kept(b"GMCANARY\xff\x00")},
+    "gitea@athens.key": {"a": stored_value(b"GMCANARY\xff\x00")},
 }
 
 
 # --- Store ---
 
 
-def test_what_is_written_is_read_back(store: Store) -> None:
+def test_entries_round_trip(store: Store) -> None:
     assert store.read("athens") == {}
     assert store.write("athens", ENTRIES)
     assert store.write("sparta", ENTRIES)
@@ -83,7 +85,7 @@ def test_what_is_written_is_read_back(store: Store) -> None:
 
 @settings(max_examples=15, deadline=None)
 @given(st.text(st.characters(exclude_categories=["Cs"]), min_size=1))
-def test_any_text_comes_back_as_it_was(keys: dict[str, Key], value: str) -> None:
+def test_any_text_round_trips(keys: dict[str, Key], value: str) -> None:
     plain = Secret(json.dumps({"value": value}))
     for form in ("json", "yaml"):
         blob = sops.encrypt(plain, [keys["vault"].recipient], form)
@@ -109,7 +111,7 @@ TREES = st.dictionaries(
 @pytest.mark.parametrize("form", ["json", "yaml"])
 @settings(max_examples=15, deadline=None, phases=[Phase.explicit, Phase.generate])
 @given(TREES)
-def test_the_makers_sops_and_we_read_each_other(keys: dict[str, Key], form: sops.Form, tree: object) -> None:
+def test_files_are_compatible_with_upstream_sops(keys: dict[str, Key], form: sops.Form, tree: object) -> None:
     plain, key = json.dumps(tree), keys["vault"]
     ours = sops.encrypt(Secret(plain), [key.recipient, keys["recovery"].recipient], form)
     options = ("--input-type", form, "--filename-override", f"x.{form}")
@@ -123,7 +125,7 @@ def test_the_makers_sops_and_we_read_each_other(keys: dict[str, Key], form: sops
 
 
 @pytest.mark.rule("C10")
-def test_no_value_stands_in_a_file_which_only_its_owner_reads(store: Store, tmp_path: Path) -> None:
+def test_store_file_is_encrypted_and_private(store: Store, tmp_path: Path) -> None:
     store.write("athens", ENTRIES)
     file = tmp_path / "store" / "athens.json"
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -137,12 +139,12 @@ def test_an_unchanged_file_keeps_its_bytes(store: Store) -> None:
     before = store.ciphertext("athens")
     assert not store.write("athens", {secret: ENTRIES[secret] for secret in reversed(ENTRIES)})
     assert store.ciphertext("athens") == before
-    changed: Entries = {**ENTRIES, "gitea@athens.key": {"a": kept("GMCANARYnew", 2)}}
+    changed: Entries = {**ENTRIES, "gitea@athens.key": {"a": stored_value("GMCANARYnew", 2)}}
     assert store.write("athens", changed)
     assert store.read("athens") == changed
 
 
-def test_other_recovery_keys_rewrite_it(store: Store, tmp_path: Path, keys: dict[str, Key]) -> None:
+def test_changed_recipients_rewrite_the_file(store: Store, tmp_path: Path, keys: dict[str, Key]) -> None:
     store.write("athens", ENTRIES)
     fewer = Store(tmp_path / "store", keys["vault"].file, [keys["vault"].recipient])
     assert fewer.write("athens", ENTRIES)
@@ -152,13 +154,13 @@ def test_other_recovery_keys_rewrite_it(store: Store, tmp_path: Path, keys: dict
         recovering.read("athens")
 
 
-def test_a_file_that_nothing_is_added_to_is_not_left_to_those_who_left(
+def test_unchanged_file_is_reencrypted_without_removed_keys(
     store: Store, tmp_path: Path, keys: dict[str, Key]
 ) -> None:
     store.write("athens", ENTRIES)
-    assert not store.readdress("athens") and not store.readdress("sparta")
+    assert not store.update_recipients("athens") and not store.update_recipients("sparta")
     fewer = Store(tmp_path / "store", keys["vault"].file, [keys["vault"].recipient])
-    assert fewer.readdress("athens")
+    assert fewer.update_recipients("athens")
     assert fewer.read("athens") == ENTRIES
     with pytest.raises(SopsReadError, match="not encrypted to this key"):
         Store(tmp_path / "store", keys["recovery"].file, []).read("athens")
@@ -169,9 +171,9 @@ def test_a_recovery_key_and_plain_sops_read_everything(
     store: Store, tmp_path: Path, keys: dict[str, Key]
 ) -> None:
     store.write("athens", ENTRIES)
-    done = plain_sops("-d", str(tmp_path / "store" / "athens.json"), key=keys["recovery"].file)
-    assert done.returncode == 0
-    secrets = json.loads(done.stdout)["secrets"]
+    result = plain_sops("-d", str(tmp_path / "store" / "athens.json"), key=keys["recovery"].file)
+    assert result.returncode == 0
+    secrets = json.loads(result.stdout)["secrets"]
     assert secrets["gitea@athens.database"]["a"]["value"] == VALUE
     assert secrets["gitea@athens.database"]["b"]["version"] == 2
     assert secrets["gitea@athens.key"]["a"]["value"] == {"b64": b64encode(b"GMCANARY\xff\x00").decode()}
@@ -214,24 +216,24 @@ def test_a_file_of_another_shape_is_refused_without_its_values(
     blob = sops.encrypt(Secret(json.dumps(content)), [keys["vault"].recipient])
     with pytest.raises(SopsReadError, match="the vault's file for athens") as refused:
         store.open("athens", blob)
-    assert "GMCANARY" not in with_locals(refused.value)
+    assert "GMCANARY" not in format_with_locals(refused.value)
 
 
-@pytest.mark.parametrize("entries", [{"s": {"a": kept("")}}, {"s": {}}])
-def test_what_can_not_be_kept_names_its_secret(store: Store, entries: Entries) -> None:
+@pytest.mark.parametrize("entries", [{"s": {"a": stored_value("")}}, {"s": {}}])
+def test_unstorable_value_error_names_the_secret(store: Store, entries: Entries) -> None:
     with pytest.raises(UnstorableValueError, match=r"^s"):
         store.write("athens", entries)
     assert store.nodes() == ()
 
 
 @pytest.mark.parametrize("node", ["../athens", "_state", "", "Athens", "a/b"])
-def test_no_node_is_a_path(store: Store, node: str) -> None:
+def test_invalid_node_name_is_rejected(store: Store, node: str) -> None:
     with pytest.raises(ValueError, match="invalid node name"):
         store.read(node)
 
 
 @pytest.mark.parametrize("recipients", [[], ["age1x,age1y"], ["--help"], ["ssh-ed25519 AAAA"]])
-def test_recipients_are_age_recipients(tmp_path: Path, keys: dict[str, Key], recipients: list[str]) -> None:
+def test_invalid_recipients_are_rejected(tmp_path: Path, keys: dict[str, Key], recipients: list[str]) -> None:
     with pytest.raises(SopsEncryptError):
         Store(tmp_path, keys["vault"].file, recipients).write("athens", ENTRIES)
 
@@ -256,7 +258,7 @@ def test_no_secret_gets_into_the_state(store: Store) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"[]", b'{"a": 1}'])
-def test_a_broken_state_is_said(store: Store, tmp_path: Path, content: bytes) -> None:
+def test_damaged_state_is_reported(store: Store, tmp_path: Path, content: bytes) -> None:
     store.write_state({})
     (tmp_path / "store" / "_state.json").write_bytes(content)
     with pytest.raises(SopsReadError, match="the vault's state"):
@@ -309,7 +311,7 @@ def test_row_52_a_file_that_was_tampered_with_is_refused(keys: dict[str, Key], a
     blob = sops.encrypt(Secret('{"a": "GMCANARYab", "b": "GMCANARYc"}'), [keys["vault"].recipient])
     with pytest.raises(SopsReadError, match=why) as refused:
         sops.decrypt(change(blob), keys["vault"].file)
-    assert "GMCANARY" not in with_locals(refused.value)
+    assert "GMCANARY" not in format_with_locals(refused.value)
 
 
 @pytest.mark.real
@@ -328,7 +330,7 @@ def test_row_52_names_do_not_decide_what_is_encrypted(keys: dict[str, Key]) -> N
 
 
 @pytest.mark.parametrize("empty", ['""', "null", '[""]'])
-def test_what_sops_would_leave_in_the_clear_is_not_written(keys: dict[str, Key], empty: str) -> None:
+def test_values_that_sops_leaves_unencrypted_are_rejected(keys: dict[str, Key], empty: str) -> None:
     with pytest.raises(SopsEncryptError, match="unencrypted value"):
         sops.encrypt(Secret(f'{{"a": {empty}}}'), [keys["vault"].recipient])
 
@@ -336,7 +338,7 @@ def test_what_sops_would_leave_in_the_clear_is_not_written(keys: dict[str, Key],
 # --- Supplied secrets ---
 
 
-def test_a_handed_value_is_read_under_its_own_name(keys: dict[str, Key]) -> None:
+def test_supplied_value_opens_only_under_its_name(keys: dict[str, Key]) -> None:
     blob = seal_handed("relay", Secret(VALUE), [keys["vault"].recipient])
     assert b"GMCANARY" not in blob
     assert open_handed("relay", blob, keys["vault"].file) == Secret(VALUE)
@@ -347,17 +349,17 @@ def test_a_handed_value_is_read_under_its_own_name(keys: dict[str, Key]) -> None
 
 @pytest.mark.real
 def test_a_value_that_an_operator_encrypted_by_hand_is_read(keys: dict[str, Key]) -> None:
-    done = plain_sops(
+    result = plain_sops(
         *("encrypt", "--age", keys["vault"].recipient, "--filename-override", "relay.yaml"),
         key=keys["vault"].file,
         said=b"id: relay\nvalue: |\n  GMCANARY one\n  two\n",
     )
-    assert open_handed("relay", done.stdout, keys["vault"].file) == Secret("GMCANARY one\ntwo\n")
+    assert open_handed("relay", result.stdout, keys["vault"].file) == Secret("GMCANARY one\ntwo\n")
 
 
 @pytest.mark.real
 @pytest.mark.rule("S52")
-def test_row_52_a_comment_in_a_list_is_no_value_and_no_value_becomes_one(keys: dict[str, Key]) -> None:
+def test_row_52_list_comments_and_values_cannot_be_confused(keys: dict[str, Key]) -> None:
     """sops stores a comment as a list item, which its checksum omits."""
     key = keys["vault"]
     plain = (
@@ -419,7 +421,7 @@ def test_values_stay_in_this_process(keys: dict[str, Key], monkeypatch: pytest.M
             assert sops.decrypt(blob, keys["vault"].file, form) == {"a": VALUE}
 
 
-def test_sops_heeds_no_settings_around_it(
+def test_ambient_sops_configuration_is_ignored(
     keys: dict[str, Key], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / ".sops.yaml").write_text("creation_rules: [{pgp: nobody}]\n")
@@ -432,12 +434,12 @@ def test_sops_heeds_no_settings_around_it(
 
 @pytest.mark.rule("S53")
 @pytest.mark.parametrize("recipient", ["age1qqqqqq", "age1x,age1y"])
-def test_row_53_a_recipient_that_is_none_shows_no_value(recipient: str) -> None:
+def test_row_53_invalid_recipient_error_leaks_no_value(recipient: str) -> None:
     with pytest.raises(SopsEncryptError, match="age recipients") as failed:
         sops.encrypt(Secret('{"a": "GMCANARY"}'), [recipient])
-    assert "GMCANARY" not in with_locals(failed.value)
+    assert "GMCANARY" not in format_with_locals(failed.value)
 
 
-def test_a_value_is_compared_by_what_it_is() -> None:
-    assert kept() == kept()
-    assert kept() != replace(kept(), value=Secret("GMCANARYother"))
+def test_stored_values_compare_by_content() -> None:
+    assert stored_value() == stored_value()
+    assert stored_value() != replace(stored_value(), value=Secret("GMCANARYother"))

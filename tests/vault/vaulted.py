@@ -16,7 +16,7 @@ from gitmesh import fsops
 from gitmesh.app.keys.first_keys import RECOVERY_KEY
 from gitmesh.trust.documents import SealedHeader
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from gitmesh.trust.keys import raw_sign
+from gitmesh.trust.keys import raw_signing_key
 from gitmesh.trust.seal import open_sealed
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
@@ -50,56 +50,56 @@ def killed_after(writes: int, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]
         yield
 
 
-def restored(begun: World) -> World:
+def reset_world(begun: World) -> World:
     """Restore the mesh to before any pull. It stays in place because its files contain the path."""
     shutil.rmtree(begun.folder)
     shutil.copytree(begun.folder.parent / "kept", begun.folder, symlinks=True)
     return World(begun.folder)
 
 
-def sealed(world: World) -> dict[str, dict[str, bytes]]:
+def sealed_files(world: World) -> dict[str, dict[str, bytes]]:
     """Return the files of each node's sealed ref."""
     return {ref.rpartition("/")[2]: world.files(ref) for ref in world.refs("refs/gitmesh/sealed")}
 
 
-def given(world: World, node: str) -> set[str]:
-    names = sealed(world).get(node, {}).keys() - {"index.json"}
+def sealed_secret_ids(world: World, node: str) -> set[str]:
+    names = sealed_files(world).get(node, {}).keys() - {"index.json"}
     return {each.removeprefix("sealed/").removesuffix(".a.json") for each in names}
 
 
-def opened(world: World, node: str, secret: str) -> str:
+def unseal(world: World, node: str, secret: str) -> str:
     """Decrypt the secret that is sealed to `node`."""
     blob = world.files(f"refs/gitmesh/sealed/{node}")[f"sealed/{secret}.a.json"]
-    said = read_unverified(blob, DocumentKind.SEALED).payload
-    header = SealedHeader(**{key: each for key, each in said.items() if key not in ("v", "alg", "ct")})
-    vault = raw_sign(world.trusted_root().roles.vault.sign)
+    payload = read_unverified(blob, DocumentKind.SEALED).payload
+    header = SealedHeader(**{key: each for key, each in payload.items() if key not in ("v", "alg", "ct")})
+    vault = raw_signing_key(world.trusted_root().roles.vault.sign)
     return open_sealed(blob, header, world.installed(node).seal(), vault).text()
 
 
 def versions(world: World, node: str) -> dict[str, int]:
     """Return the secret versions in the node's index."""
-    index = read_unverified(sealed(world)[node]["index.json"], DocumentKind.VAULT_INDEX).payload
+    index = read_unverified(sealed_files(world)[node]["index.json"], DocumentKind.VAULT_INDEX).payload
     return {secret: entry["version"] for secret, entry in index["secrets"].items()}
 
 
-def stored(world: World) -> dict[str, str]:
+def stored_values(world: World) -> dict[str, str]:
     """Return the value in slot `a` of each secret in the store."""
     store = Store(world.store(), world.root("delphi") / "etc/gitmesh/vault/age", ())
     entries = {secret: slots for node in store.nodes() for secret, slots in store.read(node).items()}
     return {secret: slots["a"].value.text() for secret, slots in entries.items()}
 
 
-def kept(world: World) -> dict[str, bytes]:
+def store_files(world: World) -> dict[str, bytes]:
     folder = world.store()
     return {str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
 
 
-def output(world: World) -> tuple[object, ...]:
+def vault_snapshot(world: World) -> tuple[object, ...]:
     """Return the sealed refs and the store, without confirmations and the backup number."""
-    files = kept(world)
+    files = store_files(world)
     state = json.loads(files.pop("_state.json"))
     del state["confirms"], state["backup"]
-    return sealed(world), world.refs("refs/gitmesh/sealed"), files, state
+    return sealed_files(world), world.refs("refs/gitmesh/sealed"), files, state
 
 
 def hand(world: World, name: str, value: bytes | str, text: bytes | None = None) -> bytes:
@@ -115,8 +115,8 @@ def hand(world: World, name: str, value: bytes | str, text: bytes | None = None)
 def deploy_handed(world: World, files: Mapping[str, bytes | None]) -> None:
     """Deploy the clone, then force the published supplied secrets to match `files` (None: absent)."""
     world.commit_push("handed over")
-    done = world.deploy(world.pass_time(DAY))
-    assert done.refusals == ()
+    result = world.deploy(world.pass_time(DAY))
+    assert result.refusals == ()
     deployed = world.deployed()
     held = {path: blob for path, blob in deployed.items() if not path.startswith("handed/")}
     held |= {f"handed/{name}.yaml": blob for name, blob in files.items() if blob is not None}
@@ -125,8 +125,8 @@ def deploy_handed(world: World, files: Mapping[str, bytes | None]) -> None:
         world.send(WHOLE, held)
 
 
-def read_plainly(world: World, file: Path) -> dict[str, str]:
+def read_with_sops(world: World, file: Path) -> dict[str, str]:
     """Decrypt a store file with upstream sops and the recovery key."""
-    done = plain_sops("decrypt", str(file), key=world.root("delphi") / RECOVERY_KEY)
-    secrets = json.loads(done.stdout)["secrets"]
+    result = plain_sops("decrypt", str(file), key=world.root("delphi") / RECOVERY_KEY)
+    secrets = json.loads(result.stdout)["secrets"]
     return {secret: slots["a"]["value"] for secret, slots in secrets.items()}

@@ -13,7 +13,7 @@ from pathlib import Path
 from gitmesh.core.model.record import Record
 from gitmesh.trust.secret import Secret
 from tests.world import World, git
-from tests.years.household import Household
+from tests.years.household import OperatedMesh
 from tests.years.played import Addresses, Application
 
 ASSIGNMENTS = {
@@ -31,7 +31,7 @@ REQUIRES = {
 """An application's requirements, by original name."""
 
 
-def begin(folder: Path) -> World:
+def create_world(folder: Path) -> World:
     """Commit two servers and two applications without deploying them."""
     world = World.begin(folder)
     shutil.rmtree(world.mesh / "assignments")
@@ -44,7 +44,7 @@ def begin(folder: Path) -> World:
     for name, text in ASSIGNMENTS.items():
         world.write(f"assignments/{name}.yaml", text)
     for module in ("notes", "tasks"):
-        Definition(module).write(world)
+        AppModule(module).write(world)
     # Allow only fast-forwards, as `git init --shared` and protected branches do.
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
     world.commit_push("what runs")
@@ -55,7 +55,7 @@ def begin(folder: Path) -> World:
 
 
 @dataclass(frozen=True)
-class Definition:
+class AppModule:
     """An application's module definition.
 
     `names` maps original requirement names to current ones, and `was` to previous ones during a rename.
@@ -67,13 +67,14 @@ class Definition:
     was: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, world: World, module: str) -> Definition:
+    def of(cls, world: World, module: str) -> AppModule:
         """Read the definition from the clone."""
         text = (world.mesh / f"modules/{module}/module.yaml").read_text()
         names = {
-            first: _found(rf"^  ([a-z-]+): \{{{re.escape(said)}", text) for first, said in REQUIRES.items()
+            first: _first_group(rf"^  ([a-z-]+): \{{{re.escape(said)}", text)
+            for first, said in REQUIRES.items()
         }
-        return cls(module, int(_found(r"app:1\.(\d+)@", text)), names)
+        return cls(module, int(_first_group(r"app:1\.(\d+)@", text)), names)
 
     def write(self, world: World) -> None:
         """Write the definition to the clone."""
@@ -100,14 +101,14 @@ requires:
         world.write(f"modules/{self.module}/module.yaml", text)
 
 
-def _found(pattern: str, text: str) -> str:
+def _first_group(pattern: str, text: str) -> str:
     found = re.search(pattern, text, re.MULTILINE)
     assert found is not None, f"no {pattern} in {text}"
     return found[1]
 
 
 @dataclass
-class Software:
+class TrackedApp:
     """The expected data and encryption key of an application, tracked by its permanent identity.
 
     `id`, `server` and `database` are its latest assignment, provider and database requirement name.
@@ -143,25 +144,25 @@ class Software:
             self.id = left[max(left)].assignment
 
 
-def applications() -> list[Software]:
+def initial_applications() -> list[TrackedApp]:
     return [
-        Software("notes_athens", "notes@athens", "postgres@sparta"),
-        Software("tasks_sparta", "tasks@sparta", "postgres@delphi"),
+        TrackedApp("notes_athens", "notes@athens", "postgres@sparta"),
+        TrackedApp("tasks_sparta", "tasks@sparta", "postgres@delphi"),
     ]
 
 
-def first_day(folder: Path) -> World:
+def create_snapshot(folder: Path) -> World:
     """Run the mesh for a day with one item per application, and return a snapshot.
 
     Simulations restore it to the original path, one at a time, because deploys contain origin's path.
     """
     (folder / "lived/world").mkdir(parents=True)
     with Addresses().played() as addresses:
-        house = Household(begin(folder / "lived/world"), addresses, folder / "model")
+        house = OperatedMesh(create_world(folder / "lived/world"), addresses, folder / "model")
         try:
             house.settle()
             assert {each["state"] for each in house.states().values()} == {"applied"}
-            for each in applications():
+            for each in initial_applications():
                 each.at(house.world).keep("1")
             house.live(1)
         finally:

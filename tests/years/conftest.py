@@ -12,7 +12,7 @@ import pytest
 from gitmesh.cli.commands.demo_postgres import find_postgres
 from tests.in_process_git import in_process_git
 from tests.real import require
-from tests.years.beginning import first_day
+from tests.years.beginning import create_snapshot
 from tests.years.year import YEARS, Year
 
 
@@ -23,7 +23,7 @@ def year() -> Iterator[type[Year]]:
     with tempfile.TemporaryDirectory(prefix="gitmesh-year-") as name:
         Path(name).chmod(0o755)
         with in_process_git():
-            begun = first_day(Path(name))
+            begun = create_snapshot(Path(name))
         yield type("Year", (Year,), {"begun": begun})
 
 

@@ -26,38 +26,38 @@ from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.host.node.state import APPLIED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
-from tests.cli.begun import edited
+from tests.cli.begun import apply_edit
 from tests.host.servers import ADDRESS, free_port
 from tests.world import DAY, NODES, World, git
 from tests.years.played import PROGRAMS, Addresses, QuickPostgres
 
-ROUNDS = 20
-ANSWERS = 9
+MAX_PULL_ROUNDS = 20
+MAX_FIXES = 9
 """The limit on successive refusals, and on follow-up steps, per change."""
 VAULT = "delphi"
 """The node that the vault and the controller are on."""
 States = Mapping[str, Mapping[str, Any]]
 """The status of each assignment."""
 
-_SAY = re.compile(r"`([\w-]+): (?!NAME`)([^`]+)` in (\S+\.yaml)")
+_SET_KEY = re.compile(r"`([\w-]+): (?!NAME`)([^`]+)` in (\S+\.yaml)")
 """A fix that sets a key. Excludes new names, because tests never add a third application."""
 _WAS = re.compile(r"set `was: ([\w-]+)` for it in (\S+\.yaml)")
-_UNSAY = re.compile(
+_REMOVE_KEY = re.compile(
     r"remove (?:the leftover )?`([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.yaml)(?! and set)"
 )
-_WRONG = re.compile(r"(?:^(?=\S+ is not )|has no (?:\S+ )?requirement )`([^`]+)`")
-_MEANT = re.compile(r"did you mean `([^`]+)`")
+_UNKNOWN_NAME = re.compile(r"(?:^(?=\S+ is not )|has no (?:\S+ )?requirement )`([^`]+)`")
+_SUGGESTION = re.compile(r"did you mean `([^`]+)`")
 _COPY = re.compile(r"rsync -aHAX --numeric-ids |(mv -T \S+ \S+ \+%s\) && )?mkdir -p \S+ && mv -T ")
-_SAID = re.compile(r"(?:then\b[^;]*?|confirm [\w ]+): (gitmesh assign \S+ \S+ --moved [\w-]+)")
+_CONFIRM_MOVE = re.compile(r"(?:then\b[^;]*?|confirm [\w ]+): (gitmesh assign \S+ \S+ --moved [\w-]+)")
 _CHOICE = re.compile(r"choose one with\n\s+(--\S+ \S+|--\S+)")
 
 
-class Stuck(AssertionError):
+class StuckError(AssertionError):
     """Following gitmesh's instructions made no progress."""
 
 
 @dataclass
-class Household:
+class OperatedMesh:
     """A mesh, its servers and its operator. `model` stores a template PostgreSQL cluster."""
 
     world: World
@@ -88,11 +88,13 @@ class Household:
             patch.setattr("time.time", lambda: float(self.world.now))
             # The fake ssh addresses nodes by name.
             patch.setattr("gitmesh.app.nodes.ssh_forward.route_to", lambda node, _: Route(node))
-            done = CliRunner().invoke(cli, arguments)
-        self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{done.output}")
-        if done.exit_code not in expect:
-            raise Stuck(f"exit code {done.exit_code} of gitmesh {shlex.join(arguments)}:\n{done.output}")
-        return done.output
+            result = CliRunner().invoke(cli, arguments)
+        self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{result.output}")
+        if result.exit_code not in expect:
+            raise StuckError(
+                f"exit code {result.exit_code} of gitmesh {shlex.join(arguments)}:\n{result.output}"
+            )
+        return result.output
 
     def type(self, line: str, where: Path | None = None) -> None:
         """Run a printed command, taking the first choice if it offers several. Raises `StuckError`."""
@@ -100,7 +102,7 @@ class Household:
             given = shlex.split(line)[1:]
             try:
                 self.run(*given, where=where)
-            except Stuck:
+            except StuckError:
                 choice = _CHOICE.search(self.told[-1])
                 if choice is None:
                     raise
@@ -109,13 +111,13 @@ class Household:
         path = f"{PROGRAMS}:{find_postgres()}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "SERVERS": str(self._servers), "PYTHON": sys.executable}
         environment["ROOTS"] = str(self.world.root(VAULT).parent)
-        done = subprocess.run(
+        result = subprocess.run(
             ["bash", "-o", "pipefail", "-c", line],
             cwd=where or self.world.mesh, env=environment, capture_output=True, text=True,
         )  # fmt: skip
-        self.told.append(f"$ {line}\n{done.stdout}{done.stderr}")
-        if done.returncode:
-            raise Stuck(f"{line}\n{done.stderr}")
+        self.told.append(f"$ {line}\n{result.stdout}{result.stderr}")
+        if result.returncode:
+            raise StuckError(f"{line}\n{result.stderr}")
 
     def fetch(self) -> None:
         git(self.world.mesh, "fetch", "-q")
@@ -129,56 +131,57 @@ class Household:
 
     def publish(self, why: str) -> None:
         """Fix all refusals, then commit and push."""
-        for _ in range(ANSWERS):
+        for _ in range(MAX_FIXES):
             refusals = json.loads(self.run("check", "--format", "json", expect=(0, 3)))["refusals"]
             if not refusals:
                 self.world.commit_push(why)
                 return
             self._answer(refusals)
-        raise Stuck(f"it is refused again and again: {refusals}")
+        raise StuckError(f"it is refused again and again: {refusals}")
 
     def _answer(self, refusals: Sequence[Mapping[str, Any]]) -> None:
         """Check on copies that every fix clears its refusal, then apply one."""
         for refusal in refusals:
-            for way in filter(_can_be_gone, refusal["answers"]):
-                copy = _tried(self.world.mesh)
+            for way in filter(_is_applicable, refusal["answers"]):
+                copy = _scratch_copy(self.world.mesh)
                 self._go(way, copy)
                 left = json.loads(self.run("check", "--format", "json", where=copy, expect=(0, 3)))
-                if any(_is_same(refusal, each) for each in left["refusals"]):
-                    raise Stuck(f"{way} leads back to {refusal}")
+                if any(_is_same_refusal(refusal, each) for each in left["refusals"]):
+                    raise StuckError(f"{way} leads back to {refusal}")
                 shutil.rmtree(copy)
         answers = [way for refusal in refusals for way in refusal["answers"]]
-        ways = [*filter(None, map(self._respelt, refusals)), *filter(_can_be_gone, answers)]
+        ways = [*filter(None, map(self._respelt, refusals)), *filter(_is_applicable, answers)]
         ways += [way for way in answers if "remove this entry" in way["text"]]
         ways = [way for way in ways if ("--fresh" in (way["command"] or "")) == self.gives_up] or ways
         if not ways:
-            raise Stuck(f"no way out that one could type: {refusals}")
+            raise StuckError(f"no way out that one could type: {refusals}")
         self._go(ways[self.choose(len(ways))], self.world.mesh)
 
     def _go(self, way: Mapping[str, Any], where: Path) -> None:
         if way["command"]:
             # Fill in the module's new name.
             self.type(
-                re.sub(r"(\S+) NAME$", lambda old: f"{old[1]} {otherwise(old[1])}", way["command"]), where
+                re.sub(r"(\S+) NAME$", lambda old: f"{old[1]} {alternate_name(old[1])}", way["command"]),
+                where,
             )
         elif "file" in way:
             (where / way["file"]).write_text(way["text"])
         elif found := _WAS.search(way["text"]):
             path = where / found[2]
-            path.write_bytes(put(path.read_bytes(), ["requires", otherwise(found[1]), "was"], found[1]))
-        elif found := _UNSAY.search(way["text"]):
-            _unsay(where / found[4], *found.group(1, 2, 3))
-        elif found := _SAY.search(way["text"]):
+            path.write_bytes(put(path.read_bytes(), ["requires", alternate_name(found[1]), "was"], found[1]))
+        elif found := _REMOVE_KEY.search(way["text"]):
+            _remove_setting(where / found[4], *found.group(1, 2, 3))
+        elif found := _SET_KEY.search(way["text"]):
             path, value = where / found[3], read("", f"said: {found[2]}".encode())[0]["said"]
             path.write_bytes(put(path.read_bytes(), [found[1]], value))
         else:
             for edit in way["edits"]:
                 path = where / edit["file"]
-                path.write_bytes(edited(path.read_bytes(), edit))
+                path.write_bytes(apply_edit(path.read_bytes(), edit))
 
     def _respelt(self, refusal: Mapping[str, Any]) -> Mapping[str, Any] | None:
         """Return a fix that applies the refusal's "did you mean" suggestion, or None."""
-        wrong, meant = _WRONG.search(refusal["message"]), _MEANT.search(str(refusal["answers"]))
+        wrong, meant = _UNKNOWN_NAME.search(refusal["message"]), _SUGGESTION.search(str(refusal["answers"]))
         if wrong is None or meant is None:
             return None
         at = refusal["at"]
@@ -195,17 +198,17 @@ class Household:
 
     def see_through(self) -> None:
         """Follow the instructions of status until everything is applied. Raises `StuckError`."""
-        for _ in range(ANSWERS):
+        for _ in range(MAX_FIXES):
             todo = {id_: each["why"] for id_, each in self.states().items() if each["state"] != "applied"}
             if not todo:
                 return
             did = [self.do(why) for whys in todo.values() for why in whys]
             if not any(did):
-                raise Stuck(f"status says nothing that one could do: {todo}")
+                raise StuckError(f"status says nothing that one could do: {todo}")
             if git(self.world.mesh, "status", "--porcelain"):
                 self.publish("what status said")
             self.settle()
-        raise Stuck(f"it is never done: {todo}")
+        raise StuckError(f"it is never done: {todo}")
 
     def do(self, why: str) -> bool:
         """Run the copy and confirmation commands in a status message. Return whether there were any."""
@@ -214,7 +217,7 @@ class Household:
             for found in GUARDED.finditer(why)
             if _COPY.match(found["command"]) or why.endswith("copy the data: ", 0, found.start())
         ]
-        lines += _SAID.findall(GUARDED.sub("", why))
+        lines += _CONFIRM_MOVE.findall(GUARDED.sub("", why))
         for line in lines:
             self.type(line)
         return bool(lines)
@@ -288,12 +291,12 @@ class Household:
         """Deploy main, and pull until no node finds anything new. Raises `StuckError`."""
         self.deploy()
         self._seen.clear()
-        for _ in range(ROUNDS):
+        for _ in range(MAX_PULL_ROUNDS):
             self.world.pass_time(60)
             if not [node for node in self.nodes if self._has_news(node) and self.pull(node)]:
                 self.fetch()
                 return
-        raise Stuck("it does not come to rest")
+        raise StuckError("it does not come to rest")
 
     def _has_news(self, node: str) -> bool:
         """Return whether the node's last pull did work, or its relevant refs changed since."""
@@ -368,12 +371,12 @@ class Household:
             each.stop()
 
 
-def otherwise(name: str) -> str:
+def alternate_name(name: str) -> str:
     """Toggle the `our-` prefix of a module or requirement name."""
     return name.removeprefix("our-") if name.startswith("our-") else f"our-{name}"
 
 
-def _tried(clone: Path) -> Path:
+def _scratch_copy(clone: Path) -> Path:
     """Copy the clone but share its git objects, of which a year creates thousands."""
     copy = clone.with_name("tried")
     left_out = {str(clone / ".git"): ("objects", "gitmesh")}
@@ -382,16 +385,16 @@ def _tried(clone: Path) -> Path:
     return copy
 
 
-def _can_be_gone(way: Mapping[str, Any]) -> bool:
+def _is_applicable(way: Mapping[str, Any]) -> bool:
     """Return whether a fix has a command or a recognised file edit."""
-    return bool(way["command"] or any(each.search(way["text"]) for each in (_SAY, _UNSAY, _WAS)))
+    return bool(way["command"] or any(each.search(way["text"]) for each in (_SET_KEY, _REMOVE_KEY, _WAS)))
 
 
-def _is_same(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+def _is_same_refusal(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
     return all(one[key] == other[key] for key in ("code", "subject", "message"))
 
 
-def _unsay(path: Path, what: str, *within: str | None) -> None:
+def _remove_setting(path: Path, what: str, *within: str | None) -> None:
     """Remove a key, or an item of the list at `within`. An emptied list is removed too."""
     keys = [each for each in within if each]
     if not keys:

@@ -72,7 +72,7 @@ class QuickPostgres(PostgresServer):
             subprocess.run(["cp", "-a", str(self._data), str(self._model)], check=True)
 
 
-class Lost(AssertionError):
+class DataLostError(AssertionError):
     """Application data is missing or unreadable."""
 
 
@@ -105,15 +105,19 @@ class Application:
         try:
             with self.session() as session:
                 rows = {row[0] for row in session.run(f"SELECT what FROM {KEPT}")}
-        except (BackendDownError, RejectedError) as wrong:
-            raise Lost(f"{self.assignment} can't read its database: {wrong}") from None
+        except (BackendDownError, RejectedError) as error:
+            raise DataLostError(f"{self.assignment} can't read its database: {error}") from None
         box = self._box()
         try:
             files = {box.decrypt(each.read_bytes()).decode() for each in (self.directory() / KEPT).glob("*")}
         except CryptoError:
-            raise Lost(f"{self.assignment} has another key than the one that its files need") from None
+            raise DataLostError(
+                f"{self.assignment} has another key than the one that its files need"
+            ) from None
         if rows != files:
-            raise Lost(f"{self.assignment} has {sorted(rows)} in its database and {sorted(files)} in files")
+            raise DataLostError(
+                f"{self.assignment} has {sorted(rows)} in its database and {sorted(files)} in files"
+            )
         return rows
 
     def directory(self) -> Path:
@@ -133,19 +137,19 @@ class Application:
 
     def session(self, login: str | None = None, password: Secret | None = None) -> PostgresSession:
         """Connect to the database, by default with the application's credentials."""
-        said = self._environment()
-        host, _, port = said[f"{self.database}HOST"].rpartition(":")
+        spec = self._environment()
+        host, _, port = spec[f"{self.database}HOST"].rpartition(":")
         password = password or self.secrets()[f"{self.database}PASSWD__FILE"]
         there = self._hosts()[host], int(port)
-        return PostgresSession(*there, login or self.login(), password, said[f"{self.database}NAME"])
+        return PostgresSession(*there, login or self.login(), password, spec[f"{self.database}NAME"])
 
     def _box(self) -> SecretBox:
         return SecretBox(hashlib.sha256(self.secrets()[self.key].reveal()).digest())
 
     def _said(self) -> Mapping[str, Any]:
         """Return the container specification."""
-        said: Mapping[str, Any] = json.loads(self._file("json").read_bytes())
-        return said
+        spec: Mapping[str, Any] = json.loads(self._file("json").read_bytes())
+        return spec
 
     def _environment(self) -> Mapping[str, str]:
         return dict(line.split("=", 1) for line in self._file("environment").read_text().splitlines())
@@ -157,5 +161,5 @@ class Application:
         """Return the host addresses from the node's accepted declaration."""
         accepted = self.root / "var/lib/gitmesh/accepted"
         current = json.loads((accepted / "current.json").read_bytes())["name"]
-        said = json.loads((accepted / current / "declaration.json").read_bytes())
-        return codec.decode_document(Declaration, said, "declaration").addresses
+        spec = json.loads((accepted / current / "declaration.json").read_bytes())
+        return codec.decode_document(Declaration, spec, "declaration").addresses

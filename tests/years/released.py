@@ -32,21 +32,24 @@ KEPT = "since the first release"
 CONFIG = "nodes/athens/var/lib/mesh/gitea/config/app.ini"
 """gitea's container would write this file, but the demo starts no containers."""
 SUPERUSER = "run/gitmesh/secrets/postgres@sparta/postgres/run/secrets/postgres_password_file"
-LISTENS = ("127.0.0.12", 31000)
+POSTGRES_ADDRESS = ("127.0.0.12", 31000)
 """The declared address of sparta's PostgreSQL."""
 _CANARY = """\
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault import store_update
 from tests import canary
 
-store_update.make = canary.marked(store_update.make)
+name = "make" if hasattr(store_update, "make") else "generate_secret"  # renamed after 0.2.0
+setattr(store_update, name, canary.marked(getattr(store_update, name)))
 for kind in (SigningKey, SealingKey):
     kind.generate = classmethod(lambda cls: cls(canary.seed()))
 """
 """Startup code for the archived revision, which prefixes its secrets with the canary."""
-_NOT_SAID = re.compile(r"^(--.*|\\(?!connect ).*|)\n", re.MULTILINE)
+_NON_SQL_LINES = re.compile(r"^(--.*|\\(?!connect ).*|)\n", re.MULTILINE)
 """Comments, empty lines and psql commands."""
-_FILLED = tuple(f"{node}/var/lib/mesh/postgres/data/pgdata/PG_VERSION" for node in ("sparta", "delphi"))
+_PLACEHOLDER_FILES = tuple(
+    f"{node}/var/lib/mesh/postgres/data/pgdata/PG_VERSION" for node in ("sparta", "delphi")
+)
 """Stand-ins for cluster data, because the demo's server stores its files elsewhere."""
 
 
@@ -63,17 +66,17 @@ def unpack(release: str, folder: Path) -> World:
     return world
 
 
-def load(dump: str, password: Secret) -> None:
+def load_dump(dump: str, password: Secret) -> None:
     """Load `pg_dumpall --inserts` output into sparta's PostgreSQL as the superuser."""
     for part in re.split(r"^\\connect ", f"postgres\n{dump}", flags=re.MULTILINE):
         database, _, statements = part.partition("\n")
-        with PostgresSession(*LISTENS, "postgres", password, database) as session:
+        with PostgresSession(*POSTGRES_ADDRESS, "postgres", password, database) as session:
             for statement in statements.split(";\n"):
                 if statement.strip() and "CREATE ROLE postgres" not in statement:
                     session.run(statement)
 
 
-def make(revision: str) -> Path:
+def create_archive(revision: str) -> Path:
     with tempfile.TemporaryDirectory(prefix="gitmesh-released-") as name:
         folder = Path(name)
         folder.chmod(0o755)
@@ -89,7 +92,7 @@ def make(revision: str) -> Path:
             subprocess.run(command, cwd=folder, env=environment, check=True)
 
         gitmesh("demo", "--keep", hellas)
-        _play(hellas, gitmesh)
+        _populate_and_dump(hellas, gitmesh)
         _shrink(hellas)
         (version,) = re.findall(r'__version__ = "(.+)"', (code / "gitmesh/__init__.py").read_text())
         archive = HERE / f"{version}.tar.xz"
@@ -99,19 +102,30 @@ def make(revision: str) -> Path:
         return archive
 
 
-def _play(hellas: Path, gitmesh: Callable[..., None]) -> None:
+def _populate_and_dump(hellas: Path, gitmesh: Callable[..., None]) -> None:
     """Write gitea's data, let the release's own `gitmesh` mark its directories, and dump the server."""
     binaries, password = find_postgres(), hellas / "nodes/sparta" / SUPERUSER
     assert binaries is not None, "no PostgreSQL is installed here (Debian: postgresql)"
-    with PostgresServer(binaries, hellas / "postgres", password, *LISTENS, log=hellas / "postgres.log"):
+    with PostgresServer(
+        binaries, hellas / "postgres", password, *POSTGRES_ADDRESS, log=hellas / "postgres.log"
+    ):
         Application(hellas / "nodes/athens", "gitea@athens").keep(KEPT)
         (hellas / CONFIG).touch()
         gitmesh("pull", "--retry", "--root", hellas / "nodes/athens")  # --retry forces a full pull
-        command = ["pg_dumpall", "--inserts", "-h", LISTENS[0], "-p", str(LISTENS[1]), "-U", "postgres"]
+        command = [
+            "pg_dumpall",
+            "--inserts",
+            "-h",
+            POSTGRES_ADDRESS[0],
+            "-p",
+            str(POSTGRES_ADDRESS[1]),
+            "-U",
+            "postgres",
+        ]
         environment = {**os.environ, "PGPASSWORD": password.read_text()}
         dumped = subprocess.run(command, env=environment, check=True, capture_output=True, text=True).stdout
-    (hellas / DUMP).write_text(_NOT_SAID.sub("", dumped))
-    for path in _FILLED:
+    (hellas / DUMP).write_text(_NON_SQL_LINES.sub("", dumped))
+    for path in _PLACEHOLDER_FILES:
         (hellas / "nodes" / path).parent.mkdir(exist_ok=True)
         (hellas / "nodes" / path).write_text("17\n")
 
@@ -129,4 +143,4 @@ def _shrink(hellas: Path) -> None:
 
 if __name__ == "__main__":
     assert len(sys.argv) == 2, "python -m tests.years.released REVISION"
-    print(make(sys.argv[1]))
+    print(create_archive(sys.argv[1]))

@@ -17,8 +17,8 @@ from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.house import recipes
 from tests.world import DAY, git
-from tests.years.beginning import Definition
-from tests.years.household import Stuck
+from tests.years.beginning import AppModule
+from tests.years.household import StuckError
 from tests.years.played import Application
 from tests.years.year import Year
 
@@ -30,16 +30,16 @@ def notes(lived: Year, node: str) -> Application:
     return Application(lived.world.root(node), f"notes@{node}", "app", "APP__DB__", "APP__KEY__FILE", "/app")
 
 
-def parts(lived: Year) -> list[Path]:
+def backed_up_paths(lived: Year) -> list[Path]:
     return [lived.world.bare, lived.world.store(), lived.world.root("delphi") / "var/lib/gitmesh"]
 
 
 def back_up(lived: Year) -> None:
-    for number, each in enumerate(parts(lived)):
+    for number, each in enumerate(backed_up_paths(lived)):
         subprocess.run(["cp", "-a", each, lived.world.folder / f"backup-{number}"], check=True)
 
 
-def pulls(lived: Year, rounds: int) -> None:
+def pull_rounds(lived: Year, rounds: int) -> None:
     for _ in range(rounds):
         lived.world.pass_time(60)
         for node in lived.house.nodes:
@@ -47,7 +47,7 @@ def pulls(lived: Year, rounds: int) -> None:
     lived.house.fetch()
 
 
-def run(lived: Year, block: str) -> None:
+def run_recipe(lived: Year, block: str) -> None:
     """Run a recipe in a mesh where delphi is the controller and the vault's node."""
     root = lived.world.root("delphi")
     for line in block.splitlines():
@@ -67,11 +67,11 @@ def run(lived: Year, block: str) -> None:
 
 
 def restore(lived: Year) -> None:
-    for number, each in enumerate(parts(lived)):
+    for number, each in enumerate(backed_up_paths(lived)):
         shutil.rmtree(each)
         subprocess.run(["cp", "-a", lived.world.folder / f"backup-{number}", each], check=True)
     git(lived.world.mesh, "branch", "--set-upstream-to", "origin/main")
-    run(lived, recipes()["Resume deployments"][0])
+    run_recipe(lived, recipes()["Resume deployments"][0])
 
 
 def change(lived: Year, *lines: str) -> None:
@@ -84,10 +84,10 @@ def status(lived: Year) -> str:
     return lived.house.run("status", expect=(0, 1))
 
 
-def way_out(lived: Year) -> None:
+def recover_newer_secrets(lived: Year) -> None:
     (block,) = recipes()[SECTION]
-    run(lived, block)
-    pulls(lived, 1)
+    run_recipe(lived, block)
+    pull_rounds(lived, 1)
     lived.house.settle()
     assert "all services are healthy" in status(lived), status(lived)
 
@@ -97,49 +97,49 @@ def secrets(lived: Year, node: str) -> dict[Path, bytes]:
     return {each: each.read_bytes() for each in found if each.is_file()}
 
 
-def test_a_node_keeps_its_key_and_the_vault_gets_it_back(lived: Year) -> None:
+def test_vault_recovers_a_key_from_its_node(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign notes sparta --pin database=postgres@sparta", "rotate notes@athens.database")
     notes(lived, "sparta").keep("x")
     had = secrets(lived, "sparta")
     restore(lived)
-    pulls(lived, 3)
+    pull_rounds(lived, 3)
     shutil.rmtree(lived.world.root("sparta") / "run")
     lived.house.live(1)
-    pulls(lived, 1)
+    pull_rounds(lived, 1)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     assert secrets(lived, "sparta") == had
     assert "try: gitmesh vault recover" in status(
         lived
     ) and "recover-vault.md#recover-newer-secrets" in status(lived)
-    way_out(lived)
+    recover_newer_secrets(lived)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     # The vault can now deliver the key to a node that lost its state.
     for each in ("run", "var/lib/gitmesh/accepted"):
         shutil.rmtree(lived.world.root("sparta") / each)
-    pulls(lived, 1)
+    pull_rounds(lived, 1)
     assert notes(lived, "sparta").kept() == {"x"}
 
 
-def test_the_way_out_at_once_with_a_server_that_is_newer_than_the_backup(lived: Year) -> None:
+def test_immediate_recovery_with_a_server_newer_than_the_backup(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign postgres athens", "rotate postgres@sparta.superuser")
     change(lived, "assign notes sparta --pin database=postgres@athens", "rotate notes@athens.database")
     change(lived, "rotate notes@athens.database")
     notes(lived, "sparta").keep("x")
     restore(lived)
-    way_out(lived)
+    recover_newer_secrets(lived)
     change(lived, "rotate notes@sparta.database", "rotate notes@athens.database")
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     assert "all services are healthy" in status(lived)
 
 
-def test_no_plan_says_that_the_store_begins_anew(lived: Year) -> None:
+def test_plan_never_shows_an_empty_vault_store(lived: Year) -> None:
     lived.house.run("assign", "gitmesh-vault", "delphi", "--fresh", "store")
     assert "begin-empty" not in lived.house.run("plan")
 
 
-def test_the_store_goes_to_another_place_without_the_recovery_key(lived: Year) -> None:
+def test_store_moves_without_the_recovery_key(lived: Year) -> None:
     lived.house.run("place", "gitmesh-vault@delphi", "store", "/srv/vault")
     lived.house.publish("it has a disk of its own")
     lived.house.settle()
@@ -156,7 +156,7 @@ PIN, MOVE = "pin notes@athens database postgres@delphi", "move notes@athens delp
 RESTORED = "sudo gitmesh deploy --restored"
 
 
-def changes(lived: Year, *lines: str) -> None:
+def change_one_by_one(lived: Year, *lines: str) -> None:
     for line in lines:
         change(lived, line)
         if line.startswith(("move", "pin")):
@@ -179,10 +179,10 @@ def record(lived: Year) -> Record:
     return from_json(json.loads(lived.world.deployed()["record.json"]))
 
 
-def goes_on(lived: Year, node: str, words: set[str]) -> None:
+def assert_keeps_running(lived: Year, node: str, words: set[str]) -> None:
     """Assert that notes keeps its data and stays healthy over several pulls."""
     for _ in range(3):
-        pulls(lived, 1)
+        pull_rounds(lived, 1)
         assert notes(lived, node).kept() == words
     assert "all services are healthy" in status(lived), status(lived)
 
@@ -208,107 +208,111 @@ HISTORIES = {
 
 
 @pytest.mark.parametrize("history", HISTORIES)
-def test_the_record_is_made_again_from_mains_commits(lived: Year, history: str) -> None:
+def test_record_is_rebuilt_from_the_history_of_main(lived: Year, history: str) -> None:
     node, *lines = HISTORIES[history]
     back_up(lived)
-    changes(lived, *lines)
+    change_one_by_one(lived, *lines)
     notes(lived, node).keep("x")
     words, before = notes(lived, node).kept(), record(lived)
     lose_host(lived)
     push(lived)
     if history == "a-move-that-moved-names-no-more":
         lived.house.deploy()  # as the hook does
-    run(lived, RESTORED)
+    run_recipe(lived, RESTORED)
     lived.house.run("audit")
-    goes_on(lived, node, words)
+    assert_keeps_running(lived, node, words)
     lived.house.live(1)
-    goes_on(lived, node, words)
+    assert_keeps_running(lived, node, words)
     assert {each.where for each in record(lived).orphans.values()} >= {
         each.where for each in before.orphans.values()
     }
 
 
-def test_nothing_is_published_while_main_is_refused_and_no_purge_is_guessed(lived: Year) -> None:
+def test_restore_publishes_nothing_until_a_purge_is_resolved(lived: Year) -> None:
     back_up(lived)
-    changes(lived, PIN, MOVE, "purge o2 --yes")
+    change_one_by_one(lived, PIN, MOVE, "purge o2 --yes")
     notes(lived, "delphi").keep("x")
     words = notes(lived, "delphi").kept()
     lose_host(lived)
     push(lived)
     stood = lived.world.deployed()
-    with pytest.raises(Stuck, match=r"(?s)gitmesh purge o2 --done.*nothing was published.*deploy --restored"):
-        run(lived, RESTORED)
+    with pytest.raises(
+        StuckError, match=r"(?s)gitmesh purge o2 --done.*nothing was published.*deploy --restored"
+    ):
+        run_recipe(lived, RESTORED)
     assert lived.world.deployed() == stood
     lived.house.run("purge", "o2", "--done")
     lived.world.commit_push()
-    run(lived, RESTORED)
-    goes_on(lived, "delphi", words)
+    run_recipe(lived, RESTORED)
+    assert_keeps_running(lived, "delphi", words)
     assert set(record(lived).orphans) == {"o1001", "o1002"}
 
 
-def test_a_clone_brings_the_deploys_back_and_the_backups_main_is_not_published(lived: Year) -> None:
+def test_outdated_main_is_rejected_and_a_clone_restores_deploys(lived: Year) -> None:
     back_up(lived)
-    changes(lived, MOVE)
+    change_one_by_one(lived, MOVE)
     words, before = notes(lived, "delphi").kept(), record(lived)
     lose_host(lived)
     for node in lived.house.nodes:
         lived.house.pull(node)
-    with pytest.raises(Stuck, match="main comes from a backup"):
-        run(lived, RESTORED)
+    with pytest.raises(StuckError, match="main comes from a backup"):
+        run_recipe(lived, RESTORED)
     (line,) = re.findall(
         "`(git push --atomic .*)`",
         (Path(__file__).parents[2] / "docs/how-to/restore-git-host.md").read_text(),
     )
-    run(lived, f"{line}\n{RESTORED}")
-    goes_on(lived, "delphi", words)
+    run_recipe(lived, f"{line}\n{RESTORED}")
+    assert_keeps_running(lived, "delphi", words)
     assert record(lived) == before
 
 
-def test_a_node_has_no_older_database_copied_over_the_one_it_worked_with(lived: Year) -> None:
+def test_older_database_is_not_copied_over_the_one_in_use(lived: Year) -> None:
     back_up(lived)
     base = git(lived.world.mesh, "rev-parse", "HEAD").strip()
-    changes(lived, PIN, MOVE)
+    change_one_by_one(lived, PIN, MOVE)
     notes(lived, "delphi").keep("x")
     words = notes(lived, "delphi").kept()
     lose_host(lived)
     git(lived.world.mesh, "reset", "--soft", base)
     lived.world.commit_push("squashed")
-    run(lived, RESTORED)
-    pulls(lived, 3)
-    said = " ".join(lived.house.states()["notes@delphi"]["why"])
-    assert "copy nothing" in said and "copy the data: " not in said, said
+    run_recipe(lived, RESTORED)
+    pull_rounds(lived, 3)
+    output = " ".join(lived.house.states()["notes@delphi"]["why"])
+    assert "copy nothing" in output and "copy the data: " not in output, output
     lived.house.see_through()
     assert notes(lived, "delphi").kept() == words
 
 
-def test_the_timer_renews_nothing_that_nodes_have_left_behind(lived: Year) -> None:
+def test_deploy_older_than_node_reports_is_not_renewed(lived: Year) -> None:
     back_up(lived)
-    changes(lived, MOVE)
+    change_one_by_one(lived, MOVE)
     notes(lived, "delphi").keep("x")
     words = notes(lived, "delphi").kept()
     lose_host(lived)
     stood = lived.world.deployed()
     for node in lived.house.nodes:
         lived.house.pull(node)
-    with pytest.raises(Stuck, match=r"(?s)accepted deploy.*restore-git-host\.md.*deploy --restored"):
+    with pytest.raises(StuckError, match=r"(?s)accepted deploy.*restore-git-host\.md.*deploy --restored"):
         lived.house.live(1)
     assert lived.world.deployed() == stood
     push(lived)
-    run(lived, RESTORED)
+    run_recipe(lived, RESTORED)
     lived.house.live(1)
-    goes_on(lived, "delphi", words)
+    assert_keeps_running(lived, "delphi", words)
 
 
 @pytest.mark.parametrize("ahead", [0, 10**9], ids=["another", "later"])
-def test_a_node_that_lies_holds_deploys_until_main_revokes_it(lived: Year, ahead: int) -> None:
+def test_false_report_blocks_deploys_until_the_node_is_revoked(lived: Year, ahead: int) -> None:
     world, ref = lived.world, "refs/gitmesh/report/athens"
-    said = from_payload(Report, read_unverified(world.files(ref)["report.json"], DocumentKind.REPORT).payload)
-    lie = replace(said, deploy_seq=said.deploy_seq + ahead, deploy_sha256="0" * 64)
+    report = from_payload(
+        Report, read_unverified(world.files(ref)["report.json"], DocumentKind.REPORT).payload
+    )
+    lie = replace(report, deploy_seq=report.deploy_seq + ahead, deploy_sha256="0" * 64)
     world.send(ref, {"report.json": sign_document(lie, [world.installed("athens").sign()])})
     lived.house.deploy()  # with nothing to publish
     world.pass_time(DAY)
     stood = world.deployed()
-    with pytest.raises(Stuck) as held:
+    with pytest.raises(StuckError) as held:
         lived.house.deploy()
     lived.house.type(re.findall(r"gitmesh node revoke \w+", str(held.value))[0])
     lived.house.publish("it lies")
@@ -328,40 +332,40 @@ def keep_main_alone(lived: Year, *kept: str) -> None:
 
 
 @pytest.mark.parametrize("kept", [(), ("refs/gitmesh/fresh",)], ids=["nothing else", "some refs"])
-def test_a_record_that_is_lost_is_not_taken_for_an_empty_one(lived: Year, kept: tuple[str, ...]) -> None:
+def test_lost_record_is_not_treated_as_empty(lived: Year, kept: tuple[str, ...]) -> None:
     for names, was in (({"key": "our-key"}, {"key": "key"}), ({"key": "our-key"}, {})):
         now = lived.definition(0)
-        Definition(now.module, names={**now.names, **names}, was=was).write(lived.world)
+        AppModule(now.module, names={**now.names, **names}, was=was).write(lived.world)
         lived.house.merge("its key is called otherwise")
     keep_main_alone(lived, *kept)
-    with pytest.raises(Stuck, match="deploy --restored"):
+    with pytest.raises(StuckError, match="deploy --restored"):
         lived.house.deploy()
-    run(lived, RESTORED)
+    run_recipe(lived, RESTORED)
     lived.house.run("audit")
-    goes_on(lived, "athens", {"1"})
+    assert_keeps_running(lived, "athens", {"1"})
 
 
-def test_a_first_deploy_upon_nothing_is_made_good(lived: Year) -> None:
+def test_restore_repairs_an_accidental_first_deploy(lived: Year) -> None:
     change(lived, "unassign tasks sparta")
     before = record(lived)
     keep_main_alone(lived)
     lived.house.deploy()  # as the hook does, before any node has reported
-    pulls(lived, 1)
-    with pytest.raises(Stuck) as held:
-        run(lived, RESTORED)
+    pull_rounds(lived, 1)
+    with pytest.raises(StuckError) as held:
+        run_recipe(lived, RESTORED)
     lived.house.type(re.findall("try: (.*)", str(held.value))[0])
-    run(lived, RESTORED)
+    run_recipe(lived, RESTORED)
     lived.house.run("audit")
-    goes_on(lived, "athens", {"1"})
+    assert_keeps_running(lived, "athens", {"1"})
     assert list(record(lived).orphans.values()) == list(before.orphans.values())
 
 
-def say_first_deployed(lived: Year) -> None:
-    with pytest.raises(Stuck) as held:
-        run(lived, RESTORED)
+def declare_first_deploy(lived: Year) -> None:
+    with pytest.raises(StuckError) as held:
+        run_recipe(lived, RESTORED)
     (line,) = re.findall(r"git commit --allow-empty -m 'First deployed: \w+' && git push", str(held.value))
     lived.house.type(f"{line} origin main")
-    run(lived, RESTORED)
+    run_recipe(lived, RESTORED)
     lived.house.run("audit")
 
 
@@ -376,11 +380,11 @@ def test_drafts_that_were_never_deployed_can_be_left_out(lived: Year) -> None:
     git(world.mesh, "read-tree", "-u", "--reset", ran)
     world.commit_push("what was deployed")
     keep_main_alone(lived)
-    say_first_deployed(lived)
-    goes_on(lived, "athens", {"1"})
+    declare_first_deploy(lived)
+    assert_keeps_running(lived, "athens", {"1"})
 
 
-def test_renewals_upon_nothing_are_made_good(lived: Year) -> None:
+def test_restore_repairs_renewals_of_an_accidental_first_deploy(lived: Year) -> None:
     change(lived, "unassign tasks sparta")
     lived.house.live(1)
     before = record(lived)
@@ -388,25 +392,25 @@ def test_renewals_upon_nothing_are_made_good(lived: Year) -> None:
     for _ in range(2):
         lived.house.deploy()  # as the timer does, while no node knows the new host
         lived.world.pass_time(DAY)
-    pulls(lived, 1)
-    say_first_deployed(lived)
-    goes_on(lived, "athens", {"1"})
+    pull_rounds(lived, 1)
+    declare_first_deploy(lived)
+    assert_keeps_running(lived, "athens", {"1"})
     assert list(record(lived).orphans.values()) == list(before.orphans.values())
 
 
-def test_the_first_names_of_what_is_unassigned_hold_a_first_deploy_too(lived: Year) -> None:
+def test_renames_of_unassigned_services_block_a_first_deploy(lived: Year) -> None:
     names = {**lived.definition(1).names, "key": "our-key"}
     for was in ({"key": "key"}, {}):
-        Definition("tasks", names=names, was=was).write(lived.world)
+        AppModule("tasks", names=names, was=was).write(lived.world)
         lived.world.commit_push()
     lived.house.run("unassign", "tasks", "sparta")
     lived.world.commit_push()
     keep_main_alone(lived)
-    with pytest.raises(Stuck, match="tasks_sparta ran before"):
+    with pytest.raises(StuckError, match="tasks_sparta ran before"):
         lived.house.deploy()
 
 
-def test_a_fresh_key_that_was_taken_back_before_any_deploy_replaces_none(lived: Year) -> None:
+def test_fresh_key_reverted_before_deploy_replaces_nothing(lived: Year) -> None:
     back_up(lived)
     lived.house.run("assign", "notes", "athens", "--fresh", "key")
     git(lived.world.mesh, "commit", "-qam", "a mistake")
@@ -414,11 +418,11 @@ def test_a_fresh_key_that_was_taken_back_before_any_deploy_replaces_none(lived: 
     lived.house.merge("later")
     lose_host(lived)
     push(lived)
-    run(lived, RESTORED)
-    goes_on(lived, "athens", {"1"})
+    run_recipe(lived, RESTORED)
+    assert_keeps_running(lived, "athens", {"1"})
 
 
-def test_a_vault_that_went_back_makes_no_other_key_for_a_service_that_moves(lived: Year) -> None:
+def test_outdated_vault_keeps_the_key_of_a_moving_service(lived: Year) -> None:
     house, root, saved = lived.house, lived.world.root("delphi"), lived.world.folder / "snapshot"
     store = lived.world.store()
     shutil.copytree(store, saved)
@@ -439,7 +443,7 @@ def test_a_vault_that_went_back_makes_no_other_key_for_a_service_that_moves(live
     assert "all services are healthy" in status(lived)
 
 
-def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(lived: Year) -> None:
+def test_database_newer_than_the_backup_is_not_recreated(lived: Year) -> None:
     change(lived, "assign postgres delphi")
     back_up(lived)
     cluster, saved = lived.house.cluster("postgres@delphi"), lived.world.folder / "cluster"
@@ -451,29 +455,29 @@ def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(
         shutil.rmtree(cluster)
         subprocess.run(["cp", "-a", saved, cluster], check=True)
     restore(lived)
-    run(lived, *recipes()[SECTION])
-    pulls(lived, 5)
+    run_recipe(lived, *recipes()[SECTION])
+    pull_rounds(lived, 5)
     assert "has lost the database notes_sparta" in status(lived)
     change(lived, "assign notes sparta --fresh database")
     assert "all services are healthy" in status(lived)
 
 
-def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(lived: Year) -> None:
+def test_key_lost_with_the_vault_node_requires_fresh(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign notes delphi --pin database=postgres@sparta")
     notes(lived, "delphi").keep("x")
     for each in ("run", "var/lib/mesh/notes"):
         shutil.rmtree(lived.world.root("delphi") / each)
     restore(lived)
-    run(lived, *recipes()[SECTION])
-    pulls(lived, 3)
-    said = status(lived)
-    assert "generated a new value after a restore" in said
+    run_recipe(lived, *recipes()[SECTION])
+    pull_rounds(lived, 3)
+    output = status(lived)
+    assert "generated a new value after a restore" in output
     assert not (lived.world.root("delphi") / "run/gitmesh/secrets/notes@delphi").exists()
     lived.house.run("assign", "notes", "delphi", "--fresh", "key")
     lived.house.publish("its key is lost")
     lived.house.deploy()
-    pulls(lived, 3)
+    pull_rounds(lived, 3)
     assert "`files` of notes_delphi is expected" in status(lived)
     change(lived, "assign notes delphi --fresh files")
     assert "all services are healthy" in status(lived), status(lived)

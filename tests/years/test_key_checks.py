@@ -10,20 +10,20 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.deploy.operators import ADA, BOB, appoint, approve
+from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
 from tests.house import recipes
 from tests.world import git
-from tests.years.beginning import Definition
+from tests.years.beginning import AppModule
 from tests.years.test_all_restored import (
     SECTION,
     back_up,
     change,
-    changes,
+    change_one_by_one,
     notes,
-    pulls,
+    pull_rounds,
     record,
     restore,
-    run,
+    run_recipe,
     secrets,
     status,
 )
@@ -36,14 +36,14 @@ pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
 
 
 def rename_module(lived: Year) -> None:
-    Definition("our-notes").write(lived.world)
+    AppModule("our-notes").write(lived.world)
     git(lived.world.mesh, "mv", "assignments/sparta/notes.yaml", "assignments/sparta/our-notes.yaml")
     lived.world.edit("assignments/sparta/our-notes.yaml", ["as"], "notes_sparta")
 
 
 def rename_key(lived: Year) -> None:
-    names = {**Definition("notes").names, "key": "our-key"}
-    Definition("notes", names=names, was={"key": "key"}).write(lived.world)
+    names = {**AppModule("notes").names, "key": "our-key"}
+    AppModule("notes", names=names, was={"key": "key"}).write(lived.world)
 
 
 CHANGES: dict[str, tuple[Callable[[Year], object], str]] = {
@@ -55,7 +55,7 @@ CHANGES: dict[str, tuple[Callable[[Year], object], str]] = {
 """Each change, with the resulting assignment id."""
 
 
-def go_on(lived: Year, signed: bool = False) -> None:
+def deploy_and_confirm(lived: Year, signed: bool = False) -> None:
     """Deploy main, then deploy again with the nodes' confirmations."""
     if signed:
         approve(lived.world, ADA, BOB)
@@ -68,42 +68,42 @@ def recover(lived: Year) -> None:
     """Recover the vault without updating servers, which may still run under an old node name."""
     for node in lived.house.nodes * 2:
         lived.world.pull(node)
-    run(lived, recipes()[SECTION][0])
+    run_recipe(lived, recipes()[SECTION][0])
     for node in lived.house.nodes * 3:
         lived.world.pull(node)
     lived.house.settle()
 
 
-def held_back(lived: Year, how: str, *, early: bool = False, signed: bool = False) -> str:
+def provoke_key_mismatch(lived: Year, how: str, *, early: bool = False, signed: bool = False) -> str:
     """Restore a backup that lacks a service's key, apply change `how`, and return the status message.
 
     With `early`, the change reaches main before `deploy --restored`.
     """
     change_it, id_ = CHANGES[how]
     if signed:
-        appoint(lived.world)
-        go_on(lived, signed)
+        appoint_approvers(lived.world)
+        deploy_and_confirm(lived, signed)
     back_up(lived)
     lived.house.run("assign", "notes", "sparta", "--pin", "database=postgres@sparta")
     lived.house.publish("it is new")
-    go_on(lived, signed)
+    deploy_and_confirm(lived, signed)
     notes(lived, "sparta").keep("x")
     if not early:
         restore(lived)
-        pulls(lived, 2)
+        pull_rounds(lived, 2)
     change_it(lived)
     lived.house.publish("it changes")
     if early:
         restore(lived)
-    go_on(lived, signed)
+    deploy_and_confirm(lived, signed)
     if "try: gitmesh vault recover" in status(lived):  # cannot recover a key whose id changed
         recover(lived)
-    said = " ".join(lived.house.states()[id_]["why"])
-    assert "differs from the one that notes@sparta" in said and "#recover-newer-secrets" in said, status(
+    output = " ".join(lived.house.states()[id_]["why"])
+    assert "differs from the one that notes@sparta" in output and "#recover-newer-secrets" in output, status(
         lived
     )
     assert not list(lived.world.root("delphi").glob("run/gitmesh/secrets/notes*"))
-    return said
+    return output
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def held_back(lived: Year, how: str, *, early: bool = False, signed: bool = Fals
     ],
 )
 def test_no_service_starts_with_another_key(lived: Year, how: str, early: bool, signed: bool) -> None:
-    held_back(lived, how, early=early, signed=signed)
+    provoke_key_mismatch(lived, how, early=early, signed=signed)
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
     lived.house.publish("it is taken back")
     if signed:
@@ -140,18 +140,18 @@ FRESH_KEY = r"gitmesh assign \S+ \S+ --fresh key"
 @pytest.mark.parametrize(
     "ways", [[FRESH_KEY], [r"gitmesh node revoke \w+", FRESH_KEY]], ids=["fresh", "lost"]
 )
-def test_another_key_is_taken_where_a_commit_says_so(lived: Year, ways: list[str]) -> None:
-    why = held_back(lived, "move")
+def test_fresh_accepts_a_different_key(lived: Year, ways: list[str]) -> None:
+    why = provoke_key_mismatch(lived, "move")
     for way in ways:
         lived.house.type(re.findall(way, why)[0])
         lived.house.publish("the old key is given up")
         lived.house.settle()
-        pulls(lived, 1)
+        pull_rounds(lived, 1)
         why = " ".join(lived.house.states()["notes@delphi"]["why"])
     assert "notes@delphi.key" not in why
 
 
-def test_a_server_gets_no_other_administrators_password(lived: Year) -> None:
+def test_server_rejects_a_different_administrator_password(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign postgres athens")
     had = (lived.world.root("athens") / "run/gitmesh/secrets/postgres@athens").rglob("*")
@@ -172,10 +172,10 @@ def test_a_server_gets_no_other_administrators_password(lived: Year) -> None:
     assert "all services are healthy" in status(lived), status(lived)
 
 
-def test_a_service_without_a_directory_keeps_its_key_though_its_new_node_pulls_late(lived: Year) -> None:
+def test_service_without_a_directory_keeps_its_key_on_a_late_pull(lived: Year) -> None:
     house, file = lived.house, lived.world.mesh / "modules/rows/module.yaml"
     back_up(lived)
-    Definition("rows").write(lived.world)
+    AppModule("rows").write(lived.world)
     file.write_text(re.sub(r"  files: .*\n|    mounts:\n.*\n", "", file.read_text()))
     change(lived, "assign rows sparta --pin database=postgres@delphi")
     had = {each: value for each, value in secrets(lived, "sparta").items() if "app__key" in each.name}
@@ -186,7 +186,7 @@ def test_a_service_without_a_directory_keeps_its_key_though_its_new_node_pulls_l
     house.settle()
     house.live(2)
     house.nodes.append("athens")
-    pulls(lived, 2)
+    pull_rounds(lived, 2)
     assert "differs from the one that rows@sparta used" in status(lived)
     assert not any("rows@" in str(each) for each in secrets(lived, "athens"))
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
@@ -197,14 +197,14 @@ def test_a_service_without_a_directory_keeps_its_key_though_its_new_node_pulls_l
     assert "all services are healthy" in status(lived), status(lived)
 
 
-def test_a_key_that_the_vault_replaces_knowingly_is_taken(lived: Year) -> None:
+def test_deliberately_replaced_key_is_accepted(lived: Year) -> None:
     tasks, anew = lived.software[1], ("unassign tasks sparta", "purge o1 o2 --yes", "purge o1 o2 --done")
     keys = [tasks.at(lived.world).secrets()["APP__KEY__FILE"].reveal()]
     for lines in (
         (*anew, "assign tasks sparta --pin database=postgres@delphi"),
         ("assign tasks sparta --fresh key",),
     ):
-        changes(lived, *lines)
+        change_one_by_one(lived, *lines)
         keys.append(tasks.at(lived.world).secrets()["APP__KEY__FILE"].reveal())
     assert len(set(keys)) == 3 and "all services are healthy" in status(lived), status(lived)
 
@@ -216,7 +216,7 @@ def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
     back_up(lived)
     change(lived, "assign notes sparta --pin database=postgres@sparta")
     had = {each: value for each, value in secrets(lived, "sparta").items() if "app__key" in each.name}
-    changes(lived, "unassign notes sparta", "purge o2 --yes", "purge o2 --done")
+    change_one_by_one(lived, "unassign notes sparta", "purge o2 --yes", "purge o2 --done")
     assert [each.kind for each in record(lived).orphans.values()] == ["resource"]
     restore(lived)
     lived.house.run("assign", "notes", "sparta", "--pin", "database=postgres@sparta")
@@ -226,9 +226,11 @@ def test_a_key_outlasts_the_purge_of_some_of_its_data(lived: Year) -> None:
     assert had.items() <= secrets(lived, "sparta").items()
 
 
-def test_a_password_that_nobody_has_any_more_can_be_given_up(lived: Year) -> None:
+def test_lost_password_can_be_abandoned(lived: Year) -> None:
     back_up(lived)
-    changes(lived, "assign postgres athens", "unassign postgres athens", "purge o1 --yes", "purge o1 --done")
+    change_one_by_one(
+        lived, "assign postgres athens", "unassign postgres athens", "purge o1 --yes", "purge o1 --done"
+    )
     restore(lived)
     recover(lived)
     for each in lived.world.root("athens").glob("var/lib/gitmesh/accepted/*/left/*"):
@@ -242,7 +244,7 @@ def test_a_password_that_nobody_has_any_more_can_be_given_up(lived: Year) -> Non
     assert "all services are healthy" in status(lived), status(lived)
 
 
-def test_no_machine_is_waited_for_where_another_has_had_that_very_key(lived: Year) -> None:
+def test_offline_node_is_not_awaited_if_another_had_the_key(lived: Year) -> None:
     house = lived.house
     house.nodes.remove("athens")  # it is off
     house.run("move", "tasks@sparta", "athens")
@@ -260,13 +262,13 @@ def test_no_machine_is_waited_for_where_another_has_had_that_very_key(lived: Yea
     assert house.states()["tasks@delphi"]["state"] == "applied"
 
 
-def test_a_key_that_the_vault_takes_back_still_replaces_those_before_it(lived: Year) -> None:
+def test_recovered_key_still_supersedes_earlier_keys(lived: Year) -> None:
     house = lived.house
     back_up(lived)
     change(lived, "assign tasks sparta --fresh key")
     lived.world.edit("assignments/sparta/tasks.yaml", ["fresh"], False)
     house.merge("that has counted")
-    changes(lived, "move tasks@sparta athens")
+    change_one_by_one(lived, "move tasks@sparta athens")
     lived.world.write("rotations.yaml", "tasks@athens.key: 2\n")
     lived.world.edit("assignments/athens/tasks.yaml", ["fresh"], ["key"])
     house.merge("a second new key")
@@ -284,7 +286,7 @@ def test_a_key_that_the_vault_takes_back_still_replaces_those_before_it(lived: Y
 
 
 @pytest.mark.parametrize("how", ["fresh", "handed twice"])
-def test_a_key_that_was_replaced_by_mistake_comes_back(lived: Year, how: str) -> None:
+def test_accidentally_replaced_key_is_recovered(lived: Year, how: str) -> None:
     house, world, file = lived.house, lived.world, lived.world.folder / "value"
     module, key = "modules/notes/module.yaml", "notes@athens.key"
     handed = {"module": "secret", "takes": "never", "source": "operator"}
@@ -309,7 +311,7 @@ def test_a_key_that_was_replaced_by_mistake_comes_back(lived: Year, how: str) ->
     lived.holds()
     assert "has a new value" not in status(lived)
 
-    Definition("notes").write(world)
+    AppModule("notes").write(world)
     (world.mesh / f"handed/{key}.yaml").unlink()
     house.merge("the vault keeps it")
     change(lived, "move notes@athens delphi")

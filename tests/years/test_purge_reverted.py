@@ -7,51 +7,51 @@ import re
 import pytest
 
 from tests.world import git
-from tests.years.test_older_copy import USUAL, at
-from tests.years.test_too_early import merged, says, why
+from tests.years.test_older_copy import USUAL, node_path
+from tests.years.test_too_early import deploy_and_pull, run_and_deploy, status_message
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8", "D5")]
 WHAT = {"files": f"{USUAL} on athens", "database": "of postgres@sparta"}
 
 
-def runs(lived: Year) -> bool:
+def is_applied(lived: Year) -> bool:
     return lived.house.states()["notes@athens"]["state"] == "applied"
 
 
-def purged_and_reverted(lived: Year, name: str, *pulling: str) -> None:
+def purge_and_revert(lived: Year, name: str, *pulling: str) -> None:
     house = lived.house
     lived.world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
-    says(lived, "unassign notes athens", *house.nodes)
+    run_and_deploy(lived, "unassign notes athens", *house.nodes)
     (orphan,) = re.findall(rf"\b(o\d+)\b.*{WHAT[name]}", house.run("purge"))
-    says(lived, f"purge {orphan} --yes", *pulling)
+    run_and_deploy(lived, f"purge {orphan} --yes", *pulling)
     git(lived.world.mesh, "revert", "--no-commit", "HEAD", "HEAD~")
-    merged(lived, "back", *house.nodes)
+    deploy_and_pull(lived, "back", *house.nodes)
 
 
 @pytest.mark.parametrize("name", WHAT)
-def test_what_was_not_purged_yet_is_taken_up(lived: Year, name: str) -> None:
-    purged_and_reverted(lived, name)
+def test_data_that_was_not_purged_yet_is_reused(lived: Year, name: str) -> None:
+    purge_and_revert(lived, name)
     lived.house.settle()
-    assert runs(lived)
+    assert is_applied(lived)
     lived.holds()
 
 
 @pytest.mark.parametrize("name", WHAT)
-def test_what_was_purged_waits_until_it_is_to_begin_anew(lived: Year, name: str) -> None:
-    purged_and_reverted(lived, name, *lived.house.nodes)
+def test_purged_service_waits_for_fresh(lived: Year, name: str) -> None:
+    purge_and_revert(lived, name, *lived.house.nodes)
     fresh = f"assign notes athens --fresh {name}"
-    assert not runs(lived) and fresh in why(lived, "notes@athens")
-    says(lived, fresh, *lived.house.nodes)
+    assert not is_applied(lived) and fresh in status_message(lived, "notes@athens")
+    run_and_deploy(lived, fresh, *lived.house.nodes)
     lived.house.settle()
-    assert runs(lived)
+    assert is_applied(lived)
 
 
-def test_what_was_purged_goes_on_with_a_backup(lived: Year) -> None:
-    copy(at(lived, "athens", USUAL), lived.world.folder / "backup")
-    purged_and_reverted(lived, "files", *lived.house.nodes)
-    assert not runs(lived)
-    copy(lived.world.folder / "backup", at(lived, "athens", USUAL))
+def test_purged_service_resumes_from_a_backup(lived: Year) -> None:
+    copy(node_path(lived, "athens", USUAL), lived.world.folder / "backup")
+    purge_and_revert(lived, "files", *lived.house.nodes)
+    assert not is_applied(lived)
+    copy(lived.world.folder / "backup", node_path(lived, "athens", USUAL))
     lived.house.settle()
     lived.holds()
-    assert runs(lived)
+    assert is_applied(lived)

@@ -11,26 +11,26 @@ import pytest
 
 from gitmesh import __version__
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
-from gitmesh.core.model.format_versions import FIRST, GROWN
+from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.host.adapters.base import RejectedError
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
-from tests.host.servers import ADDRESS, free_port, thrown_away
+from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.real import require
-from tests.years.household import Household, States
+from tests.years.household import OperatedMesh, States
 from tests.years.played import QUICK, Addresses, Application
-from tests.years.released import CONFIG, DUMP, KEPT, LISTENS, RELEASES, SUPERUSER, load, unpack
+from tests.years.released import CONFIG, DUMP, KEPT, POSTGRES_ADDRESS, RELEASES, SUPERUSER, load_dump, unpack
 
 pytestmark = pytest.mark.integration
 
-WAITS = "caddy@delphi"
+ALWAYS_WAITING = "caddy@delphi"
 """Caddy runs neither in the demo nor in these tests."""
 PASSWORD = "GITEA__database__PASSWD__FILE"
 
 
-class Released(Household):
+class ReleasedMesh(OperatedMesh):
     """An archived mesh, whose server is managed by the fixture."""
 
     def _play(self, node: str, failed: set[str]) -> bool:
@@ -39,7 +39,7 @@ class Released(Household):
     def states(self) -> States:
         """Return the status of every assignment except Caddy."""
         states = dict(super().states())
-        assert states.pop(WAITS)["state"] == "waiting"
+        assert states.pop(ALWAYS_WAITING)["state"] == "waiting"
         return states
 
     def gitea(self, node: str = "athens") -> Application:
@@ -52,7 +52,7 @@ def release(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def house(release: str, tmp_path: Path) -> Iterator[Released]:
+def house(release: str, tmp_path: Path) -> Iterator[ReleasedMesh]:
     """The mesh of a release, with its database running."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
@@ -64,10 +64,10 @@ def house(release: str, tmp_path: Path) -> Iterator[Released]:
         where, log = (ADDRESS, free_port()), folder / "log"
         return PostgresServer(binaries, folder / "data", password, *where, log=log, settings=QUICK)
 
-    with thrown_away(server) as sparta, Addresses({LISTENS: sparta}).played() as addresses:
-        load((tmp_path / DUMP).read_text(), Secret(password.read_bytes()))
+    with temporary_server(server) as sparta, Addresses({POSTGRES_ADDRESS: sparta}).played() as addresses:
+        load_dump((tmp_path / DUMP).read_text(), Secret(password.read_bytes()))
         (tmp_path / CONFIG).touch()  # the archive of 0.1.0 lacks it
-        house = Released(world, addresses, tmp_path)
+        house = ReleasedMesh(world, addresses, tmp_path)
         house.fetch()
         yield house
 
@@ -75,7 +75,7 @@ def house(release: str, tmp_path: Path) -> Iterator[Released]:
 @pytest.mark.smoke
 def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: str, tmp_path: Path) -> None:
     world = unpack(release, tmp_path)
-    assert json.loads(world.deployed()["record.json"]).get("formats", FIRST) == release
+    assert json.loads(world.deployed()["record.json"]).get("formats", FIRST_RELEASE) == release
     report = read_unverified(world.files("refs/gitmesh/report/athens")["report.json"], DocumentKind.REPORT)
     assert report.payload["client"] == release
     assert audit(Origin(tmp_path / "auditor.git", world.origin, world.now)).differs == ()
@@ -83,7 +83,7 @@ def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: st
 
 @pytest.mark.smoke
 @pytest.mark.real
-def test_another_gitmesh_alone_changes_nothing(house: Released) -> None:
+def test_upgrading_gitmesh_changes_nothing(house: ReleasedMesh) -> None:
     refs, secrets = house.world.refs("refs/heads"), house.gitea().secrets()
     house.settle()
     house.see_through()
@@ -95,7 +95,7 @@ def test_another_gitmesh_alone_changes_nothing(house: Released) -> None:
 @pytest.mark.real
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("named", [False, True])
-def test_gitea_moves_and_comes_back(house: Released, named: bool) -> None:
+def test_gitea_moves_and_comes_back(house: ReleasedMesh, named: bool) -> None:
     """This also works if the mesh keeps its older formats."""
     secrets = house.gitea().secrets()
     if named:
@@ -112,7 +112,7 @@ def test_gitea_moves_and_comes_back(house: Released, named: bool) -> None:
 @pytest.mark.smoke
 @pytest.mark.real
 @pytest.mark.rule("G8")
-def test_gitea_moves_to_where_its_directories_were_copied_before(house: Released) -> None:
+def test_gitea_moves_to_directories_copied_in_advance(house: ReleasedMesh) -> None:
     secrets, there = house.gitea().secrets(), house.world.root("delphi") / "var/lib/mesh/gitea"
     shutil.copytree(house.gitea().directory().parent, there, dirs_exist_ok=True)
     house.run("move", "gitea@athens", "delphi")
@@ -123,13 +123,13 @@ def test_gitea_moves_to_where_its_directories_were_copied_before(house: Released
 
 
 @pytest.mark.real
-def test_it_names_the_next_release_and_rotates_a_login(house: Released) -> None:
+def test_mesh_adopts_new_formats_and_rotates_a_login(house: ReleasedMesh) -> None:
     secrets = house.gitea().secrets()
     house.world.edit("mesh.yaml", ["gitmesh"], __version__)
     house.merge("the next release")
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     house.merge("the first change in its formats")
-    assert json.loads(house.world.deployed()["record.json"])["formats"] == GROWN[-1]
+    assert json.loads(house.world.deployed()["record.json"])["formats"] == FORMAT_RELEASES[-1]
     assert house.gitea().secrets() == secrets
     assert house.gitea().kept() == {KEPT}
 

@@ -55,7 +55,7 @@ def world(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("released"))
 
 
-def secret_of(world, node, path, kind):
+def read_node_key(world, node, path, kind):
     return read_key(world.root(node) / "etc/gitmesh" / path, kind)
 
 
@@ -72,42 +72,42 @@ def signer_of(world, envelope):
     )
 
 
-def content(payload, key):
+def decrypt_payload(payload, key):
     return seal._unpad(key.open(b64decode(payload["ct"])))
 
 
-def envelope_again(world, blob):
+def reencode_envelope(world, blob):
     envelope = json.loads(blob)
     payload, signer = json.loads(b64decode(envelope["payload"])), signer_of(world, envelope)
     if envelope["payloadType"] == DocumentKind.SEALED.type:
         header = documents.SealedHeader(
             **{key: payload[key] for key in documents.SealedHeader.__struct_fields__}
         )
-        key = secret_of(world, header.node, "keys/seal", SealingKey)
+        key = read_node_key(world, header.node, "keys/seal", SealingKey)
         anew = seal.seal(header, seal.open_sealed(blob, header, key, signer.public), key.public, signer)
     elif envelope["payloadType"] == DocumentKind.CONFIRMS.type:
-        key = secret_of(world, "delphi", "vault/seal", SealingKey)
+        key = read_node_key(world, "delphi", "vault/seal", SealingKey)
         of = read_slice(world.deployed()[f"nodes/{payload['node']}/slice.json"])
-        header = [payload[each] for each in ("mesh", "issued", "node", "epoch", "seq")]
+        header = {each: payload[each] for each in ("mesh", "issued", "node", "epoch", "seq")}
         opened = seal.open_confirms(blob, of, payload["mesh"], key)
-        anew = seal.seal_confirms(opened.confirms, *header, signer, key.public)
+        anew = seal.seal_confirms(opened.confirms, **header, key=signer, vault=key.public)
     else:
         return sign_document(from_payload(SIGNED[envelope["payloadType"]], payload), [signer])
     written = json.loads(b64decode(json.loads(anew)["payload"]))
-    assert content(written, key) == content(payload, key)
+    assert decrypt_payload(written, key) == decrypt_payload(payload, key)
     kind = next(each for each in DocumentKind if each.type == envelope["payloadType"])
     return sign(kind, {**written, "ct": payload["ct"]}, [signer])
 
 
-def check(world, path, blob):
+def assert_round_trip(world, path, blob):
     """Assert that a document encodes to its original bytes. Unknown kinds fail."""
     value, name = json.loads(blob), PurePath(path).name
     if "sops" in value:
         node, key = PurePath(path).stem, world.root("delphi") / "etc/gitmesh/vault/age"
-        again = store._plain(node, store.Store(Path(), key, ()).open(node, blob)).reveal()
+        again = store._encode_entries(node, store.Store(Path(), key, ()).open(node, blob)).reveal()
         blob = json.dumps(sops.decrypt(blob, key)).encode()
     elif "payloadType" in value:
-        again = envelope_again(world, blob)
+        again = reencode_envelope(world, blob)
     elif name == "declaration.json":
         again = declaration_blob(read_declaration(blob))
     elif name == "slice.json":
@@ -121,12 +121,12 @@ def check(world, path, blob):
     assert again == blob, path
 
 
-def test_what_origin_holds(world):
+def test_documents_on_origin_round_trip(world):
     refs = [*world.refs("refs/gitmesh"), "refs/heads/deploy"]
     assert len(refs) > 10
     for ref in refs:
         for path, blob in world.files(ref).items():
-            check(world, f"{ref}/{path}", blob)
+            assert_round_trip(world, f"{ref}/{path}", blob)
 
 
 @pytest.mark.parametrize(
@@ -138,26 +138,26 @@ def test_what_origin_holds(world):
         "nodes/*/var/lib/mesh/gitmesh-vault/store/**/*.json",
     ],
 )
-def test_what_nodes_and_the_vault_keep_of_it(world, pattern):
+def test_local_documents_round_trip(world, pattern):
     files = list(world.folder.glob(pattern))
     assert files
     for file in files:
-        check(world, str(file), file.read_bytes())
+        assert_round_trip(world, str(file), file.read_bytes())
 
 
 @pytest.mark.parametrize("pattern", STATE_FILES)
-def test_the_state_of_nodes(world, pattern, tmp_path):
+def test_node_state_round_trips(world, pattern, tmp_path):
     files = list(world.folder.glob(f"nodes/*/{HOME}/{pattern}"))
     assert files
     for file in files:
         with RootDir(file.parent) as old, RootDir(tmp_path) as new:
-            noun = state.StateStore(old)._load(file.name, STATE_FILES[pattern], "")
+            noun = state.StateStore(old)._load_if_exists(file.name, STATE_FILES[pattern], "")
             state.StateStore(new)._save(file.name, noun)
         assert (tmp_path / file.name).read_bytes() == file.read_bytes(), file
 
 
 @pytest.mark.parametrize("node", ["athens", "delphi", "sparta"])
-def test_counters_and_outbox(world, node, tmp_path):
+def test_counters_and_outbox_round_trip(world, node, tmp_path):
     (tmp_path / COUNTERS).parent.mkdir(parents=True)
     with RootDir(world.root(node)) as old, RootDir(tmp_path) as new:
         save_counters(new, load_counters(old))
@@ -166,8 +166,8 @@ def test_counters_and_outbox(world, node, tmp_path):
             assert new.read(path) == old.read(path), path
 
 
-def test_the_counters_of_the_controller(world, tmp_path):
+def test_controller_counters_round_trip(world, tmp_path):
     old = world.root("delphi") / HOME / "controller.git"
-    Origin(tmp_path / old.name, "", 0).keep(Origin(old, "", 0)._kept())
+    Origin(tmp_path / old.name, "", 0).save_counters(Origin(old, "", 0)._load_counters())
     name = "controller.counters.json"
     assert (tmp_path / name).read_bytes() == old.with_name(name).read_bytes()

@@ -37,18 +37,26 @@ from gitmesh.trust.ssh_sign import SshSigner
 from gitmesh.vault.sops import SopsReadError
 from gitmesh.vault.store import Store
 from tests.cli.begun import gitmesh
-from tests.deploy.operators import appoint, approve, governed, operator, renew_root, standing, yes
+from tests.deploy.operators import (
+    always_confirm,
+    appoint_approvers,
+    approve,
+    create_approved_world,
+    deployed_approval,
+    operator,
+    renew_root,
+)
 from tests.trust import people
-from tests.vault.vaulted import sealed
+from tests.vault.vaulted import sealed_files
 from tests.world import DAY, NODES, World
 
 pytestmark = pytest.mark.system
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
-NEEDED = 2
+THRESHOLD = 2
 
 
-def person(number: int) -> SigningKey:
+def member_key(number: int) -> SigningKey:
     return SigningKey(number.to_bytes(4, "big") * 8)
 
 
@@ -83,8 +91,8 @@ class Team:
         if self.looked:
             for each in self.members:
                 self.look(each)
-        elif standing(self.world).expires < self.world.now + WARN_BEFORE:
-            approve(self.world, *map(person, self.chance.sample(self.members, NEEDED)), renew=True)
+        elif deployed_approval(self.world).expires < self.world.now + WARN_BEFORE:
+            approve(self.world, *map(member_key, self.chance.sample(self.members, THRESHOLD)), renew=True)
         self.world.deploy()
         self.hold()
 
@@ -104,7 +112,7 @@ class Team:
         if member not in self.members or self.away.get(member, 0) > self.world.now:
             return
         with contextlib.suppress(AlreadyApprovedError):
-            operator(self.world, person(member)).approve(yes)
+            operator(self.world, member_key(member)).approve(always_confirm)
         for each in self.looked.values():
             each.add(member)
         if self.chance.random() < 0.1:
@@ -114,24 +122,24 @@ class Team:
         """Replace one operator's key, which requires new reviews from everyone."""
         self.joined += 1
         self.members[self.chance.randrange(3)] = self.joined
-        appoint(self.world, map(person, self.members), NEEDED)
+        appoint_approvers(self.world, map(member_key, self.members), THRESHOLD)
         for each in self.looked.values():
             each.clear()
 
     def hold(self) -> None:
         """Assert that every sufficiently reviewed commit is deployed."""
-        assert standing(self.world).expires > self.world.now
-        runs = standing(self.world).source.commit
+        assert deployed_approval(self.world).expires > self.world.now
+        runs = deployed_approval(self.world).source.commit
         for commit, by in list(self.looked.items()):
-            if len(by) >= NEEDED:
+            if len(by) >= THRESHOLD:
                 assert is_ancestor(self.world.bare, commit, runs), f"{commit} waits, and {by} have looked"
                 del self.looked[commit]
 
 
 @pytest.mark.rule("F1", "S35")
 def test_no_change_waits_longer_than_its_slowest_signer(tmp_path: Path) -> None:
-    team = Team(governed(tmp_path), Random(YEARS))
-    appoint(team.world, map(person, team.members), NEEDED)
+    team = Team(create_approved_world(tmp_path), Random(YEARS))
+    appoint_approvers(team.world, map(member_key, team.members), THRESHOLD)
     for _ in range(2 * YEARS or 1):
         if team.world.trusted_root().expires < team.world.now + 365 * DAY:
             renew_root(team.world)
@@ -187,9 +195,9 @@ class Decade:
 
     def run(self, *arguments: str | Path) -> str:
         """Run gitmesh in the clone, assert success, and return its output."""
-        done = gitmesh(*arguments, "--repo", self.world.mesh)
-        assert done.exit_code == 0, f"{arguments}: {done.output}"
-        return done.output
+        result = gitmesh(*arguments, "--repo", self.world.mesh)
+        assert result.exit_code == 0, f"{arguments}: {result.output}"
+        return result.output
 
     def sign(self, *among: str) -> None:
         """Have two of these operators sign the pending root, and push it."""
@@ -206,8 +214,8 @@ class Decade:
             self.renew()
         with contextlib.suppress(AlreadyApprovedError):
             approve(self.world, *self.chance.sample(list(self.members.values()), 2))
-        done = self.world.deploy()
-        assert done.held is None, done.held
+        result = self.world.deploy()
+        assert result.held is None, result.held
         assert {node: each.stale for node, each in self.world.round().items()} == dict.fromkeys(NODES, "")
         while self.taken:
             self.counts_for_nothing(self.taken.pop())
@@ -226,12 +234,12 @@ class Decade:
     def opened_by(self, key: SealingKey) -> set[str]:
         """Return the secrets in the mailbox that `key` decrypts."""
         found = set()
-        for files in sealed(self.world).values():
+        for files in sealed_files(self.world).values():
             for path in files.keys() - {"index.json"}:
-                said = read_unverified(files[path], DocumentKind.SEALED).payload
+                payload = read_unverified(files[path], DocumentKind.SEALED).payload
                 with contextlib.suppress(InvalidKeyError):
-                    key.open(from_base64(said["ct"]))
-                    found.add(said["secret"])
+                    key.open(from_base64(payload["ct"]))
+                    found.add(payload["secret"])
         return found
 
     def counts_for_nothing(self, key: SshSigner | SigningKey) -> None:
@@ -305,18 +313,20 @@ class Decade:
         if (old / "var/lib/mesh").exists():
             shutil.copytree(old / "var/lib/mesh", root / "var/lib/mesh", symlinks=True)
         (line,) = re.findall(r"gitmesh (enrol .*) --token -$", given, re.MULTILINE)
-        done = gitmesh(*line.split(), "--token-file", token, "--no-pull", "--root", root)
-        assert done.exit_code == 0, done.output
-        (fingerprint,) = re.findall(r"^\s+([a-z]{5}(?:-[a-z]{5}){4})$", done.output, re.MULTILINE)
+        result = gitmesh(*line.split(), "--token-file", token, "--no-pull", "--root", root)
+        assert result.exit_code == 0, result.output
+        (fingerprint,) = re.findall(r"^\s+([a-z]{5}(?:-[a-z]{5}){4})$", result.output, re.MULTILINE)
         self.run("node", "accept", node, "--fingerprint", fingerprint)
         self.world.commit_push(f"{node} is back")
 
 
 @pytest.mark.rule("S14", "S15", "G14")
 @pytest.mark.parametrize("seed", range(max(1, YEARS)))
-def test_ten_years_of_three_end_nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_team_recovers_from_a_decade_of_key_incidents(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
     decade = Decade(World.begin(tmp_path), Random(seed))
-    world, chance = decade.world, decade.chance
+    world, rng = decade.world, decade.chance
     monkeypatch.setattr("time.time", lambda: float(world.now))
     decade.begin()
     until = world.now + 3650 * DAY
@@ -326,8 +336,8 @@ def test_ten_years_of_three_end_nowhere(tmp_path: Path, monkeypatch: pytest.Monk
     ]  # fmt: skip
     # Days without maintenance. One gap exceeds the lifetime of a root.
     away = [85, 200, 400, 800, LIFETIME // DAY + 30]
-    chance.shuffle(away)
-    chance.shuffle(acts)
+    rng.shuffle(away)
+    rng.shuffle(acts)
     untried = set(acts)
     while world.now < until or untried:
         world.pass_time(away[0] * DAY)
@@ -335,7 +345,7 @@ def test_ten_years_of_three_end_nowhere(tmp_path: Path, monkeypatch: pytest.Monk
         for act in acts[:2]:
             act()
             untried.discard(act)
-            if chance.random() < 0.5:
+            if rng.random() < 0.5:
                 world.deploy()
         decade.well()
         away, acts = [*away[1:], away[0]], [*acts[2:], *acts[:2]]

@@ -16,13 +16,13 @@ from tests.years.year import Year, copy
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 
-def says(lived: Year, line: str, *pulling: str) -> None:
+def run_and_deploy(lived: Year, line: str, *pulling: str) -> None:
     """Run a gitmesh command, deploy the result, and pull four times on the given nodes."""
     lived.house.run(*line.split())
-    merged(lived, line, *pulling)
+    deploy_and_pull(lived, line, *pulling)
 
 
-def merged(lived: Year, why: str, *pulling: str) -> None:
+def deploy_and_pull(lived: Year, why: str, *pulling: str) -> None:
     lived.house.publish(why)
     lived.house.deploy()
     for _ in range(4):
@@ -32,48 +32,46 @@ def merged(lived: Year, why: str, *pulling: str) -> None:
     lived.house.fetch()
 
 
-def runs(lived: Year) -> bool:
+def notes_is_running(lived: Year) -> bool:
     return (lived.world.root("athens") / "var/lib/gitmesh/files/notes@athens/app.json").exists()
 
 
-def why(lived: Year, id_: str) -> str:
+def status_message(lived: Year, id_: str) -> str:
     return " ".join(lived.house.states()[id_]["why"])
 
 
 @pytest.mark.parametrize("between", [("delphi", "athens"), ("delphi",)], ids=["stopped", "missed"])
 def test_nothing_starts_without_its_database(lived: Year, between: tuple[str, ...]) -> None:
-    says(lived, "pin notes@athens database postgres@delphi", *between)
-    says(lived, "assign notes athens --moved database", *lived.house.nodes)
-    assert not runs(lived)
+    run_and_deploy(lived, "pin notes@athens database postgres@delphi", *between)
+    run_and_deploy(lived, "assign notes athens --moved database", *lived.house.nodes)
+    assert not notes_is_running(lived)
     assert "ssh root@sparta" in str(lived.house.states()["notes@athens"]["why"])
     lived.house.see_through()
     lived.holds()
 
 
-def test_a_pull_tells_a_server_that_is_down_from_a_value_that_has_not_come(lived: Year) -> None:
-    says(lived, "rotate notes@athens.database", "delphi", "sparta")
+def test_pull_reports_an_unresponsive_server(lived: Year) -> None:
+    run_and_deploy(lived, "rotate notes@athens.database", "delphi", "sparta")
     lived.house.servers.pop("postgres@sparta").stop()
     assert "for notes@athens.database: the provider's server is not responding" in as_text(
         lived.world.pull("athens")
     )
 
 
-def test_the_old_copy_does_not_pass_on_a_machine_that_saw_nothing_of_the_way_back(lived: Year) -> None:
-    says(lived, "move notes@athens delphi", "athens", "delphi")
-    lived.house.do(why(lived, "notes@delphi"))
-    says(lived, "assign notes delphi --moved files", "delphi", "sparta")
+def test_node_that_missed_the_return_move_rejects_its_old_copy(lived: Year) -> None:
+    run_and_deploy(lived, "move notes@athens delphi", "athens", "delphi")
+    lived.house.do(status_message(lived, "notes@delphi"))
+    run_and_deploy(lived, "assign notes delphi --moved files", "delphi", "sparta")
     lived.holds()
     lived.keep()
-    says(lived, "move notes@delphi athens", "delphi")
-    says(lived, "assign notes athens --moved files", *lived.house.nodes)
+    run_and_deploy(lived, "move notes@delphi athens", "delphi")
+    run_and_deploy(lived, "assign notes athens --moved files", *lived.house.nodes)
     assert "an older copy, taken before" in str(lived.house.states()["notes@athens"]["why"])
     lived.house.see_through()
     lived.holds()
 
 
-def test_no_pull_of_the_consumer_has_other_trouble_after_a_pin(
-    lived: Year, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pin_causes_no_unrelated_pull_failures(lived: Year, monkeypatch: pytest.MonkeyPatch) -> None:
     trouble, pull = list[str](), type(lived.world).pull
 
     def watched(world: World, node: str) -> PullResult:
@@ -92,143 +90,145 @@ def test_no_pull_of_the_consumer_has_other_trouble_after_a_pin(
 def test_a_move_waits_until_the_old_machine_has_stopped_it(lived: Year, paused: bool) -> None:
     house, pulling = lived.house, ["sparta", "delphi", *["athens"] * paused]
     if paused:
-        says(lived, "node pause athens --reason repair --until 2027-12-31", *pulling)
-    says(lived, "move notes@athens delphi", *pulling)
-    said = why(lived, "notes@delphi")
-    assert "athens has not reported" in said and "rsync" not in said and "--moved" not in said
+        run_and_deploy(lived, "node pause athens --reason repair --until 2027-12-31", *pulling)
+    run_and_deploy(lived, "move notes@athens delphi", *pulling)
+    output = status_message(lived, "notes@delphi")
+    assert "athens has not reported" in output and "rsync" not in output and "--moved" not in output
     there, here = (lived.world.root(node) / "var/lib/mesh/notes/files" for node in ("athens", "delphi"))
     subprocess.run(["cp", "-a", f"{there}/.", here], check=True)
-    says(lived, "assign notes delphi --moved files", *pulling)
-    assert "athens has not reported" in why(lived, "notes@delphi")
+    run_and_deploy(lived, "assign notes delphi --moved files", *pulling)
+    assert "athens has not reported" in status_message(lived, "notes@delphi")
     assert "orphaned" not in house.run("status", expect=(0, 1))
     lived.software[0].at(lived.world).keep("late")
     lived.software[0].words.add("late")
     if paused:
-        says(lived, "node resume athens")
+        run_and_deploy(lived, "node resume athens")
     house.settle()
-    assert "older copy" in why(lived, "notes@delphi"), "it was made while the service wrote on"
+    assert "older copy" in status_message(lived, "notes@delphi"), "it was made while the service wrote on"
     house.see_through()
     lived.holds()
 
 
 def test_a_database_is_not_copied_while_the_old_machine_may_write_to_it(lived: Year) -> None:
     lived.house.run("move", "notes@athens", "delphi")
-    says(lived, "pin notes@delphi database postgres@delphi", "sparta", "delphi")
-    assert "athens has not reported" in why(lived, "notes@delphi") and "ssh" not in why(lived, "notes@delphi")
+    run_and_deploy(lived, "pin notes@delphi database postgres@delphi", "sparta", "delphi")
+    assert "athens has not reported" in status_message(lived, "notes@delphi") and "ssh" not in status_message(
+        lived, "notes@delphi"
+    )
     lived.house.settle()
     lived.house.see_through()
     lived.holds()
 
 
-def test_a_machine_that_is_removed_with_the_move_is_said_to_run_on(lived: Year) -> None:
+def test_removing_the_source_node_warns_that_it_keeps_running(lived: Year) -> None:
     lived.house.run("move", "notes@athens", "delphi")
     assert "gitmesh leave" not in lived.house.run("check")
     (lived.world.mesh / "nodes/athens.yaml").unlink()
     assert "keeps running notes@athens" in lived.house.run("check")
-    merged(lived, "athens is retired", *lived.house.nodes)
-    assert runs(lived)
-    said = why(lived, "notes@delphi")
-    assert said.index("sudo gitmesh leave") < said.index("rsync")
+    deploy_and_pull(lived, "athens is retired", *lived.house.nodes)
+    assert notes_is_running(lived)
+    output = status_message(lived, "notes@delphi")
+    assert output.index("sudo gitmesh leave") < output.index("rsync")
     lived.house.run("leave", "--yes", "--root", str(lived.world.root("athens")))
     lived.house.nodes.remove("athens")
-    assert not runs(lived)
+    assert not notes_is_running(lived)
     lived.house.see_through()
     lived.holds()
 
 
-def test_the_way_back_from_a_beginning_that_was_meant_as_a_move(lived: Year) -> None:
+def test_accidental_fresh_start_can_be_undone(lived: Year) -> None:
     house = lived.house
     house.run("move", "notes@athens", "delphi")
-    says(lived, "assign notes delphi --fresh files", *house.nodes)
+    run_and_deploy(lived, "assign notes delphi --fresh files", *house.nodes)
     assert "may be the only copy" in house.run("purge")
-    said = house.run("assign", "notes", "delphi", "--moved", "files", expect=(0, 3))
+    output = house.run("assign", "notes", "delphi", "--moved", "files", expect=(0, 3))
     for word in ("fresh", "moved"):
         lived.world.edit("assignments/delphi/notes.yaml", [word], [])
-    says(lived, re.findall(r"gitmesh (move .*)", said)[0], *house.nodes)
-    assert "if the copy is up to date" in why(lived, "notes@athens")
-    says(lived, "assign notes athens --moved files", *house.nodes)
+    run_and_deploy(lived, re.findall(r"gitmesh (move .*)", output)[0], *house.nodes)
+    assert "if the copy is up to date" in status_message(lived, "notes@athens")
+    run_and_deploy(lived, "assign notes athens --moved files", *house.nodes)
     lived.holds()
 
 
-def test_nobody_waits_for_a_machine_that_is_revoked(lived: Year) -> None:
-    says(lived, "move notes@athens delphi", "delphi")
-    (way,) = re.findall(r"gitmesh (node revoke athens.*)", why(lived, "notes@delphi"))
-    says(lived, way, "delphi")
-    assert "restore a backup" in why(lived, "notes@delphi")
+def test_move_does_not_wait_for_a_revoked_node(lived: Year) -> None:
+    run_and_deploy(lived, "move notes@athens delphi", "delphi")
+    (way,) = re.findall(r"gitmesh (node revoke athens.*)", status_message(lived, "notes@delphi"))
+    run_and_deploy(lived, way, "delphi")
+    assert "restore a backup" in status_message(lived, "notes@delphi")
 
 
 @pytest.mark.parametrize("way", ["copied", "vouched for"])
-def test_the_database_of_an_earlier_stay_does_not_pass(lived: Year, way: str) -> None:
+def test_database_from_an_earlier_use_is_rejected(lived: Year, way: str) -> None:
     house = lived.house
     house.run("pin", "notes@athens", "database", "postgres@delphi")
     house.merge("there")
     house.live(1)
     if way == "copied":
         lived.keep()
-    says(lived, "pin notes@athens database postgres@sparta", *house.nodes)
-    says(lived, "assign notes athens --moved database", *house.nodes)
-    assert not runs(lived) and "earlier use" in why(lived, "notes@athens")
+    run_and_deploy(lived, "pin notes@athens database postgres@sparta", *house.nodes)
+    run_and_deploy(lived, "assign notes athens --moved database", *house.nodes)
+    assert not notes_is_running(lived) and "earlier use" in status_message(lived, "notes@athens")
     if way != "copied":
-        house.type(re.findall(r"up to date: (if .*?; fi); ", why(lived, "notes@athens"))[0])
+        house.type(re.findall(r"up to date: (if .*?; fi); ", status_message(lived, "notes@athens"))[0])
         house.settle()
-        assert runs(lived)
+        assert notes_is_running(lived)
     house.see_through()
     lived.holds()
 
 
-def test_the_next_move_names_the_place_that_the_data_may_never_have_left(lived: Year) -> None:
+def test_next_move_names_the_source_of_an_unconfirmed_move(lived: Year) -> None:
     house = lived.house
     house.run("move", "notes@athens", "delphi")
-    says(lived, "assign notes delphi --moved files", *house.nodes)
-    says(lived, "move notes@delphi sparta", *house.nodes)
-    assert "athens:/var/lib/mesh/notes/files/" in why(lived, "notes@sparta")
-    says(lived, "assign notes sparta --moved files", *house.nodes)
-    assert house.do(re.split("(?<=; fi); otherwise", why(lived, "notes@sparta"))[0])
+    run_and_deploy(lived, "assign notes delphi --moved files", *house.nodes)
+    run_and_deploy(lived, "move notes@delphi sparta", *house.nodes)
+    assert "athens:/var/lib/mesh/notes/files/" in status_message(lived, "notes@sparta")
+    run_and_deploy(lived, "assign notes sparta --moved files", *house.nodes)
+    assert house.do(re.split("(?<=; fi); otherwise", status_message(lived, "notes@sparta"))[0])
     house.settle()
     house.live(1)
     lived.holds()
-    says(lived, "move notes@sparta delphi", *house.nodes)
-    assert "athens" not in why(lived, "notes@delphi"), "its node has confirmed it since"
+    run_and_deploy(lived, "move notes@sparta delphi", *house.nodes)
+    assert "athens" not in status_message(lived, "notes@delphi"), "its node has confirmed it since"
 
 
-def test_the_revert_of_an_upgrade_that_never_happened_says_that_the_data_is_here(lived: Year) -> None:
+def test_reverted_upgrade_reports_that_the_data_is_in_place(lived: Year) -> None:
     house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
     module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
     house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-18")
-    says(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
-    says(lived, "assign postgres sparta --moved data", *house.nodes)
+    run_and_deploy(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
+    run_and_deploy(lived, "assign postgres sparta --moved data", *house.nodes)
     for commit in ("HEAD", "HEAD~2"):
         git(lived.world.mesh, "revert", "--no-commit", commit)
-        merged(lived, "back", *house.nodes)
+        deploy_and_pull(lived, "back", *house.nodes)
     line = "assign postgres sparta --moved data"
-    assert f"already here, so confirm the move: gitmesh {line}" in why(lived, "postgres@sparta")
-    says(lived, line, *house.nodes)
+    assert f"already here, so confirm the move: gitmesh {line}" in status_message(lived, "postgres@sparta")
+    run_and_deploy(lived, line, *house.nodes)
     lived.holds()
 
 
 @pytest.mark.parametrize("way", ["copied", "vouched for"])
-def test_a_database_that_the_record_knows_nothing_of_does_not_pass(lived: Year, way: str) -> None:
+def test_unrecorded_database_is_rejected(lived: Year, way: str) -> None:
     house = lived.house
     old, new = (f"node={node} podman exec -i postgres" for node in ("sparta", "delphi"))
     rehearsal = f"{old} pg_dump -U postgres -Ox notes_athens | {new} psql -qU postgres notes_athens"
     house.type(f"{new} createdb -U postgres notes_athens && {rehearsal}")
     if way == "copied":
         lived.keep()
-    says(lived, "pin notes@athens database postgres@delphi", *house.nodes)
+    run_and_deploy(lived, "pin notes@athens database postgres@delphi", *house.nodes)
     house.type(f"{new} psql -U postgres -c 'ALTER DATABASE notes_athens OWNER TO notes_athens'")
     house.settle()
-    says(lived, "assign notes athens --moved database", *house.nodes)
-    assert not runs(lived)
+    run_and_deploy(lived, "assign notes athens --moved database", *house.nodes)
+    assert not notes_is_running(lived)
     if way != "copied":
-        house.type(re.findall(r"up to date: (if .*?; fi); ", why(lived, "notes@athens"))[0])
+        house.type(re.findall(r"up to date: (if .*?; fi); ", status_message(lived, "notes@athens"))[0])
         house.settle()
-        assert runs(lived)
+        assert notes_is_running(lived)
     house.see_through()
     lived.holds()
 
 
 @pytest.mark.parametrize("stayed", [True, False], ids=["an earlier stay", "nothing there"])
-def test_it_waits_on_where_the_server_gets_another_name(lived: Year, stayed: bool) -> None:
+def test_service_keeps_waiting_if_the_server_is_renamed(lived: Year, stayed: bool) -> None:
     house = lived.house
     if stayed:
         house.run("pin", "notes@athens", "database", "postgres@delphi")
@@ -236,17 +236,17 @@ def test_it_waits_on_where_the_server_gets_another_name(lived: Year, stayed: boo
         house.live(1)
         lived.keep()
     else:
-        says(lived, "assign postgres athens", *house.nodes)
+        run_and_deploy(lived, "assign postgres athens", *house.nodes)
     id_, node = ("notes@athens", "sparta") if stayed else ("tasks@sparta", "athens")
-    says(lived, f"pin {id_} database postgres@{node}", *house.nodes)
-    says(lived, f"assign {id_.replace('@', ' ')} --moved database", *house.nodes)
+    run_and_deploy(lived, f"pin {id_} database postgres@{node}", *house.nodes)
+    run_and_deploy(lived, f"assign {id_.replace('@', ' ')} --moved database", *house.nodes)
     house.run("node", "rename", node, f"new-{node}")
     house.merge("another name")
     lived.holds()
 
 
 @pytest.mark.parametrize("older", [False, True], ids=["nothing there", "an older copy"])
-def test_the_revert_of_a_rename_brings_moved_back_and_status_has_the_way(lived: Year, older: bool) -> None:
+def test_status_guides_through_a_reverted_rename(lived: Year, older: bool) -> None:
     files, backup = lived.world.root("delphi") / "var/lib/mesh/notes/files", lived.world.folder / "backup"
     lived.moves(0, 0, 1)
     copy(files, backup)
@@ -257,55 +257,55 @@ def test_the_revert_of_a_rename_brings_moved_back_and_status_has_the_way(lived: 
 
 
 @pytest.mark.parametrize("copied", [True, False], ids=["copied", "too early"])
-def test_a_rename_of_the_new_servers_node_changes_nothing_until_it_is_told(lived: Year, copied: bool) -> None:
-    says(lived, "pin notes@athens database postgres@delphi", *lived.house.nodes)
+def test_server_rename_has_no_effect_before_reenrolment(lived: Year, copied: bool) -> None:
+    run_and_deploy(lived, "pin notes@athens database postgres@delphi", *lived.house.nodes)
     if copied:
         lived.house.see_through()
     else:
-        says(lived, "assign notes athens --moved database", *lived.house.nodes)
+        run_and_deploy(lived, "assign notes athens --moved database", *lived.house.nodes)
     key = lived.world.root("delphi") / ROOT_KEY
-    says(lived, f"node rename delphi pythia --key {key}", "athens")
-    assert runs(lived) == copied
+    run_and_deploy(lived, f"node rename delphi pythia --key {key}", "athens")
+    assert notes_is_running(lived) == copied
     if copied:
-        assert "copy the data: " not in why(lived, "notes@athens")
+        assert "copy the data: " not in status_message(lived, "notes@athens")
         (notes,) = (each for each in lived.software if each.id == "notes@athens")
         with notes.at(lived.world).session():  # still uses the old host name
             pass
 
 
 @pytest.mark.parametrize("too_late", [False, True])
-def test_a_move_in_two_commits_is_warned_of_and_has_a_way_to_its_data(lived: Year, too_late: bool) -> None:
+def test_move_split_over_two_commits_warns_and_is_recoverable(lived: Year, too_late: bool) -> None:
     house, file = lived.house, lived.world.mesh / "assignments/delphi/tasks.yaml"
     assign = ("assign", "tasks", "delphi", "--pin", "database=postgres@delphi")
-    says(lived, "unassign tasks sparta", *house.nodes)
-    for said in (house.run(*assign), house.run("check")):
-        assert "tasks@delphi starts empty with new secrets, although the data of tasks@sparta" in said
-        assert "`as: tasks_sparta` in assignments/delphi/tasks.yaml" in said
+    run_and_deploy(lived, "unassign tasks sparta", *house.nodes)
+    for output in (house.run(*assign), house.run("check")):
+        assert "tasks@delphi starts empty with new secrets, although the data of tasks@sparta" in output
+        assert "`as: tasks_sparta` in assignments/delphi/tasks.yaml" in output
     if too_late:
         house.merge("it begins empty")
         assert "starts empty" not in house.run("check")
         file.write_text(f"as: tasks_sparta\n{file.read_text()}")
         assert "deploy, and assign it with `as: tasks_sparta`" in house.run("check", expect=(3,))
         git(lived.world.mesh, "checkout", ".")
-        says(lived, "unassign tasks delphi", *house.nodes)
+        run_and_deploy(lived, "unassign tasks delphi", *house.nodes)
         house.run(*assign)
     file.write_text(f"as: tasks_sparta\n{file.read_text()}")
     lived.done(days=1)
     assert lived.software[1].id == "tasks@delphi", "and `done` found its rows, its files and its first key"
 
 
-def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Year) -> None:
+def test_no_copy_is_offered_onto_the_database_in_use(lived: Year) -> None:
     """A return move is started and abandoned before vault or controller confirms the first move."""
     house, there = lived.house, "pin notes@athens database postgres@delphi"
-    says(lived, there, *house.nodes)
-    assert house.do(why(lived, "notes@athens").partition("gitmesh assign")[0])
-    says(lived, "assign notes athens --moved database", "athens")
+    run_and_deploy(lived, there, *house.nodes)
+    assert house.do(status_message(lived, "notes@athens").partition("gitmesh assign")[0])
+    run_and_deploy(lived, "assign notes athens --moved database", "athens")
     lived.keep()
-    says(lived, "pin notes@athens database postgres@sparta", *house.nodes)
-    says(lived, there, "athens")
+    run_and_deploy(lived, "pin notes@athens database postgres@sparta", *house.nodes)
+    run_and_deploy(lived, there, "athens")
     for node in ("delphi", "athens") * 3:
         house.pull(node)
-        assert "copy the data: " not in why(lived, "notes@athens")
+        assert "copy the data: " not in status_message(lived, "notes@athens")
     house.settle()
     house.live(2)
     lived.holds()
@@ -313,22 +313,20 @@ def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Y
 
 
 @pytest.mark.parametrize("ways_back", [1, 2])
-def test_a_way_back_that_no_deploy_can_tell_from_a_revert_starts_on_no_older_copy(
-    lived: Year, ways_back: int
-) -> None:
+def test_unconfirmed_return_move_rejects_the_older_copy(lived: Year, ways_back: int) -> None:
     """The service uses each server in turn, and is pinned to the other before a deploy confirms it."""
     house = lived.house
-    says(lived, "pin notes@athens database postgres@delphi", *house.nodes)
-    assert house.do(why(lived, "notes@athens").partition("gitmesh assign")[0])
-    says(lived, "assign notes athens --moved database", "athens")
+    run_and_deploy(lived, "pin notes@athens database postgres@delphi", *house.nodes)
+    assert house.do(status_message(lived, "notes@athens").partition("gitmesh assign")[0])
+    run_and_deploy(lived, "assign notes athens --moved database", "athens")
     for server in ("postgres@sparta", "postgres@delphi")[:ways_back]:
         lived.keep()
-        says(lived, f"pin notes@athens database {server}", *house.nodes)
-        says(lived, "assign notes athens --moved database", *house.nodes)
-        said = why(lived, "notes@athens")
-        assert not runs(lived) and f"after {server}, and there is no evidence" in said
-        assert house.do(said)
-        house.type(re.findall(r"older data, run: (if .*?; fi); ", said)[0])
+        run_and_deploy(lived, f"pin notes@athens database {server}", *house.nodes)
+        run_and_deploy(lived, "assign notes athens --moved database", *house.nodes)
+        output = status_message(lived, "notes@athens")
+        assert not notes_is_running(lived) and f"after {server}, and there is no evidence" in output
+        assert house.do(output)
+        house.type(re.findall(r"older data, run: (if .*?; fi); ", output)[0])
         house.pull("athens")
         assert lived.software[0].at(lived.world).kept() == lived.software[0].words
     house.settle()

@@ -16,7 +16,7 @@ from tests.years.year import Year
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 
-def signed(lived: Year, *words: str, expect: int = 0) -> str:
+def run_with_root_key(lived: Year, *words: str, expect: int = 0) -> str:
     return lived.house.run(*words, "--key", str(lived.world.root("delphi") / ROOT_KEY), expect=[expect])
 
 
@@ -26,7 +26,7 @@ def own_secrets(lived: Year) -> set[int]:
     return {hash(value) for path, value in found.items() if not re.search("tasks@.*passwd", path)}
 
 
-def tell(lived: Year, old: str, name: str) -> None:
+def enrol_renamed(lived: Year, old: str, name: str) -> None:
     lived.house._shut_down(old)
     lived.house.nodes[lived.house.nodes.index(old)] = name
     lived.house.run("enrol", name, "--renamed", "--root", str(lived.world.root("delphi")))
@@ -36,11 +36,13 @@ def tell(lived: Year, old: str, name: str) -> None:
     )
 
 
-def test_it_is_one_command_and_so_is_the_way_back(lived: Year) -> None:
+def test_vault_node_can_be_renamed_and_renamed_back(lived: Year) -> None:
     house, before = lived.house, own_secrets(lived)
     assert len(before) == 5
-    said = signed(lived, "node", "rename", "delphi", "pythia")
-    assert "will be  on pythia, epoch 1" in said and "warning:" not in said and "refused" not in said, said
+    output = run_with_root_key(lived, "node", "rename", "delphi", "pythia")
+    assert "will be  on pythia, epoch 1" in output and "warning:" not in output and "refused" not in output, (
+        output
+    )
     lived.world.commit_push("delphi is called pythia")
     house.deploy()
 
@@ -53,7 +55,7 @@ def test_it_is_one_command_and_so_is_the_way_back(lived: Year) -> None:
         house.run("boot", "--root", str(lived.world.root(node)))
         assert secrets(lived, node) == had
     lived.world.root("pythia").symlink_to("delphi")
-    tell(lived, "delphi", "pythia")
+    enrol_renamed(lived, "delphi", "pythia")
     assert own_secrets(lived) == before
 
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
@@ -62,9 +64,9 @@ def test_it_is_one_command_and_so_is_the_way_back(lived: Year) -> None:
     (refusal,) = json.loads(house.run("check", "--format", "json", expect=[3]))["refusals"]
     (answer,) = refusal["answers"]
     house.type(answer["command"])
-    signed(lived, "trust", "sign")
+    run_with_root_key(lived, "trust", "sign")
     lived.world.commit_push("it is delphi again")
     house.deploy()
-    tell(lived, "pythia", "delphi")
+    enrol_renamed(lived, "pythia", "delphi")
     assert own_secrets(lived) == before
     lived.holds()

@@ -24,21 +24,21 @@ from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
 from tests.world import DAY, World, git
-from tests.years.beginning import REQUIRES, Definition, Software, applications
-from tests.years.household import VAULT, Household, States, otherwise
+from tests.years.beginning import REQUIRES, AppModule, TrackedApp, initial_applications
+from tests.years.household import VAULT, OperatedMesh, States, alternate_name
 from tests.years.played import Addresses
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 
 
 @dataclass(frozen=True)
-class Saved:
+class ServerBackup:
     """A copy of a cluster, and the items that each application had stored in it."""
 
     cluster: Path
     words: Mapping[str, set[str]]
 
-    def has(self, each: Software) -> bool:
+    def has(self, each: TrackedApp) -> bool:
         """Return whether the application is in this backup and still has the matching files."""
         return each.identity in self.words and self.words[each.identity] <= each.words
 
@@ -50,22 +50,22 @@ def copy(here: Path, there: Path) -> None:
 
 # --- Simulation ---
 
-WHO = st.integers(0, 1)
-WHICH = st.integers(0, 1)
+APP_INDEX = st.integers(0, 1)
+TARGET_INDEX = st.integers(0, 1)
 """The index of a server or node."""
 DAYS = st.integers(1, 2)
 """The number of days until the next action."""
 
 
-ACTS: dict[str, Mapping[str, st.SearchStrategy[Any]]] = {}
+ACTIONS: dict[str, Mapping[str, st.SearchStrategy[Any]]] = {}
 """The argument strategies of each action, by method name."""
 
 
-def act(**given: st.SearchStrategy[Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:
+def action(**given: st.SearchStrategy[Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Register a method as an action with these argument strategies."""
 
     def add(method: Callable[..., None]) -> Callable[..., None]:
-        ACTS[method.__name__] = given
+        ACTIONS[method.__name__] = given
         return method
 
     return add
@@ -92,13 +92,13 @@ class Year(RuleBasedStateMachine):
         copy(self.begun.folder, folder / "world")
         self.world = World(folder / "world", self.begun.now)
         addresses = self.stack.enter_context(Addresses().played())
-        self.house = Household(self.world, addresses, folder.with_name("model"))
+        self.house = OperatedMesh(self.world, addresses, folder.with_name("model"))
         self.stack.callback(self.house.end)
-        self.software, self.word = applications(), 1
+        self.software, self.word = initial_applications(), 1
         self.acts: list[str] = []
         """The commits created by actions."""
         self.had: set[str] = set()
-        self.saved: dict[str, Saved] = {}
+        self.saved: dict[str, ServerBackup] = {}
         with self.stack:
             self._wake()
             self.stack = self.stack.pop_all()
@@ -127,11 +127,11 @@ class Year(RuleBasedStateMachine):
     @rule(data=st.data())
     def happens(self, data: st.DataObject) -> None:
         """Run one action. Separate rules would not do, because Hypothesis disables some in each run."""
-        had = self.had if self.each_once and self.had < ACTS.keys() else set()
-        can = [name for name in ACTS if name not in had and (self.acts or name != "takes_a_commit_back")]
+        had = self.had if self.each_once and self.had < ACTIONS.keys() else set()
+        can = [name for name in ACTIONS if name not in had and (self.acts or name != "takes_a_commit_back")]
         name = data.draw(st.sampled_from(can), label="act")
         self.had.add(name)
-        given = {key: data.draw(each, label=key) for key, each in ACTS[name].items()}
+        given = {key: data.draw(each, label=key) for key, each in ACTIONS[name].items()}
         self.house.told.clear()
         self.house.choose = lambda ways: data.draw(st.integers(0, ways - 1), label="way out")
         try:
@@ -145,22 +145,22 @@ class Year(RuleBasedStateMachine):
 
     # --- Operator actions ---
 
-    @act(who=WHO, days=DAYS)
+    @action(who=APP_INDEX, days=DAYS)
     def takes_another_image(self, who: int, days: int) -> None:
         now = self.definition(who)
         dataclasses.replace(now, version=now.version + 1).write(self.world)
         self.done(days)
 
-    @act(who=WHO, what=st.sampled_from(tuple(REQUIRES)), days=DAYS)
+    @action(who=APP_INDEX, what=st.sampled_from(tuple(REQUIRES)), days=DAYS)
     def calls_a_requirement_otherwise(self, who: int, what: str, days: int) -> None:
         now = self.definition(who)
-        name = otherwise(now.names[what])
+        name = alternate_name(now.names[what])
         dataclasses.replace(now, names={**now.names, what: name}, was={what: now.names[what]}).write(
             self.world
         )
         self.done(days)
 
-    @act(who=WHO, days=DAYS)
+    @action(who=APP_INDEX, days=DAYS)
     def calls_its_module_otherwise(self, who: int, days: int) -> None:
         self.running(who, days)
         self.rename_module(who)
@@ -169,13 +169,13 @@ class Year(RuleBasedStateMachine):
     def rename_module(self, who: int) -> None:
         """Rename the module's files without declaring the rename."""
         module, _, node = self.software[who].id.partition("@")
-        name = otherwise(module)
+        name = alternate_name(module)
         dataclasses.replace(self.definition(who), module=name).write(self.world)
         shutil.rmtree(self.world.mesh / f"modules/{module}")
         assignments = self.world.mesh / "assignments" / node
         (assignments / f"{module}.yaml").rename(assignments / f"{name}.yaml")
 
-    @act(who=WHO, days=DAYS)
+    @action(who=APP_INDEX, days=DAYS)
     def rotates_its_login(self, who: int, days: int) -> None:
         each = self.running(who, days)
         before = self.login(each)
@@ -184,7 +184,7 @@ class Year(RuleBasedStateMachine):
         assert self.login(each)[1] != before[1], "it was not rotated"
         each.retired.append(before)
 
-    @act(who=WHO, days=DAYS)
+    @action(who=APP_INDEX, days=DAYS)
     def leaves_or_comes_back(self, who: int, days: int) -> None:
         each = self.software[who]
         module, _, node = each.id.partition("@")
@@ -194,21 +194,21 @@ class Year(RuleBasedStateMachine):
             self.house.run("assign", module, node)
         self.done(days)
 
-    @act(who=WHO, to=st.integers(0, 1), days=DAYS)
+    @action(who=APP_INDEX, to=st.integers(0, 1), days=DAYS)
     def moves(self, who: int, to: int, days: int) -> None:
         each = self.running(who, days)
         others = [node for node in self.house.nodes if not each.id.endswith(f"@{node}")]
         self.house.run("move", each.id, others[to])
         self.done(days)
 
-    @act(who=WHO, days=DAYS)
+    @action(who=APP_INDEX, days=DAYS)
     def goes_to_another_server(self, who: int, days: int) -> None:
         each = self.running(who, days)
         there = next(server for server in sorted(self.house.servers) if server != each.server)
         self.house.run("pin", each.id, each.database, there)
         self.done(days)
 
-    @act(who=WHO, days=DAYS)
+    @action(who=APP_INDEX, days=DAYS)
     def loses_its_pin(self, who: int, days: int) -> None:
         """Remove the pin. The record keeps the provider, or a refusal asks for a choice."""
         each = self.running(who, days)
@@ -217,13 +217,13 @@ class Year(RuleBasedStateMachine):
         self.done(days)
         assert each.server == server or "refused[provider-changed]" in "".join(self.house.told)
 
-    @act(which=WHICH, days=DAYS)
+    @action(which=TARGET_INDEX, days=DAYS)
     def a_server_moves(self, which: int, days: int) -> None:
         there = next(node for node in self.house.nodes if f"postgres@{node}" not in self.house.servers)
         self.house.run("move", self.server(which), there)
         self.done(days)
 
-    @act(days=DAYS)
+    @action(days=DAYS)
     def purges_older_copies(self, days: int) -> None:
         """Purge copies left by moves, except those of unassigned applications."""
         away = {each.identity for each in self.software if not each.runs}
@@ -234,7 +234,7 @@ class Year(RuleBasedStateMachine):
         self.done(days)
         assert not [each for each in last_record(self.world.mesh)[0].purging.values() if not each.gone]
 
-    @act(back=st.integers(0, 9), days=DAYS)
+    @action(back=st.integers(0, 9), days=DAYS)
     def takes_a_commit_back(self, back: int, days: int) -> None:
         """Revert the commit `back` actions ago, or the next one that reverts cleanly."""
         for commit in self.acts[-1 - min(back, len(self.acts) - 1) :]:
@@ -251,13 +251,13 @@ class Year(RuleBasedStateMachine):
 
     # --- Machine events ---
 
-    @act(days=DAYS)
+    @action(days=DAYS)
     def another_machine_deploys(self, days: int) -> None:
         """Switch to the other controller, whose cache is empty at first and outdated later."""
         self.house.controller = "other" if self.house.controller == "controller" else "controller"
         self.done(days)
 
-    @act(which=WHICH, days=DAYS)
+    @action(which=TARGET_INDEX, days=DAYS)
     def a_machine_is_replaced(self, which: int, days: int) -> None:
         self.replace(self.machine(which), days)
 
@@ -267,7 +267,7 @@ class Year(RuleBasedStateMachine):
         self.done(days)
         self.acts.pop()
 
-    @act(which=WHICH, days=DAYS)
+    @action(which=TARGET_INDEX, days=DAYS)
     def a_machine_is_stolen(self, which: int, days: int) -> None:
         """Revoke and replace a node, and assert that every login it ever held is rejected."""
         node = self.machine(which)
@@ -284,7 +284,7 @@ class Year(RuleBasedStateMachine):
             if each.runs:
                 self.opens_nothing(each, each.retired)
 
-    @act(which=WHICH, days=DAYS)
+    @action(which=TARGET_INDEX, days=DAYS)
     def a_machine_is_called_otherwise(self, which: int, days: int) -> None:
         node = self.machine(which)
         self.house.run(
@@ -292,13 +292,13 @@ class Year(RuleBasedStateMachine):
         )
         self.done(days)
 
-    @act(who=WHO, mounted=st.booleans(), days=DAYS)
+    @action(who=APP_INDEX, mounted=st.booleans(), days=DAYS)
     def a_disk_is_lost_and_found(self, who: int, mounted: bool, days: int) -> None:
         each = self.running(who, days)
         self.lose(each.id, each.at(self.world).directory(), mounted)
         self.done(days)
 
-    @act(which=WHICH, mounted=st.booleans(), days=DAYS)
+    @action(which=TARGET_INDEX, mounted=st.booleans(), days=DAYS)
     def a_server_loses_its_disk(self, which: int, mounted: bool, days: int) -> None:
         id_ = self.server(which)
         self.house.servers.pop(id_).stop()
@@ -322,7 +322,7 @@ class Year(RuleBasedStateMachine):
             directory.rmdir()
         aside.rename(directory)
 
-    @act(which=WHICH)
+    @action(which=TARGET_INDEX)
     def a_server_is_saved(self, which: int) -> None:
         id_ = self.server(which)
         cluster = self.world.folder / "saved" / self.identity(id_)
@@ -330,11 +330,11 @@ class Year(RuleBasedStateMachine):
         shutil.rmtree(cluster, ignore_errors=True)
         with self.house.stopped(id_):
             copy(self.house.cluster(id_), cluster)
-        self.saved[self.identity(id_)] = Saved(
+        self.saved[self.identity(id_)] = ServerBackup(
             cluster, {each.identity: set(each.words) for each in self.on(id_)}
         )
 
-    @act(which=WHICH, days=DAYS)
+    @action(which=TARGET_INDEX, days=DAYS)
     def a_server_is_restored(self, which: int, days: int) -> None:
         """Restore a backup that covers all of the server's applications, and their matching files."""
         for who in range(len(self.software)):
@@ -355,7 +355,7 @@ class Year(RuleBasedStateMachine):
             each.words &= saved.words[each.identity]
         self.done(days)
 
-    @act(which=WHICH, days=DAYS)
+    @action(which=TARGET_INDEX, days=DAYS)
     def a_server_is_emptied(self, which: int, days: int) -> None:
         """Start the server with an empty cluster, check the status, and restore the old cluster."""
         id_ = self.server(which)
@@ -427,7 +427,7 @@ class Year(RuleBasedStateMachine):
         self.holds()
         self.stays_small()
 
-    def opens_nothing(self, each: Software, logins: list[tuple[str, Secret]]) -> None:
+    def opens_nothing(self, each: TrackedApp, logins: list[tuple[str, Secret]]) -> None:
         """Assert that the application's server rejects these logins."""
         for login, password in logins:
             with pytest.raises(RejectedError):
@@ -441,17 +441,17 @@ class Year(RuleBasedStateMachine):
                 each.at(self.world).keep(str(self.word))
                 each.words.add(str(self.word))
 
-    def running(self, who: int, days: int) -> Software:
+    def running(self, who: int, days: int) -> TrackedApp:
         """Return the application, reassigning it first if necessary."""
         if not self.software[who].runs:
             self.leaves_or_comes_back(who, days)
         return self.software[who]
 
-    def definition(self, who: int) -> Definition:
+    def definition(self, who: int) -> AppModule:
         """Return the application's current module."""
-        return Definition.of(self.world, self.software[who].id.partition("@")[0])
+        return AppModule.of(self.world, self.software[who].id.partition("@")[0])
 
-    def login(self, each: Software) -> tuple[str, Secret]:
+    def login(self, each: TrackedApp) -> tuple[str, Secret]:
         """Return the application's database user and password."""
         application = each.at(self.world)
         return application.login(), application.secrets()[f"{application.database}PASSWD__FILE"]
@@ -468,6 +468,6 @@ class Year(RuleBasedStateMachine):
         """Return a node other than the vault's."""
         return [node for node in self.house.nodes if node != VAULT][which]
 
-    def on(self, server: str) -> list[Software]:
+    def on(self, server: str) -> list[TrackedApp]:
         """Return the running applications that use the server."""
         return [each for each in self.software if each.runs and each.server == server]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from gitmesh.assets import asset
-from gitmesh.core.contract.values import MADE_LENGTH
+from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH
 from gitmesh.core.model import health, heartbeat, identity, wireguard
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.refusal import At
@@ -45,10 +45,10 @@ def blocks() -> Iterator[str]:
     yield table(("Path", "Contents"), paths)
     yield "## Intervals and expiry"
     intervals = {
-        "Default time for a container to become healthy": health.WITHIN,
-        "Time between node reports if nothing changes": heartbeat.REPORT_EVERY,
-        "Time without a report before `node-silent`": heartbeat.SILENT,
-        "Retention of unused images": images.KEPT,
+        "Default time for a container to become healthy": health.DEFAULT_HEALTH_TIMEOUT,
+        "Time between node reports if nothing changes": heartbeat.HEARTBEAT_SECONDS,
+        "Time without a report before `node-silent`": heartbeat.SILENT_AFTER_SECONDS,
+        "Retention of unused images": images.IMAGE_RETENTION_SECONDS,
         "Validity of a deployment": run.DEPLOY_LIFE,
         "Age at which the controller renews a deployment": run.RENEW_AFTER,
         "Validity of an approval": pending.APPROVAL_LIFE,
@@ -60,8 +60,8 @@ def blocks() -> Iterator[str]:
     sizes = [
         ("Maximum size of a YAML file", f"{path_grammar.DOCUMENT_LIMIT >> 10} KiB"),
         ("Maximum size of another file in a module", f"{path_grammar.SOURCE_LIMIT >> 10} KiB"),
-        ("Maximum length of an identity", f"{identity.LONGEST} characters"),
-        ("Default length of a generated secret", f"{MADE_LENGTH} characters"),
+        ("Maximum length of an identity", f"{identity.MAX_IDENTITY_LENGTH} characters"),
+        ("Default length of a generated secret", f"{DEFAULT_SECRET_LENGTH} characters"),
         ("Size of the WireGuard network", f"/{wireguard.PREFIX}"),
     ]
     yield table(("Item", "Size"), sizes)

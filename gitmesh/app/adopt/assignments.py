@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from gitmesh.app.adopt.matching import is_imported_module
-from gitmesh.app.adopt.server import containers_to_stop, database_containers, replaced_redis, source_of
+from gitmesh.app.adopt.server import containers_to_stop, database_containers, replaced_redis, source_entries
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import parse_value
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
@@ -32,10 +32,10 @@ def require_handed_secrets(checkout: Checkout, node: str, adoptions: Iterable[Ad
     files: dict[str, bytes] = {}
     for each in adoptions:
         nodes = {one.node for one in checkout.assignments_of(each.module)}
-        if each.against or nodes - {node} or not is_imported_module(checkout, each.module):
+        if each.blockers or nodes - {node} or not is_imported_module(checkout, each.module):
             continue
         path = f"modules/{each.module}/module.yaml"
-        for name in each.needed:
+        for name in each.needed_secrets:
             with edit_errors(path):
                 files[path] = put(
                     files.get(path, checkout.files[path]), ["requires", name, "source"], "operator"
@@ -83,12 +83,14 @@ def draft_adopted_assignment(checkout: Checkout, node: str, adoption: Adoption) 
     return draft
 
 
-def _note_difference(draft: AssignmentDraft, adoption: Adoption, key: str, said: Json, found: Json) -> None:
+def _note_difference(
+    draft: AssignmentDraft, adoption: Adoption, key: str, configured: Json, found: Json
+) -> None:
     """Note that a configured value differs from the running one, as after adopting test containers."""
     how = f"to use that value, remove `{key}` from {draft.path} and run this command again"
     is_data = key.startswith("from.") or (key.startswith("place.") and isinstance(found, str))
-    message = f"the assignment sets `{key}: {said}`, but the running service uses {found}; {how}"
-    (adoption.first if is_data else adoption.notes).append(message)
+    message = f"the assignment sets `{key}: {configured}`, but the running service uses {found}; {how}"
+    (adoption.required_steps if is_data else adoption.notes).append(message)
 
 
 def _is_default(checkout: Checkout, module: str, key: str, value: Json) -> bool:
@@ -108,38 +110,47 @@ def add_database_sources(
     draft: AssignmentDraft,
     resolution: Resolution,
     node: str,
+    *,
     adoption: Adoption,
     adopted: Sequence[Adoption],
     running: Sequence[RunningContainer],
 ) -> None:
     """Add a `from` entry for each database that must be copied because its server is not its new provider."""
-    mesh, there = resolution.mesh, adoption.there.values()
+    mesh, containers = resolution.mesh, adoption.containers.values()
     if not can_read(resolution.formats, V0_2) and not is_imported_module(draft.checkout, adoption.module):
         return  # older nodes cannot wait for a copy; `note_database_copies` explains what to do
     module = mesh.modules[adoption.module]
-    taken = [one for each in adopted for one in each.there.values()]
-    gone = [each for each in replaced_redis(module, there, running) if each not in taken]
+    taken = [one for each in adopted for one in each.containers.values()]
+    old_redis = [each for each in replaced_redis(module, containers, running) if each not in taken]
     is_stopped = False
-    for name, server in database_containers(mesh, module, there, running):
+    for name, server in database_containers(mesh, module, containers, running):
         binding = resolution.bindings.get((f"{module.name}@{node}", name))
-        becomes = [f"{each.module}@{node}" for each in adopted if server in each.there.values()]
+        becomes = [f"{each.module}@{node}" for each in adopted if server in each.containers.values()]
         if becomes and (binding is None or binding.by in becomes):
             draft.drop(["from", name])
             continue
         is_stopped = True
-        if not draft.says("from", name):
-            stop = [each.name for each in there] if becomes else containers_to_stop(there, server, running)
-            stop += [each.name for each in gone]
-            entries = {"node": node, **source_of(mesh, module, adoption.there, name, server), "stop": stop}
+        if not draft.has_entry("from", name):
+            stop = (
+                [each.name for each in containers]
+                if becomes
+                else containers_to_stop(containers, server, running)
+            )
+            stop += [each.name for each in old_redis]
+            entries = {
+                "node": node,
+                **source_entries(mesh, module, adoption.containers, name, server),
+                "stop": stop,
+            }
             for key, value in entries.items():
                 draft.put(["from", name, key], value)
         elif (
-            said := awaited_databases(mesh, f"{module.name}@{node}").get(name)
-        ) and said.container != server.name:
-            _note_difference(draft, adoption, f"from.{name}", said.container, server.name)
-        elif said and (more := [each.name for each in there if each.name not in said.stop]):
-            draft.put(["from", name, "stop"], [*more, *said.stop])  # stopped during the last adoption
-    for each in gone:
+            configured := awaited_databases(mesh, f"{module.name}@{node}").get(name)
+        ) and configured.container != server.name:
+            _note_difference(draft, adoption, f"from.{name}", configured.container, server.name)
+        elif configured and (more := [each.name for each in containers if each.name not in configured.stop]):
+            draft.put(["from", name, "stop"], [*more, *configured.stop])  # stopped during the last adoption
+    for each in old_redis:
         end = f"; once the new Redis is running: {each.engine} rm -f {shlex.quote(each.name)}"
         adoption.notes.append(
             f"the mesh's Redis replaces {each.name}, whose keys are not copied{'' if is_stopped else end}"
@@ -161,16 +172,16 @@ def note_database_copies(resolution: Resolution, node: str, adopted: Sequence[Ad
             "service waits for that copy"
             for name, each in awaited.items()
         ]
-        units = (each.labels.get("PODMAN_SYSTEMD_UNIT") for each in adoption.there.values() if awaited)
+        units = (each.labels.get("PODMAN_SYSTEMD_UNIT") for each in adoption.containers.values() if awaited)
         adoption.notes += [
             f"stop {each} before the copy, or systemd will restart the old container"
             for each in units
             if each
         ]
-        for requirement, called in adoption.made.items():
+        for requirement, called in adoption.resource_names.items():
             binding = bindings.get((id_, requirement))
             if binding is not None and binding.by not in ids and requirement not in awaited:
-                adoption.first.append(
+                adoption.required_steps.append(
                     f"`{requirement}` will be provided by {binding.by}; copy `{called}` there, or "
                     "adopt its current server"
                 )

@@ -8,10 +8,10 @@ from gitmesh.app.adopt.server import contract_of
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.composefile.common.ledger import Disposition, Topic, plaintext_warning
 from gitmesh.composefile.common.words import to_module_name
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
-from gitmesh.composefile.read.from_containers import project_of
-from gitmesh.core.adopt.assignment import insisted_ports
+from gitmesh.composefile.read.from_containers import project_from_containers
+from gitmesh.core.adopt.assignment import reserved_public_ports
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.images.registry import (
@@ -22,7 +22,7 @@ from gitmesh.images.registry import (
     why_unavailable,
 )
 
-OWN = "our-"
+DRAFT_PREFIX = "our-"
 """The prefix of a suggested draft name if a module already has the project's name."""
 
 
@@ -34,20 +34,22 @@ def draft_module_file(
         raise UsageError(
             f"`{name}` is not a valid module name\n  use a name such as `{to_module_name(name)}`"
         )
-    images = _images(mesh, running)
-    project = project_of(name, [(each, images[full_image_name(each.image)].config) for each in running])
-    done = draft(project, name, mesh, images)
-    if done.tells_secret:
+    images = _inspect_images(mesh, running)
+    project = project_from_containers(
+        name, [(each, images[full_image_name(each.image)].config) for each in running]
+    )
+    done = draft_module(project, name, mesh, images=images)
+    if done.leaked_secret_at:
         raise CommandError(
             f"module `{name}` would contain a secret from a running container; nothing was written\n"
             "write the module manually, or create it with `gitmesh import compose`"
         )
-    insisted = insisted_ports(mesh, node, name)
+    insisted = reserved_public_ports(mesh, node, name)
     for port in done.module["requires"].values():
         if port.get("number") in insisted:
             del port["number"]
             port.pop("reach", None)
-    said: dict[str, Json] = {
+    entry: dict[str, Json] = {
         "module": name,
         "containers": [each.name for each in running],
         "notes": [
@@ -57,22 +59,22 @@ def draft_module_file(
         # A takeover removes the old container before the new one can fail to start.
         "first": [
             f"{each.about}: {each.message}"
-            for each in done.account.of(Disposition.ASKS)
+            for each in done.ledger.with_outcome(Disposition.ASKS)
             if each.topic in (Topic.NEEDS_SHELL, Topic.LOST_HOSTNAME, Topic.DOCKER_ONLY)
         ],
-        "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
+        "left_out": [f"{each.about}: {each.message}" for each in done.ledger.with_outcome(Disposition.LEFT)],
     }
-    said["first"] += [
+    entry["first"] += [
         f"the service depends on `{each}`, which the draft lacks; if it is needed, remove the draft and its "
         "assignment, start that container and include it with --match"
         for each in sorted(
-            {part for one in running for part in one.depends_on} - {one.part for one in running}
+            {part for one in running for part in one.depends_on} - {one.service_name for one in running}
         )
     ]
-    return format_document(done.module), said
+    return format_document(done.module), entry
 
 
-def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:
+def _inspect_images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:
     """Fetch the containers' image metadata from their registries, by full image name."""
     if why := why_unavailable():
         raise CommandError(f"cannot read the images' default settings: {why}", "sudo apt-get install skopeo")
@@ -93,5 +95,5 @@ def draft_options(mesh: Mesh, container: RunningContainer, running: Sequence[Run
         if each.belongs_with(container) and (each.project or each == container or contract_of(each))
     ]
     name = to_module_name(container.project or container.name)
-    name = f"{OWN}{name}" if name in mesh.modules else name
+    name = f"{DRAFT_PREFIX}{name}" if name in mesh.modules else name
     return " ".join(f"--match {each.name}={name}" for each in together or [container])

@@ -12,20 +12,20 @@ from gitmesh.app.adopt.server import (
     unnamed_servers,
 )
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.arguments import known_module
+from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.reconcile.merge_edits import KEPT, previous_project
+from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD, previous_project
 from gitmesh.core.adopt.assignment import Adoption
-from gitmesh.core.adopt.data_checks import databases
+from gitmesh.core.adopt.data_checks import database_requirements
 from gitmesh.core.adopt.inspect_output import RunningContainer
-from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same
+from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same_service
 from gitmesh.core.definition.reads import requirements_read
 from gitmesh.core.model.mesh import Json, Mesh, Module
 
 
 def imported_projects(checkout: Checkout) -> dict[str, str]:
     """Map each imported module to its Compose project, or to an empty string if that was not recorded."""
-    kept = {name: checkout.files.get(f"modules/{name}/{KEPT}") for name in checkout.mesh.modules}
+    kept = {name: checkout.files.get(f"modules/{name}/{IMPORT_RECORD}") for name in checkout.mesh.modules}
     return {name: previous_project(blob) for name, blob in kept.items() if blob is not None}
 
 
@@ -34,11 +34,11 @@ def require_readable_imports(checkout: Checkout, running: Iterable[RunningContai
     projects = {each.project for each in running} - {""}
     for folder in sorted(each for each in checkout.mesh.broken if each.startswith("modules/")):
         name = folder.removeprefix("modules/")
-        if projects & {name, previous_project(checkout.files.get(f"{folder}/{KEPT}", b""))}:
-            known_module(checkout.mesh, name)
+        if projects & {name, previous_project(checkout.files.get(f"{folder}/{IMPORT_RECORD}", b""))}:
+            require_module(checkout.mesh, name)
 
 
-def strangers(
+def unrelated_containers(
     checkout: Checkout, node: str, adoption: Adoption, project: str | None, matched: Collection[str]
 ) -> list[UnrecognizedContainer]:
     """Return the adoption's containers if only their image matches the deployed or imported service.
@@ -46,28 +46,28 @@ def strangers(
     `project` is the Compose project of the import. `matched` holds the containers named by --match.
     """
     own = checkout.mesh.modules[adoption.module].containers
-    projects = {each.project for each in adoption.there.values() if each.project}
+    projects = {each.project for each in adoption.containers.values() if each.project}
     is_known = project in projects or any(
-        each.name in matched or is_same(each, adoption.module, name, own[name].image)
-        for name, each in adoption.there.items()
+        each.name in matched or is_same_service(each, adoption.module, name, own[name].image)
+        for name, each in adoption.containers.items()
     )
-    if not is_known and _other_places(checkout, node, adoption):
+    if not is_known and _differing_places(checkout, node, adoption):
         why = f"{adoption.module}@{node} uses the same image but is deployed with other data or ports"
-        return [UnrecognizedContainer(each, why) for each in adoption.there.values()]
+        return [UnrecognizedContainer(each, why) for each in adoption.containers.values()]
     if not is_known and project and projects:
         why = f"`{adoption.module}` uses the same image but was imported from another project, `{project}`"
-        return [UnrecognizedContainer(each, why, (adoption.module,)) for each in adoption.there.values()]
+        return [UnrecognizedContainer(each, why, (adoption.module,)) for each in adoption.containers.values()]
     return []
 
 
-def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:
+def existing_data_warnings(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:
     """Yield a warning if the assignment is already deployed with different data directories.
 
     Changing their place would request a move over the adopted data. The repository does not record whether
     the service has run or has been waiting for these containers.
     """
     own = checkout.record.of(f"{adoption.module}@{node}").places
-    if other := [name for name in _other_places(checkout, node, adoption) if name in own]:
+    if other := [name for name in _differing_places(checkout, node, adoption) if name in own]:
         moved = "".join(f" --moved {name}" for name in other)
         yield (
             "unless `gitmesh status` shows the service waiting for these containers, it has its own data "
@@ -76,14 +76,14 @@ def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[s
         )
 
 
-def _other_places(checkout: Checkout, node: str, adoption: Adoption) -> list[str]:
+def _differing_places(checkout: Checkout, node: str, adoption: Adoption) -> list[str]:
     """Return the requirements whose adopted directory or port differs from the deployed one."""
     record = checkout.record.of(f"{adoption.module}@{node}")
     deployed: dict[str, Json] = {**record.places, **record.ports}
     return [name for name, place in adoption.place.items() if deployed.get(name, place) != place]
 
 
-def mind_clients(
+def check_remaining_clients(
     adoptions: Sequence[Adoption], rest: Iterable[UnrecognizedContainer], matched: Collection[str]
 ) -> None:
     """Add warnings or objections to adoptions whose containers have clients that are not adopted.
@@ -92,21 +92,23 @@ def mind_clients(
     adopted without its application only if the operator `matched` it explicitly.
     """
     alone = [each.container for each in rest]
-    staying = [*alone, *(one for each in adoptions if each.against for one in each.there.values())]
-    unnamed = unnamed_servers([*alone, *(one for each in adoptions for one in each.there.values())])
+    staying = [*alone, *(one for each in adoptions if each.blockers for one in each.containers.values())]
+    unnamed = unnamed_servers([*alone, *(one for each in adoptions for one in each.containers.values())])
     for adoption in adoptions:
-        there = adoption.there.values()
-        for server, client in product(there, staying):
-            if client in there or not may_use(client, server, unnamed):
+        adopted = adoption.containers.values()
+        for server, client in product(adopted, staying):
+            if client in adopted or not may_use(client, server, unnamed):
                 continue
             lost = f"{client.name} is not adopted and would no longer reach {server.name} by name"
             if contract_of(server) and client in alone and server.name not in matched:
-                adoption.against.append(
+                adoption.blockers.append(
                     f"{lost}; adopt both (see {client.name} below), or adopt only the server: --match "
                     f"{server.name}={adoption.module}"
                 )
             else:
-                adoption.first.append(f"{lost}; adopt it too, or configure it with the node's address")
+                adoption.required_steps.append(
+                    f"{lost}; adopt it too, or configure it with the node's address"
+                )
 
 
 def require_whole_draft(
@@ -116,12 +118,12 @@ def require_whole_draft(
     matched: Collection[str],
 ) -> None:
     """Raise `UsageError` if a draft omits a container that it uses in its project and is not `matched`."""
-    unnamed, parts = unnamed_servers(inspected), {each.part for each in drafted}
+    unnamed, parts = unnamed_servers(inspected), {each.service_name for each in drafted}
     lacking = [
         peer
         for peer in inspected
         # Stopped jobs and containers left by `compose run` are not needed.
-        if peer.name not in matched and peer.part not in parts and (peer.runs or contract_of(peer))
+        if peer.name not in matched and peer.service_name not in parts and (peer.runs or contract_of(peer))
         if any(each.belongs_with(peer) and may_use(each, peer, unnamed) for each in drafted)
     ]
     if lacking:
@@ -134,16 +136,16 @@ def require_whole_draft(
         )
 
 
-def lost_peers(
+def lost_peer_warnings(
     module: Module, adoption: Adoption, running: Sequence[RunningContainer], unnamed: Collection[str]
 ) -> Iterator[str]:
     """Yield a warning for each container that the service would lose, unless a requirement replaces it."""
-    there, required = adoption.there.values(), {each.contract for each in module.requires.values()}
+    adopted, required = adoption.containers.values(), {each.contract for each in module.requires.values()}
     for peer in running:
-        is_apart = peer not in there and not peer.is_of_gitmesh and contract_of(peer) not in required
+        is_apart = peer not in adopted and not peer.is_managed and contract_of(peer) not in required
         # The name may refer to a container in the service's own project instead.
-        is_shadowed = any(peer.name in (each.part, *each.aliases) for each in there)
-        if is_apart and not is_shadowed and any(may_use(each, peer, unnamed) for each in there):
+        is_shadowed = any(peer.name in (each.service_name, *each.aliases) for each in adopted)
+        if is_apart and not is_shadowed and any(may_use(each, peer, unnamed) for each in adopted):
             yield (
                 f"the service will not reach {peer.name} by name; if it needs that container, "
                 "configure another address"
@@ -158,15 +160,17 @@ def missing_servers(
     With the server stopped, the service would not wait for the database copy. The copy stops only the clients
     seen here, so a client that starts later would keep writing during the copy.
     """
-    module, there = mesh.modules[adoption.module], list(adoption.there.values())
-    said = mesh.assignments.get(f"{module.name}@{node}")
-    found = dict(database_containers(mesh, module, there, running))
-    for name in databases(mesh, module) if all(each.name not in matched for each in there) else ():
-        is_settled = said is not None and (
-            name in said.awaited or said.has_moved(name) or said.begins_anew(name)
+    module, adopted = mesh.modules[adoption.module], list(adoption.containers.values())
+    assignment = mesh.assignments.get(f"{module.name}@{node}")
+    found = dict(database_containers(mesh, module, adopted, running))
+    for name in (
+        database_requirements(mesh, module) if all(each.name not in matched for each in adopted) else ()
+    ):
+        is_settled = assignment is not None and (
+            name in assignment.awaited or assignment.has_moved(name) or assignment.is_fresh(name)
         )
         users = (each for each, it in module.containers.items() if name in requirements_read(it))
-        absent = ", ".join(f"`{each}`" for each in users if each not in adoption.there)
+        absent = ", ".join(f"`{each}`" for each in users if each not in adoption.containers)
         if absent and not is_settled:
             how = (
                 f"no container is running for {absent}, which uses `{name}`; start it and "
@@ -174,14 +178,14 @@ def missing_servers(
             )
             off = (
                 "; or, if it stays stopped until the database is copied: --match "
-                f"{there[0].name}={module.name}"
+                f"{adopted[0].name}={module.name}"
             )
             yield how + (off if name in found else "")
         elif name not in found and not is_settled:
             yield (
                 f"the server for `{name}` is not among the running containers; start it and run this "
                 "command again; or, if it runs elsewhere, copy the database yourself: --match "
-                f"{there[0].name}={module.name}"
+                f"{adopted[0].name}={module.name}"
             )
 
 

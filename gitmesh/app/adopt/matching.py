@@ -8,22 +8,22 @@ import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from gitmesh.app.adopt.draft import OWN, draft_module_file
+from gitmesh.app.adopt.draft import DRAFT_PREFIX, draft_module_file
 from gitmesh.app.adopt.guards import (
+    existing_data_warnings,
     idle_servers,
     imported_projects,
-    lost_peers,
+    lost_peer_warnings,
     missing_servers,
     require_whole_draft,
-    second_data,
-    strangers,
+    unrelated_containers,
 )
 from gitmesh.app.adopt.server import database_containers, replaced_redis, unnamed_servers
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.registry_logins import with_logins
-from gitmesh.app.workspace.arguments import known_module
+from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.reconcile.merge_edits import KEPT
+from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD
 from gitmesh.core.adopt.assignment import Adoption, adopt
 from gitmesh.core.adopt.inspect_output import InspectOutputError, RunningContainer, parse_inspect_output
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, recognize
@@ -39,10 +39,10 @@ def read_containers(source: Path | None) -> tuple[RunningContainer, ...]:
     """Parse the inspect output in `source` ("-" for standard input), or inspect this machine if None."""
     if source is None:
         from gitmesh.host.node.programs import ContainerError
-        from gitmesh.host.runtimes.foreign_containers import running_here
+        from gitmesh.host.runtimes.foreign_containers import list_local_containers
 
         try:
-            return running_here(stopped=True)
+            return list_local_containers(stopped=True)
         except ContainerError as failed:
             raise CommandError(str(failed)) from None
     try:
@@ -59,11 +59,11 @@ def read_containers(source: Path | None) -> tuple[RunningContainer, ...]:
         return parse_inspect_output(json.loads(blob), stopped=True)
     except FileNotFoundError:
         raise UsageError(f"{source} does not exist") from None
-    except (ValueError, InspectOutputError) as wrong:
+    except (ValueError, InspectOutputError) as error:
         # JSON parser errors can quote the input, which contains secrets.
         why = (
-            str(wrong)
-            if isinstance(wrong, InspectOutputError)
+            str(error)
+            if isinstance(error, InspectOutputError)
             else (
                 "the input is not valid JSON\n"
                 "  pass the complete output of `docker inspect $(docker ps -q)`, without a login banner"
@@ -83,7 +83,7 @@ def parse_matches(pairs: Iterable[str], inspected: Sequence[RunningContainer]) -
         if container not in names:
             if any(one.name == container for one in inspected):
                 raise UsageError(f"{container}: {STOPPED_REASON}")
-            meant = next((one.name for one in running if one.part == container), container)
+            meant = next((one.name for one in running if one.service_name == container), container)
             raise UsageError(f"no running container is named `{container}`{did_you_mean(meant, names)}")
         matches[container] = module
     return matches
@@ -99,16 +99,16 @@ def draft_missing_modules(
         # If existing modules cover all these containers, a similar name is probably a typo.
         is_near = (
             did_you_mean(name, list(checkout.mesh.modules))
-            and not name.startswith(OWN)
+            and not name.startswith(DRAFT_PREFIX)
             and not recognize(checkout.mesh, containers, {}).rest
         )
         if f"modules/{name}" in checkout.mesh.broken or is_near:
-            known_module(checkout.mesh, name)
-        files[f"modules/{name}/module.yaml"], said = draft_module_file(
+            require_module(checkout.mesh, name)
+        files[f"modules/{name}/module.yaml"], entry = draft_module_file(
             with_logins(checkout), node, name, containers
         )
         require_whole_draft(name, containers, inspected, matches)
-        drafted.append(said)
+        drafted.append(entry)
     return files, drafted
 
 
@@ -122,20 +122,22 @@ def match_containers(
     """
     mesh, projects = checkout.mesh, imported_projects(checkout)
     imported = {
-        module: there.values()
-        for module, there in recognize(mesh, running, matches, projects).modules.items()
+        module: containers.values()
+        for module, containers in recognize(mesh, running, matches, projects).modules.items()
         if is_imported_module(checkout, module)
     }
     copied = {
         (module, name): server
-        for module, there in imported.items()
-        for name, server in database_containers(mesh, mesh.modules[module], there, running)
+        for module, containers in imported.items()
+        for name, server in database_containers(mesh, mesh.modules[module], containers, running)
         if server.name not in matches
     }
-    gone = [
-        each for of, there in imported.items() for each in replaced_redis(mesh.modules[of], there, running)
+    old_redis = [
+        each
+        for of, containers in imported.items()
+        for each in replaced_redis(mesh.modules[of], containers, running)
     ]
-    replaced = [*copied.values(), *(each for each in gone if each.name not in matches)]
+    replaced = [*copied.values(), *(each for each in old_redis if each.name not in matches)]
     served = {module for module, _ in copied}
     stopped = [(mesh.modules[name], project) for name, project in projects.items() if name not in served]
     unnamed = unnamed_servers(running)
@@ -143,23 +145,23 @@ def match_containers(
     replaced += (each.container for each in idle)
     found = recognize(mesh, (each for each in running if each not in replaced), matches, projects)
     adoptions: list[Adoption] = []
-    for name, there in found.modules.items():
+    for name, containers in found.modules.items():
         databases, is_imported = (
             [each for of, each in copied if of == name],
             is_imported_module(checkout, name),
         )
         adoption = adopt(
-            mesh, mesh.nodes[node], mesh.modules[name], there, databases, is_imported=is_imported
+            mesh, mesh.nodes[node], mesh.modules[name], containers, databases, is_imported=is_imported
         )
-        if others := strangers(checkout, node, adoption, projects.get(name), matches):
-            without = [each for each in running if each not in there.values()]
+        if others := unrelated_containers(checkout, node, adoption, projects.get(name), matches):
+            without = [each for each in running if each not in containers.values()]
             adoptions, rest = match_containers(checkout, node, without, matches)
             return adoptions, [*others, *rest]
         if is_imported:
-            adoption.against += _unmounted_volumes(mesh.modules[name], adoption, matches)
-            adoption.against += missing_servers(mesh, node, adoption, running, matches)
-        adoption.first += lost_peers(mesh.modules[name], adoption, running, unnamed)
-        adoption.first += second_data(checkout, node, adoption)
+            adoption.blockers += _unmounted_volumes(mesh.modules[name], adoption, matches)
+            adoption.blockers += missing_servers(mesh, node, adoption, running, matches)
+        adoption.required_steps += lost_peer_warnings(mesh.modules[name], adoption, running, unnamed)
+        adoption.required_steps += existing_data_warnings(checkout, node, adoption)
         adoptions.append(adoption)
     return adoptions, [*idle, *found.rest]
 
@@ -170,13 +172,15 @@ def _unmounted_volumes(module: Module, adoption: Adoption, matched: Collection[s
     An import includes every volume in its Compose file, so nobody chose to leave this data behind, unless the
     operator `matched` the container explicitly.
     """
-    mounted = {each.name: module.containers[name].mounts for name, each in adoption.there.items()}
+    mounted = {each.name: module.containers[name].mounts for name, each in adoption.containers.items()}
     for running, path in adoption.unbound:
-        it = running.mounts[path]
-        is_data = it.volume and it.writable and not it.is_anonymous and path not in mounted[running.name]
+        mount = running.mounts[path]
+        is_data = (
+            mount.volume and mount.writable and not mount.is_anonymous and path not in mounted[running.name]
+        )
         if is_data and running.name not in matched:
             yield (
-                f"{running.name} mounts {it.source} at {path}, but the module does not; mount a directory "
+                f"{running.name} mounts {mount.source} at {path}, but the module does not; mount a directory "
                 f"there in modules/{module.name}/module.yaml, or leave the data behind: --match "
                 f"{running.name}={module.name}"
             )
@@ -195,7 +199,7 @@ def earlier_attempt_warnings(
         elif is_imported_module(checkout, other.module):
             undo = f"gitmesh unassign {other.module} {node}"
             yield f"{other.id} is already deployed; if these containers run on {other.node}, run: {undo}"
-    images = {repository(each.image) for each in adoption.there.values()}
+    images = {repository(each.image) for each in adoption.containers.values()}
     for name in sorted(checkout.mesh.modules.keys() - {each.module for each in adoptions}):
         id_, own = f"{name}@{node}", checkout.mesh.modules[name].containers.values()
         is_new = id_ in checkout.mesh.assignments and id_ not in checkout.record.assignments
@@ -213,4 +217,4 @@ def earlier_attempt_warnings(
 
 def is_imported_module(checkout: Checkout, module: str) -> bool:
     """Return whether `gitmesh import compose` created the module."""
-    return f"modules/{module}/{KEPT}" in checkout.files
+    return f"modules/{module}/{IMPORT_RECORD}" in checkout.files

@@ -13,7 +13,7 @@ from gitmesh.app.adopt.assignments import (
     note_database_copies,
     require_handed_secrets,
 )
-from gitmesh.app.adopt.guards import mind_clients, require_readable_imports
+from gitmesh.app.adopt.guards import check_remaining_clients, require_readable_imports
 from gitmesh.app.adopt.matching import (
     draft_missing_modules,
     earlier_attempt_warnings,
@@ -28,10 +28,10 @@ from gitmesh.app.adopt.summary import (
     next_steps,
     ordered_takeover_command,
 )
-from gitmesh.app.workspace.arguments import readable_node
+from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import Edit, exposed_inputs
-from gitmesh.core.compose.declarations import compose
+from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.mesh import Json
 
 
@@ -42,54 +42,56 @@ class AdoptionPlan(Struct, frozen=True):
     """
 
     report: Mapping[str, Json]
-    edit: Edit | None
+    edit: MeshEdit | None
     invalid_draft: bool = False
 
 
-def plan_adoption(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[str]) -> AdoptionPlan:
+def plan_adoption(checkout: Checkout, node: str, source: Path | None, pairs: Iterable[str]) -> AdoptionPlan:
     """Plan the assignments for the containers in `source`, given the --match `pairs`. Writes nothing."""
-    readable_node(checkout.mesh, name)
+    require_node(checkout.mesh, node)
     inspected = list(read_containers(source))
     matches = parse_matches(pairs, inspected)
     one_offs = [each for each in inspected if each.is_one_off and each.name not in matches]
     inspected = [each for each in inspected if each not in one_offs]
     running = [each for each in inspected if each.runs]
     require_readable_imports(checkout, running)
-    before, (modules, drafted) = checkout, draft_missing_modules(checkout, name, matches, inspected)
+    before, (modules, drafted) = checkout, draft_missing_modules(checkout, node, matches, inspected)
     report: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)
     if any(each not in checkout.mesh.modules for each in matches.values()):
-        return AdoptionPlan(report, Edit(before, modules), invalid_draft=True)
-    adoptions, rest = match_containers(checkout, name, running, matches)
-    if handing := require_handed_secrets(checkout, name, adoptions):
+        return AdoptionPlan(report, MeshEdit(before, modules), invalid_draft=True)
+    adoptions, rest = match_containers(checkout, node, running, matches)
+    if handing := require_handed_secrets(checkout, node, adoptions):
         modules, checkout = modules | handing, checkout.with_files(handing)
-        adoptions, rest = match_containers(checkout, name, running, matches)
-    mind_clients(adoptions, rest, matches)
-    adopted = [each for each in adoptions if not each.against]
-    drafts = {f"{each.module}@{name}": draft_adopted_assignment(checkout, name, each) for each in adopted}
+        adoptions, rest = match_containers(checkout, node, running, matches)
+    check_remaining_clients(adoptions, rest, matches)
+    adopted = [each for each in adoptions if not each.blockers]
+    drafts = {f"{each.module}@{node}": draft_adopted_assignment(checkout, node, each) for each in adopted}
     placed, _ = checkout.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
     for each in adopted:
-        draft = drafts[f"{each.module}@{name}"]
-        add_database_sources(draft, placed, name, each, adopted, running)
+        draft = drafts[f"{each.module}@{node}"]
+        add_database_sources(draft, placed, node, adoption=each, adopted=adopted, running=running)
         if draft.blob != before.files.get(draft.path):
             # These may be other containers than those whose secrets were handed over.
-            each.first += (
+            each.required_steps += (
                 f"the secret `{key}` was supplied earlier; if these containers use another value, run: {hand}"
                 for key, hand in each.handed.items()
             )
-        each.first += earlier_attempt_warnings(checkout, name, each, adoptions)
+        each.required_steps += earlier_attempt_warnings(checkout, node, each, adoptions)
     files = {draft.path: draft.blob for draft in drafts.values()}
     resolution, refused = checkout.with_files(files).resolve()
-    used = note_database_copies(resolution, name, adopted)
-    declared = None if refused else compose(resolution)[name].assignments
+    used = note_database_copies(resolution, node, adopted)
+    declared = None if refused else build_declarations(resolution)[node].assignments
     by_id = dict(zip(drafts, adopted, strict=True))
-    report["adoptions"] = [describe_adoption(name, each, declared, checkout.folder) for each in adoptions]
+    report["adoptions"] = [describe_adoption(node, each, declared, checkout.folder) for each in adoptions]
     report["left_alone"] = [describe_unadopted(checkout.mesh, each, running, by_id) for each in rest]
     report["left_alone"] += describe_skipped([*one_offs, *(each for each in inspected if not each.runs)])
-    report["take_over"] = ordered_takeover_command(resolution.mesh, name, adopted, used)
+    report["take_over"] = ordered_takeover_command(resolution.mesh, node, adopted, used)
     if not drafts:
         return AdoptionPlan(report, None)
-    notes = list(next_steps(resolution.mesh, name, adopted, report["take_over"]))
+    notes = list(next_steps(resolution.mesh, node, adopted, report["take_over"]))
     if source is not None:
-        notes += exposed_inputs(checkout, [Path("/dev/stdin").resolve() if source == Path("-") else source])
-    return AdoptionPlan(report, Edit(before, modules | files, list(drafts), notes))
+        notes += exposed_input_warnings(
+            checkout, [Path("/dev/stdin").resolve() if source == Path("-") else source]
+        )
+    return AdoptionPlan(report, MeshEdit(before, modules | files, list(drafts), notes))

@@ -23,19 +23,19 @@ def describe_adoption(
 ) -> Json:
     """Return an adoption's report entry. `declared` is None if the mesh does not resolve."""
     id_ = f"{adoption.module}@{node}"
-    there = [{"name": each.name, "engine": each.engine} for each in adoption.there.values()]
-    said = {"assignment": id_, "containers": there, "against": list(adoption.against)}
-    if adoption.against:
-        return said
+    containers = [{"name": each.name, "engine": each.engine} for each in adoption.containers.values()]
+    entry = {"assignment": id_, "containers": containers, "against": list(adoption.blockers)}
+    if adoption.blockers:
+        return entry
     unbound = [
         f"{running.mounts[path].source}, mounted at {path} in {running.name}, is not adopted"
         for running, path in (adoption.unbound if declared is None else ())
     ]
-    return said | {
+    return entry | {
         "stays": {**adoption.place, **adoption.values, **({"as": adoption.as_} if adoption.as_ else {})},
-        "first": [with_route(each, node, repo) for each in adoption.first],
+        "first": [with_route(each, node, repo) for each in adoption.required_steps],
         "notes": [*dict.fromkeys(adoption.notes), *unbound],
-        "changes": None if declared is None else list(takeover_changes(declared[id_], adoption.there)),
+        "changes": None if declared is None else list(takeover_changes(declared[id_], adoption.containers)),
     }
 
 
@@ -46,28 +46,28 @@ def describe_unadopted(
     adopted: Mapping[str, Adoption],
 ) -> Json:
     """Return the report entry for a container that was not adopted, with the ways to adopt it."""
-    it = left.container
+    container = left.container
     ways = [
-        {"text": "to use an existing module", "options": f"--match {it.name}={each}"}
+        {"text": "to use an existing module", "options": f"--match {container.name}={each}"}
         for each in left.modules or ("MODULE",)
     ]
-    ways.append({"text": "to draft a new module", "options": draft_options(mesh, it, running)})
-    if files := it.labels.get("com.docker.compose.project.config_files"):
+    ways.append({"text": "to draft a new module", "options": draft_options(mesh, container, running)})
+    if files := container.labels.get("com.docker.compose.project.config_files"):
         command = f"gitmesh import compose {shlex.join(files.split(','))}"
         ways.append({"text": "or, to get a route and use the mesh's database", "command": command})
-    for id_, adoption in adopted.items() if it.project else ():
-        if any(one.project == it.project for one in adoption.there.values()):
+    for id_, adoption in adopted.items() if container.project else ():
+        if any(one.project == container.project for one in adoption.containers.values()):
             undo = f"gitmesh unassign {id_.replace('@', ' ')}"
             ways.append(
                 {"text": f"before that, because {id_} covers part of the same project", "command": undo}
             )
-    return {"name": it.name, "engine": it.engine, "why": left.why, "ways": ways}
+    return {"name": container.name, "engine": container.engine, "why": left.why, "ways": ways}
 
 
 def describe_skipped(containers: Iterable[RunningContainer]) -> Iterator[Json]:
     """Yield report entries for stopped containers and those started by `compose run`."""
     for each in containers:
-        if not each.is_of_gitmesh and (each.runs or not each.is_one_off):
+        if not each.is_managed and (each.runs or not each.is_one_off):
             why = (
                 "the container was started by `compose run`; stop it before the takeover"
                 if each.runs
@@ -85,16 +85,16 @@ def ordered_takeover_command(
     """
     from gitmesh.host.runtimes.foreign_containers import takeover_command
 
-    in_turn = sorted(adopted, key=lambda each: each.module in used)
-    ended = (each for each in in_turn if not awaited_databases(mesh, f"{each.module}@{node}"))
-    there = [there for each in ended for there in each.there.values()]
+    ordered = sorted(adopted, key=lambda each: each.module in used)
+    ended = (each for each in ordered if not awaited_databases(mesh, f"{each.module}@{node}"))
+    there = [there for each in ended for there in each.containers.values()]
     return takeover_command(there) if there else None
 
 
 def next_steps(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | None) -> Iterator[str]:
     """Yield the instructions for the operator to follow after deployment."""
     copied = [each.module for each in adopted if awaited_databases(mesh, f"{each.module}@{node}")]
-    if any(one.engine == "docker" for each in adopted for one in each.there.values()):
+    if any(one.engine == "docker" for each in adopted for one in each.containers.values()):
         yield f"Docker's firewall may block the mesh's ports; to check, run on {node}: sudo gitmesh doctor"
     if take_over:
         yield (

@@ -6,14 +6,14 @@ import re
 
 from gitmesh.app.compose_import.drafting import supplied_secrets
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft, name_routes, pin_all
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, pin_current_providers, set_default_names
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.file_headings import add_assignment_headings
 from gitmesh.app.workspace.git_hints import with_history
 from gitmesh.composefile.common.ledger import Disposition, ImportAnswer, Ledger
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.emit.module import ModuleDraft
-from gitmesh.composefile.reconcile.carry_over import note_names
+from gitmesh.composefile.reconcile.carry_over import note_route_names
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code
@@ -44,13 +44,13 @@ def assign_to_node(
     for key, values in drafted.assignment.items():
         present = () if standing is None else getattr(standing, key)
         draft.put_each(key, {name: value for name, value in values.items() if name not in present})
-    name_routes(draft, f"{module}@{node}")
+    set_default_names(draft, f"{module}@{node}")
     if standing is None:
-        pin_all(draft, f"{module}@{node}")
+        pin_current_providers(draft, f"{module}@{node}")
     elif new := _new_requirements(checkout, draft.checkout, module):
         # A pin that the user removed stays removed.
         pinned = AssignmentDraft(draft.checkout, draft.path, draft.blob)
-        pin_all(pinned, standing.id)
+        pin_current_providers(pinned, standing.id)
         current = pinned.after().mesh.assignments.get(standing.id, standing)
         for name in sorted(new & current.pins.keys()):
             draft.put(["pins", name], current.pins[name])
@@ -103,13 +103,13 @@ def drop_answered_questions(checkout: Checkout, module: str, node: str | None, l
     handed = supplied_secrets(
         checkout, module, read(path, checkout.files[path])[0] if path in checkout.files else None
     )
-    for entry in ledger.of(Disposition.ASKS) if standing else ():
+    for entry in ledger.with_outcome(Disposition.ASKS) if standing else ():
         secret = next((each.name for each in entry.answers if each.action == "hand"), "")
         # A route that is in use has a name, even if it is not the suggested one.
         needed = [each for each in entry.answers if each.action == entry.answers[0].action]
         if needed and all(_has_answer(each, answer) for each in standing for answer in needed):
             del ledger.entries[entry]
-            ledger.take(entry.at, entry.about, f"the assignment already covers `{entry.command}`")
+            ledger.imported(entry.at, entry.about, f"the assignment already covers `{entry.command}`")
         elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
             del ledger.entries[entry]
             why = "this secret was already supplied; supply it again if its value has changed"
@@ -136,13 +136,13 @@ def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -
     """Ask about each host name and path in the draft that the assignments lack or set differently."""
     standing = after.assignments_of(module)
     for each in standing[:1]:
-        note_names(draft, each.values)
+        note_route_names(draft, each.values)
     for key in ("values", "place"):
         for name, value in draft.assignment.get(key, {}).items():
             answer = ImportAnswer("place" if key == "place" else "set", name, value)
             if not standing:
                 at = ComposeLine(f"modules/{module}/module.yaml", 1)
-                draft.account.ask_for(at, name, "this setting belongs in an assignment", answer)
+                draft.ledger.ask_for(at, name, "this setting belongs in an assignment", answer)
             for each in (each for each in standing if getattr(each, key).get(name) != value):
                 at = ComposeLine(f"assignments/{each.node}/{module}.yaml", 1)
                 why = (
@@ -154,7 +154,7 @@ def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -
                     if key == "place"
                     else f"set {each.id} {name} {value}"
                 )
-                draft.account.ask(at, name, f"{why}; which is correct?", f"gitmesh {how}")
+                draft.ledger.ask(at, name, f"{why}; which is correct?", f"gitmesh {how}")
 
 
 def note_conflicts(after: Checkout, module: str, ledger: Ledger) -> None:

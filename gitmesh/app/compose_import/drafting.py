@@ -16,32 +16,32 @@ from gitmesh.composefile.common.ledger import Disposition, Topic
 from gitmesh.composefile.common.previous_import import section
 from gitmesh.composefile.common.services import container_names, image_of
 from gitmesh.composefile.common.value import ComposeLine
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.reconcile.carry_over import (
     RenamedServiceError,
     carry_over,
+    lost_image_details,
     lost_route_port,
     note_edits,
     requirements_in_use,
     service_images,
     unpublished_ports,
-    why_unseen,
 )
 from gitmesh.composefile.reconcile.merge_edits import (
-    KEPT,
+    IMPORT_RECORD,
     ComposeChange,
     initial_files,
     previous_draft,
     reimport_files,
-    standing_edits,
+    remaining_edits,
     with_renames,
 )
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.images.registry import Images, inspect_images
-from gitmesh.images.update import why_unfit
+from gitmesh.images.update import architecture_mismatch
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.load.override import OVERRIDE
@@ -55,8 +55,10 @@ def existing_module_files(checkout: Checkout, module: str, project: Project) -> 
         path.removeprefix(folder): blob for path, blob in checkout.files.items() if path.startswith(folder)
     }
     current = read("module.yaml", existing.get("module.yaml", b""))[0]
-    if KEPT in existing and isinstance(current, dict):
-        existing[KEPT] = with_renames(existing[KEPT], current, container_names(project.parts).values())
+    if IMPORT_RECORD in existing and isinstance(current, dict):
+        existing[IMPORT_RECORD] = with_renames(
+            existing[IMPORT_RECORD], current, container_names(project.services).values()
+        )
     return existing
 
 
@@ -68,24 +70,36 @@ def draft_for_mesh(
     Raises CommandError if a secret would be written, two services would share data, or registry data or a
     route's port would be lost.
     """
-    names = [name for part in project.parts.values() if (name := image_of(part))]
+    names = [name for service in project.services.values() if (name := image_of(service))]
     images, why = inspect_images(names, with_logins(checkout).registries)
-    before = previous_draft(existing.get(KEPT, b""))
+    before = previous_draft(existing.get(IMPORT_RECORD, b""))
     current = read("module.yaml", existing.get("module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None
     in_use = requirements_in_use(current) - unpublished_ports(current)
     handed = supplied_secrets(checkout, module, current)
-    drafted = draft(project, module, checkout.mesh, images, why, before, in_use, handed)
-    if drafted.tells_secret:
+    drafted = draft_module(
+        project,
+        module,
+        checkout.mesh,
+        images=images,
+        image_errors=why,
+        before=before,
+        in_use=in_use,
+        handed=handed,
+    )
+    if drafted.leaked_secret_at:
         note = (
-            f"nothing was written because the secret at {drafted.tells_secret} would appear in the module. "
+            f"nothing was written because the secret at {drafted.leaked_secret_at} would appear in the "
+            "module. "
             "Its value also occurs elsewhere in the files, such as in a name or path. Remove that "
             "occurrence, or give the secret another value during the import"
         )
-        raise NothingImportedError(note, drafted.account, module)
-    if lacking := why_unseen(drafted.module, before, why):
+        raise NothingImportedError(note, drafted.ledger, module)
+    if lacking := lost_image_details(drafted.module, before, why):
         raise CommandError(f"{lacking}; modules/{module} was not changed")
-    numberless = [each for each in drafted.account.of(Disposition.LEFT) if each.topic is Topic.INVALID_PORT]
+    numberless = [
+        each for each in drafted.ledger.with_outcome(Disposition.LEFT) if each.topic is Topic.INVALID_PORT
+    ]
     unread = [f"{each.at}: {each.message}" for each in numberless]
     unread += [f"{each.at}: {each.message}" for each in project.problems]
     if unread and (port := lost_route_port(drafted.module, before)):
@@ -105,11 +119,13 @@ def draft_for_mesh(
         _ask_if_renamed(checkout, module, drafted)
         return drafted
     try:
-        drafted = carry_over(drafted, before, current, is_whole=not project.problems)
+        drafted = carry_over(drafted, before, current, fully_read=not project.problems)
     except RenamedServiceError as twin:
         raise CommandError(f"{twin}; modules/{module} was not changed") from None
     if not project.problems and not _may_have_run(checkout, module):
-        _suggest_fresh_import(checkout, drafted, draft(project, module, checkout.mesh, images, why))
+        _suggest_fresh_import(
+            checkout, drafted, draft_module(project, module, checkout.mesh, images=images, image_errors=why)
+        )
     return drafted
 
 
@@ -122,12 +138,12 @@ def _note_incompatible_images(
         for key in ("containers", "jobs")
         for each in section(drafted.module, key).values()
     }
-    for part, value in project.parts.items():
+    for service, value in project.services.items():
         image = image_of(value)
         for node in nodes if image in images and image.partition("@")[0] in runs else ():
-            if why := why_unfit(image, images[image], node):
+            if why := architecture_mismatch(image, images[image], node):
                 how = "use another image, or run the service on another node"
-                drafted.account.leave(value.map["image"].at, f"{part}.image", f"{why}; {how}")
+                drafted.ledger.left_out(value.map["image"].at, f"{service}.image", f"{why}; {how}")
 
 
 def supplied_secrets(checkout: Checkout, module: str, current: Json) -> list[str]:
@@ -140,7 +156,7 @@ def supplied_secrets(checkout: Checkout, module: str, current: Json) -> list[str
 def _may_have_run(checkout: Checkout, module: str) -> bool:
     """Return whether the module was pushed or deployed. A clone may not know of the deploy after a push."""
     with suppress(RepoError):
-        if any(files_at(checkout.folder, [f"refs/remotes/origin/main:modules/{module}/{KEPT}"])):
+        if any(files_at(checkout.folder, [f"refs/remotes/origin/main:modules/{module}/{IMPORT_RECORD}"])):
             return True
     record = checkout.record
     return module in map(
@@ -162,17 +178,17 @@ def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, anew: Module
             "(including your edits) and import again"
         )
         remove = shlex.join(("rm", "-r", *(str(checkout.folder / each) for each in own)))
-        drafted.account.ask(ComposeLine(f"modules/{module}/module.yaml", 1), "", f"{why}: {remove}")
+        drafted.ledger.ask(ComposeLine(f"modules/{module}/module.yaml", 1), "", f"{why}: {remove}")
 
 
 def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> None:
     """Warn if another module has the same services. A project's name changes with its directory."""
     for other in sorted(checkout.mesh.modules):
-        blob = checkout.files.get(f"modules/{other}/{KEPT}")
+        blob = checkout.files.get(f"modules/{other}/{IMPORT_RECORD}")
         if blob and service_images(previous_draft(blob)) == service_images(drafted.module):
             how = f"if it is the same project, remove `{module}` and import with --name {other}"
             at = ComposeLine(f"modules/{other}/module.yaml", 1)
-            drafted.account.ask(at, "", f"this module has the same services but keeps separate data; {how}")
+            drafted.ledger.ask(at, "", f"this module has the same services but keeps separate data; {how}")
 
 
 def module_changes(
@@ -182,14 +198,14 @@ def module_changes(
     folder = f"modules/{module}/"
     if not existing:
         return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, [], []
-    if existing.keys().isdisjoint((KEPT, "module.yaml", OVERRIDE)):
+    if existing.keys().isdisjoint((IMPORT_RECORD, "module.yaml", OVERRIDE)):
         raise UsageError(
             f"modules/{module} contains files but no module.yaml\nmove the files out of the mesh repository"
         )
-    if KEPT not in existing:
+    if IMPORT_RECORD not in existing:
         raise UsageError(
             f"module `{module}` already exists and has no record of an import (it may be a bundled module)\n"
-            f"if its {KEPT} was deleted, restore the file from git\n"
+            f"if its {IMPORT_RECORD} was deleted, restore the file from git\n"
             "if it is an undeployed draft of this project from `gitmesh node adopt`, remove it and its "
             "assignment first\n"
             "if this is a different project, choose another name",
@@ -197,7 +213,7 @@ def module_changes(
         )
     with edit_errors(f"{folder}module.yaml"):
         files, differences = reimport_files(draft, existing)
-    edits, told = standing_edits(draft, {**existing, **files}), {each.where for each in differences}
+    edits, told = remaining_edits(draft, {**existing, **files}), {each.where for each in differences}
     current, written = (read("module.yaml", each["module.yaml"] or b"")[0] for each in (existing, files))
     note_edits(draft, current, written, edits)
     untold = [f"{where}: {outcome}" for where, outcome in edits.items() if where not in told]

@@ -9,7 +9,14 @@ from gitmesh.app.compose_import.result import NothingImportedError, no_services_
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
-from gitmesh.composefile.read.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
+from gitmesh.composefile.read.load import (
+    DEFAULT_NAMES,
+    Project,
+    default_files,
+    load,
+    missing_variables,
+    shadowed_files,
+)
 
 
 def load_project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
@@ -18,7 +25,7 @@ def load_project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
     folders = {
         (each if each.is_dir() else each.parent).resolve()
         for each in files
-        if each.is_dir() or each.name in USUAL
+        if each.is_dir() or each.name in DEFAULT_NAMES
     }
     if len(folders) > 1:
         raise UsageError(
@@ -28,7 +35,7 @@ def load_project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
         )
     found: list[Path] = []
     for each in files:
-        usual = usual_files(each) if each.is_dir() else (each,)
+        usual = default_files(each) if each.is_dir() else (each,)
         if not usual:
             others = ", ".join(sorted(file.name for file in each.glob("*compose*.y*ml")))
             raise UsageError(
@@ -48,14 +55,14 @@ def load_project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
         found += usual
     try:
         project = load(found, profiles, files[0] if files[0].is_dir() else None)
-    except ComposeSyntaxError as wrong:
-        raise _unreadable_error([wrong.problem]) from None
-    if not project.parts and not project.asleep:
+    except ComposeSyntaxError as error:
+        raise _unreadable_error([error.problem]) from None
+    if not project.services and not project.inactive:
         none = ComposeProblem(
             ComposeLine(str(found[0]), 1), "the file has no `services` that can be imported"
         )
         raise _unreadable_error([*project.problems, none])
-    if not project.parts:
+    if not project.services:
         raise CommandError(
             f"{found[0]}: no service is enabled by the selected profiles",
             "gitmesh import compose … --profile NAME",
@@ -65,14 +72,14 @@ def load_project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
 
 def _unreadable_error(problems: Iterable[ComposeProblem]) -> NothingImportedError:
     ledger = Ledger()
-    ledger.leave_all(problems)
+    ledger.record_problems(problems)
     return no_services_error(ledger)
 
 
 def input_files(project: Project) -> list[Path]:
     """Return the project's files that may contain secrets."""
     secrets = (each.get("file") for each in project.sections.get("secrets", {}).values())
-    found = [Path(each.at.file) for part in project.parts.values() for each in scalars(part)]
+    found = [Path(each.at.file) for service in project.services.values() for each in scalars(service)]
     return found + [project.folder / each for each in (*project.env_files, *(e.text for e in secrets if e))]
 
 
@@ -84,7 +91,7 @@ def note_unread_files(files: Sequence[Path], project: Project, ledger: Ledger) -
             "the directory"
         )
         ledger.ask(ComposeLine(str(each), 1), "", why)
-    for other in passed_over(files[0]) if files[0].is_dir() else ():
+    for other in shadowed_files(files[0]) if files[0].is_dir() else ():
         why = (
             "this file was not read because Compose prefers another file name; to import it, pass it "
             "explicitly"
@@ -96,11 +103,11 @@ def note_unread_files(files: Sequence[Path], project: Project, ledger: Ledger) -
             "precedence"
         )
         ledger.ask(ComposeLine(str(files[0]), 1), "", why)
-    if project.stand_in is not None:
+    if project.implied_env_file is not None:
         why = "this file defines variables that the Compose files need, so it was read as with `--env-file`"
         how = "if the project ran with these variables empty, add `NAME=` for each to `.env`"
-        ledger.ask(ComposeLine(str(project.stand_in), 1), "", f"{why}; {how}")
-    elif not project.env_files[".env"] and lacking_variables(project):
+        ledger.ask(ComposeLine(str(project.implied_env_file), 1), "", f"{why}; {how}")
+    elif not project.env_files[".env"] and missing_variables(project):
         why = "this file does not exist, and the Compose files use variables that have no value"
         how = "if another file defines them (as with `--env-file`), copy it here and import again"
         ledger.ask(ComposeLine(str(project.folder / ".env"), 1), "", f"{why}; {how}")
@@ -108,7 +115,7 @@ def note_unread_files(files: Sequence[Path], project: Project, ledger: Ledger) -
 
 def _omitted_files(files: Sequence[Path]) -> list[Path]:
     """Return the files that Compose reads by default along with the first one but that were not passed."""
-    usual = [] if files[0].is_dir() else [each for each in usual_files(files[0].parent) if each.is_file()]
+    usual = [] if files[0].is_dir() else [each for each in default_files(files[0].parent) if each.is_file()]
     named = {each.resolve() for each in files}
     rest = [each for each in usual if each.resolve() not in named]
     return rest if len(rest) < len(usual) else []

@@ -47,5 +47,5 @@ class NothingImportedError(CommandError):
 
 def no_services_error(ledger: Ledger) -> NothingImportedError:
     """Return the error for an import without services. An empty module would obstruct the next attempt."""
-    left_out = Ledger(dict.fromkeys(ledger.of(Disposition.LEFT)))
+    left_out = Ledger(dict.fromkeys(ledger.with_outcome(Disposition.LEFT)))
     return NothingImportedError("no service could be imported; nothing was written", left_out)

@@ -17,14 +17,14 @@ from gitmesh.app.compose_import.drafting import draft_for_mesh, existing_module_
 from gitmesh.app.compose_import.inputs import input_files, load_project, note_unread_files
 from gitmesh.app.compose_import.result import ImportResult, no_services_error
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.workspace.arguments import known_node
+from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.git_hints import ignored_by_git
-from gitmesh.app.workspace.save_edits import exposed_inputs, write
+from gitmesh.app.workspace.git_hints import gitignore_warnings
+from gitmesh.app.workspace.save_edits import exposed_input_warnings, write_changes
 from gitmesh.composefile.common.value import ComposeLine
 from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
-from gitmesh.composefile.reconcile.merge_edits import KEPT, why_damaged, why_unread
+from gitmesh.composefile.reconcile.merge_edits import IMPORT_RECORD, missing_env_file, why_damaged
 
 
 @contextmanager
@@ -50,9 +50,9 @@ def import_compose(
 
     Changes to an existing module are written only if `confirmed`. Raises CommandError.
     """
-    checkout = checkout.with_settings()
+    checkout = checkout.require_settings()
     if node is not None:
-        known_node(checkout.mesh, node)
+        check_node_exists(checkout.mesh, node)
     project = load_project(files, profiles)
     module = to_module_name(name or project.name)
     if name is not None and name != module:
@@ -64,28 +64,28 @@ def import_compose(
     existing = existing_module_files(checkout, module, project)
     if why := why_damaged(existing):
         raise CommandError(f"modules/{module}/{why}")
-    if why := why_unread(project, existing.get(KEPT, b"")):
+    if why := missing_env_file(project, existing.get(IMPORT_RECORD, b"")):
         raise CommandError(f"{why}; modules/{module} was not changed")
     draft = draft_for_mesh(project, module, node, checkout, existing)
-    note_unread_files(files, project, draft.account)
+    note_unread_files(files, project, draft.ledger)
     if not draft.module["containers"] and "jobs" not in draft.module:
-        raise no_services_error(draft.account)
+        raise no_services_error(draft.ledger)
     changes, differences, edits = module_changes(existing, module, draft)
     if differences:
         changes |= update_assignments(checkout, module, changes)
     drop_answered_questions(
-        checkout.with_files(changes) if differences else checkout, module, node, draft.account
+        checkout.with_files(changes) if differences else checkout, module, node, draft.ledger
     )
     if node is not None:
         changes |= assign_to_node(checkout, module, node, draft, changes)
     after = checkout.with_files(changes)
     compare_with_assignments(after, module, draft)
-    note_conflicts(after, module, draft.account)
+    note_conflicts(after, module, draft.ledger)
     needs_confirmation = bool(differences) and not confirmed
     if not dry_run and not needs_confirmation:
-        write(checkout, checkout.differing(changes))
-    for ignored in ignored_by_git(after):
-        draft.account.ask(ComposeLine(ignored.subject, 1), "", ignored.message, ignored.answers[0].command)
+        write_changes(checkout, checkout.differing(changes))
+    for ignored in gitignore_warnings(after):
+        draft.ledger.ask(ComposeLine(ignored.subject, 1), "", ignored.message, ignored.answers[0].command)
     nodes = [each.node for each in checkout.assignments_of(module)]
     return ImportResult(
         checkout=checkout,
@@ -93,10 +93,10 @@ def import_compose(
         module=module,
         project=project.name,
         node=node or (nodes[0] if len(nodes) == 1 else None),
-        ledger=draft.account,
+        ledger=draft.ledger,
         differences=differences,
         edits=edits,
-        warnings=exposed_inputs(checkout, input_files(project)),
+        warnings=exposed_input_warnings(checkout, input_files(project)),
         dry_run=dry_run,
         needs_confirmation=needs_confirmation,
     )

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.keys.first_keys import root_digest
-from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_line
-from gitmesh.app.workspace.arguments import readable_node
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
+from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import access_from, scratch_repo
-from gitmesh.app.workspace.save_edits import write
+from gitmesh.app.workspace.clone import operator_access, scratch_repo
+from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.mesh import Keys, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file
 from gitmesh.repo.git.transport import ResourceLimits, fetch
@@ -21,16 +21,16 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 
 def verify_enrolment(checkout: Checkout, name: str, read_enrolment: Callable[[], bytes]) -> Keys:
     """Return the public keys in an enrolment document. Raise RefusedError if it fails verification."""
-    node = readable_node(checkout.mesh, name)
+    node = require_node(checkout.mesh, name)
     signer = _expected_signer(node)
     blob = read_enrolment()
     try:
         keys = open_enrolment(blob, checkout.mesh.id, name, signer, next_epoch(node.keys))
-    except VerificationError as wrong:
-        message = f"the enrolment of {name} failed verification: {wrong.message}"
-        if wrong.why is not VerificationReason.EPOCH:
+    except VerificationError as error:
+        message = f"the enrolment of {name} failed verification: {error.message}"
+        if error.why is not VerificationReason.EPOCH:
             raise RefusedError(message) from None
-        again = enrol_line(checkout, name, root_digest(checkout.folder))
+        again = enrol_command(checkout, name, first_root_digest(checkout.folder))
         raise RefusedError(
             f"{message}\n  enrol again on the node with the same token", f"sudo {again}"
         ) from None
@@ -42,7 +42,7 @@ def accept_keys(checkout: Checkout, name: str, keys: Keys) -> NodeFile:
     """Write verified keys to the node's file. The caller must compare their fingerprint first."""
     file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, checkout.mesh.nodes[name])
     file.check(checkout)
-    write(checkout, {file.path: file.blob})
+    write_changes(checkout, {file.path: file.blob})
     return file
 
 
@@ -66,12 +66,15 @@ def fetch_enrolment(checkout: Checkout, name: str, credentials: Path | None) -> 
     ref = f"refs/gitmesh/enrol/{name}"
     with scratch_repo() as cache:
         limits = ResourceLimits(seconds=60, file=16 << 20)
-        url, access = checkout.mesh.mailbox or checkout.mesh.origin, access_from(checkout.folder, credentials)
+        url, access = (
+            checkout.mesh.mailbox or checkout.mesh.origin,
+            operator_access(checkout.folder, credentials),
+        )
         commit = fetch(cache, url, [ref], limits, access).get(ref)
         try:
             blob = None if commit is None else read_file(cache, commit, FILE, LIMIT)
-        except MalformedCommitError as wrong:
-            raise RefusedError(f"the enrolment of {name} failed verification: {wrong.message}") from None
+        except MalformedCommitError as error:
+            raise RefusedError(f"the enrolment of {name} failed verification: {error.message}") from None
     if blob is None:
         raise CommandError(
             f"the mailbox has no enrolment for `{name}`", f"gitmesh node accept {name} --document -"

@@ -15,17 +15,17 @@ from gitmesh.deploy.remote_state import Origin, describe_pending_root, newest_ro
 from gitmesh.deploy.reports import Acknowledgements, fetch_acknowledgements
 from gitmesh.repo.git.transport import PushRaceError, RemoteError, RepoError, without_credentials
 from gitmesh.repo.git.tree import open_tree
-from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
+from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
 from gitmesh.trust.people import People
-from gitmesh.trust.ssh_sign import any_signer
+from gitmesh.trust.ssh_sign import load_any_signer
 
 _POLL_SECONDS = 5
 
 
 def load_approval_signer(key: Path) -> Signer:
     try:
-        return any_signer(key)
+        return load_any_signer(key)
     except FileNotFoundError:
         raise UsageError(f"{key} does not exist", "gitmesh approve --key FILE") from None
 
@@ -33,7 +33,7 @@ def load_approval_signer(key: Path) -> Signer:
 def list_approvals(origin: Origin) -> Agenda:
     """Return the pending approvals. Raise UnresolvedMainError if there are none and main is invalid."""
     with _approval_errors(origin.url):
-        agenda = Reviewer(origin).look()
+        agenda = Reviewer(origin).fetch_agenda()
         if agenda.refused is not None and not agenda.all:
             raise agenda.refused
     return agenda
@@ -100,28 +100,28 @@ def _approval_errors(url: str) -> Iterator[None]:
     """Convert errors from reading or signing approvals on the origin `url` to CommandError."""
     try:
         yield
-    except UnsignableError as wrong:
-        raise RefusedError(wrong.message, wrong.command) from None
+    except UnsignableError as error:
+        raise RefusedError(error.message, error.command) from None
     except PushRaceError:
         raise CommandError(
             "your signature could not be pushed because another operator pushed first on every attempt",
             "gitmesh approve --key FILE",
         ) from None
-    except VerificationError as wrong:
-        raise invalid_deploy_error(wrong, url, "gitmesh approve --restored --key FILE") from None
+    except VerificationError as error:
+        raise invalid_deploy_error(error, url, "gitmesh approve --restored --key FILE") from None
 
 
-def invalid_deploy_error(wrong: VerificationError, url: str, restored: str) -> CommandError:
+def invalid_deploy_error(error: VerificationError, url: str, restored_command: str) -> CommandError:
     """Return the error for a deployment on the origin `url` that fails verification.
 
     If origin conflicts with the state seen earlier, the error suggests `restored_command`.
     """
-    if wrong.why in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION):
+    if error.why in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION):
         return CommandError(
-            f"the state of {without_credentials(url)} conflicts with the state seen earlier: {wrong}\n"
-            f"run the following command only if origin was restored from a backup (see {RESTORED})",
-            restored,
+            f"the state of {without_credentials(url)} conflicts with the state seen earlier: {error}\n"
+            f"run the following command only if origin was restored from a backup (see {RESTORE_GUIDE})",
+            restored_command,
         )
     return CommandError(
-        f"the deploy on {without_credentials(url)} failed verification for this mesh: {wrong}"
+        f"the deploy on {without_credentials(url)} failed verification for this mesh: {error}"
     )

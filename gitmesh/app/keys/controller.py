@@ -11,8 +11,8 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.approvals import invalid_deploy_error
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.app.log import announce_lock_wait, logger
-from gitmesh.app.workspace.clone import access_from
-from gitmesh.deploy.clock import may_be_set_yet
+from gitmesh.app.workspace.clone import operator_access
+from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
 from gitmesh.host.node.installation import NotEnrolledError, read_installation
 from gitmesh.repo.git.transport import PushRaceError
@@ -37,9 +37,9 @@ def load_controller(
     try:
         url = read_installation(root).origin if origin is None else origin
         signing = read_key(key, SigningKey)
-    except NotEnrolledError as wrong:
+    except NotEnrolledError as error:
         raise CommandError(
-            f"no --origin was given, and {wrong}", "gitmesh deploy --origin URL --key FILE"
+            f"no --origin was given, and {error}", "gitmesh deploy --origin URL --key FILE"
         ) from None
     except FileNotFoundError:
         raise CommandError(
@@ -55,10 +55,10 @@ def load_controller(
         origin=url,
         key=signing,
         now=int(time.time()),
-        access=access_from(Path(), credentials),
+        access=operator_access(Path(), credentials),
         restored=restored,
         on_wait=announce_lock_wait,
-        unset=may_be_set_yet,
+        unset=is_clock_sync_pending,
     )
 
 
@@ -67,22 +67,26 @@ def run_deploy(controller: Controller, wait_seconds: float) -> DeployResult:
 
     Return the last result, with the refs pushed by all attempts. Raises CommandError and RepoError.
     """
-    until, pushed = time.monotonic() + wait_seconds, dict[str, None]()
+    deadline, pushed = time.monotonic() + wait_seconds, dict[str, None]()
     while True:
         try:
-            done = controller.deploy()
-        except ClockNotSetError as wrong:
-            logger.warning("waiting: %s", wrong.message)
+            result = controller.deploy()
+        except ClockNotSetError as error:
+            logger.warning("waiting: %s", error.message)
         except PushRaceError:
             raise CommandError(
                 "the deploy could not be pushed because another deploy was pushed first on every attempt",
                 "gitmesh deploy",
             ) from None
-        except VerificationError as wrong:
-            raise invalid_deploy_error(wrong, controller.origin, "gitmesh deploy --restored") from None
+        except VerificationError as error:
+            raise invalid_deploy_error(error, controller.origin, "gitmesh deploy --restored") from None
         else:
-            pushed |= dict.fromkeys(done.pushed)
-            if done.rollout is None or done.unheard is not None or time.monotonic() + _RETRY_SECONDS > until:
-                return replace(done, pushed=tuple(pushed))
+            pushed |= dict.fromkeys(result.pushed)
+            if (
+                result.rollout is None
+                or result.unheard is not None
+                or time.monotonic() + _RETRY_SECONDS > deadline
+            ):
+                return replace(result, pushed=tuple(pushed))
         time.sleep(_RETRY_SECONDS)
         controller = replace(controller, now=int(time.time()), restored=False)

@@ -56,7 +56,7 @@ def _received_by_revoked_nodes(
         # `node replace` also revokes, but deliberately keeps the secrets for the machine that enrols next.
         if node.state != "revoked" or node.enrol is not None:
             continue
-        received = history.of_node(name).had
+        received = history.of_node(name).received
         for secret in resolution.secrets.values():
             found = received.get(resolution.record.known_as(secret.id))
             if found and secret.handed is None and secret.rotation != "never":

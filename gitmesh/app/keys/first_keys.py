@@ -10,8 +10,8 @@ from msgspec import Struct, field
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error
-from gitmesh.app.keys.key_file import key_text
-from gitmesh.app.keys.next_root import signer_of
+from gitmesh.app.keys.key_file import read_key_text
+from gitmesh.app.keys.next_root import load_signer
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.trust_roots import removed_roots
 from gitmesh.core.model.mesh import Keys, Mesh
@@ -41,9 +41,9 @@ from gitmesh.trust.root_risks import removed_keys
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.sops_rules import RULES, sops_rules
 from gitmesh.trust.sshsig import SshKey
-from gitmesh.trust.succession import NEXT, PendingRoot, propose, with_signature
+from gitmesh.trust.succession import PENDING_ROOT_PATH, PendingRoot, propose, with_signature
 from gitmesh.vault.approved_secrets import store_location
-from gitmesh.vault.backup import is_recovered
+from gitmesh.vault.backup import has_recovered_store
 from gitmesh.vault.run import KEYS
 from gitmesh.vault.store import STATE
 
@@ -52,7 +52,7 @@ CONTROLLER_KEY = f"{ETC}/controller/deploy.key"
 RECOVERY_KEY = f"{ETC}/recovery.age"
 ROOT_KEY = f"{ETC}/root.key"
 TOKEN_FILE = f"{ETC}/enrol.token"
-_FILES = {
+_KEY_DESCRIPTIONS = {
     f"{KEYS}/sign": "the vault's signing key",
     f"{KEYS}/seal": "the vault's sealing key",
     f"{KEYS}/age": "the vault's age key",
@@ -78,8 +78,8 @@ class GenesisResult(Struct, frozen=True):
     node: str
     files: dict[str, str]
     sha256: str
-    kept: frozenset[str] = frozenset()
-    lacks: int = 0
+    reused: frozenset[str] = frozenset()
+    missing_signatures: int = 0
     without_store: bool = False
 
 
@@ -90,7 +90,7 @@ def run_genesis(
     now: int,
     *,
     operators: Operators | None = None,
-    named: Mapping[str, bytes] | None = None,
+    owner_files: Mapping[str, bytes] | None = None,
     confirm_reset: Callable[[Sequence[str]], bool] = lambda secrets: False,
 ) -> GenesisResult:
     """Generate the mesh's keys under `root` and write its first trust root. Raises CommandError.
@@ -99,21 +99,21 @@ def run_genesis(
     owners. Before a deployed mesh loses its secrets, `confirm_reset` is asked with the IDs of those that data
     depends on. The trust root is written last, so an interrupted run can be repeated and reuses its keys.
     """
-    _refuse_again(checkout.folder)
+    _check_no_trust_root(checkout.folder)
     node = _vault_node(checkout.mesh)
-    _refuse_elsewhere(root, node)
-    signer = None if root_key is None else signer_of(root_key)
+    _check_on_vault_node(root, node)
+    signer = None if root_key is None else load_signer(root_key)
     earlier = [each.root for each in removed_roots(checkout.folder)]
     without_store = bool(earlier) and not _has_store(root)
     if without_store and checkout.record.assignments and not confirm_reset(_data_bound_secrets(checkout)):
         raise CommandError("nothing was written")
-    making = _KeyMaker(root, removed_keys(earlier))
-    sign, seal = making.key(f"{KEYS}/sign", SigningKey), making.key(f"{KEYS}/seal", SealingKey)
-    age, recovery = making.key(f"{KEYS}/age", AgeKey), making.key(RECOVERY_KEY, AgeKey)
-    controller = making.key(CONTROLLER_KEY, SigningKey)
-    files = {str(root / path): what for path, what in _FILES.items()}
+    maker = _KeyMaker(root, removed_keys(earlier))
+    sign, seal = maker.ensure_key(f"{KEYS}/sign", SigningKey), maker.ensure_key(f"{KEYS}/seal", SealingKey)
+    age, recovery = maker.ensure_key(f"{KEYS}/age", AgeKey), maker.ensure_key(RECOVERY_KEY, AgeKey)
+    controller = maker.ensure_key(CONTROLLER_KEY, SigningKey)
+    files = {str(root / path): what for path, what in _KEY_DESCRIPTIONS.items()}
     if signer is None and operators is None:
-        signer = making.key(ROOT_KEY, SigningKey)
+        signer = maker.ensure_key(ROOT_KEY, SigningKey)
         files[str(root / ROOT_KEY)] = "the root key: move it to a safe place off this machine"
     deployer = DeployerRole((controller.public_text,))
     vault = VaultRole(sign.public_text, seal.public_text, age.public_text, 1, node)
@@ -125,48 +125,48 @@ def run_genesis(
     else:
         assert signer is not None
         roles = Roles(Role((signer.public_text,), 1), Role(deployer.keys, 1), deployer, vault)
-    waits = _signed_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
-    if making.token(checkout, node):
+    pending = _build_first_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
+    if maker.ensure_token(checkout, node):
         files[str(root / TOKEN_FILE)] = f"the one-time enrolment token for {node}"
     fsops.make_directory(checkout.folder / "trust", 0o755)
-    for path, blob in (named or {}).items():
+    for path, blob in (owner_files or {}).items():
         fsops.write(checkout.folder / path, blob, 0o644)
         files[str(checkout.folder / path)] = "the public keys of this operator"
-    fsops.write(checkout.folder / waits.path, waits.blob, 0o644)
-    files[str(checkout.folder / waits.path)] = "the mesh's first trust root"
-    if waits.path != NEXT:
-        fsops.write(checkout.folder / RULES, sops_rules(waits.root), 0o644)
+    fsops.write(checkout.folder / pending.path, pending.blob, 0o644)
+    files[str(checkout.folder / pending.path)] = "the mesh's first trust root"
+    if pending.path != PENDING_ROOT_PATH:
+        fsops.write(checkout.folder / RULES, sops_rules(pending.root), 0o644)
         files[str(checkout.folder / RULES)] = "the recipients for secrets that you encrypt directly with sops"
-    digest = read_unverified(waits.blob, DocumentKind.ROOT).digest
-    lacks = sum(each.count for each in waits.lacks)
+    digest = read_unverified(pending.blob, DocumentKind.ROOT).digest
+    lacks = sum(each.count for each in pending.lacks)
     return GenesisResult(
         node=node,
         files=files,
         sha256=digest,
-        kept=frozenset(making.kept),
-        lacks=lacks,
+        reused=frozenset(maker.reused),
+        missing_signatures=lacks,
         without_store=without_store,
     )
 
 
-def run_genesis_from_afar(
-    checkout: Checkout, keys: Path, now: int, halves: Callable[[str], tuple[VaultRole, str]]
+def run_remote_genesis(
+    checkout: Checkout, keys: Path, now: int, generate_on_node: Callable[[str], tuple[VaultRole, str]]
 ) -> GenesisResult:
     """Run genesis for a remote vault node, with approval by merge. Raises CommandError.
 
     The root key and the recovery key are created in the local folder `keys`. `generate_on_node` generates the
     vault and controller keys on the named node and returns their public keys. Safe to repeat if interrupted.
     """
-    _refuse_again(checkout.folder)
+    _check_no_trust_root(checkout.folder)
     if removed_roots(checkout.folder):
         message = "trust can only be reset on the vault's node, where genesis can check for existing secrets"
         raise CommandError(message, "sudo gitmesh genesis")
     node = _vault_node(checkout.mesh)
-    vault, controller = halves(node)
-    making, root_file, recovery_file = _KeyMaker(keys), Path(ROOT_KEY).name, Path(RECOVERY_KEY).name
-    signer, recovery = making.key(root_file, SigningKey), making.key(recovery_file, AgeKey)
+    vault, controller = generate_on_node(node)
+    maker, root_file, recovery_file = _KeyMaker(keys), Path(ROOT_KEY).name, Path(RECOVERY_KEY).name
+    signer, recovery = maker.ensure_key(root_file, SigningKey), maker.ensure_key(recovery_file, AgeKey)
     roles = Roles(Role((signer.public_text,), 1), Role((controller,), 1), DeployerRole((controller,)), vault)
-    first = _signed_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
+    first = _build_first_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
     fsops.make_directory(checkout.folder / "trust", 0o755)
     fsops.write(checkout.folder / RULES, sops_rules(first.root), 0o644)
     fsops.write(checkout.folder / first.path, first.blob, 0o644)
@@ -175,7 +175,7 @@ def run_genesis_from_afar(
         str(keys / recovery_file): "the recovery key",
         str(checkout.folder / first.path): "the mesh's first trust root",
     }
-    return GenesisResult(node, files, root_digest(checkout.folder), frozenset(making.kept))
+    return GenesisResult(node, files, first_root_digest(checkout.folder), frozenset(maker.reused))
 
 
 def _has_store(root: Path) -> bool:
@@ -185,7 +185,7 @@ def _has_store(root: Path) -> bool:
             place = store_location(root, StateStore(folder).accepted() or {})
     except (FileNotFoundError, DamagedStateError):
         place = None
-    return is_recovered(root) or (place is not None and (place / STATE).exists())
+    return has_recovered_store(root) or (place is not None and (place / STATE).exists())
 
 
 def _data_bound_secrets(checkout: Checkout) -> list[str]:
@@ -194,20 +194,20 @@ def _data_bound_secrets(checkout: Checkout) -> list[str]:
     return sorted(each.id for each in secrets if each.takes in ("never", "apply") and each.kind == "made")
 
 
-def _refuse_again(folder: Path) -> None:
+def _check_no_trust_root(folder: Path) -> None:
     """Raise CommandError if the mesh already has a first trust root, signed or pending."""
     if (folder / ROOT_FILE).exists():
         raise CommandError(
             f"genesis has already run for this mesh: {folder / ROOT_FILE} exists", "gitmesh genesis --show"
         )
-    if (folder / NEXT).exists():
+    if (folder / PENDING_ROOT_PATH).exists():
         raise CommandError(
-            f"genesis has already run for this mesh: {folder / NEXT} is waiting for signatures",
+            f"genesis has already run for this mesh: {folder / PENDING_ROOT_PATH} is waiting for signatures",
             "gitmesh trust sign --key FILE",
         )
 
 
-def _refuse_elsewhere(root: Path, vault: str) -> None:
+def _check_on_vault_node(root: Path, vault: str) -> None:
     """Raise CommandError on any node but `vault`, as the trust root would list keys that the vault lacks."""
     try:
         here = read_installation(root).node
@@ -220,13 +220,13 @@ def _refuse_elsewhere(root: Path, vault: str) -> None:
         )
 
 
-def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signer | None) -> PendingRoot:
+def _build_first_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signer | None) -> PendingRoot:
     """Return the first trust root, signed by `signer` if given."""
     try:
-        waits = propose(None, genesis_root(mesh, now, roles, [recovery]))
-        return waits if signer is None else with_signature(None, waits, signer)
-    except VerificationError as wrong:
-        raise CommandError(wrong.detail) from None
+        pending = propose(None, genesis_root(mesh, now, roles, [recovery]))
+        return pending if signer is None else with_signature(None, pending, signer)
+    except VerificationError as error:
+        raise CommandError(error.detail) from None
 
 
 class _KeyMaker(Struct):
@@ -236,29 +236,29 @@ class _KeyMaker(Struct):
     """
 
     root: Path
-    out: Mapping[str, int] = {}
-    kept: set[str] = field(default_factory=set)
+    removed: Mapping[str, int] = {}
+    reused: set[str] = field(default_factory=set)
 
-    def key(self, path: str, kind: type[Key]) -> Key:
+    def ensure_key(self, path: str, kind: type[Key]) -> Key:
         """Return the key in `path`, generating it if missing. Raises CommandError and InvalidKeyError."""
         file = self.root / path
-        existing = _there(file, kind)
+        existing = _read_key_if_exists(file, kind)
         if existing is not None:
-            if version := self.out.get(existing.public_text):
+            if version := self.removed.get(existing.public_text):
                 raise CommandError(
                     f"{file} contains a key that trust root {version} removed, so reusing it would trust "
                     "anyone who has a copy\n"
                     "move the file aside so that genesis generates a new key",
-                    f"mv {_quoted(file)} {_quoted(self.root / f'{path}.old')}",
+                    f"mv {_shell_quote(file)} {_shell_quote(self.root / f'{path}.old')}",
                 )
-            self.kept.add(str(file))
+            self.reused.add(str(file))
             return existing
         new_key = kind.generate()
-        make_private(file.parent)
+        make_private_folder(file.parent)
         write_key(file, new_key)
         return new_key
 
-    def token(self, checkout: Checkout, node: str) -> bool:
+    def ensure_token(self, checkout: Checkout, node: str) -> bool:
         """Create or reuse the first enrolment token, and write its public key to the node's file (C8).
 
         Return False if the node already has keys and needs no token.
@@ -268,12 +268,12 @@ class _KeyMaker(Struct):
         file = self.root / TOKEN_FILE
         try:
             token = Token.parse(Secret(fsops.read_private(file)))
-            self.kept.add(str(file))
+            self.reused.add(str(file))
         except FileNotFoundError:
             token = Token.generate(node)
             fsops.write(file, token.text.reveal() + b"\n", 0o600)
-        except InvalidKeyError as wrong:
-            raise CommandError(f"{file}: {wrong.message}", f"rm {_quoted(file)}") from None
+        except InvalidKeyError as error:
+            raise CommandError(f"{file}: {error.message}", f"rm {_shell_quote(file)}") from None
         path = checkout.folder / "nodes" / f"{node}.yaml"
         blob = put(path.read_bytes(), ["enrol"], token.key.public_text)
         fsops.write(path, blob, path.stat().st_mode & 0o777)
@@ -294,7 +294,7 @@ def _vault_node(mesh: Mesh) -> str:
     )
 
 
-def _there(path: Path, kind: type[Key]) -> Key | None:
+def _read_key_if_exists(path: Path, kind: type[Key]) -> Key | None:
     """Return the private key in `path`, or None if the file is missing. Raises InvalidKeyError."""
     try:
         return read_key(path, kind)
@@ -302,21 +302,22 @@ def _there(path: Path, kind: type[Key]) -> Key | None:
         return None
 
 
-def root_digest(folder: Path) -> str:
+def first_root_digest(folder: Path) -> str:
     """Return the SHA-256 digest of the first trust root's payload. Raises CommandError."""
     try:
         return open_root((folder / ROOT_FILE).read_bytes()).digest
     except FileNotFoundError:
-        if (folder / NEXT).exists():
+        if (folder / PENDING_ROOT_PATH).exists():
             raise CommandError(
-                f"{folder / NEXT} does not have enough signatures yet", "gitmesh trust sign --key FILE"
+                f"{folder / PENDING_ROOT_PATH} does not have enough signatures yet",
+                "gitmesh trust sign --key FILE",
             ) from None
         raise CommandError(f"{folder / ROOT_FILE} does not exist", "gitmesh genesis") from None
-    except VerificationError as wrong:
-        raise CommandError(f"{folder / ROOT_FILE}: {wrong.message}", f"git checkout -- {ROOT_FILE}") from None
+    except VerificationError as error:
+        raise CommandError(f"{folder / ROOT_FILE}: {error.message}", f"git checkout -- {ROOT_FILE}") from None
 
 
-def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) -> Keys:
+def install_node_identity(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) -> Keys:
     """Write a node's settings and any missing keys under `root`, and return its public keys.
 
     Raises InvalidKeyError, and CommandError if the machine is enrolled with different settings.
@@ -326,17 +327,18 @@ def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) 
     path = root / NODE_FILE
     if path.exists() and path.read_bytes() != blob:
         raise CommandError(
-            f"{path} already exists and contains {_otherwise(root, settings)}", f"cat {_quoted(path)}"
+            f"{path} already exists and contains {_describe_enrolment_conflict(root, settings)}",
+            f"cat {_shell_quote(path)}",
         )
     keys = root / ETC / "keys"
-    make_private(keys)
-    making = _KeyMaker(keys)
-    sign, seal = making.key("sign", SigningKey), making.key("seal", SealingKey)
+    make_private_folder(keys)
+    maker = _KeyMaker(keys)
+    sign, seal = maker.ensure_key("sign", SigningKey), maker.ensure_key("seal", SealingKey)
     fsops.write(path, blob, 0o600)  # the URLs may contain passwords
     return Keys(sign.public_text, seal.public_text, 1)
 
 
-def _otherwise(root: Path, settings: dict[str, str]) -> str:
+def _describe_enrolment_conflict(root: Path, settings: dict[str, str]) -> str:
     """Describe how the existing enrolment differs from `settings`, and how to proceed.
 
     Removing the settings file keeps the keys, so that is suggested only if the machine remains the same node.
@@ -361,11 +363,11 @@ def _otherwise(root: Path, settings: dict[str, str]) -> str:
     return f"{', '.join(other) or 'the same settings in a different format'}\n{again}"
 
 
-def _quoted(path: Path) -> str:
+def _shell_quote(path: Path) -> str:
     return shlex.quote(str(path))
 
 
-def publish_keys(path: Path, keys: Keys) -> None:
+def write_node_keys(path: Path, keys: Keys) -> None:
     """Write public keys to the node file at `path` and remove its token, preserving comments."""
     entries = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
     blob = drop(put(path.read_bytes(), ["keys"], entries), ["enrol"])
@@ -387,11 +389,11 @@ def node_path(checkout: Checkout, node: str) -> Path:
 
 def check_unclaimed(checkout: Checkout, node: str, root: Path) -> None:
     """Raise CommandError if the node's file has another machine's keys, which enrolling would replace."""
-    there = checkout.mesh.nodes[node].keys
-    if there is None:
+    recorded = checkout.mesh.nodes[node].keys
+    if recorded is None:
         return
-    sign = _there(root / ETC / "keys/sign", SigningKey)
-    if sign is None or sign.public_text != there.sign:
+    sign = _read_key_if_exists(root / ETC / "keys/sign", SigningKey)
+    if sign is None or sign.public_text != recorded.sign:
         raise CommandError(
             f"nodes/{node}.yaml contains another machine's keys\n"
             "if that machine no longer exists, remove `keys:` from the file",
@@ -399,24 +401,24 @@ def check_unclaimed(checkout: Checkout, node: str, root: Path) -> None:
         )
 
 
-def operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
+def read_operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
     """Read operators' OpenSSH public key files. `threshold` defaults to all keys. Raises UsageError."""
     keys: list[str] = []
     for path in paths:
         try:
-            key = str(SshKey.parse(key_text(path)))
+            key = str(SshKey.parse(read_key_text(path)))
             if key in keys:
                 raise UsageError(f"{path}: duplicate key; each key can sign only once")
             keys.append(key)
-        except InvalidKeyError as wrong:
-            raise UsageError(f"{path}: {wrong.message}", wrong.fix) from None
+        except InvalidKeyError as error:
+            raise UsageError(f"{path}: {error.message}", error.fix) from None
     needed = len(keys) if threshold is None else threshold
     if not 1 <= needed <= len(keys):
         raise UsageError(f"a threshold of {needed} is invalid for {len(keys)} operator key(s)")
     return Operators(tuple(keys), needed)
 
 
-def make_private(folder: Path) -> None:
+def make_private_folder(folder: Path) -> None:
     """Create `folder` with mode 0700 if it is missing. Parent folders get the default mode."""
     if not folder.exists():
         fsops.make_directory(folder, 0o700)
@@ -427,6 +429,6 @@ def ensure_signing_key(file: Path) -> tuple[str, bool]:
     if file.exists():
         return read_key(file, SigningKey).public_text, False
     key = SigningKey.generate()
-    make_private(file.absolute().parent)
+    make_private_folder(file.absolute().parent)
     write_key(file, key)
     return key.public_text, True

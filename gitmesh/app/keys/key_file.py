@@ -6,12 +6,12 @@ from pathlib import Path
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.log import logger
-from gitmesh.trust.keys import InvalidKeyError, raw_sign
+from gitmesh.trust.keys import InvalidKeyError, raw_signing_key
 from gitmesh.trust.people import canonical_key
 from gitmesh.trust.sshsig import SshKey
 
 
-def check_public(*texts: str) -> None:
+def check_no_private_keys(*texts: str) -> None:
     """Raise UsageError, without quoting the key, if any of `texts` contains a private key."""
     if any("AGE-SECRET-KEY-" in each.upper() or "PRIVATE KEY" in each for each in texts):
         raise UsageError(
@@ -20,12 +20,12 @@ def check_public(*texts: str) -> None:
         )
 
 
-def key_text(path: Path, *, only: bool = False) -> str:
+def read_key_text(path: Path, *, only: bool = False) -> str:
     """Return a key file's text. If it has several keys, warn, or with `only` raise UsageError."""
     try:
         text = path.read_text("utf-8-sig").strip()
-    except OSError as wrong:
-        raise UsageError(f"{path}: {wrong.strerror}") from None
+    except OSError as error:
+        raise UsageError(f"{path}: {error.strerror}") from None
     except UnicodeDecodeError:
         raise UsageError(f"{path}: not UTF-8 text\nif the file is a public key, save it as UTF-8") from None
     count = len({key for line in text.splitlines() if (key := canonical_key(line.strip()))})
@@ -44,11 +44,11 @@ def read_public_key(path: Path, *, only: bool = False) -> str:
 
     Raise UsageError if the file is invalid or, with `only`, contains several keys.
     """
-    text = key_text(path, only=only)
+    text = read_key_text(path, only=only)
     try:
         if text.startswith("ed25519:"):
-            raw_sign(text)
+            raw_signing_key(text)
             return text
         return str(SshKey.parse(text))
-    except InvalidKeyError as wrong:
-        raise UsageError(f"{path}: {wrong.message}", wrong.fix) from None
+    except InvalidKeyError as error:
+        raise UsageError(f"{path}: {error.message}", error.fix) from None

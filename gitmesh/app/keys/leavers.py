@@ -6,21 +6,21 @@ from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.next_root import RootChain, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import versions_since
-from gitmesh.app.workspace.trust_roots import check_not_behind, root_of
-from gitmesh.deploy.blockers import NAME_VAULT
-from gitmesh.deploy.secret_history import keys_of
+from gitmesh.app.workspace.trust_roots import check_root_is_newest, newest_verified_root
+from gitmesh.deploy.blockers import SET_VAULT_COMMAND
+from gitmesh.deploy.secret_history import personal_keys
 from gitmesh.repo.yaml import document
 
 
-def current_roots(checkout: Checkout) -> RootChain:
+def load_current_roots(checkout: Checkout) -> RootChain:
     """Return the checkout's trust roots. Raise CommandError if it has none or is behind origin."""
     chain = load_root_chain(checkout)
-    newest = chain.newest or root_of(checkout)  # root_of raises, explaining why there is no root
-    check_not_behind(checkout, newest.root.version)
+    newest = chain.newest or newest_verified_root(checkout)  # root_of raises, explaining why there is no root
+    check_root_is_newest(checkout, newest.root.version)
     return chain
 
 
-def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], list[str]]:
+def handed_recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], list[str]]:
     """Return the age recipients for a handed secret, vault first, and notes about excluded keys.
 
     Raises RefusedError if the vault is revoked or being replaced.
@@ -35,7 +35,7 @@ def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], l
             "supplied before that trust root is signed",
             "gitmesh trust sign --key FILE",
         )
-    check_vault_stays(checkout, chain, "anyone with that machine could decrypt the value")
+    check_vault_trusted(checkout, chain, "anyone with that machine could decrypt the value")
     stay = [key for key in root.recovery.age if key in following.recovery.age]
     notes = [
         f"not encrypted to {chain.people.describe(key)}, which trust root {following.version} removes"
@@ -45,7 +45,7 @@ def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], l
     return (vault.age, *stay), notes
 
 
-def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, renamed: str = "") -> None:
+def check_vault_trusted(checkout: Checkout, chain: RootChain, consequence: str, renamed: str = "") -> None:
     """Raise RefusedError if the vault's machine is revoked and no signed or pending root replaces it.
 
     `consequence` completes the message. `renamed` is the node's new name, which its file may already have.
@@ -54,16 +54,16 @@ def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, rena
         return
     vault = chain.newest.root.roles.vault
     replaced = chain.pending is not None and chain.pending.root.roles.vault.age != vault.age
-    if not replaced and _is_put_out(checkout, chain, renamed):
+    if not replaced and _is_vault_revoked(checkout, chain, renamed):
         raise RefusedError(
             f"the trust root still names the revoked or replaced machine {vault.node} as the vault, and "
-            f"{otherwise}\n"
+            f"{consequence}\n"
             "name a new vault first",
-            NAME_VAULT,
+            SET_VAULT_COMMAND,
         )
 
 
-def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
+def _is_vault_revoked(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
     """Return whether the machine with the vault's keys was revoked, even if another now has its name."""
     vault = chain.chain[-1].root.roles.vault
     node = checkout.mesh.nodes.get(vault.node) or checkout.mesh.nodes.get(renamed)
@@ -84,9 +84,9 @@ def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
     return any(isinstance(each, dict) and each.get("sign") != node.keys.sign for each in revoked)
 
 
-def check_stays(chain: RootChain, key: str) -> None:
+def check_key_not_removed(chain: RootChain, key: str) -> None:
     """Raise RefusedError if the pending trust root removes `key`."""
-    if chain.pending is not None and key not in keys_of(chain.pending.root):
+    if chain.pending is not None and key not in personal_keys(chain.pending.root):
         raise RefusedError(
             f"cannot reveal secrets to {chain.people.describe(key)} because pending trust root "
             f"{chain.pending.root.version} removes that key",

@@ -18,9 +18,9 @@ from gitmesh.core.model.wireguard import free_address, free_network
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.render import render
-from gitmesh.trust.people import with_names
+from gitmesh.trust.people import new_people_files
 
-REQUIREMENTS = ".github/requirements.txt"
+CI_REQUIREMENTS_FILE = ".github/requirements.txt"
 _TEMPLATE_FOLDERS = ("contracts", "modules", ".vscode")
 _TEMPLATE_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
 
@@ -72,14 +72,14 @@ def mesh_files(options: InitOptions) -> dict[str, bytes]:
     found = [each for part in parts for each in sorted((template / part).rglob("*")) if each.is_file()]
     found += [template / name for name in _TEMPLATE_FILES]
     files = {each.relative_to(template).as_posix(): each.read_bytes() for each in found}
-    if REQUIREMENTS in files:
-        files[REQUIREMENTS] = _pin_installed_gitmesh(files[REQUIREMENTS])
+    if CI_REQUIREMENTS_FILE in files:
+        files[CI_REQUIREMENTS_FILE] = _pin_installed_gitmesh(files[CI_REQUIREMENTS_FILE])
     files["README.md"] = _render_readme(options).encode()
     files[f"nodes/{options.node}.yaml"] = _render_node_yaml(options).encode()
     # On a forge, the CI workflow is the controller and has the controller key in its environment.
     for name in ("gitmesh-vault.yaml", *(["gitmesh-controller.yaml"] if options.forge == "bare" else [])):
         files[f"assignments/{options.node}/{name}"] = (template / "assignments/delphi" / name).read_bytes()
-    files |= with_names(files, options.operators)
+    files |= new_people_files(files, options.operators)
     # Written last, because this file marks the folder as a mesh repository.
     files["mesh.yaml"] = _render_mesh_yaml(options).encode()
     return files

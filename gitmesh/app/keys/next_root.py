@@ -10,32 +10,32 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.exposure import exposure_to_keys, removed_person_keys
+from gitmesh.app.keys.exposure import key_removal_warnings, removed_person_keys
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import look_at_origin
+from gitmesh.app.workspace.clone import fetch_origin_state
 from gitmesh.app.workspace.local_git import stage_with_rotations
-from gitmesh.app.workspace.save_edits import Changes, write
-from gitmesh.app.workspace.trust_roots import check_not_behind, roots_in
+from gitmesh.app.workspace.save_edits import Changes, write_changes
+from gitmesh.app.workspace.trust_roots import check_root_is_newest, verified_roots
 from gitmesh.core.model.refusal import Code
-from gitmesh.deploy.blockers import NAME_VAULT, describe_lost_vault
+from gitmesh.deploy.blockers import SET_VAULT_COMMAND, describe_lost_vault
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.report.wording import day_of
 from gitmesh.trust.documents import DeployerRole, Role, Root, VaultRole
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import Signer
-from gitmesh.trust.people import NOBODY, People, is_person_key, with_names
+from gitmesh.trust.people import NOBODY, People, is_person_key, new_people_files
 from gitmesh.trust.root import LIFETIME, TrustedRoot
-from gitmesh.trust.root_risks import readmitted_keys, root_risks
+from gitmesh.trust.root_risks import readmission_warnings, root_risks
 from gitmesh.trust.sops_rules import RULES, sops_rules
-from gitmesh.trust.ssh_sign import any_signer
+from gitmesh.trust.ssh_sign import load_any_signer
 from gitmesh.trust.sshsig import raw_of, verifying_key
 from gitmesh.trust.succession import (
-    NEXT,
+    PENDING_ROOT_PATH,
     PendingRoot,
-    differences,
+    pending_root_signers,
     propose,
     read_pending_root,
-    signers,
+    root_differences,
     successor_root,
     with_signature,
 )
@@ -119,13 +119,13 @@ def change_root(checkout: Checkout, edit: RootEdit, signing: RootSigning) -> Roo
 
     If a trust root is already pending, it is edited instead, so that both changes are signed together.
     """
-    files = {**with_names(checkout.files, edit.key_files), **edit.files}
+    files = {**new_people_files(checkout.files, edit.key_files), **edit.files}
     chain = load_root_chain(checkout)
     newest, pending = chain.newest, chain.pending
     if newest is None:
         sign = "gitmesh genesis" if pending is None else "gitmesh trust sign --key FILE"
         raise CommandError(f"{checkout.folder} has no trust root yet", sign)
-    check_not_behind(checkout, newest.root.version)
+    check_root_is_newest(checkout, newest.root.version)
     now = int(time.time())
     before = newest.root if pending is None else pending.root
     if pending is None:
@@ -134,11 +134,11 @@ def change_root(checkout: Checkout, edit: RootEdit, signing: RootSigning) -> Roo
         root = before  # the pending trust root is already valid for long enough
     else:
         root = edit.apply(replace(before, issued=now, expires=now + LIFETIME))
-    if root == before or not (edit.renews or differences(before, root)):
+    if root == before or not (edit.renews or root_differences(before, root)):
         if pending is not None and signing.keys:
             return _sign_and_write(checkout, chain, pending, signing, files=files, next_steps=edit.next_steps)
         if changed := checkout.differing(files):
-            write(checkout, changed)
+            write_changes(checkout, changed)
         staged = bool(changed) and stage_with_rotations(checkout.folder, changed)
         return RootUnchanged(pending, list(changed), staged)
     if edit.renews and _expires_sooner(root, newest.root):
@@ -150,8 +150,8 @@ def change_root(checkout: Checkout, edit: RootEdit, signing: RootSigning) -> Roo
         )
     try:
         proposed = propose(newest, root)
-    except VerificationError as wrong:
-        raise UsageError(wrong.detail) from None
+    except VerificationError as error:
+        raise UsageError(error.detail) from None
     return _sign_and_write(checkout, chain, proposed, signing, files=files, next_steps=edit.next_steps)
 
 
@@ -176,9 +176,9 @@ def _sign_and_write(
     _check_vault_not_revoked(checkout, chain, pending)
     chain = replace(chain, people=People.read({**checkout.files, **_without_removals(files)}))
     signing.review(chain, pending)
-    keys = [signer_of(each) for each in signing.keys]
+    keys = [load_signer(each) for each in signing.keys]
     if keys and chain.pending is not None and pending.blob == chain.pending.blob and not files:
-        signed = {raw_of(verifying_key(each)) for each in signers(chain.newest, pending)}
+        signed = {raw_of(verifying_key(each)) for each in pending_root_signers(chain.newest, pending)}
         if all(raw_of(verifying_key(each.public_text)) in signed for each in keys):
             return RootAlreadySigned(pending, chain.people)
     pending = _add_signatures(chain, pending, keys, signing.confirm)
@@ -187,7 +187,7 @@ def _sign_and_write(
         **checkout.differing({**files, **_files_for_signed_root(checkout, pending)}),
     }
     next_steps = next_steps or _removed_key_steps(checkout, chain, pending)
-    write(checkout, files)
+    write_changes(checkout, files)
     staged = stage_with_rotations(checkout.folder, files)
     return RootWritten(chain, pending, list(_without_removals(files)), next_steps, staged)
 
@@ -211,12 +211,14 @@ def _add_signatures(
 
 def _files_for_signed_root(checkout: Checkout, pending: PendingRoot) -> Changes:
     """Return the changes that update `.sops.yaml` and remove the pending file, once fully signed."""
-    if pending.path == NEXT:
+    if pending.path == PENDING_ROOT_PATH:
         return {}
-    return {RULES: sops_rules(pending.root)} | ({NEXT: None} if NEXT in checkout.files else {})
+    return {RULES: sops_rules(pending.root)} | (
+        {PENDING_ROOT_PATH: None} if PENDING_ROOT_PATH in checkout.files else {}
+    )
 
 
-def with_vault_renamed(
+def draft_vault_rename(
     renamed: Checkout, old: str, new: str, signing: RootSigning
 ) -> tuple[Changes, list[str]]:
     """Return the changes and notes for a trust root that renames the vault's node. Raises CommandError.
@@ -227,14 +229,14 @@ def with_vault_renamed(
     newest, pending = chain.newest, chain.pending
     if newest is None:
         return {}, []
-    check_not_behind(renamed, newest.root.version)
+    check_root_is_newest(renamed, newest.root.version)
     root = successor_root(newest, int(time.time())) if pending is None else pending.root
     if root.roles.vault.node not in (old, new):
         return {}, []  # the pending trust root moves the vault to another node
     root = with_roles(root, vault=replace(root.roles.vault, node=new))
-    changes = differences(newest.root, root)
+    changes = root_differences(newest.root, root)
     if not changes:
-        return {NEXT: None}, []
+        return {PENDING_ROOT_PATH: None}, []
     if changes.keys() != {"vault"} or root.roles.vault != replace(newest.root.roles.vault, node=new):
         # Anyone may have written the other changes, so they must be reviewed with `trust sign`.
         signing = replace(signing, keys=())
@@ -242,7 +244,7 @@ def with_vault_renamed(
         pending = propose(newest, root)
     _check_vault_not_revoked(renamed, chain, pending)
     signing.review(chain, pending)
-    pending = _add_signatures(chain, pending, [signer_of(each) for each in signing.keys], signing.confirm)
+    pending = _add_signatures(chain, pending, [load_signer(each) for each in signing.keys], signing.confirm)
     files = {pending.path: pending.blob, **_files_for_signed_root(renamed, pending)}
     notes = [f"trust root {root.version} has the new name of the vault's node; include it in the same commit"]
     if pending.lacks:
@@ -254,13 +256,13 @@ def with_vault_renamed(
 
 def _removed_key_steps(checkout: Checkout, chain: RootChain, pending: PendingRoot) -> list[str]:
     """Return the manual steps needed for the operator and recovery keys that `pending` removes."""
-    gone = set() if chain.newest is None else removed_person_keys([chain.newest.root, pending.root])
-    if not gone:
+    removed = set() if chain.newest is None else removed_person_keys([chain.newest.root, pending.root])
+    if not removed:
         return []
-    signing = ", ".join(chain.people.describe(key) for key in sorted(gone) if is_person_key(key))
+    signing = ", ".join(chain.people.describe(key) for key in sorted(removed) if is_person_key(key))
     return [
         *([f"remove access to the git host for {signing}"] if signing else []),
-        *exposure_to_keys(checkout, gone),
+        *key_removal_warnings(checkout, removed),
     ]
 
 
@@ -281,7 +283,7 @@ def _check_vault_not_revoked(checkout: Checkout, chain: RootChain, pending: Pend
         )
 
 
-def without_vault_on(checkout: Checkout, node: str) -> tuple[Changes, list[str]]:
+def cancel_vault_move(checkout: Checkout, node: str) -> tuple[Changes, list[str]]:
     """Return the changes and notes that cancel a pending move of the vault to the departing `node`.
 
     The pending trust root keeps its other changes. Raises CommandError.
@@ -300,10 +302,10 @@ def without_vault_on(checkout: Checkout, node: str) -> tuple[Changes, list[str]]
         for each in checkout.mesh.assignments.values()
         if "mesh-vault" in each.holds and each.node != vault.node
     ]
-    if not differences(newest.root, root):
-        return {NEXT: None}, notes
+    if not root_differences(newest.root, root):
+        return {PENDING_ROOT_PATH: None}, notes
     notes.append("the trust root's other changes must be signed again: gitmesh trust sign --key FILE")
-    return {NEXT: propose(newest, root).blob}, notes
+    return {PENDING_ROOT_PATH: propose(newest, root).blob}, notes
 
 
 def _unpublished_vault_notes(checkout: Checkout) -> list[str]:
@@ -312,16 +314,16 @@ def _unpublished_vault_notes(checkout: Checkout) -> list[str]:
     That trust root is fully signed, so only a later version can undo it.
     """
     try:
-        roots = [each.root for each in roots_in(checkout, keep=False)]
+        roots = [each.root for each in verified_roots(checkout, keep=False)]
         if len({each.roles.vault.node for each in roots}) < 2:
             return []  # the vault never moved, and a clone that resets trust must not see old roots
-        with look_at_origin(checkout.folder) as main:
+        with fetch_origin_state(checkout.folder) as main:
             head = main.head
     except (CommandError, RepoError, VerificationError):
         return []  # `gitmesh deploy` reports the problem
     if head is None or head.trusted.root.roles.vault.node == roots[-1].roles.vault.node:
         return []
-    return [f"deploys are blocked because {describe_lost_vault(roots[-1])}: {NAME_VAULT}"]
+    return [f"deploys are blocked because {describe_lost_vault(roots[-1])}: {SET_VAULT_COMMAND}"]
 
 
 def _expires_sooner(root: Root, before: Root) -> bool:
@@ -333,19 +335,19 @@ def voided_signers(chain: RootChain, proposed: PendingRoot) -> tuple[str, ...]:
     """Return the keys that must sign again because `proposed` replaces the pending trust root."""
     if chain.newest is None or chain.pending is None or chain.pending.root == proposed.root:
         return ()
-    return signers(chain.newest, chain.pending)
+    return pending_root_signers(chain.newest, chain.pending)
 
 
 def _without_removals(files: Changes) -> dict[str, bytes]:
     return {path: blob for path, blob in files.items() if blob is not None}
 
 
-def signer_of(path: Path) -> Signer:
+def load_signer(path: Path) -> Signer:
     """Load a gitmesh or OpenSSH signing key from `path`. Raises UsageError and InvalidKeyError."""
     try:
-        return any_signer(path)
-    except OSError as wrong:
-        raise UsageError(f"{path}: {wrong.strerror}") from None
+        return load_any_signer(path)
+    except OSError as error:
+        raise UsageError(f"{path}: {error.strerror}") from None
 
 
 def load_root_chain(checkout: Checkout, *, keep: bool = True) -> RootChain:
@@ -355,14 +357,14 @@ def load_root_chain(checkout: Checkout, *, keep: bool = True) -> RootChain:
             raise CommandError(
                 f"{each.subject}: {each.message}; {each.answers[0].text}", each.answers[0].command
             )
-    chain = roots_in(checkout, keep=keep)
+    chain = verified_roots(checkout, keep=keep)
     newest = chain[-1] if chain else None
     try:
-        blob = checkout.files.get(NEXT)
+        blob = checkout.files.get(PENDING_ROOT_PATH)
         people = People.read(checkout.files)
         return RootChain(chain, None if blob is None else read_pending_root(newest, blob, people), people)
-    except VerificationError as wrong:
-        raise CommandError(f"trust/: {wrong.message}", "gitmesh check") from None
+    except VerificationError as error:
+        raise CommandError(f"trust/: {error.message}", "gitmesh check") from None
 
 
 def signing_warnings(chain: RootChain, pending: PendingRoot) -> list[str]:
@@ -377,6 +379,6 @@ def signing_warnings(chain: RootChain, pending: PendingRoot) -> list[str]:
             f"this trust root expires earlier than trust root {before.version} ({day_of(before.expires)}): "
             f"{cause}"
         )
-    warnings += readmitted_keys([each.root for each in chain.chain], root, people)
+    warnings += readmission_warnings([each.root for each in chain.chain], root, people)
     known = root_risks(before, people)
     return [*warnings, *(each for each in root_risks(root, people) if each not in known)]

@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import edit_errors, write
+from gitmesh.app.workspace.save_edits import edit_errors, write_changes
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json, Keys, Node
 from gitmesh.repo.yaml.edit import drop, put
@@ -57,10 +57,10 @@ class NodeFile(Struct, frozen=True):
     def check(self, checkout: Checkout) -> Checkout:
         """Return `checkout` with this file applied. Raise RefusedError if the file is invalid."""
         after = checkout.with_files({self.path: self.blob})
-        mine = [each for each in after.refused if each.at.file == self.path]
-        if mine:
-            answer = f"; {mine[0].answers[0].text}" if mine[0].answers else ""
-            raise RefusedError(f"{self.path}: {mine[0].message}{answer}")
+        refusals = [each for each in after.refused if each.at.file == self.path]
+        if refusals:
+            answer = f"; {refusals[0].answers[0].text}" if refusals[0].answers else ""
+            raise RefusedError(f"{self.path}: {refusals[0].message}{answer}")
         return after
 
 
@@ -71,14 +71,14 @@ class IssuedToken(Struct, frozen=True):
     command: str
 
 
-def is_name(text: str) -> bool:
+def is_valid_name(text: str) -> bool:
     """Return whether `text` is a valid name for a node or a mesh."""
     return re.fullmatch(NAME, text, re.ASCII) is not None
 
 
-def check_name(checkout: Checkout, name: str) -> None:
+def check_node_name(checkout: Checkout, name: str) -> None:
     """Raise CommandError if a node's name or existing file is invalid. Call before writing the file (S61)."""
-    if not is_name(name):
+    if not is_valid_name(name):
         raise UsageError(
             "NAME is not a valid node name\nuse at most 63 characters: a-z, 0-9 and inner hyphens"
         )
@@ -105,7 +105,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
 
     The token is also saved to `token_file`, if given. Raises CommandError, RefusedError and OSError.
     """
-    sha256 = root_digest(checkout.folder)
+    sha256 = first_root_digest(checkout.folder)
     token = Token.generate(file.name)
     file = file.put({"enrol": token.key.public_text})
     after = file.check(checkout)
@@ -117,11 +117,13 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
         if token_file.exists():
             raise CommandError(f"{token_file} already exists", f"rm {shlex.quote(str(token_file))}")
         fsops.write(token_file, token.text.reveal() + b"\n", 0o600)
-    write(checkout, {file.path: file.blob})
-    return IssuedToken(token, enrol_line(after, file.name, sha256))
+    write_changes(checkout, {file.path: file.blob})
+    return IssuedToken(token, enrol_command(after, file.name, sha256))
 
 
-def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] = ("--token", "-")) -> str:
+def enrol_command(
+    checkout: Checkout, node: str, sha256: str, token_args: Sequence[str] = ("--token", "-")
+) -> str:
     """Return the shell command that enrols a machine as `node` and pins the trust root `sha256`."""
     mesh = checkout.mesh
     epoch = next_epoch(mesh.nodes[node].keys)
@@ -130,4 +132,4 @@ def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] 
     words += ["--root-sha256", sha256, "--mesh", mesh.id]
     words += [] if epoch == 1 else ["--epoch", str(epoch)]
     words += ["--wireguard"] if mesh.nodes[node].wireguard else []
-    return shlex.join([*words, *token])
+    return shlex.join([*words, *token_args])

@@ -16,11 +16,11 @@ from gitmesh.app.keys.forced_rotations import (
     request_rotations,
     stolen_key_advice,
 )
-from gitmesh.app.keys.key_file import check_public, read_public_key
+from gitmesh.app.keys.key_file import check_no_private_keys, read_public_key
 from gitmesh.app.keys.next_root import RootEdit, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.deploy.secret_history import keys_of
+from gitmesh.app.workspace.request_edits import request_changes
+from gitmesh.deploy.secret_history import personal_keys
 from gitmesh.repo.git.transport import without_credentials
 from gitmesh.trust.documents import Recovery, Role, Root
 from gitmesh.trust.keys import InvalidKeyError, is_age_recipient
@@ -47,12 +47,12 @@ def plan_join(checkout: Checkout, name: str, given: Sequence[str]) -> OperatorKe
     """Parse an operator's `given` keys and find the keys that they replace. Raises UsageError."""
     people = People.read(checkout.files)
     root = _root_to_edit(checkout)
-    unowned = people.nameless(root) if root else ()
+    unowned = people.unowned_keys(root) if root else ()
     new = [_parse_operator_key(each, unowned) for each in given]
     for key in new:
-        if people.named(key) not in ("", name):
+        if people.owner_of(key) not in ("", name):
             raise UsageError(
-                f"{display_key(key)} already belongs to {people.named(key)}", "gitmesh trust show"
+                f"{display_key(key)} already belongs to {people.owner_of(key)}", "gitmesh trust show"
             )
     known, other_names = people.keys.get(name, ()), []
     if set(new) <= set(unowned):
@@ -60,7 +60,7 @@ def plan_join(checkout: Checkout, name: str, given: Sequence[str]) -> OperatorKe
     elif _has_signing_key(new):
         _check_keys_have_owners(name, [key for key in unowned if key not in new])
         other_names = [] if known else sorted(people.keys)
-    replaced = [key for key in _replaced_keys(known, new) if root and key in keys_of(root)]
+    replaced = [key for key in _replaced_keys(known, new) if root and key in personal_keys(root)]
     return OperatorKeyChange(name, new, known, replaced, other_names)
 
 
@@ -82,23 +82,23 @@ def remove_operator(checkout: Checkout, name: str, threshold: int | None) -> Roo
     """Return the edit that removes an operator's keys and rotates the secrets that they could read."""
     people = People.read(checkout.files)
     root = _root_to_edit(checkout)
-    _check_keys_have_owners(name, people.nameless(root) if root else ())
+    _check_keys_have_owners(name, people.unowned_keys(root) if root else ())
     if name not in people.keys:
         raise UsageError(
             f"no operator is named `{name}`{did_you_mean(name, list(people.keys))}", "gitmesh trust show"
         )
-    gone = people.keys[name]
-    exposure = received_by_person(checkout, gone)
-    exposure.at_once.clear()  # a departure is not a theft, so sessions need not end immediately
-    fingerprints = _fingerprint_suffix(gone)
+    removed = people.keys[name]
+    exposure = received_by_person(checkout, removed)
+    exposure.cut_off.clear()  # a departure is not a theft, so sessions need not end immediately
+    fingerprints = _fingerprint_suffix(removed)
     next_steps = [
         f"{_describe_git_host(checkout)}: remove {name}'s account and keys{fingerprints}",
         *manual_steps(exposure),
     ]
     next_steps += _unowned_key_advice(root, people, name) if root else []
-    files = {**request_rotations(checkout, exposure), **_cancel_reveals_to(checkout, gone)}
+    files = {**request_rotations(checkout, exposure), **_cancel_reveals_to(checkout, removed)}
     return RootEdit(
-        lambda root: _root_without_operator(root, name, gone, threshold), files, next_steps=next_steps
+        lambda root: _root_without_operator(root, name, removed, threshold), files, next_steps=next_steps
     )
 
 
@@ -133,7 +133,7 @@ def _unowned_key_advice(root: Root, people: People, name: str) -> list[str]:
             ("recovery", "recovery --add age1…", root.recovery.age),
         )
         for key in keys
-        if not people.named(key)
+        if not people.owner_of(key)
     ]
 
 
@@ -146,14 +146,14 @@ def _replaced_keys(known: Sequence[str], new: Sequence[str]) -> list[str]:
 def _git_access_steps(checkout: Checkout, name: str, new: Sequence[str], old: Sequence[str]) -> list[str]:
     """Return the manual steps that update an operator's git access, which the trust root does not control."""
     where = _describe_git_host(checkout)
-    left = (
+    steps = (
         [f"{where}: allow {name} to read the repository and merge into main{_fingerprint_suffix(new)}"]
         if new
         else []
     )
     if _fingerprint_suffix(old):
-        left.append(f"{where}: remove the old key, which still has git access{_fingerprint_suffix(old)}")
-    return left
+        steps.append(f"{where}: remove the old key, which still has git access{_fingerprint_suffix(old)}")
+    return steps
 
 
 def _fingerprint_suffix(keys: Sequence[str]) -> str:
@@ -162,10 +162,10 @@ def _fingerprint_suffix(keys: Sequence[str]) -> str:
     return f": {found}" if found else ""
 
 
-def _cancel_reveals_to(checkout: Checkout, gone: Sequence[str]) -> dict[str, bytes | None]:
+def _cancel_reveals_to(checkout: Checkout, removed: Sequence[str]) -> dict[str, bytes | None]:
     """Return the file changes that remove the reveal requests addressed to the `removed` keys."""
-    lines = [id_ for id_, key in checkout.mesh.reveals.items() if canonical_key(key) in gone]
-    return with_entries(checkout, "reveals", {(each,): None for each in lines}) if lines else {}
+    lines = [id_ for id_, key in checkout.mesh.reveals.items() if canonical_key(key) in removed]
+    return request_changes(checkout, "reveals", {(each,): None for each in lines}) if lines else {}
 
 
 def _root_with_operator(root: Root, known: Sequence[str], new: Sequence[str]) -> Root:
@@ -187,28 +187,28 @@ def _replace_role_keys(role: Role, known: Sequence[str], new: Sequence[str]) -> 
     return replace(role, keys=_replace_keys(role.keys, known, new))
 
 
-def _replace_keys(there: Sequence[str], known: Sequence[str], new: Sequence[str]) -> tuple[str, ...]:
+def _replace_keys(keys: Sequence[str], known: Sequence[str], new: Sequence[str]) -> tuple[str, ...]:
     """Return `keys` without the `known` keys and with the `new` keys appended."""
-    return tuple(dict.fromkeys([*(key for key in there if key not in known), *new]))
+    return tuple(dict.fromkeys([*(key for key in keys if key not in known), *new]))
 
 
-def _root_without_operator(root: Root, name: str, gone: Sequence[str], threshold: int | None) -> Root:
+def _root_without_operator(root: Root, name: str, removed: Sequence[str], threshold: int | None) -> Root:
     """Return `root` without an operator's `removed` keys. Raise UsageError if too few keys would remain."""
     roles = root.roles
-    age = tuple(key for key in root.recovery.age if key not in gone)
+    age = tuple(key for key in root.recovery.age if key not in removed)
     if not age and root.recovery.age:
         raise UsageError(
             f"only {name} has a recovery key, and without one a lost vault could never be recovered",
             "gitmesh trust join OTHER age1…",
         )
     role, approver = (
-        _role_without_operator(each, name, gone, threshold) for each in (roles.root, roles.approver)
+        _role_without_operator(each, name, removed, threshold) for each in (roles.root, roles.approver)
     )
     return replace(root, roles=replace(roles, root=role, approver=approver), recovery=Recovery(age))
 
 
-def _role_without_operator(role: Role, name: str, gone: Sequence[str], threshold: int | None) -> Role:
-    keys = tuple(key for key in role.keys if key not in gone)
+def _role_without_operator(role: Role, name: str, removed: Sequence[str], threshold: int | None) -> Role:
+    keys = tuple(key for key in role.keys if key not in removed)
     if keys == role.keys:
         return role
     if not keys:
@@ -222,7 +222,7 @@ def _role_without_operator(role: Role, name: str, gone: Sequence[str], threshold
 
 def _parse_operator_key(text: str, unowned: Sequence[str]) -> str:
     """Parse a key given as text, a file name or the fingerprint of an `unowned` key. Raises UsageError."""
-    check_public(text)
+    check_no_private_keys(text)
     text = text.strip("\u201c\u201d\u2018\u2019")  # a shell keeps curly quotes pasted from chat or email
     if text in ("ssh-ed25519", "sk-ssh-ed25519@openssh.com"):
         raise UsageError(
@@ -248,8 +248,8 @@ def _parse_operator_key(text: str, unowned: Sequence[str]) -> str:
         return found
     try:
         return str(SshKey.parse(text))
-    except InvalidKeyError as wrong:
-        raise UsageError(wrong.message, wrong.fix) from None
+    except InvalidKeyError as error:
+        raise UsageError(error.message, error.fix) from None
 
 
 def _describe_git_host(checkout: Checkout) -> str:

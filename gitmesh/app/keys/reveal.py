@@ -6,54 +6,54 @@ from pathlib import Path
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
-from gitmesh.app.keys.leavers import check_stays, current_roots
+from gitmesh.app.keys.leavers import check_key_not_removed, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import access_from, fetch_files
-from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import Edit
-from gitmesh.app.workspace.trust_roots import root_of
+from gitmesh.app.workspace.clone import fetch_files, operator_access
+from gitmesh.app.workspace.request_edits import request_changes
+from gitmesh.app.workspace.save_edits import MeshEdit
+from gitmesh.app.workspace.trust_roots import newest_verified_root
 from gitmesh.trust import canonical
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import AgeKey, InvalidKeyError, raw_sign
+from gitmesh.trust.keys import AgeKey, InvalidKeyError, raw_signing_key
 from gitmesh.trust.people import People
-from gitmesh.trust.reveals import RevealedValue, may_read, open_revealed, read_revealed
+from gitmesh.trust.reveals import RevealedValue, open_revealed, read_revealed, reveal_recipients
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.mailbox import REVEAL
 
 
-def request_reveal(checkout: Checkout, name: str, to: str | None) -> Edit:
+def request_reveal(checkout: Checkout, name: str, to: str | None) -> MeshEdit:
     """Return the edit that asks the vault to reveal the secret `name` to a key. Raises CommandError."""
     resolution, refused = checkout.resolve()
     secrets = resolution.secrets
     if name not in secrets:
         raise unknown_name_error("secret", name, secrets, refused)
-    roots = current_roots(checkout)
+    roots = load_current_roots(checkout)
     key = _choose_recipient(roots.chain[-1].root, roots.people, to)
-    check_stays(roots, key)
+    check_key_not_removed(roots, key)
     notes = (
         f"once this is deployed and the vault has run: gitmesh reveal {name} --open --key FILE",
         f"after reading the secret: gitmesh reveal {name} --done",
     )
-    return Edit(checkout, with_entries(checkout, "reveals", {(name,): key}), [name], notes)
+    return MeshEdit(checkout, request_changes(checkout, "reveals", {(name,): key}), [name], notes)
 
 
-def cancel_reveal(checkout: Checkout, name: str) -> Edit:
+def cancel_reveal(checkout: Checkout, name: str) -> MeshEdit:
     """Return the edit that removes a reveal request. Raise UsageError if there is none."""
     reveals = checkout.mesh.reveals
     if name not in reveals:
         raise UsageError(f"there is no request to reveal `{name}`{did_you_mean(name, sorted(reveals))}")
-    return Edit(checkout, with_entries(checkout, "reveals", {(name,): None}), [name])
+    return MeshEdit(checkout, request_changes(checkout, "reveals", {(name,): None}), [name])
 
 
 def _choose_recipient(root: Root, people: People, to: str | None) -> str:
     """Return the trusted key given as text or a file in `to`, or the only candidate. Raises UsageError."""
-    able = may_read(root)
-    these = ", ".join(map(people.whole, able))
-    if to is None and len(able) == 1:
-        return able[0]
+    candidates = reveal_recipients(root)
+    choices = ", ".join(map(people.describe_full, candidates))
+    if to is None and len(candidates) == 1:
+        return candidates[0]
     if to is None:
-        raise UsageError(f"no recipient was specified\n  pass --to with one of {these}")
+        raise UsageError(f"no recipient was specified\n  pass --to with one of {choices}")
     try:
         text = Path(to).read_text("utf-8") if Path(to).is_file() else to
     except UnicodeDecodeError:
@@ -61,14 +61,14 @@ def _choose_recipient(root: Root, people: People, to: str | None) -> str:
     if to.startswith("AGE-SECRET-KEY-"):
         raise UsageError("--to was given a private key\n  pass the key's file name or its public key")
     line = _public_key_in(text)
-    if line in able:
+    if line in candidates:
         return line
     if line.startswith("sk-ssh-"):
         raise UsageError(
-            f"a hardware security key can sign but cannot decrypt\n  pass --to with one of {these}"
+            f"a hardware security key can sign but cannot decrypt\n  pass --to with one of {choices}"
         )
     raise UsageError(
-        f"{to}: the trust root has no such key\n  pass --to with one of {these}", "gitmesh trust show"
+        f"{to}: the trust root has no such key\n  pass --to with one of {choices}", "gitmesh trust show"
     )
 
 
@@ -84,8 +84,8 @@ def fetch_revealed(
     checkout: Checkout, name: str, mailbox: str | None, credentials: Path | None
 ) -> RevealedValue:
     """Fetch a revealed secret and verify that the current vault signed it. Raises CommandError, RepoError."""
-    root = root_of(checkout).root
-    url, access = mailbox or checkout.mesh.mailbox, access_from(checkout.folder, credentials)
+    root = newest_verified_root(checkout).root
+    url, access = mailbox or checkout.mesh.mailbox, operator_access(checkout.folder, credentials)
     if not url:
         raise UsageError("mesh.yaml defines no mailbox, and --mailbox was not passed")
     blob = (fetch_files(url, REVEAL, access) or {}).get(f"{name}.json")
@@ -96,10 +96,10 @@ def fetch_revealed(
             "gitmesh status",
         )
     try:
-        document = read_revealed(blob, root.mesh, raw_sign(root.roles.vault.sign))
-    except VerificationError as wrong:
+        document = read_revealed(blob, root.mesh, raw_signing_key(root.roles.vault.sign))
+    except VerificationError as error:
         raise CommandError(
-            f"the mailbox entry for `{name}` cannot be verified as coming from the vault: {wrong.message}"
+            f"the mailbox entry for `{name}` cannot be verified as coming from the vault: {error.message}"
         ) from None
     if document.secret != name:
         raise CommandError(f"the mailbox entry for `{name}` belongs to another secret")
@@ -115,10 +115,10 @@ def decrypt_revealed(document: RevealedValue, key_file: Path) -> Secret:
     """Decrypt a revealed value with the private key in `key_file`. Raises CommandError."""
     try:
         return open_revealed(document, key_file)
-    except InvalidKeyError as wrong:
-        fix = wrong.fix or f"gitmesh reveal {document.secret} --open --save {document.secret}.age"
-        raise CommandError(wrong.message, fix) from None
+    except InvalidKeyError as error:
+        fix = error.fix or f"gitmesh reveal {document.secret} --open --save {document.secret}.age"
+        raise CommandError(error.message, fix) from None
     except FileNotFoundError:
         raise UsageError(f"{key_file} does not exist") from None
-    except VerificationError as wrong:
-        raise CommandError(f"{wrong.message}; the secret was revealed to {document.to}") from None
+    except VerificationError as error:
+        raise CommandError(f"{error.message}; the secret was revealed to {document.to}") from None

@@ -15,15 +15,15 @@ from gitmesh.app.keys.forced_rotations import (
     request_rotations,
     stolen_key_advice,
 )
-from gitmesh.app.keys.key_file import check_public, read_public_key
+from gitmesh.app.keys.key_file import check_no_private_keys, read_public_key
 from gitmesh.app.keys.next_root import RootEdit, with_roles
-from gitmesh.app.workspace.arguments import known_node
+from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.codec import DecodeError, decode
 from gitmesh.trust.documents import Role, Roles, Root, VaultRole
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.fields import Release
-from gitmesh.trust.keys import InvalidKeyError, is_age_recipient, raw_seal, raw_sign
+from gitmesh.trust.keys import InvalidKeyError, is_age_recipient, raw_sealing_key, raw_signing_key
 from gitmesh.trust.people import display_key, is_person_key
 from gitmesh.trust.root import check_root
 
@@ -72,10 +72,10 @@ def edit_root_keys(added: Sequence[Path], removed: Sequence[str], threshold: int
 def replace_controller_key(public: str) -> RootEdit:
     """Return the edit that makes `public` the controller key. Raise UsageError if it is invalid."""
     try:
-        raw_sign(public)
-    except InvalidKeyError as wrong:
+        raw_signing_key(public)
+    except InvalidKeyError as error:
         message = (
-            f"--set: {wrong.message}\n"
+            f"--set: {error.message}\n"
             "  `gitmesh trust key` prints the controller's public key, and generates the key if needed"
         )
         raise UsageError(message, "sudo gitmesh trust key /etc/gitmesh/controller/deploy.key") from None
@@ -92,15 +92,15 @@ def require_release(release: str) -> RootEdit:
     """Return the edit that sets the minimum gitmesh version. Raise UsageError if it is invalid."""
     try:
         decode(Release, release, "RELEASE", strict=True)
-    except DecodeError as wrong:
-        raise UsageError(str(wrong)) from None
+    except DecodeError as error:
+        raise UsageError(str(error)) from None
 
     def edit(root: Root) -> Root:
         after = replace(root, min_client=release)
         try:
             check_root(after, root.issued)
-        except VerificationError as wrong:
-            raise UsageError(wrong.detail) from None
+        except VerificationError as error:
+            raise UsageError(error.detail) from None
         return after
 
     return RootEdit(edit)
@@ -108,7 +108,7 @@ def require_release(release: str) -> RootEdit:
 
 def check_recovery_keys(added: Sequence[str], removed: Sequence[str]) -> None:
     """Raise UsageError if any key is private, or an added key is not an age recipient."""
-    check_public(*added, *removed)
+    check_no_private_keys(*added, *removed)
     for each in added:
         if not is_age_recipient(each):
             raise UsageError("--add takes an age recipient, age1…", "age-keygen -y FILE")
@@ -141,7 +141,7 @@ def replace_vault(checkout: Checkout, node: str, path: Path, read_keys: Callable
     def edit(root: Root) -> Root:
         return with_roles(root, vault=_read_vault_role(path, read_keys, node, root.roles.vault.epoch + 1))
 
-    known_node(checkout.mesh, node)
+    check_node_exists(checkout.mesh, node)
     exposure = received_by_old_vault(checkout)
     next_steps = [*manual_steps(exposure), *_handed_secret_advice(checkout)]
     return RootEdit(edit, request_rotations(checkout, exposure), next_steps=next_steps)
@@ -154,8 +154,8 @@ def _root_role_for_approvers(roles: Roles, approver: Role) -> Role:
         return approver
     if approver.threshold == 1 or roles.approver.threshold > 1:
         return root
-    theirs = tuple(key for key in root.keys if is_person_key(key))
-    return replace(root, keys=theirs) if len(theirs) >= root.threshold else approver
+    operator_keys = tuple(key for key in root.keys if is_person_key(key))
+    return replace(root, keys=operator_keys) if len(operator_keys) >= root.threshold else approver
 
 
 def _edit_role(
@@ -178,7 +178,7 @@ def _edit_role(
 
 def _find_role_key(keys: Sequence[str], given: str, command: str) -> str:
     """Return the key in `keys` that is `given` as text, a fingerprint or a file. Raises UsageError."""
-    check_public(given)
+    check_no_private_keys(given)
     line = read_public_key(Path(given)) if Path(given).is_file() else " ".join(given.split()[:2])
     for key in keys:
         if line in (key, display_key(key)):
@@ -192,14 +192,14 @@ def _handed_secret_advice(checkout: Checkout) -> tuple[str, ...]:
     if not names:
         return ()
     which = names[0] if len(names) == 1 else "NAME"
-    of = (
+    listing = (
         f" ({', '.join(names[:_MAX_LISTED_SECRETS])}{' …' * (len(names) > _MAX_LISTED_SECRETS)})"
         if len(names) > 1
         else ""
     )
     return (
         "the new vault has only the handed secrets that the old vault imported; if another service needs "
-        f"one, supply it again after this is deployed: gitmesh hand {which}{of}",
+        f"one, supply it again after this is deployed: gitmesh hand {which}{listing}",
     )
 
 
@@ -209,8 +209,8 @@ def _read_vault_role(path: Path, read_keys: Callable[[], str], node: str, epoch:
         value = json.loads(read_keys())
         found = value.get("keys", value)
         role = VaultRole(str(found["sign"]), str(found["seal"]), str(found["age"]), epoch, node)
-        raw_sign(role.sign)
-        raw_seal(role.seal)
+        raw_signing_key(role.sign)
+        raw_sealing_key(role.seal)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, InvalidKeyError):
         raise UsageError(f"{path} is not the output of `gitmesh vault keys --format json`") from None
     if not is_age_recipient(role.age):

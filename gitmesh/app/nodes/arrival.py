@@ -9,78 +9,80 @@ from time import monotonic, sleep
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.mesh_status import collect_status
-from gitmesh.app.nodes.site import Site, Visit
-from gitmesh.app.nodes.ssh_forward import printed_ssh
+from gitmesh.app.nodes.site import Site, SiteProbe
+from gitmesh.app.nodes.ssh_forward import ssh_prefix_lookup
 from gitmesh.core.model.condition import MAIN, Reason, Severity
 from gitmesh.core.model.ids import node_of
 from gitmesh.repo.git.run import RemoteError
 from gitmesh.report.causes import Cause
-from gitmesh.report.overview import Overview, render, sentence
+from gitmesh.report.overview import Overview, describe_cause, render
 from gitmesh.report.status import APPLIED, MeshStatus
 
-_PAUSE = 3
+_POLL_SECONDS = 3
 
 
-def await_arrival(
+def await_service(
     folder: Path, id_: str, site: Site | None, minutes: int, on_waiting: Callable[[str], None]
-) -> Visit | None:
+) -> SiteProbe | None:
     """Wait until the assignment runs and return its site probe, or None if it needs operator approval.
 
     `on_waiting` receives each new reason for waiting. Raises `CommandError` if the deployment fails or takes
     longer than `minutes`.
     """
-    until, printed = monotonic() + 60 * minutes, set[str]()
+    deadline, reported = monotonic() + 60 * minutes, set[str]()
     while True:
         try:
             status = collect_status(folder)
-        except RemoteError as wrong:
-            lacks = [wrong.message]
+        except RemoteError as error:
+            reasons = [error.message]
         else:
             if any(each.reason is Reason.AWAITS_APPROVAL for each in status.conditions):
                 return None
-            visit = _visit(status, id_, site)
-            if visit is not None and not visit.lacks:
-                return visit
-            lacks = [*([visit.lacks] if visit else []), *_waits(status, id_, site, folder)]
-            lacks = lacks or [f"{id_} is not running yet"]
-        for each in lacks:
-            if each not in printed:
+            probe = _probe_if_running(status, id_, site)
+            if probe is not None and not probe.problem:
+                return probe
+            reasons = [*([probe.problem] if probe else []), *_waiting_reasons(status, id_, site, folder)]
+            reasons = reasons or [f"{id_} is not running yet"]
+        for each in reasons:
+            if each not in reported:
                 on_waiting(each)
-        printed = set(lacks)
-        if monotonic() >= until:
-            raise _ended(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *lacks)))
-        sleep(_PAUSE)
+        reported = set(reasons)
+        if monotonic() >= deadline:
+            raise _not_ready_error(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *reasons)))
+        sleep(_POLL_SECONDS)
 
 
-def _is_taken(status: MeshStatus, id_: str) -> bool:
+def _node_has_deployed_main(status: MeshStatus, id_: str) -> bool:
     """Return whether main is deployed and the assignment's node has reported that deployment."""
     deployed = not any(each.subject == MAIN for each in status.conditions)
-    return deployed and any(each.node == node_of(id_) and each.has(status.seq) for each in status.nodes)
+    return deployed and any(
+        each.node == node_of(id_) and each.has_accepted(status.seq) for each in status.nodes
+    )
 
 
-def _visit(status: MeshStatus, id_: str, site: Site | None) -> Visit | None:
+def _probe_if_running(status: MeshStatus, id_: str, site: Site | None) -> SiteProbe | None:
     """Probe the assignment's site. Return None until it runs, because another service may respond."""
     applied = any(each.assignments.get(id_) == APPLIED for each in status.nodes)
-    if not (applied and _is_taken(status, id_)):
+    if not (applied and _node_has_deployed_main(status, id_)):
         return None
     if site is not None:
         return site.visit()
-    return None if any(id_ in each.concerns for each in _causes(status, id_, site)) else Visit()
+    return None if any(id_ in each.concerns for each in _relevant_causes(status, id_, site)) else SiteProbe()
 
 
-def _waits(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> list[str]:
+def _waiting_reasons(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> list[str]:
     """Return the reasons why the assignment is waiting. Raise `CommandError` if waiting cannot help."""
-    causes = _causes(status, id_, site)
-    if not _is_taken(status, id_):
+    causes = _relevant_causes(status, id_, site)
+    if not _node_has_deployed_main(status, id_):
         # The node's report predates this commit, which may fix the reported problems.
         causes = [each for each in causes if not each.condition.subject.endswith(f"@{node_of(id_)}")]
     if any(each.condition.severity in (Severity.FAILED, Severity.PAUSED) for each in causes):
-        overview = render(Overview(status, causes), printed_ssh(folder))
-        raise _ended(id_, f"{id_} cannot become ready until a problem is fixed\n\n{overview}")
-    return list(map(sentence, causes))
+        overview = render(Overview(status, causes), ssh_prefix_lookup(folder))
+        raise _not_ready_error(id_, f"{id_} cannot become ready until a problem is fixed\n\n{overview}")
+    return list(map(describe_cause, causes))
 
 
-def _causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
+def _relevant_causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
     """Return the problems of main, the assignment, its node and edge, except other sites' certificates."""
     names = {MAIN, id_, node_of(id_), *([site.edge] if site else [])}
     return [
@@ -92,11 +94,11 @@ def _causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
     ]
 
 
-def _ended(id_: str, why: str) -> CommandError:
+def _not_ready_error(id_: str, why: str) -> CommandError:
     """Return an error with the commands that undo the assignment or continue waiting."""
     module, _, node = id_.partition("@")
-    back = f"gitmesh unassign {module} {node}, then commit and push (the data is kept)"
+    undo = f"gitmesh unassign {module} {node}, then commit and push (the data is kept)"
     return CommandError(
-        f"{why}\nto undo: {back}\nto continue waiting:",
+        f"{why}\nto undo: {undo}\nto continue waiting:",
         shlex.join(("gitmesh", "add", module, "--node", node)),
     )

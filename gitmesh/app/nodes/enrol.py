@@ -12,8 +12,14 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.first_keys import check_unclaimed, install, node_path, publish_keys, root_digest
-from gitmesh.app.keys.node_token import is_name
+from gitmesh.app.keys.first_keys import (
+    check_unclaimed,
+    first_root_digest,
+    install_node_identity,
+    node_path,
+    write_node_keys,
+)
+from gitmesh.app.keys.node_token import is_valid_name
 from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.clone import scratch_repo
@@ -22,18 +28,18 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import (
     GIT_KEY,
     enable_units,
+    ensure_git_key,
     install_units,
     is_ssh,
-    make_git_key,
     write_ssh_config,
 )
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation, NotEnrolledError, read_installation
 from gitmesh.host.node.outbox import send
-from gitmesh.host.node.own_keys import OwnKeyPairs, make_next_keys
+from gitmesh.host.node.own_keys import OwnKeyPairs, ensure_next_keys
 from gitmesh.host.node.programs import ContainerError, has_systemd
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.node.wireguard import KEY_FILE, make_key, missing_package
+from gitmesh.host.node.wireguard import KEY_FILE, ensure_key, missing_package
 from gitmesh.host.pull.rename import current_node_name, rename_here
 from gitmesh.host.pull.trust_state import trusted_root
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
@@ -69,7 +75,7 @@ def enrolment_request(
 
 
 def _check_name(node: str) -> None:
-    if not is_name(node):
+    if not is_valid_name(node):
         raise UsageError(
             "NODE is not a valid node name\nuse a-z, 0-9 and inner hyphens, at most 63 characters"
         )
@@ -81,14 +87,16 @@ def enrol_without_token(request: Installation, repo: Path | None) -> tuple[Keys,
     if repo is not None:
         checkout = open_mesh(repo)
         path = node_path(checkout, request.node)
-        _require_same_root(request, root_digest(checkout.folder))
+        _require_same_root(request, first_root_digest(checkout.folder))
         check_unclaimed(checkout, request.node, request.root)
     try:
-        keys = install(request.node, request.root, request.origin, request.mailbox, request.root_sha256)
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, f"gitmesh enrol {request.node} …") from None
+        keys = install_node_identity(
+            request.node, request.root, request.origin, request.mailbox, request.root_sha256
+        )
+    except PermissionError as error:
+        raise needs_root_error(error, f"gitmesh enrol {request.node} …") from None
     if path is not None:
-        publish_keys(path, keys)
+        write_node_keys(path, keys)
     return keys, path
 
 
@@ -116,7 +124,7 @@ def enrol_with_token(
     if wireguard:
         keys = replace(keys, wireguard=_wireguard_key(request.root))
     sign = read_installation(request.root).sign()
-    document = make_enrolment(mesh, request.node, keys, sign, token.key, int(time.time()))
+    document = make_enrolment(mesh, request.node, keys, sign=sign, known=token.key, issued=int(time.time()))
     return SignedEnrolment(request.node, epoch, fingerprint(mesh, request.node, keys), document)
 
 
@@ -148,10 +156,12 @@ def _require_same_root(request: Installation, first: str) -> None:
 
 def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
     """Generate any missing node keys, with an SSH key for git if `account` is set. Return the public keys."""
-    keys = install(request.node, request.root, request.origin, request.mailbox, request.root_sha256)
+    keys = install_node_identity(
+        request.node, request.root, request.origin, request.mailbox, request.root_sha256
+    )
     keys = replace(keys, epoch=epoch)
     if account and (is_ssh(request.origin) or is_ssh(request.mailbox)):
-        keys = replace(keys, git=make_git_key(request.root))
+        keys = replace(keys, git=ensure_git_key(request.root))
         write_ssh_config(request.root)
     return keys
 
@@ -166,9 +176,9 @@ def _wireguard_key(root: Path) -> str:
     """Return the node's public WireGuard key, generating the key if needed. Raises `CommandError`."""
     try:
         with RootDir(root) as files:
-            return make_key(files)
-    except ContainerError as wrong:
-        raise CommandError(str(wrong)) from None
+            return ensure_key(files)
+    except ContainerError as error:
+        raise CommandError(str(error)) from None
 
 
 def rename_this_node(root: Path, node: str) -> str:
@@ -177,12 +187,12 @@ def rename_this_node(root: Path, node: str) -> str:
     try:
         _check_deployed_name(root, node)
         return rename_here(root, node)
-    except NotEnrolledError as wrong:
-        raise CommandError(str(wrong), "gitmesh node add NODE") from None
-    except DamagedStateError as wrong:
-        raise CommandError(str(wrong)) from None
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, f"gitmesh enrol {node} --renamed") from None
+    except NotEnrolledError as error:
+        raise CommandError(str(error), "gitmesh node add NODE") from None
+    except DamagedStateError as error:
+        raise CommandError(str(error)) from None
+    except PermissionError as error:
+        raise needs_root_error(error, f"gitmesh enrol {node} --renamed") from None
 
 
 def _check_deployed_name(root: Path, node: str) -> None:
@@ -211,18 +221,22 @@ def renew_keys(root: Path, node: str | None) -> SignedEnrolment:
             if accepted is None:
                 raise CommandError("this node has not accepted a deploy yet", "gitmesh pull")
             mesh = trusted_root(files).root.mesh
-        mine, own = read_slice(accepted["slice.json"]), OwnKeyPairs.read(root)
-        if (mine.sign, mine.seal) != (own.signs[0].public_text, own.seals[0].public_text):
+        approved, own = read_slice(accepted["slice.json"]), OwnKeyPairs.read(root)
+        if (approved.sign, approved.seal) != (own.signs[0].public_text, own.seals[0].public_text):
             raise CommandError("this node's approved keys differ from the keys in use", "gitmesh pull")
-        next_keys = make_next_keys(root)
-        git = make_git_key(root) if (root / GIT_KEY).exists() else None
+        next_keys = ensure_next_keys(root)
+        git = ensure_git_key(root) if (root / GIT_KEY).exists() else None
         wireguard = _wireguard_key(root) if (root / KEY_FILE).exists() else None
-        keys = Keys(next_keys.sign.public_text, next_keys.seal.public_text, mine.epoch + 1, git, wireguard)
-    except NotEnrolledError as wrong:
-        raise CommandError(str(wrong), "gitmesh node add NODE") from None
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, "gitmesh enrol --renew") from None
-    document = make_enrolment(mesh, installation.node, keys, next_keys.sign, own.signs[0], int(time.time()))
+        keys = Keys(
+            next_keys.sign.public_text, next_keys.seal.public_text, approved.epoch + 1, git, wireguard
+        )
+    except NotEnrolledError as error:
+        raise CommandError(str(error), "gitmesh node add NODE") from None
+    except PermissionError as error:
+        raise needs_root_error(error, "gitmesh enrol --renew") from None
+    document = make_enrolment(
+        mesh, installation.node, keys, sign=next_keys.sign, known=own.signs[0], issued=int(time.time())
+    )
     return SignedEnrolment(
         installation.node, keys.epoch, fingerprint(mesh, installation.node, keys), document
     )
@@ -241,7 +255,14 @@ def send_enrolment(root: Path, document: bytes) -> tuple[str, str]:
     fsops.make_directory(root / HOME, 0o755)
     init_bare(cache)
     files = {ref: {FILE: document}}
-    send(cache, installation.mailbox, files, installation.node, int(time.time()), installation.access())
+    send(
+        cache,
+        installation.mailbox,
+        files,
+        node=installation.node,
+        now=int(time.time()),
+        access=installation.access(),
+    )
     return without_credentials(installation.mailbox), ref
 
 
@@ -250,10 +271,10 @@ def reinstall_timer(root: Path) -> bool:
     try:
         read_installation(root)
         return install_timer(root)
-    except NotEnrolledError as wrong:
-        raise CommandError(str(wrong), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, "gitmesh enrol --timer") from None
+    except NotEnrolledError as error:
+        raise CommandError(str(error), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
+    except PermissionError as error:
+        raise needs_root_error(error, "gitmesh enrol --timer") from None
 
 
 def install_timer(root: Path) -> bool:

@@ -8,20 +8,20 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.keys.exposure import was_node
-from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.keys.exposure import is_former_node
+from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.forced_rotations import Exposure, manual_steps, received_by_node, request_rotations
-from gitmesh.app.keys.next_root import without_vault_on
+from gitmesh.app.keys.next_root import cancel_vault_move
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import logger
-from gitmesh.app.nodes.bare_machine import Survey, upgrade
+from gitmesh.app.nodes.bare_machine import Survey, upgrade_this_node
 from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
 from gitmesh.app.nodes.shell_steps import StepCallback
 from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
 from gitmesh.app.nodes.this_machine import needs_root_error
-from gitmesh.app.workspace.arguments import readable_node
+from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import Edit, write
+from gitmesh.app.workspace.save_edits import MeshEdit, write_changes
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.fsops import RootDir
@@ -69,13 +69,13 @@ def _parse_port_range(text: str) -> dict[str, int]:
 def upgrade_node(checkout: Checkout, name: str, host: str, on_step: StepCallback) -> bool:
     """Install this gitmesh version on `host`. Return False, changing nothing, if it is not node `name`."""
     survey = Survey.of(host)
-    if (survey.one("node"), survey.one("root")) != (name, root_digest(checkout.folder)):
+    if (survey.one("node"), survey.one("root")) != (name, first_root_digest(checkout.folder)):
         return False
-    upgrade(survey, on_step)
+    upgrade_this_node(survey, on_step)
     return True
 
 
-def pause_node(checkout: Checkout, name: str, reason: str, until: str) -> Edit:
+def pause_node(checkout: Checkout, name: str, reason: str, until: str) -> MeshEdit:
     """Return the edit that pauses a node. Raise RefusedError if the node is revoked."""
     node, file = _node_and_file(checkout, name)
     if node.state == "revoked":
@@ -83,16 +83,16 @@ def pause_node(checkout: Checkout, name: str, reason: str, until: str) -> Edit:
     file = file.put({"state": {"paused": {"reason": reason, "until": until}}})
     file.check(checkout)
     notes = [f"{until} is in the past, so this pause has no effect"] * (parse_time(until) <= time.time())
-    return Edit(checkout, {file.path: file.blob}, notes=notes)
+    return MeshEdit(checkout, {file.path: file.blob}, notes=notes)
 
 
-def resume_node(checkout: Checkout, name: str) -> Edit:
+def resume_node(checkout: Checkout, name: str) -> MeshEdit:
     """Return the edit that removes a node's pause. Raise RefusedError if the node is revoked."""
     node, file = _node_and_file(checkout, name)
     if node.state == "revoked":
         raise RefusedError(f"`{name}` is revoked and needs new keys", f"gitmesh node replace {name}")
     file = file.drop("state")
-    return Edit(checkout, {file.path: file.blob})
+    return MeshEdit(checkout, {file.path: file.blob})
 
 
 def pause_service(root: Path, name: str, reason: str, ends: int) -> str:
@@ -144,30 +144,30 @@ def _open_node_root(root: Path) -> Iterator[RootDir]:
         read_installation(root)
         with RootDir(root) as files:
             yield files
-    except NotEnrolledError as wrong:
-        raise CommandError(f"no node was specified, and {wrong}", "gitmesh node pause NAME") from None
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, "gitmesh node pause") from None
+    except NotEnrolledError as error:
+        raise CommandError(f"no node was specified, and {error}", "gitmesh node pause NAME") from None
+    except PermissionError as error:
+        raise needs_root_error(error, "gitmesh node pause") from None
 
 
-def revoke_node(checkout: Checkout, name: str) -> Edit:
+def revoke_node(checkout: Checkout, name: str) -> MeshEdit:
     """Return the edit that revokes a node and rotates its secrets; for a removed node, it only rotates."""
     if _is_removed_node(checkout, name):
         exposure = received_by_node(checkout, name)
-        return Edit(checkout, request_rotations(checkout, exposure), notes=list(manual_steps(exposure)))
+        return MeshEdit(checkout, request_rotations(checkout, exposure), notes=list(manual_steps(exposure)))
     node, file = _node_and_file(checkout, name)
     exposure = received_by_node(checkout, name)
     if node.state != "revoked":  # a token issued after the revocation belongs to the replacement machine
         file = file.put({"state": "revoked"}).drop("enrol")
-    root, notes = without_vault_on(checkout, name)
+    root, notes = cancel_vault_move(checkout, name)
     changes = {file.path: file.blob, **request_rotations(checkout, exposure), **root}
-    return Edit(checkout, changes, [], [*_steps_after_revocation(checkout, name, exposure), *notes])
+    return MeshEdit(checkout, changes, [], [*_steps_after_revocation(checkout, name, exposure), *notes])
 
 
 def _is_removed_node(checkout: Checkout, name: str) -> bool:
     """Return whether `name` was once a deployed node and its file has been removed."""
     with suppress(CommandError, VerificationError, RepoError):  # without history, the name is unknown
-        return f"nodes/{name}.yaml" not in checkout.files and was_node(checkout, name)
+        return f"nodes/{name}.yaml" not in checkout.files and is_former_node(checkout, name)
     return False
 
 
@@ -179,7 +179,7 @@ def _steps_after_revocation(checkout: Checkout, name: str, exposure: Exposure) -
             "do not run `gitmesh hand` until the trust root names a new vault: the old vault's key "
             "could decrypt the value"
         )
-    if exposure.unknown:
+    if exposure.history_gap:
         yield f"after fixing that, request the remaining rotations: {REVOKE_COMMAND} {name}"
     for seat, holder in sorted(checkout.resolve()[0].holders.items()):
         if node_of(holder) == name and seat in ("mesh-vault", "mesh-controller", "mesh-git"):
@@ -187,9 +187,9 @@ def _steps_after_revocation(checkout: Checkout, name: str, exposure: Exposure) -
                 f"the node holds {seat}, so that seat's keys are also compromised: gitmesh "
                 "explain seat-break-glass"
             )
-    stand = sorted(each.id for each in checkout.mesh.assignments.values() if each.node == name)
-    if stand:
-        yield f"these assignments remain until you move them or replace the node: {', '.join(stand)}"
+    remaining = sorted(each.id for each in checkout.mesh.assignments.values() if each.node == name)
+    if remaining:
+        yield f"these assignments remain until you move them or replace the node: {', '.join(remaining)}"
 
 
 def draft_replacement(checkout: Checkout, name: str, host: str | None) -> NodeFile:
@@ -214,13 +214,13 @@ def draft_replacement(checkout: Checkout, name: str, host: str | None) -> NodeFi
 
 def withdraw_pending_vault(checkout: Checkout, name: str) -> list[str]:
     """Rewrite the pending trust root if it moves the vault to node `name`. Return notes for the operator."""
-    root, notes = without_vault_on(checkout, name)
+    root, notes = cancel_vault_move(checkout, name)
     if root:
-        write(checkout, root)
+        write_changes(checkout, root)
         notes.append("commit all the changes: git add -A")
     return notes
 
 
 def _node_and_file(checkout: Checkout, name: str) -> tuple[Node, NodeFile]:
     """Return a node and its file. Raise UsageError if it is unknown, CommandError if its file is invalid."""
-    return readable_node(checkout.mesh, name), NodeFile(name, checkout.files[f"nodes/{name}.yaml"])
+    return require_node(checkout.mesh, name), NodeFile(name, checkout.files[f"nodes/{name}.yaml"])

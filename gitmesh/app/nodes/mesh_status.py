@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
 from gitmesh.app.log import logger
-from gitmesh.app.nodes.missing_inputs import find_missing_inputs, index_of
+from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
 from gitmesh.app.nodes.unpublished import check_unpublished
-from gitmesh.app.nodes.went_back import went_back
+from gitmesh.app.nodes.went_back import lost_history_warnings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clone import access_from, open_origin, scratch_repo
-from gitmesh.app.workspace.local_git import origin_of, remote_branch_files
+from gitmesh.app.workspace.clone import open_origin, operator_access, scratch_repo
+from gitmesh.app.workspace.local_git import clone_origin_url, remote_branch_files
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import has_verification_code
@@ -34,11 +34,11 @@ from gitmesh.repo.git.approved_commit import approved_commit
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
 from gitmesh.repo.git.run import Access, RemoteError, RepoError
 from gitmesh.repo.git.transport import fetch, without_credentials
-from gitmesh.report.expiry import Expiry, expired, stages_within
+from gitmesh.report.expiry import Expiry, first_expired, stages_within
 from gitmesh.report.from_format1 import describe_wait
 from gitmesh.report.report_summary import (
-    pause_of,
-    paused,
+    active_pause,
+    pause_condition,
     read_report,
     with_neighbour_reports,
     with_provider_reports,
@@ -59,7 +59,7 @@ from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import NodeState, Report, Root, Slice
-from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
+from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError, VerificationReason
 from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.trust.verify import Bundle, Head, verify_report
 
@@ -93,10 +93,10 @@ class PublishedMesh(Struct, frozen=True):
             NodeState.PAUSED,
         )
 
-    def declaration(self, of: Slice) -> Declaration:
+    def declaration(self, slice_: Slice) -> Declaration:
         """Return the declaration that the slice approves. Raises `VerificationError`."""
-        blob = self.branch.get(f"nodes/{of.node}/declaration.json", b"")
-        if canonical.digest(blob) != of.declaration_sha256:
+        blob = self.branch.get(f"nodes/{slice_.node}/declaration.json", b"")
+        if canonical.digest(blob) != slice_.declaration_sha256:
             raise VerificationError(
                 VerificationReason.DIGEST,
                 "the node's declaration on the deploy branch differs from the approved one",
@@ -108,8 +108,8 @@ class PublishedMesh(Struct, frozen=True):
         found = {}
         for node in sorted(self.nodes()):
             with suppress(VerificationError):
-                if (of := self.slice(node)) is not None:
-                    found[node] = self.declaration(of)
+                if (slice_ := self.slice(node)) is not None:
+                    found[node] = self.declaration(slice_)
         return found
 
     def nodes(self) -> set[str]:
@@ -118,12 +118,12 @@ class PublishedMesh(Struct, frozen=True):
 
     def indexes(self) -> Iterator[tuple[Slice, VaultIndex | None]]:
         """Yield each approved slice with its verified vault index. A revoked node's index is outdated."""
-        for of in filter(None, map(self.slice, sorted(self.nodes()))):
+        for slice_ in filter(None, map(self.slice, sorted(self.nodes()))):
             index = None
-            if of.state is not NodeState.REVOKED:
+            if slice_.state is not NodeState.REVOKED:
                 with suppress(VerificationError):  # reported under its node
-                    index = index_of(of, self.head, self.mail.get(f"sealed/{of.node}", {}))
-            yield of, index
+                    index = read_vault_index(slice_, self.head, self.mail.get(f"sealed/{slice_.node}", {}))
+            yield slice_, index
 
     def answers(self, node: str) -> dict[str, bytes]:
         """Return the unverified answer documents sent to `node`, by providing node."""
@@ -155,18 +155,18 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
     checkout = open_readable(repo)
     try:
         try:
-            return _published(checkout, credentials, mail=False)
-        except RemoteError as wrong:
+            return _fetch_verified(checkout, credentials, mail=False)
+        except RemoteError as error:
             branch = remote_branch_files(checkout.folder, checkout.mesh.branch)
             if branch is None:
                 raise
-            logger.warning(safe(f"warning: {wrong.message}; using the state that this clone last fetched"))
-            return _verified(checkout, branch, "", {})
-    except VerificationError as wrong:
-        raise CommandError(f"the current deploy failed verification: {wrong}", "gitmesh status") from None
+            logger.warning(safe(f"warning: {error.message}; using the state that this clone last fetched"))
+            return _verify_published(checkout, branch, "", {})
+    except VerificationError as error:
+        raise CommandError(f"the current deploy failed verification: {error}", "gitmesh status") from None
 
 
-def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> PublishedMesh:
+def _fetch_verified(checkout: Checkout, credentials: Path | None, *, mail: bool) -> PublishedMesh:
     """Fetch and verify the deployment, including the mailbox if `mail` is set.
 
     Raises `CommandError`, `VerificationError` and `RepoError`.
@@ -177,13 +177,15 @@ def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> P
             "cannot determine the origin and mailbox because mesh.yaml is invalid", "gitmesh check"
         )
     newest_root(checkout.files)  # report a missing genesis instead of a missing deployment
-    origin = origin_of(checkout.folder) or mesh.origin
+    origin = clone_origin_url(checkout.folder) or mesh.origin
     mailbox = origin if mesh.mailbox == mesh.origin else mesh.mailbox
-    access = access_from(checkout.folder, credentials)
-    return _verified(checkout, *_fetch(origin, mailbox if mail else "", mesh.branch, access))
+    access = operator_access(checkout.folder, credentials)
+    return _verify_published(checkout, *_fetch_refs(origin, mailbox if mail else "", mesh.branch, access))
 
 
-def _verified(checkout: Checkout, branch: Files, main: str, mail: Mapping[str, Files]) -> PublishedMesh:
+def _verify_published(
+    checkout: Checkout, branch: Files, main: str, mail: Mapping[str, Files]
+) -> PublishedMesh:
     """Verify the deploy branch against the clone's trust root. An invalid record counts as empty."""
     now = int(time.time())
     trusted = deployed_root(branch, checkout.files, newest_root(checkout.files))
@@ -199,7 +201,9 @@ def _verified(checkout: Checkout, branch: Files, main: str, mail: Mapping[str, F
     )
 
 
-def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> tuple[Files, str, dict[str, Files]]:
+def _fetch_refs(
+    origin: str, mailbox: str, branch: str, access: Access
+) -> tuple[Files, str, dict[str, Files]]:
     """Return the deploy branch's files, main's commit, and the files of each mailbox ref.
 
     An empty `mailbox` is skipped. Raises `RepoError`, and `CommandError` before the first deployment.
@@ -215,11 +219,14 @@ def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> tuple[File
             )
         kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
         refs = fetch(cache, mailbox, kinds, access=access) if mailbox else {}
-        mail = {name.removeprefix("refs/gitmesh/"): _read(cache, commit) for name, commit in refs.items()}
+        mail = {
+            name.removeprefix("refs/gitmesh/"): _read_mailbox_files(cache, commit)
+            for name, commit in refs.items()
+        }
         return read_files(cache, tips[ref]), tips.get(_MAIN, ""), mail
 
 
-def _read(cache: Path, commit: str) -> Files:
+def _read_mailbox_files(cache: Path, commit: str) -> Files:
     """Return the files of a mailbox commit, or no files if the commit is malformed."""
     try:
         return read_files(cache, commit)
@@ -229,46 +236,51 @@ def _read(cache: Path, commit: str) -> Files:
 
 def fetch_remarks(checkout: Checkout) -> list[str]:
     """Return the remarks in verified reports. Raises `CommandError`, `VerificationError` and `RepoError`."""
-    there, found = _published(checkout, None, mail=True), list[str]()
-    for node in sorted(there.nodes()):
-        of, blob = there.slice(node), there.mail.get(f"report/{node}", {}).get("report.json")
-        if blob and of is not None and of.state is not NodeState.REVOKED:
+    published, found = _fetch_verified(checkout, None, mail=True), list[str]()
+    for node in sorted(published.nodes()):
+        slice_, blob = published.slice(node), published.mail.get(f"report/{node}", {}).get("report.json")
+        if blob and slice_ is not None and slice_.state is not NodeState.REVOKED:
             with suppress(VerificationError):
-                found += verify_report(blob, of, there.head.trusted.root.mesh)[0].remarks or ()
+                found += verify_report(blob, slice_, published.head.trusted.root.mesh)[0].remarks or ()
     return found
 
 
 def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
     """Fetch the mesh's current status. Raises `CommandError`, `VerificationError` and `RepoError`."""
-    there = _published(open_readable(repo), credentials, mail=True)
-    mesh, head, now, declared = there.checkout.mesh, there.head, there.now, there.declarations()
-    names = sorted({*mesh.nodes, *there.nodes()})
-    nodes = [_node(name, mesh.nodes.get(name), declared.get(name), there) for name in names]
+    published = _fetch_verified(open_readable(repo), credentials, mail=True)
+    mesh, head, now, declared = (
+        published.checkout.mesh,
+        published.head,
+        published.now,
+        published.declarations(),
+    )
+    names = sorted({*mesh.nodes, *published.nodes()})
+    nodes = [_node_status(name, mesh.nodes.get(name), declared.get(name), published) for name in names]
     nodes = with_neighbour_reports(with_provider_reports(nodes), now)
     revoked = [each.node for each in nodes if each.note == REVOKED]
-    warnings, of_main, redundant = check_unpublished(
-        there.checkout, credentials, head, there.main, revoked, now
+    warnings, main_conditions, redundant = check_unpublished(
+        published.checkout, credentials, head, tip=published.main, revoked=revoked, now=now
     )
     if not any(each.alarm for each in nodes):
-        warnings += went_back(there.checkout.folder, mesh.branch, head.deploy, there.main)
-    newest = max(newest_root(there.checkout.files).root, head.trusted.root, key=lambda root: root.version)
+        warnings += lost_history_warnings(published.checkout.folder, mesh.branch, head.deploy, published.main)
+    newest = max(newest_root(published.checkout.files).root, head.trusted.root, key=lambda root: root.version)
     exposed = []
-    vault = there.slice(head.trusted.root.roles.vault.node)
+    vault = published.slice(head.trusted.root.roles.vault.node)
     if revoked or (vault and any(each.cut_off for each in vault.secrets.values())):
         try:
-            exposed = _exposed_credentials(there, credentials)
+            exposed = _exposed_credentials(published, credentials)
         except (CommandError, VerificationError, RepoError, OSError) as error:
             warnings.append(f"could not check whether revoked credentials still work: {error}")
     expiries = list(_expiries(head, newest))
-    rotations = _rotations(there, nodes, {each.subject for each in exposed})
+    rotations = _rotations(published, nodes, {each.subject for each in exposed})
     conditions = [
-        *of_main,
+        *main_conditions,
         *exposed,
         *(escalate_overdue(rotation_condition(each), now) for each in rotations),
     ]
-    if gone := expired(expiries, now):
-        message = f"has expired, so nodes keep running their last accepted deploy: {gone.command}"
-        conditions.append(Condition(gone.what, Reason.EXPIRED, message, Severity.FAILED, gone.at))
+    if expiry := first_expired(expiries, now):
+        message = f"has expired, so nodes keep running their last accepted deploy: {expiry.command}"
+        conditions.append(Condition(expiry.what, Reason.EXPIRED, message, Severity.FAILED, expiry.at))
     return MeshStatus(
         mesh=mesh.name,
         seq=head.deploy.seq,
@@ -282,9 +294,9 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
         signed=head.counters.newest,
         approved=head.approval.issued,
         conditions=conditions,
-        uses=uses_of(declared.values(), there.record),
-        vault=there.record.holders.get("mesh-vault", ""),
-        controller=there.record.holders.get("mesh-controller", ""),
+        uses=uses_of(declared.values(), published.record),
+        vault=published.record.holders.get("mesh-vault", ""),
+        controller=published.record.holders.get("mesh-controller", ""),
         issued=head.deploy.issued,
     )
 
@@ -295,34 +307,34 @@ def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str
     forced = {id_ for id_, nodes in checkout.mesh.cut_off.items() if nodes}
     if forced or any(each.state == "revoked" for each in checkout.mesh.nodes.values()):
         with suppress(CommandError, VerificationError, RepoError):
-            there = _published(checkout, None, mail=True)
-            return {each.subject for each in _exposed_credentials(there, None, resolution)}
+            published = _fetch_verified(checkout, None, mail=True)
+            return {each.subject for each in _exposed_credentials(published, None, resolution)}
     return forced
 
 
 def _exposed_credentials(
-    there: PublishedMesh, credentials: Path | None, resolution: Resolution | None = None
+    published: PublishedMesh, credentials: Path | None, resolution: Resolution | None = None
 ) -> list[Condition]:
     """Check the secrets of `resolution` (default: main's) against the deploy history and the vault."""
-    origin = open_origin(there.checkout.folder, None, credentials, there.now, restored=False)
-    with origin.in_turn():
-        main = origin.look(readers=False)
-    indexes = [index for _, index in there.indexes() if index is not None]
+    origin = open_origin(published.checkout.folder, None, credentials, published.now, restored=False)
+    with origin.lock():
+        main = origin.fetch_state(readers=False)
+    indexes = [index for _, index in published.indexes() if index is not None]
     return list(find_exposed_credentials(DeployHistory(main), resolution or main.resolve()[0], indexes))
 
 
 def _rotations(
-    there: PublishedMesh, nodes: Sequence[NodeStatus], exposed: Collection[str]
+    published: PublishedMesh, nodes: Sequence[NodeStatus], exposed: Collection[str]
 ) -> tuple[RotationProgress, ...]:
     """Return the rotations in progress, according to the vault's indexes."""
     indexes, roles = {}, {}
-    for of, index in there.indexes():
+    for of, index in published.indexes():
         roles[of.node] = {secret: each.role for secret, each in of.secrets.items()}
         if index is not None:
             indexes[of.node] = index.secrets
     return tuple(
-        replace(each, leaves=there.record.of(of).leaving.get(name, ""), exposed=each.secret in exposed)
-        for each in running_rotations(indexes, roles, nodes, there.now)
+        replace(each, leaves=published.record.of(of).leaving.get(name, ""), exposed=each.secret in exposed)
+        for each in running_rotations(indexes, roles, nodes, published.now)
         for of, _, name in [each.secret.partition(".")]
     )
 
@@ -346,9 +358,11 @@ def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
 # --- one node ------------------------------------------------------------------------------------------
 
 
-def _node(name: str, known: Node | None, declaration: Declaration | None, there: PublishedMesh) -> NodeStatus:
+def _node_status(
+    name: str, known: Node | None, declaration: Declaration | None, published: PublishedMesh
+) -> NodeStatus:
     """Return a node's status from its slice and report. `known` is its definition in the clone, if any."""
-    slice_ = there.slice(name)
+    slice_ = published.slice(name)
     if slice_ is None:
         enrolled = known is not None and known.keys is not None
         note = "not deployed yet" if enrolled else "has not enrolled"
@@ -356,40 +370,44 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
         return NodeStatus(name, note=note, notes=[note], approved=False)
     assignments = sorted(declaration.assignments) if declaration else []
     if slice_.state is NodeState.REVOKED:
-        return _revoked(name, assignments, known is not None and known.enrol is not None)
-    unknown = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
-    unknown = _with_expected(unknown, slice_, declaration, there)
-    blob = there.mail.get(f"report/{name}", {}).get("report.json")
+        return _revoked_status(name, assignments, known is not None and known.enrol is not None)
+    baseline = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
+    baseline = _with_missing_inputs(baseline, slice_, declaration, published)
+    blob = published.mail.get(f"report/{name}", {}).get("report.json")
     silent, is_renamed = "has not reported yet", known is not None and known.was is not None
     if is_renamed:
         silent += f" under its new name; run on the node: sudo gitmesh enrol {name} --renamed"
     if not blob:
-        return _unreported(unknown, silent, silent, slice_, there)
+        return _unreported_status(baseline, silent, silent, slice_, published)
     try:
-        report, _ = verify_report(blob, slice_, there.head.trusted.root.mesh)
+        report, _ = verify_report(blob, slice_, published.head.trusted.root.mesh)
     except VerificationError as refused:
         why = f"failed verification: {refused.message}"
-        return _unreported(unknown, f"its report {why}", f"has sent a report that {why}", slice_, there)
+        return _unreported_status(
+            baseline, f"its report {why}", f"has sent a report that {why}", slice_, published
+        )
     if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
         # This report dates from when the name was removed. The node has since been given that name again.
-        return _unreported(unknown, silent, silent, slice_, there)
-    return _reported(
-        report, slice_, unknown, there, declaration is not None and is_staggered(declaration.hosts)
+        return _unreported_status(baseline, silent, silent, slice_, published)
+    return _reported_status(
+        report, slice_, baseline, published, declaration is not None and is_staggered(declaration.hosts)
     )
 
 
-def _unreported(node: NodeStatus, note: str, message: str, slice_: Slice, there: PublishedMesh) -> NodeStatus:
+def _unreported_status(
+    node: NodeStatus, note: str, message: str, slice_: Slice, published: PublishedMesh
+) -> NodeStatus:
     """Return the status of a node without a valid report: paused, or waiting with `message`."""
-    pause = pause_of(None, slice_, there.now)
-    waits = Condition(node.node, Reason.NODE_UNREPORTED, message, since=there.head.approval.issued)
+    pause = active_pause(None, slice_, published.now)
+    waits = Condition(node.node, Reason.NODE_UNREPORTED, message, since=published.head.approval.issued)
     return replace(
         node,
         note=note,
-        conditions=[paused(node.node, pause) if pause else escalate_overdue(waits, there.now)],
+        conditions=[pause_condition(node.node, pause) if pause else escalate_overdue(waits, published.now)],
     )
 
 
-def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
+def _revoked_status(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
     """Return a revoked node's status, ignoring its reports. If `replaced`, another machine may enrol."""
 
     def way(id_: str) -> str:
@@ -415,43 +433,47 @@ def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatu
     )
 
 
-def _with_expected(
-    node: NodeStatus, slice_: Slice, declaration: Declaration | None, there: PublishedMesh
+def _with_missing_inputs(
+    node: NodeStatus, slice_: Slice, declaration: Declaration | None, published: PublishedMesh
 ) -> NodeStatus:
     """Add the secrets and answers that the node still needs, and notes on those that fail verification."""
     try:
-        declaration = declaration or there.declaration(slice_)
+        declaration = declaration or published.declaration(slice_)
     except VerificationError as refused:
         return replace(node, notes=(refused.message,))
-    sealed = there.mail.get(f"sealed/{slice_.node}", {})
-    waits, wrong = find_missing_inputs(declaration, slice_, there.head, sealed, there.answers(slice_.node))
+    sealed = published.mail.get(f"sealed/{slice_.node}", {})
+    waits, errors = find_missing_inputs(
+        declaration, slice_, published.head, sealed, published.answers(slice_.node)
+    )
     why: dict[str, list[str]] = {}
     waits_on = {}
     for wait in waits:
         text = f"would wait {describe_wait(wait.assignment, wait.on, wait.requirement)}"
         why.setdefault(wait.assignment, []).append(text)
         waits_on[text] = wait.on
-    return replace(node, why=why, waits_on=waits_on, notes=wrong)
+    return replace(node, why=why, waits_on=waits_on, notes=errors)
 
 
-def _reported(
-    report: Report, slice_: Slice, unknown: NodeStatus, there: PublishedMesh, large: bool
+def _reported_status(
+    report: Report, slice_: Slice, baseline: NodeStatus, published: PublishedMesh, staggered: bool
 ) -> NodeStatus:
     """Return a node's status from its verified report, adding a condition if the node is behind.
 
     `baseline` is the status without a report. `staggered` is set for meshes large enough to stagger reports.
     """
-    head, now = there.head, there.now
+    head, now = published.head, published.now
     same = report.applied is not None and report.applied.sha256 == slice_.declaration_sha256
-    alarm = _alarm(report, head)
+    alarm = _describe_deploy_conflict(report, head)
     node = replace(
-        read_report(report, slice_, unknown.assignments, there.record, now, unknown.notes),
+        read_report(
+            report, slice_, baseline.assignments, record=published.record, now=now, notes=baseline.notes
+        ),
         alarm=alarm and f"the node {alarm}",
-        unchanged=large and same and report.deploy_seq < head.deploy.seq,
+        unchanged=staggered and same and report.deploy_seq < head.deploy.seq,
     )
     if node.alarm:
         behind = Condition(node.node, Reason.DEPLOY_REFUSED, alarm, Severity.FAILED)
-    elif node.paused or node.silent or (same and node.has(head.deploy.seq)):
+    elif node.paused or node.silent or (same and node.has_accepted(head.deploy.seq)):
         return node
     else:
         message = (
@@ -463,16 +485,16 @@ def _reported(
     return replace(node, conditions=[*node.conditions, behind])
 
 
-def _alarm(report: Report, head: Head) -> str:
+def _describe_deploy_conflict(report: Report, head: Head) -> str:
     """Describe a deployment that the node refused, or accepted but origin lacks (S10). Empty if none."""
     seen, shown = report.deploy_seq, head.deploy.seq
     if seen == shown and report.deploy_sha256 != head.deploy_sha256:
-        two = "the git host is serving conflicting histories or was restored from a backup"
-        return f"accepted a deploy {seen} that differs from the one on origin: {two}; see {RESTORED}"
+        cause = "the git host is serving conflicting histories or was restored from a backup"
+        return f"accepted a deploy {seen} that differs from the one on origin: {cause}; see {RESTORE_GUIDE}"
     if seen > shown:
-        return f"accepted deploy {seen}, but origin only has deploy {shown}; see {RESTORED}"
+        return f"accepted deploy {seen}, but origin only has deploy {shown}; see {RESTORE_GUIDE}"
     if not report.stale:
         return ""
     codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
-    page = f": {RESTORED}" if has_verification_code(report.stale, *codes) else ""
+    page = f": {RESTORE_GUIDE}" if has_verification_code(report.stale, *codes) else ""
     return f"keeps running deploy {seen} and cannot accept new deploys: {report.stale}{page}"

@@ -13,14 +13,14 @@ from gitmesh.core.model.rotation import reader_version
 from gitmesh.trust.document_bytes import read_signed
 from gitmesh.trust.documents import Answers, Slice, sealed_name
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.keys import raw_sign
+from gitmesh.trust.keys import raw_signing_key
 from gitmesh.trust.vault_index import INDEX, VaultIndex, rotation_state_of
 from gitmesh.trust.verify import Head, accept_answers
 
 
 def find_missing_inputs(
     declaration: Declaration,
-    of: Slice,
+    slice_: Slice,
     head: Head,
     sealed: Mapping[str, bytes],
     answers: Mapping[str, bytes],
@@ -29,30 +29,32 @@ def find_missing_inputs(
 
     `sealed` holds the files of the node's `sealed` ref, and `answers` the document from each providing node.
     """
-    wrong: list[str] = []
+    errors: list[str] = []
     secrets: set[str] = set()
     try:
-        secrets = _secrets(declaration, of, head, sealed)
+        secrets = _delivered_secrets(declaration, slice_, head, sealed)
     except VerificationError as refused:
-        wrong.append(f"vault: {refused.message}")
+        errors.append(f"vault: {refused.message}")
     fields: dict[str, Mapping[str, object]] = {}
     # Former providers' answers remain in the mailbox and are ignored.
-    for node in sorted(answers.keys() & of.answers_from.keys()):
+    for node in sorted(answers.keys() & slice_.answers_from.keys()):
         try:
-            document = _answers(of, head, node, answers[node])
+            document = _verify_answers(slice_, head, node, answers[node])
         except VerificationError as refused:
-            wrong.append(f"{node}: {refused.message}")
+            errors.append(f"{node}: {refused.message}")
             continue
-        mine = {to: spec for to, spec in declaration.answers.items() if spec.node == node}
-        taken, refusals = accept_answers(document, mine)
-        fields |= taken
-        wrong += [f"{node}: {each.message}" for each in refusals]
-    return unmet_dependencies(declaration, secrets, fields), tuple(wrong)
+        expected = {to: spec for to, spec in declaration.answers.items() if spec.node == node}
+        accepted, refusals = accept_answers(document, expected)
+        fields |= accepted
+        errors += [f"{node}: {each.message}" for each in refusals]
+    return unmet_dependencies(declaration, secrets, fields), tuple(errors)
 
 
-def _secrets(declaration: Declaration, of: Slice, head: Head, sealed: Mapping[str, bytes]) -> set[str]:
+def _delivered_secrets(
+    declaration: Declaration, slice_: Slice, head: Head, sealed: Mapping[str, bytes]
+) -> set[str]:
     """Return the IDs of the secrets that the node's services can read now. Raises `VerificationError`."""
-    index = index_of(of, head, sealed)
+    index = read_vault_index(slice_, head, sealed)
     arrived = set()
     for secret, entry in ({} if index is None else index.secrets).items():
         state, spec = rotation_state_of(secret, entry), declaration.secrets.get(secret)
@@ -63,23 +65,23 @@ def _secrets(declaration: Declaration, of: Slice, head: Head, sealed: Mapping[st
     return arrived
 
 
-def index_of(of: Slice, head: Head, sealed: Mapping[str, bytes]) -> VaultIndex | None:
+def read_vault_index(slice_: Slice, head: Head, sealed: Mapping[str, bytes]) -> VaultIndex | None:
     """Return the vault index in a node's sealed files, or None if absent. Raises `VerificationError`."""
     if INDEX not in sealed:
         return None
     root = head.trusted.root
     vault = root.roles.vault
-    index, _ = read_signed(VaultIndex, sealed[INDEX], root.mesh, [raw_sign(vault.sign)])
-    if (index.node, index.epoch) != (of.node, vault.epoch):
+    index, _ = read_signed(VaultIndex, sealed[INDEX], root.mesh, keys=[raw_signing_key(vault.sign)])
+    if (index.node, index.epoch) != (slice_.node, vault.epoch):
         raise VerificationError(VerificationReason.NOT_IN_MESH, "the index belongs to another node or epoch")
     return index
 
 
-def _answers(of: Slice, head: Head, node: str, blob: bytes) -> Answers:
+def _verify_answers(slice_: Slice, head: Head, node: str, blob: bytes) -> Answers:
     """Verify and return the answers that the providing `node` sent to the slice's node."""
-    source = of.answers_from[node]
-    document, _ = read_signed(Answers, blob, head.trusted.root.mesh, [raw_sign(source.sign)])
-    if (document.node, document.for_, document.epoch) != (node, of.node, source.epoch):
+    source = slice_.answers_from[node]
+    document, _ = read_signed(Answers, blob, head.trusted.root.mesh, keys=[raw_signing_key(source.sign)])
+    if (document.node, document.for_, document.epoch) != (node, slice_.node, source.epoch):
         raise VerificationError(
             VerificationReason.EPOCH, "the provider's answers belong to another node or epoch"
         )

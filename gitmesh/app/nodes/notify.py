@@ -15,37 +15,39 @@ from gitmesh.app.errors import CommandError
 from gitmesh.core.model import codec
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.notices import NoticeHistory, due_notices
-from gitmesh.report.notices import PACE, OpenProblems, message
+from gitmesh.report.notices import NOTICE_TIMING, OpenProblems, webhook_payload
 
-_PATIENCE = 15
+_TIMEOUT_SECONDS = 15
 
 NoticeHistories = Mapping[str, Mapping[str, NoticeHistory]]
 """The notices sent so far, by webhook name and problem."""
 
 
 def notify(
-    mesh: str, webhooks: Mapping[str, str], seen: OpenProblems, memory: Path, now: int
+    mesh: str, webhooks: Mapping[str, str], problems: OpenProblems, history_file: Path, now: int
 ) -> Iterator[str]:
     """Send the due notices to each webhook, record them in `history_file`, and yield delivery errors.
 
     `webhooks` maps names to URLs or to files that contain a URL. Errors omit the URL because it grants write
     access. Undelivered notices are retried on the next run. Raises `CommandError` and `OSError`.
     """
-    before = _read(memory)
+    before = _load_histories(history_file)
     after: dict[str, Mapping[str, NoticeHistory]] = {}
-    for name, where in webhooks.items():
+    for name, url_or_file in webhooks.items():
         known = before.get(name, {})
-        stays = {
-            key: each.text for key, each in known.items() if key.startswith(seen.unknown) and not each.gone
+        carried_over = {
+            key: each.text
+            for key, each in known.items()
+            if key.startswith(problems.unknown) and not each.gone
         }
-        notices = due_notices({**stays, **seen.causes}, known, now, PACE)
-        wrong = _send(where, message(mesh, notices)) if notices else None
-        after[name] = notices.kept if wrong is None else known
-        if wrong is not None:
-            yield f"could not notify {name}: {wrong}"
+        notices = due_notices({**carried_over, **problems.causes}, known, now, NOTICE_TIMING)
+        failure = _post_webhook(url_or_file, webhook_payload(mesh, notices)) if notices else None
+        after[name] = notices.kept if failure is None else known
+        if failure is not None:
+            yield f"could not notify {name}: {failure}"
     if after != before:
         blob = json.dumps({name: codec.encode(dict(each)) for name, each in after.items()}, sort_keys=True)
-        fsops.write(memory, blob.encode(), 0o600)
+        fsops.write(history_file, blob.encode(), 0o600)
 
 
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
@@ -55,34 +57,38 @@ class _NoRedirect(urllib.request.HTTPRedirectHandler):
         return None
 
 
-def _send(where: str, body: Mapping[str, Json]) -> str | None:
+def _post_webhook(url_or_file: str, body: Mapping[str, Json]) -> str | None:
     """Post `body` to a URL, or to the URL stored in a file. Return an error message, or None on success."""
     try:
-        url = fsops.read_private(Path(where)).decode("utf-8").strip() if where.startswith("/") else where
+        url = (
+            fsops.read_private(Path(url_or_file)).decode("utf-8").strip()
+            if url_or_file.startswith("/")
+            else url_or_file
+        )
         if not url.startswith(("https://", "http://")):
-            return f"{where} does not contain a URL"
+            return f"{url_or_file} does not contain a URL"
         blob, headers = (
             json.dumps(body).encode(),
             {"Content-Type": "application/json", "User-Agent": "gitmesh"},
         )
         request = urllib.request.Request(url, blob, headers)  # noqa: S310 - the scheme is checked above
-        with urllib.request.build_opener(_NoRedirect).open(request, timeout=_PATIENCE):
+        with urllib.request.build_opener(_NoRedirect).open(request, timeout=_TIMEOUT_SECONDS):
             return None
-    except urllib.error.HTTPError as wrong:
-        return f"the server responded with HTTP {wrong.code}"
-    except urllib.error.URLError as wrong:
-        return f"the server is unreachable ({wrong.reason})"
+    except urllib.error.HTTPError as error:
+        return f"the server responded with HTTP {error.code}"
+    except urllib.error.URLError as error:
+        return f"the server is unreachable ({error.reason})"
     except fsops.ExposedFileError:
-        return f"{where} is readable by other users; try: chmod 600 {where}"
-    except OSError as wrong:
-        return wrong.strerror or "the server did not respond"
+        return f"{url_or_file} is readable by other users; try: chmod 600 {url_or_file}"
+    except OSError as error:
+        return error.strerror or "the server did not respond"
     except (HTTPException, ValueError):
         return "the URL or the server's HTTP response is invalid"
 
 
-def _read(memory: Path) -> NoticeHistories:
+def _load_histories(history_file: Path) -> NoticeHistories:
     try:
-        document = json.loads(memory.read_bytes())
+        document = json.loads(history_file.read_bytes())
         return {
             name: {key: codec.decode(NoticeHistory, each) for key, each in histories.items()}
             for name, histories in document.items()
@@ -90,4 +96,6 @@ def _read(memory: Path) -> NoticeHistories:
     except FileNotFoundError:
         return {}
     except (ValueError, AttributeError, codec.DecodeError):
-        raise CommandError(f"the notification history in {memory} is corrupt", f"rm {memory}") from None
+        raise CommandError(
+            f"the notification history in {history_file} is corrupt", f"rm {history_file}"
+        ) from None

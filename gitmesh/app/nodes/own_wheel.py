@@ -15,25 +15,27 @@ import gitmesh
 from gitmesh.assets import ASSETS, asset
 
 WHEEL = f"gitmesh-{gitmesh.__version__}-py3-none-any.whl"
-_INFO = f"gitmesh-{gitmesh.__version__}.dist-info"
+_DIST_INFO = f"gitmesh-{gitmesh.__version__}.dist-info"
 _TAGS = b"Wheel-Version: 1.0\nGenerator: gitmesh\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
 
 
-def own_wheel() -> bytes:
+def build_wheel() -> bytes:
     """Build a reproducible wheel from the installed package or source checkout."""
     written, record = io.BytesIO(), ""
     with ZipFile(written, "w") as wheel:
-        for name, blob, mode in _files():
+        for name, blob, mode in _wheel_files():
             entry = ZipInfo(name)
             entry.external_attr = mode << 16
             wheel.writestr(entry, blob, ZIP_DEFLATED)
             digest = urlsafe_b64encode(sha256(blob).digest()).rstrip(b"=").decode()
             record += f"{name},sha256={digest},{len(blob)}\n"
-        wheel.writestr(ZipInfo(f"{_INFO}/RECORD"), f"{record}{_INFO}/RECORD,,\n")  # with a fixed timestamp
+        wheel.writestr(
+            ZipInfo(f"{_DIST_INFO}/RECORD"), f"{record}{_DIST_INFO}/RECORD,,\n"
+        )  # with a fixed timestamp
     return written.getvalue()
 
 
-def _files() -> Iterator[tuple[str, bytes, int]]:
+def _wheel_files() -> Iterator[tuple[str, bytes, int]]:
     """Yield the path, content and mode of each file in the wheel, except RECORD."""
     folders = {"gitmesh": Path(gitmesh.__file__).parent}
     folders |= {f"gitmesh/_assets/{name}": asset(name) for name in ASSETS}
@@ -43,11 +45,11 @@ def _files() -> Iterator[tuple[str, bytes, int]]:
             if file.is_file() and not {"__pycache__", "_assets"}.intersection(path.parts):
                 yield f"{prefix}/{path.as_posix()}", file.read_bytes(), file.stat().st_mode
     for name in ("METADATA", "entry_points.txt"):
-        yield f"{_INFO}/{name}", (distribution("gitmesh").read_text(name) or "").encode(), 0o100644
-    yield f"{_INFO}/WHEEL", _TAGS, 0o100644
+        yield f"{_DIST_INFO}/{name}", (distribution("gitmesh").read_text(name) or "").encode(), 0o100644
+    yield f"{_DIST_INFO}/WHEEL", _TAGS, 0o100644
 
 
-def own_constraints() -> bytes:
+def build_constraints() -> bytes:
     """Return a pip constraints file that pins all dependencies to the locally installed versions."""
     versions: dict[str, str] = {}
     waiting = list(_required_by("gitmesh"))

@@ -13,27 +13,27 @@ from msgspec import Struct
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
-from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, root_digest
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
 from gitmesh.app.nodes.bare_machine import PROGRAM, Obstacle, Survey, machine_obstacles
 from gitmesh.app.nodes.ssh_forward import HERE, ssh_settings
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.own_commit import is_level_with_origin
+from gitmesh.app.workspace.own_commit import is_in_sync_with_origin
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.host.node.enrolment import TIMER, UNITS
 from gitmesh.host.node.home import ETC
 from gitmesh.host.node.installation import NODE_FILE
 
 GIT_HOME = "/srv/git"
-PLAIN_KEYS = "grep -hsE '^(ssh|ecdsa|sk)-' /root/.ssh/authorized_keys"
+LIST_SSH_KEYS = "grep -hsE '^(ssh|ecdsa|sk)-' /root/.ssh/authorized_keys"
 """A command that lists the root user's unrestricted SSH keys. Restricted keys must not gain push access."""
-UNDONE = f"/{ETC}/undone.tar"
+UNDO_ARCHIVE = f"/{ETC}/undone.tar"
 """The archive in which `--undo` saves the node's keys and state."""
-_LOCAL = (".home.arpa", ".internal", ".local")
+_LOCAL_SUFFIXES = (".home.arpa", ".internal", ".local")
 """Suffixes of names for which Caddy uses its own certificate authority."""
-_WEB = (80, 443)
-_RESTORE = "docs/how-to/disaster-recovery.md#restore-the-first-node"
+_WEB_PORTS = (80, 443)
+_RESTORE_DOC = "docs/how-to/disaster-recovery.md#restore-the-first-node"
 
-_MORE = r"""echo "hostname $(uname -n)"
+_EXTRA_SURVEY = r"""echo "hostname $(uname -n)"
 for each in $(hostname -I); do echo "address $each"; done
 sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* 0A .*/listens \1/p' /proc/net/tcp /proc/net/tcp6
 getent passwd git | cut -d: -f6 | sed 's/^/git-home /'
@@ -79,22 +79,22 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
     @property
     def is_local(self) -> bool:
         """Whether the domain is a local name, which public authorities do not certify."""
-        return f".{self.domain}".endswith(_LOCAL)
+        return f".{self.domain}".endswith(_LOCAL_SUFFIXES)
 
-    def written(self) -> Mesh | None:
+    def existing_mesh(self) -> Mesh | None:
         """Load the mesh in `folder`, or return None if it has not been created."""
         return open_mesh(self.folder).mesh if (self.folder / "mesh.yaml").is_file() else None
 
-    def other_domain(self) -> str | None:
+    def previous_domain(self) -> str | None:
         """Return the existing mesh's domain if it differs from `domain`, otherwise None."""
-        mesh = self.written()
+        mesh = self.existing_mesh()
         return None if mesh is None or mesh.domain == self.domain else mesh.domain
 
-    def mail_to_change(self) -> str:
+    def outdated_email_file(self) -> str:
         """Return Caddy's assignment file if its ACME email is the previous domain's default, or else ""."""
-        mesh = self.written()
+        mesh = self.existing_mesh()
         edge = mesh.assignments.get(f"caddy@{self.node}") if mesh else None
-        is_made = edge is not None and edge.values.get("acme") == f"hostmaster@{self.other_domain()}"
+        is_made = edge is not None and edge.values.get("acme") == f"hostmaster@{self.previous_domain()}"
         return f"assignments/{self.node}/caddy.yaml" if is_made else ""
 
 
@@ -103,12 +103,12 @@ def bare_repo(name: str) -> str:
     return f"{GIT_HOME}/{name}.git"
 
 
-def survey_first(host: str, name: str) -> Survey:
+def survey_first_node(host: str, name: str) -> Survey:
     """Survey `host`, including any existing state of the mesh `name`. Raises `CommandError`."""
-    more = _MORE.format(
-        plain_keys=PLAIN_KEYS,
+    more = _EXTRA_SURVEY.format(
+        plain_keys=LIST_SSH_KEYS,
         node_file=NODE_FILE,
-        undone=UNDONE,
+        undone=UNDO_ARCHIVE,
         timer=f"{UNITS}/{TIMER}",
         controller_key=CONTROLLER_KEY,
         repo=shlex.quote(bare_repo(name)),
@@ -129,27 +129,27 @@ def ssh_address(survey: Survey) -> tuple[str, str]:
     return settings.get("hostname", survey.host.rpartition("@")[2]), settings.get("port", "22")
 
 
-def obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstacle]:
+def find_obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstacle]:
     """Yield every problem that prevents setup. If `dns` is set, include a domain that resolves elsewhere."""
     yield from machine_obstacles(survey)
-    yield from _taken(first, survey)
-    yield from _left_here(first)
-    yield from _left_there(first, survey)
+    yield from _machine_conflicts(first, survey)
+    yield from _local_state_conflicts(first)
+    yield from _remote_state_conflicts(first, survey)
     if shutil.which("git") is None and first.host != HERE:
         yield Obstacle(
             "git is not installed on this computer", "apt-get install git; on a Mac: xcode-select --install"
         )
-    leads_to = _addresses(f"any-name.{first.domain}") if dns else set()
-    if leads_to and not leads_to & {*_addresses(first.public), *survey.all("address")}:
+    resolved = _resolve_host(f"any-name.{first.domain}") if dns else set()
+    if resolved and not resolved & {*_resolve_host(first.public), *survey.all("address")}:
         yield Obstacle(
-            f"*.{first.domain} resolves to {', '.join(sorted(leads_to))} instead of {first.public}",
+            f"*.{first.domain} resolves to {', '.join(sorted(resolved))} instead of {first.public}",
             "change the DNS record; if a proxy or router forwards the traffic, pass --no-dns-check",
         )
 
 
-def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
+def _machine_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
     """Yield obstacles for busy web ports, a conflicting git account or gitmesh, and missing SSH keys."""
-    for port in _WEB:
+    for port in _WEB_PORTS:
         if f"{port:04X}" in survey.all("listens") and not survey.one("root"):
             yield Obstacle(
                 f"port {port} is already in use", f"find the process and stop it: ss -ltnp sport {port}"
@@ -162,26 +162,29 @@ def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
     if survey.one("user") != "0":
         return
     if not survey.needs_gitmesh() and survey.release() != __version__:
-        what = (
+        problem = (
             f"{PROGRAM} on the machine does not run gitmesh {__version__} for every user: "
             f"{survey.one('gitmesh')}"
         )
-        yield Obstacle(what, f"on the machine: rm {PROGRAM}")
+        yield Obstacle(problem, f"on the machine: rm {PROGRAM}")
     if first.host != HERE and not survey.one("key"):
-        what = "the root user's authorized_keys has no key without options, so no key would get push access"
-        yield Obstacle(what, shlex.join(["ssh-copy-id", "-f", first.host]))
+        problem = (
+            "the root user's authorized_keys has no key without options, so no key would get push access"
+        )
+        yield Obstacle(problem, shlex.join(["ssh-copy-id", "-f", first.host]))
 
 
-def _left_here(first: FirstMachine) -> Iterator[Obstacle]:
+def _local_state_conflicts(first: FirstMachine) -> Iterator[Obstacle]:
     """Yield obstacles for local mesh and key folders that do not match the requested mesh."""
-    mesh, other = first.written(), "pass a different --folder"
+    mesh, other = first.existing_mesh(), "pass a different --folder"
     if mesh is None:
         if first.folder.exists() and (not first.folder.is_dir() or any(first.folder.iterdir())):
             yield Obstacle(f"{first.folder} exists and is not an empty directory", other)
         if first.keys.is_dir() and any(first.keys.iterdir()):
-            what = f"{first.keys} contains the keys of an earlier mesh, which is not in {first.folder}"
+            problem = f"{first.keys} contains the keys of an earlier mesh, which is not in {first.folder}"
             yield Obstacle(
-                what, f"pass that mesh's --folder, or for a new mesh run: {_aside(str(first.keys))}"
+                problem,
+                f"pass that mesh's --folder, or for a new mesh run: {_move_aside_command(str(first.keys))}",
             )
     elif mesh.origin != first.origin:
         yield Obstacle(f"{first.folder} already contains the mesh for {mesh.domain} at {mesh.origin}", other)
@@ -190,14 +193,18 @@ def _left_here(first: FirstMachine) -> Iterator[Obstacle]:
         yield Obstacle(f"{first.folder} has no node `{first.node}`", way)
 
 
-def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
+def _remote_state_conflicts(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
     """Yield obstacles for state on the machine that does not match the local mesh repository."""
-    ours = root_digest(first.folder) if (first.folder / ROOT_FILE).exists() else ""
+    ours = first_root_digest(first.folder) if (first.folder / ROOT_FILE).exists() else ""
     if ours and ours == (survey.one("root") or survey.one("undone")):
-        edited = filter(None, ("mesh.yaml", first.mail_to_change()))
-        if first.other_domain() and survey.one("main") and not is_level_with_origin(first.folder, *edited):
-            what = f"cannot change the domain while {first.folder} differs from origin's main"
-            yield Obstacle(what, "run `git status` in that directory, then commit, pull and push")
+        edited = filter(None, ("mesh.yaml", first.outdated_email_file()))
+        if (
+            first.previous_domain()
+            and survey.one("main")
+            and not is_in_sync_with_origin(first.folder, *edited)
+        ):
+            problem = f"cannot change the domain while {first.folder} differs from origin's main"
+            yield Obstacle(problem, "run `git status` in that directory, then commit, pull and push")
         return
     if survey.one("root"):
         undo = ["gitmesh", "start", first.domain, first.host, "--name", mesh_name(survey), "--undo"]
@@ -207,11 +214,11 @@ def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
             f"pass that mesh's --folder to continue with it, or uninstall it: {shlex.join(undo)}",
         )
         return
-    mesh = first.written()
+    mesh = first.existing_mesh()
     if mesh is not None and first.node in mesh.nodes and mesh.nodes[first.node].keys is not None:
-        what = f"the mesh in {first.folder} is already set up, and this machine is not its node"
+        problem = f"the mesh in {first.folder} is already set up, and this machine is not its node"
         yield Obstacle(
-            what, f"to restore the node, see {_RESTORE}; for a new mesh, pass a different --folder"
+            problem, f"to restore the node, see {_RESTORE_DOC}; for a new mesh, pass a different --folder"
         )
     # If the local mesh has no trust root yet, the keys may be from its own interrupted run.
     keys = survey.one("undone") or (survey.one("keys") and mesh is None)
@@ -220,11 +227,11 @@ def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
         back = "to resume that mesh, pass its --folder; " if survey.one("undone") else ""
         yield Obstacle(
             f"an earlier mesh left its data or its keys in {', '.join(paths)}",
-            f"{back}for a new mesh, run on the machine: {' && '.join(map(_aside, paths))}",
+            f"{back}for a new mesh, run on the machine: {' && '.join(map(_move_aside_command, paths))}",
         )
 
 
-def _aside(path: str) -> str:
+def _move_aside_command(path: str) -> str:
     return f"mv {shlex.quote(path)} {shlex.quote(path)}.$(date +%s)"
 
 
@@ -233,14 +240,14 @@ def mesh_name(survey: Survey) -> str:
     return survey.one("origin").rpartition("/")[2].removesuffix(".git")
 
 
-def warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
+def setup_warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
     """Yield problems that do not prevent setup but may make the sites unreachable."""
-    if not _addresses(f"any-name.{first.domain}"):
+    if not _resolve_host(f"any-name.{first.domain}"):
         where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
         yield (
             f"*.{first.domain} does not resolve yet: point it, or each site's name, to {first.public} {where}"
         )
-    if (old := first.other_domain()) and (mesh := first.written()):
+    if (old := first.previous_domain()) and (mesh := first.existing_mesh()):
         yield f"the mesh's domain changes from {old} to {first.domain}; its name stays `{first.name}`"
         for id_, assignment in mesh.assignments.items():
             for key, value in assignment.values.items():
@@ -255,26 +262,28 @@ def warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
             "local domains use Caddy's own certificate authority: browsers warn of an unknown issuer until "
             "you trust that authority"
         )
-    for port in _WEB:
-        if first.host != HERE and not _gets_through(first.public, port):
+    for port in _WEB_PORTS:
+        if first.host != HERE and not _is_port_reachable(first.public, port):
             yield f"port {port} of {first.public} is unreachable from this computer: open it in the firewall"
-    if beside := survey.all("beside"):
-        yield f"{', '.join(beside)} may block container ports: run `gitmesh doctor` on the node after setup"
+    if firewalls := survey.all("beside"):
+        yield (
+            f"{', '.join(firewalls)} may block container ports: run `gitmesh doctor` on the node after setup"
+        )
 
 
-def _addresses(name: str) -> set[str]:
+def _resolve_host(name: str) -> set[str]:
     """Return the IP addresses of a host name, or an empty set if it does not resolve."""
     with suppress(OSError, UnicodeError):
         return {str(each[4][0]) for each in socket.getaddrinfo(name, None)}
     return set()
 
 
-def _gets_through(host: str, port: int) -> bool:
+def _is_port_reachable(host: str, port: int) -> bool:
     """Return whether a connection succeeds or is refused. A firewall would drop it silently."""
     try:
         socket.create_connection((host, port), timeout=4).close()
-    except OSError as wrong:
-        return isinstance(wrong, ConnectionRefusedError)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
     return True
 
 

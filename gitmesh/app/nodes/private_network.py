@@ -9,12 +9,12 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh, ssh_settings
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read, raise_release_fix
+from gitmesh.app.nodes.ssh_forward import HERE, missing_ssh_errors, ssh_settings
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, raise_release_fix
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.wireguard import endpoint_at, free_address, free_network, network_of, port_of
-from gitmesh.core.resolve.grants import is_private
-from gitmesh.host.node.routes import ROUTES, routes_in
+from gitmesh.core.resolve.grants import is_private_address
+from gitmesh.host.node.routes import ROUTES, routed_networks
 from gitmesh.host.node.wireguard import INTERFACE
 
 
@@ -36,7 +36,7 @@ def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
             "not set up WireGuard\n"
             f"pass the address of `{name}` in that network with --address"
         )
-    if not can_read(mesh.gitmesh or FIRST, V0_2):
+    if not can_read(mesh.gitmesh or FIRST_RELEASE, V0_2):
         raise CommandError(
             "the node needs a private address\n"
             f"pass --address, or set `gitmesh: '{V0_2}'` in mesh.yaml to use WireGuard",
@@ -52,9 +52,9 @@ def wireguard_entries(
 
     Explicit values take precedence over detected ones. Raises `CommandError`.
     """
-    there = mesh.nodes.get(name)
+    node = mesh.nodes.get(name)
     routes = [] if host is None else _routes_of(host)
-    address = address or _address(mesh, name, routes)
+    address = address or _private_address(mesh, name, routes)
     network = network_of(address)
     if network and (clash := next(filter(network.overlaps, routes), None)):
         raise CommandError(
@@ -62,11 +62,14 @@ def wireguard_entries(
             "was written\n"
             "move the machine's network to a different address range"
         )
-    before = there.endpoint if there else None
-    if before and there and there.keys is None:  # the operator set this machine's endpoint
+    before = node.endpoint if node else None
+    if before and node and node.keys is None:  # the operator set this machine's endpoint
         return {"address": address}
-    at = _reached_at(host, public or (there.public if there else None))
-    return {"address": address, "wireguard": {"endpoint": endpoint_at(at, port_of(before))} if at else {}}
+    endpoint_host = _endpoint_host(host, public or (node.public if node else None))
+    return {
+        "address": address,
+        "wireguard": {"endpoint": endpoint_at(endpoint_host, port_of(before))} if endpoint_host else {},
+    }
 
 
 def public_entry(mesh: Mesh, name: str, host: str | None) -> dict[str, Json]:
@@ -75,21 +78,25 @@ def public_entry(mesh: Mesh, name: str, host: str | None) -> dict[str, Json]:
     An existing entry is replaced only if it repeats the endpoint's IP address. An address that may belong to
     the operator's own private network is not used.
     """
-    there = mesh.nodes.get(name)
-    if there and there.public:
-        is_a_name = re.search(r"[a-z]", there.public) and ":" not in there.public
-        if is_a_name or there.endpoint != endpoint_at(there.public, port_of(there.endpoint)):
+    node = mesh.nodes.get(name)
+    if node and node.public:
+        is_a_name = re.search(r"[a-z]", node.public) and ":" not in node.public
+        if is_a_name or node.endpoint != endpoint_at(node.public, port_of(node.endpoint)):
             return {}
-    at = _reached_at(host, None)
+    endpoint_host = _endpoint_host(host, None)
     on_wireguard = any(each.wireguard for each in mesh.nodes.values())
-    return {"public": at} if at and (on_wireguard or not is_private(at)) else {}
+    return (
+        {"public": endpoint_host}
+        if endpoint_host and (on_wireguard or not is_private_address(endpoint_host))
+        else {}
+    )
 
 
-def _address(mesh: Mesh, name: str, routes: list[IPv4Network]) -> str:
+def _private_address(mesh: Mesh, name: str, routes: list[IPv4Network]) -> str:
     """Return the node's private address, or allocate one. The first node's routes determine the network."""
-    there, others = mesh.nodes.get(name), [each for each in mesh.nodes.values() if each.name != name]
-    if there is not None and (others or there.keys is not None):
-        return there.address
+    node, others = mesh.nodes.get(name), [each for each in mesh.nodes.values() if each.name != name]
+    if node is not None and (others or node.keys is not None):
+        return node.address
     networks = (network_of(each.address) for each in others if each.wireguard)
     network = next(filter(None, networks), None) or free_network(routes)
     address = network and free_address(network, {each.address for each in others})
@@ -101,8 +108,8 @@ def _address(mesh: Mesh, name: str, routes: list[IPv4Network]) -> str:
 def _routes_of(host: str) -> list[IPv4Network]:
     """Return the host's routes, except the mesh's own, which a former node still has."""
     if host == HERE:
-        return routes_in(Path(ROUTES).read_text(), but=INTERFACE)
-    with needs_ssh():
+        return routed_networks(Path(ROUTES).read_text(), excluded=INTERFACE)
+    with missing_ssh_errors():
         done = subprocess.run(
             ["ssh", "-n", "--", host, f"cat {ROUTES}"], stdout=subprocess.PIPE, text=True, check=False
         )
@@ -110,12 +117,12 @@ def _routes_of(host: str) -> list[IPv4Network]:
         raise CommandError(
             f"cannot connect to {host} over SSH; nothing was written", shlex.join(["ssh", host])
         )
-    return routes_in(done.stdout, but=INTERFACE)
+    return routed_networks(done.stdout, excluded=INTERFACE)
 
 
-def _reached_at(host: str | None, public: str | None) -> str | None:
+def _endpoint_host(host: str | None, public: str | None) -> str | None:
     """Return the host that other nodes connect to: the SSH address, or `public` if that is private."""
     found = None if host is None or host == HERE else ssh_settings(host).get("hostname")
     if found is None or found in ("localhost", "::1") or found.startswith("127."):
         return public
-    return public if public and is_private(found) else found
+    return public if public and is_private_address(found) else found

@@ -14,13 +14,13 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.host.node.enrolment import SERVICE
 
 # systemd refuses a sixth start within ten seconds. `echo` ends the loop when the connection closes.
-_PULLS = (
+_PULL_LOOP = (
     f'[ "$(id -u)" = 0 ] && for _ in $(seq 100); do sleep 3; echo || exit; systemctl start {SERVICE}; done'
 )
-_UNASKED = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
+_BATCH_OPTIONS = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 
 
-def routes_awaited(resolution: Resolution, id_: str, repo: Path) -> set[Route]:
+def routes_to_involved_nodes(resolution: Resolution, id_: str, repo: Path) -> set[Route]:
     """Return the SSH routes to the nodes that must pull before an assignment can run.
 
     These are its own node and those of its providers, the vault and git, which gives new nodes access.
@@ -35,7 +35,9 @@ def quick_pulls(routes: set[Route]) -> Iterator[None]:
     """Trigger pulls while the block runs, for up to five minutes. Unreachable nodes use their timers."""
     with ExitStack() as running:
         for route in routes if shutil.which("ssh") else routes & {Route(HERE)}:
-            command = ["sh", "-c", _PULLS] if route.host == HERE else [*route.ssh(*_UNASKED), _PULLS]
+            command = (
+                ["sh", "-c", _PULL_LOOP] if route.host == HERE else [*route.ssh(*_BATCH_OPTIONS), _PULL_LOOP]
+            )
             nowhere = subprocess.DEVNULL
             pulls = running.enter_context(
                 subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere)

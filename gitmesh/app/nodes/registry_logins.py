@@ -21,12 +21,12 @@ from gitmesh.trust.secret import Secret
 def with_logins(checkout: Checkout) -> Mesh:
     """Return the checkout's mesh with registries that fetch their login from the vault on first use."""
     known: dict[str, Secret | None] = {}
-    turn = threading.Lock()
+    lock = threading.Lock()
 
     def login(host: str) -> Secret | None:
-        with turn:
+        with lock:
             if host not in known:
-                known[host] = _from_vault(checkout, host)
+                known[host] = _read_registry_login(checkout, host)
             return known[host]
 
     registries = {
@@ -37,7 +37,7 @@ def with_logins(checkout: Checkout) -> Mesh:
     return replace(checkout.mesh, registries={**checkout.mesh.registries, **registries})
 
 
-def _from_vault(checkout: Checkout, host: str) -> Secret | None:
+def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:
     """Return the deployed credential for the registry `host`, or None if it cannot be read.
 
     The mirror must match the deployed one, or a branch could send the password to another server.

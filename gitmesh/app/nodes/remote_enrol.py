@@ -10,17 +10,17 @@ import sys
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.keys.first_keys import root_digest
-from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_line
-from gitmesh.app.nodes.bare_machine import bring_up
+from gitmesh.app.keys.first_keys import first_root_digest
+from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
+from gitmesh.app.nodes.bare_machine import install_if_missing
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
-from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
+from gitmesh.app.nodes.ssh_forward import HERE, missing_ssh_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
-from gitmesh.app.workspace.save_edits import edit_errors, write
+from gitmesh.app.workspace.save_edits import edit_errors, write_changes
 from gitmesh.core.model.mesh import Node
 from gitmesh.repo.yaml.edit import put
-from gitmesh.trust.enrolment import Token, fingerprint, from_line, next_epoch, open_enrolment
+from gitmesh.trust.enrolment import Token, enrolment_from_line, fingerprint, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
 
 
@@ -38,34 +38,36 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallbac
     Installs gitmesh first if it is missing. Fingerprints need no comparison, because SSH authenticates the
     machine and the token is sent nowhere else. Raises `CommandError`, `RefusedError` and `OSError`.
     """
-    sha256 = root_digest(checkout.folder)
+    sha256 = first_root_digest(checkout.folder)
     token = Token.generate(file.name)
     after = file.put({"enrol": token.key.public_text}).check(checkout)
     if host != HERE:
-        bring_up(host, on_step)
+        install_if_missing(host, on_step)
     # An operator who is root on the node already has git access. A node account can write only its own refs.
     account = ("--no-account",) if host == HERE else ()
-    words = enrol_line(after, file.name, sha256, ("--token", "-", "--print", *account))
-    blob = _enrolled(host, shlex.split(words), token)
+    words = enrol_command(after, file.name, sha256, ("--token", "-", "--print", *account))
+    blob = _run_enrol(host, shlex.split(words), token)
     epoch = next_epoch(after.mesh.nodes[file.name].keys)
     try:
-        keys = open_enrolment(from_line(blob), after.mesh.id, file.name, token.key.public_text, epoch)
-    except VerificationError as wrong:
-        raise RefusedError(f"the enrolment of {file.name} failed verification: {wrong.message}") from None
+        keys = open_enrolment(
+            enrolment_from_line(blob), after.mesh.id, file.name, token.key.public_text, epoch
+        )
+    except VerificationError as error:
+        raise RefusedError(f"the enrolment of {file.name} failed verification: {error.message}") from None
     node = after.mesh.nodes[file.name]
     check_keys_are_new(node, keys)
     file = file.with_keys(keys, node)
-    if arch := _architecture(host):
+    if arch := _detect_architecture(host):
         with edit_errors(file.path):
             file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
     enrolled = file.check(checkout).mesh.nodes[file.name].keys
-    write(checkout, {file.path: file.blob})
+    write_changes(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:
         remember_host(checkout.folder, enrolled.sign, host)
     return RemoteEnrolment(node, file.path, fingerprint(after.mesh.id, file.name, keys))
 
 
-def _architecture(host: str) -> str:
+def _detect_architecture(host: str) -> str:
     """Return the host's CPU architecture for `gitmesh image`, or "" on failure, to keep the enrolment."""
     try:
         last = ShellStep(host, "uname -m").run().strip().rpartition("\n")[2]  # skip any login banner
@@ -74,13 +76,13 @@ def _architecture(host: str) -> str:
     return last if re.fullmatch(r"[a-z0-9_]{1,32}", last) else ""
 
 
-def _enrolled(host: str, words: list[str], token: Token) -> bytes:
+def _run_enrol(host: str, words: list[str], token: Token) -> bytes:
     """Run the `gitmesh enrol` command on `host` and return the enrolment document that it prints.
 
     Raises `CommandError`. The command reports the cause on the inherited standard error.
     """
     command = [sys.executable, "-m", *words] if host == HERE else ["ssh", "--", host, shlex.join(words)]
-    with needs_ssh():
+    with missing_ssh_errors():
         done = subprocess.run(command, input=token.text.reveal() + b"\n", stdout=subprocess.PIPE, check=False)
     if done.returncode:
         where = "this machine" if host == HERE else host

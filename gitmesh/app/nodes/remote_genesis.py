@@ -12,9 +12,9 @@ from gitmesh.trust.documents import VaultRole
 
 def generate_remote_keys(host: str, node: str) -> tuple[VaultRole, str]:
     """Generate keys on `host`. Return the vault role and the controller's public key. Raises CommandError."""
-    asked = f"gitmesh vault keys --format json\ngitmesh trust key /{CONTROLLER_KEY} --format json"
+    script = f"gitmesh vault keys --format json\ngitmesh trust key /{CONTROLLER_KEY} --format json"
     try:
-        vault, controller = map(json.loads, ShellStep(host, asked).run().splitlines()[-2:])
+        vault, controller = map(json.loads, ShellStep(host, script).run().splitlines()[-2:])
         sign, seal, age = (str(vault[each]) for each in ("sign", "seal", "age"))
         return VaultRole(sign, seal, age, 1, node), str(controller["key"])
     except (ValueError, KeyError, TypeError):

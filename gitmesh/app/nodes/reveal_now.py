@@ -30,10 +30,10 @@ def read_local_secret(root: Path, name: str, back: int) -> Secret:
     try:
         with node_errors("reveal"), RootDir(root) as files:
             value = value_in_use(root, StateStore(files).accepted() or {}, name, back)
-    except UnknownSecretError as wrong:
-        raise UsageError(f"{wrong}{did_you_mean(name, wrong.known)}", "sudo gitmesh vault status") from None
-    except (SopsReadError, SopsEncryptError) as wrong:
-        raise CommandError(f"cannot read the vault's store: {wrong}", "sudo gitmesh doctor") from None
+    except UnknownSecretError as error:
+        raise UsageError(f"{error}{did_you_mean(name, error.known)}", "sudo gitmesh vault status") from None
+    except (SopsReadError, SopsEncryptError) as error:
+        raise CommandError(f"cannot read the vault's store: {error}", "sudo gitmesh doctor") from None
     syslog.openlog("gitmesh", facility=syslog.LOG_AUTHPRIV)
     syslog.syslog(syslog.LOG_NOTICE, f"revealed {name} to {os.environ.get('SUDO_USER', 'root')}")
     return value

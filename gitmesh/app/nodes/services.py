@@ -35,7 +35,7 @@ def _select_containers(container: str | None, id_: str, names: Sequence[str]) ->
 
 def service_journal_matches(root: Path, name: str, container: str | None) -> list[str]:
     """Return the journalctl arguments that select a service's containers and jobs, or only `container`."""
-    from gitmesh.host.runtimes.base import unit_of_job
+    from gitmesh.host.runtimes.base import job_unit_name
     from gitmesh.host.runtimes.last_run import journal_matches
     from gitmesh.host.runtimes.units import MeshOwner
 
@@ -43,7 +43,7 @@ def service_journal_matches(root: Path, name: str, container: str | None) -> lis
         declaration, id_ = local_assignment(root, name)
     spec, owned = declaration.assignments[id_], MeshOwner(declaration.mesh, declaration.name)
     names = _select_containers(container, id_, [*spec.containers, *spec.jobs])
-    units = [owned.unit(id_, each if each in spec.containers else unit_of_job(each)) for each in names]
+    units = [owned.unit(id_, each if each in spec.containers else job_unit_name(each)) for each in names]
     return list(journal_matches(units))
 
 
@@ -55,7 +55,7 @@ def read_service_settings(
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.pull.last_applied import last_applied
     from gitmesh.host.pull.local_node import LocalNode
-    from gitmesh.host.runtimes.container_settings import settings_of
+    from gitmesh.host.runtimes.container_settings import container_settings
 
     with node_errors("show"):
         _, id_ = local_assignment(root, name)
@@ -63,7 +63,9 @@ def read_service_settings(
             filled = last_applied(LocalNode.read(read_installation(root), files, int(time.time()))).get(id_)
     if filled is None:
         raise CommandError(f"{id_} has not been applied on its node yet", f"gitmesh status {id_}")
-    return id_, settings_of(filled, _select_containers(container, id_, [*filled.containers, *filled.jobs]))
+    return id_, container_settings(
+        filled, _select_containers(container, id_, [*filled.containers, *filled.jobs])
+    )
 
 
 def restart_service(
@@ -81,7 +83,12 @@ def restart_service(
         names = _select_containers(container, id_, list(declaration.assignments[id_].containers))
         on_start(id_)
         found = restart_here(
-            read_installation(root), declaration, id_, names, int(time.time()), announce_lock_wait
+            read_installation(root),
+            declaration,
+            id_,
+            containers=names,
+            now=int(time.time()),
+            on_wait=announce_lock_wait,
         )
     unhealthy = [f"container {each}: {health.why}" for each, health in found.items() if not health.works]
     if unhealthy:
@@ -104,9 +111,9 @@ def upgrade_service_data(root: Path, name: str, on_step: Callable[[str], None]) 
         id_ = local_assignment(root, name)[1]
         try:
             return id_, upgrade(read_installation(root), id_, int(time.time()), on_step)
-        except (UpgradeError, ContainerError, OSError) as wrong:
+        except (UpgradeError, ContainerError, OSError) as error:
             raise CommandError(
-                f"{id_} was not upgraded, and its data is unchanged: {safe(str(wrong))}"
+                f"{id_} was not upgraded, and its data is unchanged: {safe(str(error))}"
             ) from None
 
 

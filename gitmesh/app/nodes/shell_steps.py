@@ -11,12 +11,12 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
+from gitmesh.app.nodes.ssh_forward import HERE, missing_ssh_errors
 
-_BY_KEY = ("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no")
+_KEY_ONLY_OPTIONS = ("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no")
 """SSH options that require a key, because git and later commands cannot prompt for a password."""
-_ROOTS_PATH = "export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_LAST_LINES = 15
+_EXPORT_PATH = "export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_ERROR_TAIL_LINES = 15
 
 
 class ShellStep(Struct, frozen=True):
@@ -29,15 +29,15 @@ class ShellStep(Struct, frozen=True):
 
     place: str | Path
     script: str
-    given: Callable[[], bytes] = bytes
+    stdin: Callable[[], bytes] = bytes
     purpose: str = ""
 
     def run(self) -> str:
         """Run the script and return its output. On failure, raise `CommandError` with the last lines."""
-        with needs_ssh():
-            done = subprocess.run(self._command(), input=self.given(), capture_output=True, check=False)
+        with missing_ssh_errors():
+            done = subprocess.run(self._command(), input=self.stdin(), capture_output=True, check=False)
         if done.returncode:
-            tail = (done.stdout + done.stderr).decode(errors="replace").splitlines()[-_LAST_LINES:]
+            tail = (done.stdout + done.stderr).decode(errors="replace").splitlines()[-_ERROR_TAIL_LINES:]
             where = "this machine" if isinstance(self.place, Path) or self.place == HERE else self.place
             raise CommandError(
                 "\n  ".join([f"the command failed on {where} (exit {done.returncode}):", *tail])
@@ -50,10 +50,10 @@ class ShellStep(Struct, frozen=True):
             this = shlex.join([sys.executable, "-P", "-m", "gitmesh"])
             folder = shlex.quote(str(self.place.absolute()))
             return ["sh", "-ec", f'gitmesh() {{ {this} "$@"; }}\ncd {folder}\n{self.script}']
-        words = ["sh", "-ec", f"{_ROOTS_PATH}; umask 022; cd /\n{self.script}"]
+        words = ["sh", "-ec", f"{_EXPORT_PATH}; umask 022; cd /\n{self.script}"]
         if self.place == HERE:
             return words
-        return ["ssh", *_BY_KEY, "-o", "ConnectTimeout=20", "--", self.place, shlex.join(words)]
+        return ["ssh", *_KEY_ONLY_OPTIONS, "-o", "ConnectTimeout=20", "--", self.place, shlex.join(words)]
 
 
 StepCallback = Callable[[ShellStep], None]

@@ -10,7 +10,7 @@ import sys
 
 from msgspec import Struct
 
-from gitmesh.app.nodes.ssh_forward import HERE, Route, as_root
+from gitmesh.app.nodes.ssh_forward import HERE, Route, root_command_line
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name
@@ -18,21 +18,21 @@ from gitmesh.trust.secret import Secret
 
 ADMIN = "admin"
 """The conventional name of a module's first administrator and of that user's secret."""
-_LOCAL = (".localhost", ".local", ".internal", ".home.arpa")
+_LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".home.arpa")
 """Suffixes of names for which Caddy uses its own certificate authority."""
-_SECONDS = 10
+_TIMEOUT_SECONDS = 10
 
 
-class Visit(Struct, frozen=True):
+class SiteProbe(Struct, frozen=True):
     """The result of one request to a site.
 
     `problem` is empty if the site responded. `untrusted` means that this machine does not trust the
     certificate. `unresolved` means that the name is not in DNS, so the edge's address was used.
     """
 
-    lacks: str = ""
+    problem: str = ""
     untrusted: bool = False
-    unnamed: bool = False
+    unresolved: bool = False
 
 
 class Site(Struct, frozen=True):
@@ -62,36 +62,38 @@ class Site(Struct, frozen=True):
         """The site's HTTPS URL."""
         return f"https://{self.name}"
 
-    def visit(self, *, untrusted: bool = False, unnamed: bool = False) -> Visit:
+    def visit(self, *, untrusted: bool = False, unresolved: bool = False) -> SiteProbe:
         """Request the front page. Nothing secret is sent.
 
         Local names are retried without certificate checks (`untrusted`) or without DNS (`unresolved`).
         """
-        local = self.name.endswith(_LOCAL)
+        local = self.name.endswith(_LOCAL_SUFFIXES)
         try:
-            code = self._status(self.address if unnamed else self.name, verified=not untrusted)
+            code = self._http_status(self.address if unresolved else self.name, verified=not untrusted)
         except socket.gaierror:
-            if local and not unnamed:
-                return self.visit(untrusted=untrusted, unnamed=True)
-            return Visit(f"{self.name} does not resolve: point it to {node_of(self.edge)} in DNS")
-        except ssl.SSLCertVerificationError as wrong:
+            if local and not unresolved:
+                return self.visit(untrusted=untrusted, unresolved=True)
+            return SiteProbe(f"{self.name} does not resolve: point it to {node_of(self.edge)} in DNS")
+        except ssl.SSLCertVerificationError as error:
             if local:
-                return self.visit(untrusted=True, unnamed=unnamed)
-            return Visit(f"{self.url} has no valid certificate: {wrong.verify_message}")
+                return self.visit(untrusted=True, unresolved=unresolved)
+            return SiteProbe(f"{self.url} has no valid certificate: {error.verify_message}")
         except ssl.SSLError:
-            return Visit(f"{self.url} has no certificate yet")
-        except (OSError, http.client.HTTPException) as wrong:
-            return Visit(f"{self.url} is not responding: {wrong}")
-        return Visit(f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unnamed)
+            return SiteProbe(f"{self.url} has no certificate yet")
+        except (OSError, http.client.HTTPException) as error:
+            return SiteProbe(f"{self.url} is not responding: {error}")
+        return SiteProbe(
+            f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unresolved
+        )
 
-    def _status(self, host: str, *, verified: bool) -> int:
+    def _http_status(self, host: str, *, verified: bool) -> int:
         """Request the site's front page from `host` and return the HTTP status code."""
         context = ssl.create_default_context()
         if not verified:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         connection = http.client.HTTPConnection(self.name)
         with (
-            socket.create_connection((host, 443), _SECONDS) as plain,
+            socket.create_connection((host, 443), _TIMEOUT_SECONDS) as plain,
             context.wrap_socket(plain, server_hostname=self.name) as connection.sock,
         ):
             connection.request("GET", "/", headers={"Connection": "close"})
@@ -113,8 +115,8 @@ def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | Non
 def read_secret(route: Route, secret: str) -> Secret | None:
     """Read a secret with `gitmesh reveal --now` over `route`, without prompts. Return None on failure."""
     words = ["--now", "--stdout", "--", secret]
-    options = ("-o", "BatchMode=yes", "-o", f"ConnectTimeout={_SECONDS}")
-    command = [*route.ssh(*options), as_root(["reveal", *words])]
+    options = ("-o", "BatchMode=yes", "-o", f"ConnectTimeout={_TIMEOUT_SECONDS}")
+    command = [*route.ssh(*options), root_command_line(["reveal", *words])]
     if route.host == HERE:
         command = [sys.executable, "-m", "gitmesh", "reveal", f"--on={HERE}", *words]
     try:

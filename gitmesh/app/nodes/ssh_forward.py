@@ -46,7 +46,7 @@ class Route(Struct, frozen=True):
         return ["ssh", *options, *(("-J", self.jump) if self.jump else ()), "--", self.host]
 
     @property
-    def typed(self) -> str:
+    def command_line(self) -> str:
         """The ssh command as an operator would type it."""
         return shlex.join(word for word in self.ssh() if word != "--")
 
@@ -68,13 +68,13 @@ class Target(Struct, frozen=True):
         if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
             from gitmesh.app.nodes.mesh_status import fetch_published
 
-            name = one_of(name, list(fetch_published(repo, credentials).record.assignments))
+            name = select_assignment(name, list(fetch_published(repo, credentials).record.assignments))
         elif "@" in name and (repo or in_a_clone()):
-            _check_node(node_of(name), repo)
+            _reject_misspelt_node(node_of(name), repo)
         return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
 
 
-def _check_node(node: str, repo: Path | None) -> None:
+def _reject_misspelt_node(node: str, repo: Path | None) -> None:
     """Raise `UsageError` if `node` looks misspelt. Other unknown nodes may be newer than this clone."""
     from gitmesh.app.workspace.checkout import open_mesh
 
@@ -110,13 +110,13 @@ def route_to(node: str, repo: Path | None) -> Route:
     target = checkout.mesh.nodes[node]
     if host := _direct_host(target, checkout):
         return Route(host)
-    doors = (
+    jump_nodes = (
         each
         for each in checkout.mesh.nodes.values()
-        if each.state != "revoked" and (each.public or each.endpoint or _has_git(each, checkout))
+        if each.state != "revoked" and (each.public or each.endpoint or _holds_git_seat(each, checkout))
     )
-    jump = next(filter(None, (_direct_host(each, checkout) for each in doors)), None)
-    address = _root_at(target.address)
+    jump = next(filter(None, (_direct_host(each, checkout) for each in jump_nodes)), None)
+    address = _root_destination(target.address)
     return Route(address, jump) if address and jump else Route(node)
 
 
@@ -138,28 +138,28 @@ def _direct_host(node: Node, checkout: Checkout) -> str | None:
         socket.getaddrinfo(node.name, None)
         return node.name
     endpoint = (node.endpoint or "").rpartition(":")[0].strip("[]")
-    of_git = _git_host(checkout) if _has_git(node, checkout) else None
-    return of_git or _root_at(node.public) or _root_at(endpoint)
+    of_git = _git_host(checkout) if _holds_git_seat(node, checkout) else None
+    return of_git or _root_destination(node.public) or _root_destination(endpoint)
 
 
-def _has_git(node: Node, checkout: Checkout) -> bool:
+def _holds_git_seat(node: Node, checkout: Checkout) -> bool:
     assignments = (each for each in checkout.mesh.assignments.values() if each.node == node.name)
     return any("mesh-git" in each.holds for each in assignments)
 
 
 def _git_host(checkout: Checkout) -> str | None:
     """Return root's SSH destination on origin's host and port, or None if origin does not use SSH."""
-    from gitmesh.app.workspace.local_git import origin_of
+    from gitmesh.app.workspace.local_git import clone_origin_url
 
-    origin = origin_of(checkout.folder) or ""
+    origin = clone_origin_url(checkout.folder) or ""
     with suppress(ValueError):
         url = urlsplit(origin if "://" in origin else f"ssh://{origin.partition(':')[0]}")
         if url.scheme == "ssh":
-            return _root_at(url.hostname, url.port)
+            return _root_destination(url.hostname, url.port)
     return None
 
 
-def _root_at(host: str | None, port: int | None = None) -> str | None:
+def _root_destination(host: str | None, port: int | None = None) -> str | None:
     """Return root@host in a form valid as SSH destination and jump host, or None for an unsafe host."""
     if not host or not _PLAIN_HOST.fullmatch(host):
         return None
@@ -179,7 +179,7 @@ def ssh_settings(host: str) -> dict[str, str]:
     return dict(line.partition(" ")[::2] for line in done.stdout.splitlines())
 
 
-def printed_ssh(repo: Path | None) -> Callable[[str], str]:
+def ssh_prefix_lookup(repo: Path | None) -> Callable[[str], str]:
     """Return a cached function that maps a node to the prefix for running a command there as root."""
 
     @cache
@@ -188,7 +188,7 @@ def printed_ssh(repo: Path | None) -> Callable[[str], str]:
         if route.host == HERE:
             return "sudo sh -c" if os.geteuid() else "sh -c"
         # A bare node name may log in as a sudo user, and sudo cannot prompt inside a pipeline.
-        return (Route(f"root@{node}") if route.host == node else route).typed
+        return (Route(f"root@{node}") if route.host == node else route).command_line
 
     return ssh
 
@@ -197,7 +197,7 @@ def with_route(text: str, node: str, repo: Path | None) -> str:
     """Replace `ssh NODE` in `text` with the ssh command that reaches the node."""
     by_name = f"ssh {node} "
     route = route_to(node, repo) if by_name in text else Route(HERE)
-    return text if route.host == HERE else text.replace(by_name, f"{route.typed} ")
+    return text if route.host == HERE else text.replace(by_name, f"{route.command_line} ")
 
 
 def in_a_clone() -> bool:
@@ -205,7 +205,7 @@ def in_a_clone() -> bool:
     return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
 
 
-def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
+def select_assignment(name: str, assignments: Sequence[str], where: str = "") -> str:
     """Return the only assignment whose ID or module is `name`, or raise `UsageError`."""
     found = [each for each in assignments if name in (each, module_of(each))]
     if not found:
@@ -221,22 +221,22 @@ def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
     return found[0]
 
 
-def as_root(arguments: Sequence[str]) -> str:
+def root_command_line(arguments: Sequence[str]) -> str:
     """Return a shell line that runs gitmesh with `arguments` as root, without further forwarding."""
     command, *rest = arguments
     return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
 
 
-def run_remote(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = None) -> int:
+def run_remote(route: Route, arguments: Sequence[str], stdin: IO[bytes] | None = None) -> int:
     """Run gitmesh as root over SSH and return its exit code. Raises `CommandError` if it cannot start.
 
     The command inherits this process's streams, unless `stdin` replaces the input.
     """
-    host, command, there = route.host, arguments[0], as_root(arguments)
+    host, command, remote_command = route.host, arguments[0], root_command_line(arguments)
     # A terminal lets sudo prompt and Ctrl-C stop `logs --follow`. A pipe must receive unmodified bytes.
-    terminal = ["-t", "-o", "LogLevel=ERROR"] if (reads or sys.stdin).isatty() and sys.stdout.isatty() else []
-    with needs_ssh():
-        code = subprocess.run([*route.ssh(*terminal), there], stdin=reads, check=False).returncode
+    terminal = ["-t", "-o", "LogLevel=ERROR"] if (stdin or sys.stdin).isatty() and sys.stdout.isatty() else []
+    with missing_ssh_errors():
+        code = subprocess.run([*route.ssh(*terminal), remote_command], stdin=stdin, check=False).returncode
     if code == _SSH_FAILED:
         raise CommandError(f"cannot connect to {host} over SSH", f"gitmesh {command} … --on USER@ADDRESS")
     if code == _NOT_FOUND:
@@ -247,7 +247,7 @@ def run_remote(route: Route, arguments: Sequence[str], reads: IO[bytes] | None =
 
 
 @contextmanager
-def needs_ssh() -> Iterator[None]:
+def missing_ssh_errors() -> Iterator[None]:
     """Convert `FileNotFoundError` into a `CommandError` that explains how to install ssh."""
     try:
         yield
@@ -265,12 +265,12 @@ def node_errors(command: str) -> Iterator[None]:
 
     try:
         yield
-    except PermissionError as wrong:
+    except PermissionError as error:
         raise CommandError(
-            f"{wrong.filename}: only the root user can access this path", f"sudo gitmesh {command} …"
+            f"{error.filename}: only the root user can access this path", f"sudo gitmesh {command} …"
         ) from None
-    except (NotEnrolledError, DamagedStateError, InvalidKeyError, ContainerError) as wrong:
-        raise CommandError(str(wrong), "sudo gitmesh doctor") from None
+    except (NotEnrolledError, DamagedStateError, InvalidKeyError, ContainerError) as error:
+        raise CommandError(str(error), "sudo gitmesh doctor") from None
 
 
 def local_declaration(root: Path) -> Declaration:
@@ -293,4 +293,4 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
     declaration, node = local_declaration(root), this_node(root)
     if node_of(name) not in ("", node):
         raise UsageError(f"{name} does not run on this machine, which is {node}")
-    return declaration, one_of(name, list(declaration.assignments), f" to {node}")
+    return declaration, select_assignment(name, list(declaration.assignments), f" to {node}")

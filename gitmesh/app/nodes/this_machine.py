@@ -16,30 +16,30 @@ if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
 
 
-def needs_root_error(wrong: PermissionError, command: str) -> CommandError:
+def needs_root_error(error: PermissionError, command: str) -> CommandError:
     """Return an error that suggests running `command` with sudo."""
     return CommandError(
-        f"{wrong.filename}: {wrong.strerror}\n"
+        f"{error.filename}: {error.strerror}\n"
         "run the command as the root user, or pass another directory with --root",
         f"sudo {command}",
     )
 
 
-def file_error(wrong: OSError, root: Path, command: str | None = None) -> CommandError:
+def file_error(error: OSError, root: Path, command: str | None = None) -> CommandError:
     """Return the error for a file under `root` that cannot be read or written."""
-    return CommandError(f"{wrong.filename or root}: {wrong.strerror}", command)
+    return CommandError(f"{error.filename or root}: {error.strerror}", command)
 
 
-def repin_root_hint(root: Path, wrong: Exception) -> str | None:
+def repin_root_hint(root: Path, error: Exception) -> str | None:
     """Return a command that pins another first trust root, or None unless the error is a root mismatch."""
     from gitmesh.host.node.installation import NODE_FILE
     from gitmesh.trust.envelope import DocumentKind
     from gitmesh.trust.errors import VerificationError, VerificationReason
 
     if (
-        not isinstance(wrong, VerificationError)
-        or wrong.why is not VerificationReason.DIGEST
-        or wrong.document != DocumentKind.ROOT
+        not isinstance(error, VerificationError)
+        or error.why is not VerificationReason.DIGEST
+        or error.document != DocumentKind.ROOT
     ):
         return None
     file = shlex.quote(str(root / NODE_FILE))
@@ -51,7 +51,7 @@ def _now() -> int:
 
 
 def pull_once(
-    root: Path, retry: bool = False, ending: Collection[str] = (), timed: bool = False
+    root: Path, retry: bool = False, take_over: Collection[str] = (), timed: bool = False
 ) -> PullResult:
     """Run one pull, after waiting for any pull in progress. Raises `CommandError`.
 
@@ -70,22 +70,24 @@ def pull_once(
     try:
         while True:
             with suppress(BusyError):
-                return pull_node(read_installation(root), _now(), retry, ending, _now, timed)
+                return pull_node(
+                    read_installation(root), _now(), retry, take_over=take_over, clock=_now, timed=timed
+                )
             with exclusive_lock(root / HOME, announce_lock_wait):
                 pass
-    except NotEnrolledError as wrong:
-        raise CommandError(str(wrong), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
-    except InvalidKeyError as wrong:
-        raise CommandError(wrong.message, wrong.fix) from None
-    except DamagedStateError as wrong:
-        raise CommandError(f"{wrong}\n{wrong.way_out}") from None
-    except UnknownContainerError as wrong:
-        raise UsageError(str(wrong)) from None
-    except ContainerError as wrong:
-        raise CommandError(str(wrong)) from None
-    except (SopsReadError, SopsEncryptError) as wrong:
-        raise CommandError(f"the vault's store: {wrong}") from None
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, "gitmesh pull") from None
-    except OSError as wrong:
-        raise file_error(wrong, root) from None
+    except NotEnrolledError as error:
+        raise CommandError(str(error), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
+    except InvalidKeyError as error:
+        raise CommandError(error.message, error.fix) from None
+    except DamagedStateError as error:
+        raise CommandError(f"{error}\n{error.fix}") from None
+    except UnknownContainerError as error:
+        raise UsageError(str(error)) from None
+    except ContainerError as error:
+        raise CommandError(str(error)) from None
+    except (SopsReadError, SopsEncryptError) as error:
+        raise CommandError(f"the vault's store: {error}") from None
+    except PermissionError as error:
+        raise needs_root_error(error, "gitmesh pull") from None
+    except OSError as error:
+        raise file_error(error, root) from None

@@ -7,32 +7,33 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from gitmesh.app.workspace.local_git import committed_text, seen_at_origin
+from gitmesh.app.workspace.local_git import committed_text, last_seen_commit
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.trust.document_bytes import from_payload
 from gitmesh.trust.documents import Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from gitmesh.trust.errors import RESTORED, VerificationError
+from gitmesh.trust.errors import RESTORE_GUIDE, VerificationError
 
 
-def went_back(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]:
+def lost_history_warnings(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]:
     """Return a warning if origin, at `deploy` and the commit `main`, lacks history that the clone saw."""
-    seen, commit = _deploy_seen(folder, branch), seen_at_origin(folder, "main")
+    seen, commit = _last_seen_deploy(folder, branch), last_seen_commit(folder, "main")
     if seen is not None and seen.seq >= deploy.seq and seen != deploy:
-        lacks = f"deploy {seen.seq}"
+        missing = f"deploy {seen.seq}"
     elif commit not in (None, main) and is_ancestor(folder, main, str(commit)):
-        lacks = f"commit {commit:.12} of main"
+        missing = f"commit {commit:.12} of main"
     else:
         return []
     return [
-        f"origin no longer has {lacks}, which this clone saw earlier. If origin was restored from a backup "
-        f"or snapshot, do not push yet: newer services would start with no data and new keys. See {RESTORED}"
+        f"origin no longer has {missing}, which this clone saw earlier. If origin was restored from a backup "
+        "or snapshot, do not push yet: newer services would start with no data and new keys. See "
+        f"{RESTORE_GUIDE}"
     ]
 
 
-def _deploy_seen(folder: Path, branch: str) -> Deploy | None:
+def _last_seen_deploy(folder: Path, branch: str) -> Deploy | None:
     """Return the deployment that the clone last saw, if any. Unverified: a forgery only causes a warning."""
-    commit = seen_at_origin(folder, branch)
+    commit = last_seen_commit(folder, branch)
     if commit is None:
         return None
     try:

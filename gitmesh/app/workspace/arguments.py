@@ -16,7 +16,7 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.strict import PASTED
 
 
-def known_module(mesh: Mesh, name: str) -> Module:
+def require_module(mesh: Mesh, name: str) -> Module:
     """Return the named module. Raises UsageError if it is unknown, and CommandError if it is invalid."""
     if name in mesh.modules:
         return mesh.modules[name]
@@ -27,21 +27,21 @@ def known_module(mesh: Mesh, name: str) -> Module:
     raise unknown_name_error("module", name, mesh.modules, mesh.broken)
 
 
-def known_node(mesh: Mesh, name: str) -> None:
+def check_node_exists(mesh: Mesh, name: str) -> None:
     """Raise UsageError if the node is unknown. A node with an invalid file is accepted."""
     if name not in mesh.nodes and f"nodes/{name}" not in mesh.broken:
         raise unknown_name_error("node", name, mesh.nodes, mesh.broken)
 
 
-def readable_node(mesh: Mesh, name: str) -> Node:
+def require_node(mesh: Mesh, name: str) -> Node:
     """Return the named node. Raises UsageError if it is unknown, and CommandError if it is invalid."""
-    known_node(mesh, name)
+    check_node_exists(mesh, name)
     if name not in mesh.nodes:
         raise CommandError(f"nodes/{name}.yaml is invalid", "gitmesh check")
     return mesh.nodes[name]
 
 
-def known_assignment(checkout: Checkout, id_: str) -> Assignment:
+def require_assignment(checkout: Checkout, id_: str) -> Assignment:
     """Return the assignment `module@node`, or raise UsageError."""
     mesh = checkout.mesh
     if id_ in mesh.assignments:
@@ -49,29 +49,31 @@ def known_assignment(checkout: Checkout, id_: str) -> Assignment:
     module, at, node = id_.partition("@")
     elsewhere = [each.id for each in checkout.assignments_of(module)]
     if not at:
-        known = _list(elsewhere)
+        known = _quote_names(elsewhere)
         raise UsageError(
             f"`{id_}` is not an assignment\nuse the form MODULE@NODE{known and f', such as {known}'}"
         )
-    known_module(mesh, module)
-    known_node(mesh, node)
+    require_module(mesh, module)
+    check_node_exists(mesh, node)
     if len(elsewhere) == 1:  # suggesting `assign` would create a second instance
         raise UsageError(f"`{module}` is not assigned to `{node}`; did you mean `{elsewhere[0]}`?")
     near = did_you_mean(id_, elsewhere)
     raise UsageError(f"`{module}` is not assigned to `{node}`{near}", f"gitmesh assign {module} {node}")
 
 
-def known_requirement(module: Module, name: str) -> Requirement:
+def lookup_requirement(module: Module, name: str) -> Requirement:
     """Return the module's named requirement, or raise UsageError."""
     if name in module.requires:
         return module.requires[name]
-    hint = did_you_mean(name, list(module.requires)) or f"; available: {_list(module.requires) or 'none'}"
+    hint = (
+        did_you_mean(name, list(module.requires)) or f"; available: {_quote_names(module.requires) or 'none'}"
+    )
     raise UsageError(f"`{module.name}` has no requirement `{name}`{hint}")
 
 
 def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
     """Raise UsageError if the requirement `name` cannot be pinned to `provider` (A7, B1, B6)."""
-    requirement = known_requirement(module, name)
+    requirement = lookup_requirement(module, name)
     if requirement.kind is not ProviderKind.MODULE:
         raise UsageError(f"`{name}` is satisfied by the {requirement.kind.value} and has no provider to pin")
     if requirement.contract == "secret":
@@ -96,16 +98,16 @@ def is_pinnable(requirement: Requirement) -> bool:
 
 def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
     """Raise UsageError unless `provider` is an assignment that provides `contract`."""
-    able = [
+    available = [
         each.id
         for each in mesh.assignments.values()
         if each.module in mesh.modules and contract in mesh.modules[each.module].provides
     ]
-    if provider in able:
+    if provider in available:
         return
     what = "does not provide" if provider in mesh.assignments else "is not an assignment that provides"
-    hint = did_you_mean(provider, able) or (
-        f"; available: {_list(able)}" if able else "; the mesh has no such provider"
+    hint = did_you_mean(provider, available) or (
+        f"; available: {_quote_names(available)}" if available else "; the mesh has no such provider"
     )
     raise not_found_error(f"`{provider}` {what} `{contract}`{hint}", mesh.broken)
 
@@ -117,38 +119,39 @@ def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
             f"`{seat}` is not a seat of this mesh{did_you_mean(seat, list(mesh.seats))}", mesh.broken
         )
     if seat not in module.seats:
-        can = f"it can hold {_list(module.seats)}" if module.seats else "it declares no seats"
+        can = f"it can hold {_quote_names(module.seats)}" if module.seats else "it declares no seats"
         raise UsageError(f"`{module.name}` does not declare the seat `{seat}`; {can}")
 
 
 def check_grant(module: Module, grant: str) -> None:
     """Raise UsageError if `module` can never need `grant` (S64)."""
-    could = possible_grants(module)
-    if grant not in could:
-        hint = did_you_mean(grant, could) or f"; it needs {_list(could) or 'none'}"
+    possible = possible_grants(module)
+    if grant not in possible:
+        hint = did_you_mean(grant, possible) or f"; it needs {_quote_names(possible) or 'none'}"
         raise UsageError(f"`{module.name}` does not need the grant `{grant}`{hint}")
 
 
-def check_key(mesh: Mesh, module: Module, key: str) -> None:
+def check_setting_key(mesh: Mesh, module: Module, key: str) -> None:
     """Raise UsageError unless `key` is a setting of `module`."""
-    _schema(mesh, module, key)
+    _setting_schema(mesh, module, key)
 
 
 def placeable_requirement(module: Module, name: str) -> Requirement:
     """Return the requirement `name`. Raises UsageError if it has no host path or port."""
-    wanted = known_requirement(module, name)
-    if wanted.kind is ProviderKind.HOST and wanted.contract in PLACED:
-        return wanted
-    able = _list(each.name for each in module.requires.values() if each.contract in PLACED)
+    requirement = lookup_requirement(module, name)
+    if requirement.kind is ProviderKind.HOST and requirement.contract in PLACED:
+        return requirement
+    available = _quote_names(each.name for each in module.requires.values() if each.contract in PLACED)
     raise UsageError(
-        f"`{name}` has no path or port to place; placeable requirements of `{module.name}`: {able or 'none'}"
+        f"`{name}` has no path or port to place; placeable requirements of `{module.name}`: "
+        f"{available or 'none'}"
     )
 
 
 def parse_place(module: Module, name: str, text: str) -> Json:
     """Parse `text` as the directory path or port number of the requirement `name`. Raises UsageError."""
-    wanted = placeable_requirement(module, name)
-    if wanted.contract == "port":
+    requirement = placeable_requirement(module, name)
+    if requirement.contract == "port":
         if text.isascii() and text.isdigit() and 1 <= int(text) <= 65535:
             return int(text)
         raise UsageError(f"`{name}` must be a port number from 1 to 65535")
@@ -169,7 +172,7 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
     For a string setting, text that parses as another type is used literally. Raises UsageError, which never
     repeats a secret that was passed instead of its name (C10).
     """
-    schema = _schema(mesh, module, key)
+    schema = _setting_schema(mesh, module, key)
     _check_handed_name(mesh, module, key, text)
     if text == "VALUE":
         raise UsageError(
@@ -194,9 +197,9 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
 def validate_value(mesh: Mesh, module: Module, key: str, value: Json) -> Json:
     """Return `value` if it is valid for the setting `key`. Raises UsageError otherwise."""
     _check_handed_name(mesh, module, key, value)
-    wrong = check_value(_schema(mesh, module, key), value)
-    if wrong is not None:
-        raise UsageError(f"invalid value for `{key}`: {wrong}")
+    problem = check_value(_setting_schema(mesh, module, key), value)
+    if problem is not None:
+        raise UsageError(f"invalid value for `{key}`: {problem}")
     return value
 
 
@@ -205,12 +208,12 @@ def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> Non
     if key in module.requires and is_handed(module.requires[key]) and str(value) not in mesh.handed:
         raise UsageError(
             f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
-            f"{_list(sorted(mesh.handed)) or 'none'}",
+            f"{_quote_names(sorted(mesh.handed)) or 'none'}",
             f"gitmesh hand {module.name}@NODE.{key}",
         )
 
 
-def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
+def _setting_schema(mesh: Mesh, module: Module, key: str) -> Schema:
     """Return the JSON Schema of the setting `key`. Raises UsageError if there is no such setting."""
     settable = value_schemas(mesh, module)
     if key in settable:
@@ -218,11 +221,11 @@ def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
     if key in module.requires and module.requires[key].contract == "secret":
         message = f"cannot set `{key}` of `{module.name}` because it is a secret that the vault generates"
         raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
-    hint = did_you_mean(key, list(settable)) or f"; available: {_list(settable) or 'none'}"
+    hint = did_you_mean(key, list(settable)) or f"; available: {_quote_names(settable) or 'none'}"
     if key.isupper() and key.lower() not in settable:
         hint += f"\nto change environment variables, edit {module.at.file}"
     raise UsageError(f"`{module.name}` has no setting `{key}`{hint}")
 
 
-def _list(names: Iterable[str]) -> str:
+def _quote_names(names: Iterable[str]) -> str:
     return ", ".join(f"`{each}`" for each in names)

@@ -11,20 +11,25 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.workspace.arguments import (
     check_grant,
+    check_node_exists,
     check_pin,
     check_seat,
-    known_module,
-    known_node,
-    known_requirement,
+    lookup_requirement,
     parse_place,
     parse_value,
-    readable_node,
+    require_module,
+    require_node,
     validate_value,
 )
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, name_routes, pin_all
+from gitmesh.app.workspace.assignment_draft import (
+    AssignmentDraft,
+    draft_edit,
+    pin_current_providers,
+    set_default_names,
+)
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.file_headings import add_assignment_headings
-from gitmesh.app.workspace.save_edits import Edit, is_of_module
+from gitmesh.app.workspace.save_edits import MeshEdit, is_of_module
 from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.identity import make_identity
@@ -39,7 +44,7 @@ from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.report.terminal import render
 
 
-class Wishes(Struct, frozen=True):
+class AssignOptions(Struct, frozen=True):
     """The repeatable options of `assign` and `add`, as typed on the command line."""
 
     pins: tuple[str, ...] = ()
@@ -70,17 +75,17 @@ def assign_module(
     checkout: Checkout,
     name: str,
     node: str,
-    wishes: Wishes,
+    options: AssignOptions,
     *,
     prompter: AssignPrompter | None = None,
     typed_values: Mapping[str, Json] | None = None,
-) -> tuple[Edit, list[str]]:
+) -> tuple[MeshEdit, list[str]]:
     """Return the edit that assigns a module to a node, and the notes that apply even if no file changes."""
     module, id_ = assignable_module(checkout, name), f"{name}@{node}"
-    draft, fresh_notes = draft_assignment(checkout, module, node, wishes, typed_values)
+    draft, fresh_notes = draft_assignment(checkout, module, node, options, typed_values)
     notes = complete_assignment(draft, module, id_, prompter)
-    if wishes.fresh:
-        _check_counted(draft, id_, wishes.fresh)
+    if options.fresh:
+        _check_fresh_supported(draft, id_, options.fresh)
     return draft_edit(draft, id_, [*fresh_notes, *notes]), fresh_notes
 
 
@@ -88,47 +93,47 @@ def draft_assignment(
     checkout: Checkout,
     module: Module,
     node: str,
-    wishes: Wishes,
+    options: AssignOptions,
     typed_values: Mapping[str, Json] | None = None,
 ) -> tuple[AssignmentDraft, list[str]]:
     """Apply the options to the assignment's file without prompting. Raises CommandError.
 
     Return the draft, and notes about the remaining steps for `--fresh`.
     """
-    known_node(checkout.mesh, node)
+    check_node_exists(checkout.mesh, node)
     draft = AssignmentDraft.of(checkout, module.name, node)
     id_, is_new = f"{module.name}@{node}", not draft.blob
     # Headings touch the whole file, so adding them to a small edit would conflict with other branches.
-    if is_new or draft.spread or (wishes == Wishes() and not typed_values):
+    if is_new or draft.spread or (options == AssignOptions() and not typed_values):
         add_assignment_headings(draft, module)
-    if wishes.moved and id_ not in checkout.mesh.assignments:
-        _check_not_elsewhere(checkout, module.name, node, wishes.moved)
-    if is_new and not wishes.fresh:
-        _go_on(draft, module, node, wishes.uses)
-    for use in wishes.uses:
+    if options.moved and id_ not in checkout.mesh.assignments:
+        _check_not_elsewhere(checkout, module.name, node, options.moved)
+    if is_new and not options.fresh:
+        _reclaim_orphans(draft, module, node, options.uses)
+    for use in options.uses:
         _check_optional(module, use)
         draft.add("uses", use)
-    for seat in wishes.seats:
+    for seat in options.seats:
         check_seat(checkout.mesh, module, seat)
         draft.add("holds", seat)
-    for grant in wishes.grants:
+    for grant in options.grants:
         check_grant(module, grant)
         draft.add("grants", grant)
-    again = [note for name in wishes.fresh for note in _begin_anew(draft, module, node, name)]
-    for name in wishes.moved:
+    fresh_notes = [note for name in options.fresh for note in _mark_fresh(draft, module, node, name)]
+    for name in options.moved:
         _check_has_content(draft, module, name)
         if is_fixed_secret(module.requires[name]):
             raise UsageError(f"`{name}` is a secret, and secrets move automatically\nomit --moved {name}")
         draft.add("moved", name)
-    for each in wishes.pins:
-        name, provider = _pair(each, "--pin", "REQUIREMENT=PROVIDER")
+    for each in options.pins:
+        name, provider = _split_option_pair(each, "--pin", "REQUIREMENT=PROVIDER")
         check_pin(checkout.mesh, module, name, provider)
         draft.put(["pins", name], provider)
-    _put_values(draft, module, id_, wishes.values, typed_values or {})
-    for each in wishes.places:
-        name, where = _pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
+    _put_values(draft, module, id_, options.values, typed_values or {})
+    for each in options.places:
+        name, where = _split_option_pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
         draft.put(["place", name], parse_place(module, name, where))
-    return draft, again
+    return draft, fresh_notes
 
 
 def complete_assignment(
@@ -138,11 +143,11 @@ def complete_assignment(
 
     Raises RefusedError if a provider is ambiguous and there is no `prompter`.
     """
-    named = name_routes(draft, id_)
-    _choose_all(draft, id_, prompter)
+    named = set_default_names(draft, id_)
+    _choose_providers(draft, id_, prompter)
     if prompter:
         _ask_values(draft, module, id_, prompter)
-    pin_all(draft, id_)
+    pin_current_providers(draft, id_)
     return [
         *named,
         *(
@@ -160,7 +165,7 @@ def assignable_module(checkout: Checkout, module: str) -> Module:
             sort_refusals(own), checkout.files, colour=False, effect="the module cannot be assigned"
         )
         raise CommandError(f"module `{module}` is invalid:\n\n{report.rstrip()}", "gitmesh check")
-    return known_module(checkout.mesh, module)
+    return require_module(checkout.mesh, module)
 
 
 def _put_values(
@@ -168,15 +173,15 @@ def _put_values(
 ) -> None:
     """Validate and write values, given as KEY=VALUE `texts` or as `typed` Python values."""
     mesh = draft.checkout.mesh
-    pairs = (_pair(each, "--set", "KEY=VALUE", may_be_empty=True) for each in texts)
+    pairs = (_split_option_pair(each, "--set", "KEY=VALUE", may_be_empty=True) for each in texts)
     values = [(key, text, parse_value(mesh, module, key, text)) for key, text in pairs]
     values += [(key, str(value), validate_value(mesh, module, key, value)) for key, value in typed.items()]
     for key, _, value in values:
         draft.put(["values", key], value)
-    _check_names_stay(draft.checkout, module, id_, values)
+    _check_public_names_unchanged(draft.checkout, module, id_, values)
 
 
-def _check_names_stay(
+def _check_public_names_unchanged(
     checkout: Checkout, module: Module, id_: str, values: Sequence[tuple[str, str, Json]]
 ) -> None:
     """Refuse `values` (key, typed text, parsed value) that change an assignment's public name.
@@ -214,11 +219,11 @@ def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequ
         )
 
 
-def _go_on(draft: AssignmentDraft, module: Module, node: str, uses: Collection[str]) -> None:
+def _reclaim_orphans(draft: AssignmentDraft, module: Module, node: str, uses: Collection[str]) -> None:
     """Restore the settings with which a reassigned module finds its orphaned data (G8)."""
     has = {name: each for name, each in module.requires.items() if name in uses or not each.optional}
     left = orphans_of(draft.checkout.record.orphans, f"{module.name}@{node}")
-    machine = readable_node(draft.checkout.mesh, node)
+    machine = require_node(draft.checkout.mesh, node)
     usual = [default_place(machine, module.name, each) for each in has.values()]
     kept = {name: each for name, each in left.items() if name in has}
     for key, value in reclaim_settings(module, kept, make_identity(module.name, node), usual).items():
@@ -228,7 +233,7 @@ def _go_on(draft: AssignmentDraft, module: Module, node: str, uses: Collection[s
 def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> None:
     """Raise UsageError if the requirement stores no data."""
     able = with_content(module, draft.checkout.mesh.contracts)
-    known_requirement(module, name)
+    lookup_requirement(module, name)
     if name not in able:
         raise UsageError(
             f"`{name}` stores no data\n"
@@ -236,24 +241,24 @@ def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> Non
         )
 
 
-def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) -> list[str]:
+def _mark_fresh(draft: AssignmentDraft, module: Module, node: str, name: str) -> list[str]:
     """Mark a requirement's data to start empty, and return notes about the remaining steps.
 
     A `fresh` entry applies once (G8), so an entry that was already deployed is removed first.
     """
     _check_has_content(draft, module, name)
     id_ = f"{module.name}@{node}"
-    standing = draft.checkout.mesh.assignments.get(id_)
+    assignment = draft.checkout.mesh.assignments.get(id_)
     if name in draft.checkout.record.of(id_).fresh:
-        draft.drop_spent(id_, name)
+        draft.drop_used_confirmations(id_, name)
         command = f"gitmesh assign {module.name} {node} --fresh {name}"
         return [
             f"removed the already used `fresh` entry for `{name}`; deploy this change, then run: {command}"
         ]
-    if standing is None or not standing.begins_anew(name):
+    if assignment is None or not assignment.is_fresh(name):
         draft.add("fresh", name)
     elif (
-        standing.fresh is True
+        assignment.fresh is True
         and is_fixed_secret(module.requires[name])
         and draft.checkout.record.of(id_).as_
     ):
@@ -267,7 +272,7 @@ def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) ->
     return []
 
 
-def _check_counted(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> None:
+def _check_fresh_supported(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> None:
     """Raise CommandError if the mesh's formats are too old to tell a node to reset data in place."""
     resolution, _ = draft.after().resolve()
     if can_read(resolution.formats, V0_2):
@@ -284,33 +289,33 @@ def _check_counted(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> No
 
 
 def _check_optional(module: Module, name: str) -> None:
-    if not known_requirement(module, name).optional:
+    if not lookup_requirement(module, name).optional:
         raise UsageError(f"`{name}` is not optional: `{module.name}` always uses it")
 
 
-def _pair(text: str, option: str, form: str, *, may_be_empty: bool = False) -> tuple[str, str]:
+def _split_option_pair(text: str, option: str, form: str, *, may_be_empty: bool = False) -> tuple[str, str]:
     left, equals, right = text.partition("=")
     if not (left and equals and (right or may_be_empty)):
         raise UsageError(f"{option} expects {form}")
     return left, right
 
 
-def _choose_all(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:
+def _choose_providers(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:
     """Prompt for each ambiguous provider and pin it (B4). Raises RefusedError without a `prompter`."""
     _, refusals = draft.after().resolve()
-    mine = [each for each in refusals if each.subject == id_ or each.subject.startswith(f"{id_}.")]
+    own_refusals = [each for each in refusals if each.subject == id_ or each.subject.startswith(f"{id_}.")]
     open_choices = {
-        each.subject.removeprefix(f"{id_}."): _candidates(each)
-        for each in mine
+        each.subject.removeprefix(f"{id_}."): _candidate_providers(each)
+        for each in own_refusals
         if each.code is Code.AMBIGUOUS_PROVIDER
     }
     for requirement, candidates in open_choices.items():
         if prompter is None:
-            _refuse_choices(id_, open_choices, _open_values(mine, id_))
+            _refuse_ambiguous_providers(id_, open_choices, _missing_value_keys(own_refusals, id_))
         draft.put(["pins", requirement], prompter.choose_provider(requirement, candidates))
 
 
-def _open_values(refusals: Iterable[Refusal], id_: str) -> list[str]:
+def _missing_value_keys(refusals: Iterable[Refusal], id_: str) -> list[str]:
     return [each.subject.removeprefix(f"{id_}.") for each in refusals if each.code is Code.VALUE_MISSING]
 
 
@@ -318,23 +323,23 @@ def _ask_values(draft: AssignmentDraft, module: Module, id_: str, prompter: Assi
     """Prompt for each missing value. Skipped values are reported as refusals later (B5)."""
     after = draft.after()
     known = value_schemas(after.mesh, module)
-    mine = [each for each in after.resolve()[1] if each.subject.startswith(f"{id_}.")]
-    for key in _open_values(mine, id_):
+    own_refusals = [each for each in after.resolve()[1] if each.subject.startswith(f"{id_}.")]
+    for key in _missing_value_keys(own_refusals, id_):
         rejected = None
         while key in known and (text := prompter.ask_value(key, rejected)):
             try:
                 draft.put(["values", key], parse_value(after.mesh, module, key, text))
                 break
-            except UsageError as wrong:
-                rejected = wrong
+            except UsageError as error:
+                rejected = error
 
 
-def _candidates(refusal: Refusal) -> dict[str, str]:
+def _candidate_providers(refusal: Refusal) -> dict[str, str]:
     """Return the descriptions of a refusal's candidate providers by ID, with a seat holder first."""
     return {fix.option.provider: fix.option.label for fix in refusal.answers if fix.option}
 
 
-def _refuse_choices(
+def _refuse_ambiguous_providers(
     id_: str, open_choices: dict[str, dict[str, str]], open_values: Sequence[str]
 ) -> NoReturn:
     lines = []

@@ -9,18 +9,18 @@ from msgspec import Struct
 
 from gitmesh.app.workspace.arguments import (
     is_pinnable,
-    known_assignment,
-    known_module,
+    require_assignment,
+    require_module,
 )
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import Edit, edit_errors
+from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.model.mesh import Assignment, Json, Module
 from gitmesh.core.resolve.choose import FOR_MESH
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import add, drop, put, put_apart, put_below_headings
+from gitmesh.repo.yaml.edit import add, drop, put, put_below_headings, put_in_block
 
-_APART = ("pins", "values", "place")
+_SPACED_SECTIONS = ("pins", "values", "place")
 """Sections whose entries are kept apart, because two branches often edit them at once."""
 
 
@@ -37,20 +37,20 @@ class AssignmentDraft(Struct):
         """Open an assignment's file. A new file copies the settings of the spread that it replaces."""
         path = f"assignments/{node}/{module}.yaml"
         draft = cls(checkout, path, checkout.files.get(path, b""))
-        standing = checkout.mesh.assignments.get(f"{module}@{node}")
-        if path not in checkout.files and standing is not None and standing.spread is not None:
-            draft.spread = standing.at.file
-            for key, value in _settings_of(standing).items():
+        assignment = checkout.mesh.assignments.get(f"{module}@{node}")
+        if path not in checkout.files and assignment is not None and assignment.spread is not None:
+            draft.spread = assignment.at.file
+            for key, value in _copyable_settings(assignment).items():
                 draft.put_each(key, value)
         return draft
 
     def put_each(self, key: str, value: Json) -> None:
         """Set `key`, merging a section entry by entry. Raises CommandError like `put`."""
-        if key in _APART:
+        if key in _SPACED_SECTIONS:
             with edit_errors(self.path):
                 self.blob, added = put_below_headings(self.blob, key, value)
             for name, each in value.items():
-                if name not in added or self._earlier([key, name]):
+                if name not in added or self._former_keys([key, name]):
                     self.put([key, name], each)
         elif key in ("uses", "holds", "grants"):
             for each in value:
@@ -60,12 +60,14 @@ class AssignmentDraft(Struct):
 
     def put(self, keys: Sequence[str], value: Json) -> None:
         """Set the value at `keys`. Raises CommandError if the file cannot be edited automatically."""
-        if len(keys) == 2 and keys[0] in _APART:
-            self._edit(keys, lambda blob: put_apart(blob, keys[0], keys[1], value, self._follower(keys[0])))
+        if len(keys) == 2 and keys[0] in _SPACED_SECTIONS:
+            self._edit(
+                keys, lambda blob: put_in_block(blob, keys[0], keys[1], value, self._insertion_key(keys[0]))
+            )
         else:
             self._edit(keys, lambda blob: put(blob, keys, value))
 
-    def _follower(self, section: str) -> str | None:
+    def _insertion_key(self, section: str) -> str | None:
         """Return the key before which a new section is inserted, or None to append it.
 
         To avoid merge conflicts, pins and places go first, and values go last unless pins are last.
@@ -82,13 +84,13 @@ class AssignmentDraft(Struct):
 
     def _edit(self, keys: Sequence[str], edit: Callable[[bytes], bytes]) -> None:
         """Apply `edit`, and remove the entry for `keys` under the requirement's former name."""
-        earlier = self._earlier(keys)
+        earlier = self._former_keys(keys)
         with edit_errors(self.path):
             self.blob = edit(self.blob)
             if earlier is not None:
                 self.blob = drop(self.blob, earlier)
 
-    def _earlier(self, keys: Sequence[str]) -> Sequence[str] | None:
+    def _former_keys(self, keys: Sequence[str]) -> Sequence[str] | None:
         """Return `keys` with the requirement's former name, or None if it was never renamed."""
         module = self.checkout.mesh.modules.get(PurePosixPath(self.path).stem)
         name, dot, ask = keys[-1].partition(".")
@@ -97,7 +99,7 @@ class AssignmentDraft(Struct):
             return None
         return [*keys[:-1], f"{requirement.was}{dot}{ask}"]
 
-    def says(self, section: str, key: str) -> bool:
+    def has_entry(self, section: str, key: str) -> bool:
         """Return whether the file has `key` in `section`, even if the module no longer defines it."""
         value, _ = read(self.path, self.blob)
         entries = value.get(section) if isinstance(value, dict) else None
@@ -107,19 +109,19 @@ class AssignmentDraft(Struct):
         """Add `item` to the list at `key` unless it is already listed."""
         self._edit([key], lambda blob: add(blob, key, item))
 
-    def drop_spent(self, id_: str, requirement: str) -> None:
+    def drop_used_confirmations(self, id_: str, requirement: str) -> None:
         """Remove a requirement's deployed `moved` and `fresh` entries, because its data is moving again."""
-        kept, standing = self.checkout.record.of(id_), self.checkout.mesh.assignments[id_]
-        spent = {"moved": kept.has_moved(requirement), "fresh": requirement in kept.fresh}
-        for word, names in (("moved", standing.moved), ("fresh", standing.fresh)):
+        recorded, assignment = self.checkout.record.of(id_), self.checkout.mesh.assignments[id_]
+        spent = {"moved": recorded.has_moved(requirement), "fresh": requirement in recorded.fresh}
+        for word, names in (("moved", assignment.moved), ("fresh", assignment.fresh)):
             rest = [] if isinstance(names, bool) else [each for each in names if each != requirement]
             if spent[word] and rest:
                 self.put([word], rest)
             elif spent[word]:
                 self.drop([word])
         # Without its confirmation, a `from` entry would wait again for data that was already copied.
-        current = self.after().mesh.assignments.get(id_, standing) if standing.from_ else standing
-        for name in current.awaited.keys() - standing.awaited.keys():
+        current = self.after().mesh.assignments.get(id_, assignment) if assignment.from_ else assignment
+        for name in current.awaited.keys() - assignment.awaited.keys():
             self.drop(["from", name])
 
     def after(self) -> Checkout:
@@ -127,7 +129,7 @@ class AssignmentDraft(Struct):
         return self.checkout.with_files({self.path: self.blob})
 
 
-def _settings_of(assignment: Assignment) -> dict[str, Json]:
+def _copyable_settings(assignment: Assignment) -> dict[str, Json]:
     settings: dict[str, Json] = {
         "pins": dict(assignment.pins),
         "uses": list(assignment.uses),
@@ -138,18 +140,18 @@ def _settings_of(assignment: Assignment) -> dict[str, Json]:
     return {key: value for key, value in settings.items() if value}
 
 
-def name_routes(draft: AssignmentDraft, id_: str) -> list[str]:
+def set_default_names(draft: AssignmentDraft, id_: str) -> list[str]:
     """Set `NAME.DOMAIN` for each unnamed route, and return notes about the new names."""
     mesh = draft.after().mesh
     assignment, notes = mesh.assignments.get(id_), []
     for key, name in (default_names(mesh, assignment) if assignment else {}).items():
-        if not draft.says("values", key):
+        if not draft.has_entry("values", key):
             draft.put(["values", key], name)
             notes.append(f"the public host name is {name}; to change it: gitmesh set {id_} {key} NAME")
     return notes
 
 
-def pin_all(draft: AssignmentDraft, id_: str) -> None:
+def pin_current_providers(draft: AssignmentDraft, id_: str) -> None:
     """Pin each requirement to its current provider (B4).
 
     Requirements decided by a seat or by `choose` stay unpinned, so that they follow that mesh-wide setting.
@@ -173,11 +175,11 @@ def spread_notes(draft: AssignmentDraft, id_: str) -> list[str]:
 
 def open_assignment(checkout: Checkout, id_: str) -> tuple[AssignmentDraft, Module]:
     """Return the draft and the module of an existing assignment. Raises CommandError."""
-    assignment = known_assignment(checkout, id_)
-    module = known_module(checkout.mesh, assignment.module)
+    assignment = require_assignment(checkout, id_)
+    module = require_module(checkout.mesh, assignment.module)
     return AssignmentDraft.of(checkout, assignment.module, assignment.node), module
 
 
-def draft_edit(draft: AssignmentDraft, id_: str, notes: Sequence[str] = ()) -> Edit:
+def draft_edit(draft: AssignmentDraft, id_: str, notes: Sequence[str] = ()) -> MeshEdit:
     """Return the edit that writes the draft of the assignment `id_`."""
-    return Edit(draft.checkout, {draft.path: draft.blob}, [id_], [*spread_notes(draft, id_), *notes])
+    return MeshEdit(draft.checkout, {draft.path: draft.blob}, [id_], [*spread_notes(draft, id_), *notes])

@@ -13,50 +13,53 @@ from gitmesh.app.errors import (
     unknown_name_error,
 )
 from gitmesh.app.workspace.arguments import (
-    check_key,
     check_pin,
     check_provider,
-    known_assignment,
-    known_module,
-    known_requirement,
+    check_setting_key,
+    lookup_requirement,
     parse_place,
     parse_value,
     placeable_requirement,
+    require_assignment,
+    require_module,
 )
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.file_headings import add_values_headings
-from gitmesh.app.workspace.request_edits import rename_in_requests, with_entries
-from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
+from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.core.model.mesh import Json, Mesh, Module
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
 
 
-def unassign_module(checkout: Checkout, module: str, node: str) -> Edit:
+def unassign_module(checkout: Checkout, module: str, node: str) -> MeshEdit:
     """Return the edit that removes an assignment. Raises RefusedError if other assignments use it."""
     path = f"assignments/{node}/{module}.yaml"
     if path not in checkout.files:
-        assignment = known_assignment(checkout, f"{module}@{node}")
+        assignment = require_assignment(checkout, f"{module}@{node}")
         raise CommandError(
             f"{assignment.id} is defined by the spread {assignment.at.file}\n"
             "  edit that file or the node's labels"
         )
-    _refuse_consumers(checkout, f"{module}@{node}")
+    _check_no_consumers(checkout, f"{module}@{node}")
     changes = {path: None, **rename_in_requests(checkout, {f"{module}@{node}": None})}
-    return Edit(checkout, changes, [], [f"the data of {module}@{node} stays on {node}"])
+    return MeshEdit(checkout, changes, [], [f"the data of {module}@{node} stays on {node}"])
 
 
-def _refuse_consumers(checkout: Checkout, id_: str) -> None:
+def _check_no_consumers(checkout: Checkout, id_: str) -> None:
     """Raise RefusedError, listing the consumers, if other assignments use this provider (B21)."""
     consumers = _consumers(checkout, id_)
     if consumers:
-        lines = [f"  {each}.{name}    {_way_out(checkout.mesh, each, name)}" for each, name in consumers]
+        lines = [
+            f"  {each}.{name}    {_provider_change_hint(checkout.mesh, each, name)}"
+            for each, name in consumers
+        ]
         last = "nothing was written; give these consumers another provider or unassign them first"
         raise RefusedError("\n".join((f"{id_} is still used:", *lines, last)))
 
 
-def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
+def _provider_change_hint(mesh: Mesh, consumer: str, name: str) -> str:
     """Describe how to give the consumer's requirement `name` another provider."""
     requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
     if requirement is not None and requirement.contract == "secret":
@@ -78,25 +81,27 @@ def set_assignment_value(
     key: str,
     value: Json,
     convert: Callable[[Mesh, Module, str, Json], Json] = parse_value,
-) -> Edit:
+) -> MeshEdit:
     """Return the edit that sets a value, or removes it if `value` is None.
 
     By default `value` is command-line text. For a Python value, pass `validate_value` as `convert`.
     """
     draft, module = open_assignment(checkout, id_)
     if value is None:
-        if not draft.says("values", key):
-            check_key(checkout.mesh, module, key)
+        if not draft.has_entry("values", key):
+            check_setting_key(checkout.mesh, module, key)
         draft.drop(["values", key])
     else:
         draft.put(["values", key], convert(checkout.mesh, module, key, value))
     return draft_edit(draft, id_)
 
 
-def set_shared_value(checkout: Checkout, module: str, key: str, value: str | None, label: str | None) -> Edit:
+def set_shared_value(
+    checkout: Checkout, module: str, key: str, value: str | None, label: str | None
+) -> MeshEdit:
     """Return the edit that sets a value for a label or the whole mesh. None removes the value (B5, G17)."""
     mesh = checkout.mesh
-    definition = known_module(mesh, module)
+    definition = require_module(mesh, module)
     labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
     if label is not None and label not in labels:
         raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
@@ -106,7 +111,7 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: str | Non
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
     keys = ["mesh", key] if label is None else ["labels", label, key]
     if value is None:
-        check_key(mesh, definition, key)
+        check_setting_key(mesh, definition, key)
         draft.drop(keys)
     else:
         typed = parse_value(mesh, definition, key, value)
@@ -120,10 +125,12 @@ def set_shared_value(checkout: Checkout, module: str, key: str, value: str | Non
         if value is not None or without_empty_sections("values", read(path, draft.blob)[0])
         else None
     )
-    return Edit(checkout, {path: blob}, touched)
+    return MeshEdit(checkout, {path: blob}, touched)
 
 
-def pin_provider(checkout: Checkout, requirements: Iterable[tuple[str, str]], provider: str | None) -> Edit:
+def pin_provider(
+    checkout: Checkout, requirements: Iterable[tuple[str, str]], provider: str | None
+) -> MeshEdit:
     """Return the edit that pins each (assignment, requirement) to `provider`, or unpins it for None."""
     drafts: dict[str, AssignmentDraft] = {}
     notes = []
@@ -131,30 +138,30 @@ def pin_provider(checkout: Checkout, requirements: Iterable[tuple[str, str]], pr
         opened, module = open_assignment(checkout, id_)
         draft = drafts.setdefault(id_, opened)
         if provider is None:
-            if not draft.says("pins", name):
-                known_requirement(module, name)
+            if not draft.has_entry("pins", name):
+                lookup_requirement(module, name)
             draft.drop(["pins", name])
             continue
         check_pin(checkout.mesh, module, name, provider)
         draft.put(["pins", name], provider)
         if checkout.record.of(id_).providers.get(name, provider) != provider:
-            draft.drop_spent(id_, name)
-            had = checkout.record.of(id_).resources.get(name)
-            contract = had and checkout.mesh.contracts.get(had.contract)
+            draft.drop_used_confirmations(id_, name)
+            resource = checkout.record.of(id_).resources.get(name)
+            contract = resource and checkout.mesh.contracts.get(resource.contract)
             if contract and contract.keeps_content:
                 notes.append(
                     f"the data of {id_}.{name} is not moved automatically; for details, run: gitmesh plan"
                 )
     notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
     changes = {draft.path: draft.blob for draft in drafts.values()}
-    return Edit(checkout, changes, list(drafts), notes)
+    return MeshEdit(checkout, changes, list(drafts), notes)
 
 
-def place_requirement(checkout: Checkout, assignment: str, requirement: str, where: str | None) -> Edit:
+def place_requirement(checkout: Checkout, assignment: str, requirement: str, where: str | None) -> MeshEdit:
     """Return the edit that sets a host path or port, or restores the default if `where` is None."""
     draft, module = open_assignment(checkout, assignment)
     if where is None:
-        if not draft.says("place", requirement):
+        if not draft.has_entry("place", requirement):
             placeable_requirement(module, requirement)
         draft.drop(["place", requirement])
     else:
@@ -162,11 +169,11 @@ def place_requirement(checkout: Checkout, assignment: str, requirement: str, whe
         draft.put(["place", requirement], placed)
         recorded = checkout.record.of(assignment).places.get(requirement)
         if recorded is not None and recorded.rstrip("/") != placed:
-            draft.drop_spent(assignment, requirement)
+            draft.drop_used_confirmations(assignment, requirement)
     return draft_edit(draft, assignment)
 
 
-def choose_default_provider(checkout: Checkout, contract: str, provider: str) -> Edit:
+def choose_default_provider(checkout: Checkout, contract: str, provider: str) -> MeshEdit:
     """Return the edit that makes `provider` the mesh-wide default for a contract."""
     mesh = checkout.mesh
     if contract not in mesh.contracts:
@@ -174,4 +181,4 @@ def choose_default_provider(checkout: Checkout, contract: str, provider: str) ->
     check_provider(mesh, contract, provider)
     if "mesh.yaml" not in checkout.files:
         raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
-    return Edit(checkout, with_entries(checkout, "choose", {(contract,): provider}))
+    return MeshEdit(checkout, request_changes(checkout, "choose", {(contract,): provider}))

@@ -21,7 +21,7 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.report.safe import safe
 
 REBASE = "git rebase --autostash origin/main"
-_UNHEARD = "origin could not be fetched"
+_FETCH_FAILED = "origin could not be fetched"
 
 
 def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False) -> Checkout:
@@ -32,12 +32,12 @@ def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False)
     """
     own = open_mesh(repo, quiet=quiet)
     if fetch:
-        own = own.fetched(f"; {_UNHEARD}")
+        own = own.fetched(f"; {_FETCH_FAILED}")
     checkout = merge_with_deployed(own)
     if own.fetch_failed:
-        logger.warning(f"warning: {_UNHEARD}, so this clone may be missing recent deploys: git fetch")
+        logger.warning(f"warning: {_FETCH_FAILED}, so this clone may be missing recent deploys: git fetch")
     if checkout.on_branch:
-        command = catch_up(checkout.folder, checkout.on_branch)
+        command = rebase_command(checkout.folder, checkout.on_branch)
         logger.warning(
             safe(f"warning: this branch is behind main and is treated as if merged with it: {command}")
         )
@@ -50,7 +50,7 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     Raises CommandError on a conflict, and RepoError.
     """
     # Before the first deploy, plans compare against main.
-    deployed = checkout.deployed() or "refs/remotes/origin/main"
+    deployed = checkout.deployed_commit() or "refs/remotes/origin/main"
     fork = fork_point(checkout.folder, deployed)
     if fork is None:
         return checkout
@@ -58,8 +58,8 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     own = {path: checkout.files.get(path) for path in {*base, *theirs} if base.get(path) != theirs.get(path)}
     if not own:
         return checkout
-    files, conflicts = _merge(base, own, theirs, own)
-    command = catch_up(checkout.folder, own)
+    files, conflicts = _merge_files(base, own, theirs, own)
+    command = rebase_command(checkout.folder, own)
     if conflicts and checkout.refused:
         return checkout  # the branch's own files are invalid, whatever was deployed
     if conflicts:
@@ -78,22 +78,22 @@ def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -
     Raises CommandError if they touch lines that only main has.
     """
     shared = changes.keys() & checkout.on_branch.keys()
-    files, _ = _merge(checkout.files, checkout.on_branch, changes, shared)
+    files, _ = _merge_files(checkout.files, checkout.on_branch, changes, shared)
     # Undoing a change from main merges cleanly as an empty edit, after which main's version would win.
-    again, _ = _merge(checkout.on_branch, files, checkout.files, files)
+    again, _ = _merge_files(checkout.on_branch, files, checkout.files, files)
     if conflicts := sorted(path for path in shared if path not in again or again[path] != changes[path]):
         message = f"this branch is behind main, which has changed {', '.join(conflicts)}; nothing was written"
-        raise CommandError(message, catch_up(checkout.folder, checkout.on_branch))
+        raise CommandError(message, rebase_command(checkout.folder, checkout.on_branch))
     return {**changes, **files}
 
 
-def catch_up(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
+def rebase_command(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
     """Return the command that rebases onto main, first adding untracked files that would block it."""
     new = untracked(folder, [path for path, blob in on_branch.items() if blob is not None])
     return f"git add {shlex.join(new)} && {REBASE}" if new else REBASE
 
 
-def _merge(
+def _merge_files(
     base: Mapping[str, bytes | None],
     ours: Mapping[str, bytes | None],
     theirs: Mapping[str, bytes | None],

@@ -10,9 +10,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
-from gitmesh.app.workspace.checkout import Checkout, mesh_around
-from gitmesh.app.workspace.clear_passwords import passwords_in_clear
-from gitmesh.app.workspace.save_edits import Edit, edit_errors
+from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
+from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
+from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.catalogue.lint import DEFINITIONS, LintResult
 from gitmesh.catalogue.lint import lint as linted
 from gitmesh.catalogue.retired import retired_uses
@@ -62,7 +62,7 @@ def lint_folder(
 ) -> tuple[LintResult, Mapping[str, bytes]]:
     """Return the lint result and the linted files. With `retired`, only look for retired syntax."""
     is_top = any(Path(each).exists() for each in DEFINITIONS)
-    top = folder or (None if is_top else mesh_around()) or Path()
+    top = folder or (None if is_top else find_enclosing_mesh()) or Path()
     tree = open_staged(top) if staged else open_tree(top)
     named = (*tree.files, *(each.at.file for each in tree.refusals))
     if not any(each.startswith(DEFINITIONS) for each in named):
@@ -70,7 +70,7 @@ def lint_folder(
     if retired:
         found = LintResult((), retired_uses(tree.files), kinds=("retired",))
     else:
-        found = linted(tree.files, tree.refusals, passwords_in_clear)
+        found = linted(tree.files, tree.refusals, plaintext_password_warnings)
     return found, tree.files
 
 
@@ -102,11 +102,11 @@ def prepare_update(
         raise unknown_name_error("catalogue", name, pins, ())
     if pinned and commit is not None:
         raise UsageError("--pinned and --commit cannot be used together")
-    was = pins[name]
-    return _fetch_change(checkout, name, was, was.remote, was.commit if pinned else commit)
+    old_pin = pins[name]
+    return _fetch_change(checkout, name, old_pin, old_pin.remote, old_pin.commit if pinned else commit)
 
 
-def remove_catalogue(checkout: Checkout, name: str) -> Edit:
+def remove_catalogue(checkout: Checkout, name: str) -> MeshEdit:
     """Return the edit that removes a catalogue. Raises RefusedError if the mesh still uses it."""
     pins = _read_pins(checkout)
     if name not in pins:
@@ -116,17 +116,17 @@ def remove_catalogue(checkout: Checkout, name: str) -> Edit:
     }
     with edit_errors(FILE):
         changes[FILE] = drop(checkout.files[FILE], [name]) if len(pins) > 1 else None
-    if refusals := _outcome(checkout, checkout.with_files(changes), ())[0]:
+    if refusals := _evaluate_change(checkout, checkout.with_files(changes), ())[0]:
         users = "".join(f"\n  {each.at.file}: {each.message}" for each in refusals)
         raise RefusedError(
             f"`{name}` is still used, and removing it would break these files:{users}\n"
             "nothing was removed; change these files first"
         )
-    return Edit(checkout, changes)
+    return MeshEdit(checkout, changes)
 
 
 def _fetch_change(
-    checkout: Checkout, name: str, was: Pin | None, remote: str, commit: str | None
+    checkout: Checkout, name: str, old_pin: Pin | None, remote: str, commit: str | None
 ) -> CatalogueChange:
     """Fetch a catalogue and compare it with the vendored copy."""
     for refusal in check_remote(remote, At(FILE)):
@@ -134,14 +134,14 @@ def _fetch_change(
     fetched = fetch_catalogue(remote, commit)
     if fetched.refusals:
         raise CatalogueRefusedError(fetched)
-    changes, summary = _moved(checkout, name, was, remote, fetched)
+    changes, summary = _diff_vendored(checkout, name, old_pin, remote, fetched)
     after = checkout.with_files(changes)
-    refusals, planned = _outcome(checkout, after, (f"catalogue/{name}/", FILE))
+    refusals, planned = _evaluate_change(checkout, after, (f"catalogue/{name}/", FILE))
     return CatalogueChange(changes, after, replace(summary, planned=planned, record=checkout.where), refusals)
 
 
-def _outcome(
-    before: Checkout, after: Checkout, own: tuple[str, ...]
+def _evaluate_change(
+    before: Checkout, after: Checkout, prefixes: tuple[str, ...]
 ) -> tuple[list[Refusal], MeshPlan | None]:
     """Return the refusals that are new or under `prefixes`, and the plan if both checkouts resolve."""
     old, earlier = before.resolve()
@@ -151,7 +151,7 @@ def _outcome(
         return [
             each
             for each in refusals
-            if (each.code, each.subject) not in known or each.at.file.startswith(own)
+            if (each.code, each.subject) not in known or each.at.file.startswith(prefixes)
         ], None
     new, refusals = replace(after, record=old.record).resolve()
     return [], None if refusals else plan_mesh(old, new)
@@ -165,8 +165,8 @@ def _read_pins(checkout: Checkout) -> dict[str, Pin]:
     return {name: Pin(each["from"], each["commit"], each["sha256"]) for name, each in (value or {}).items()}
 
 
-def _moved(
-    checkout: Checkout, name: str, was: Pin | None, remote: str, fetched: CatalogueCommit
+def _diff_vendored(
+    checkout: Checkout, name: str, old_pin: Pin | None, remote: str, fetched: CatalogueCommit
 ) -> tuple[dict[str, bytes | None], VendorResult]:
     """Return the file changes that vendor `fetched` (None removes a file), and their summary."""
     before, pin = vendored_files(checkout.files, name), pin_of(remote, fetched)
@@ -174,12 +174,12 @@ def _moved(
         (path, f"catalogue/{name}/{path}", action) for path, action in changed_paths(before, fetched.files)
     ]
     changed: dict[str, bytes | None] = {path: fetched.files.get(inside) for inside, path, _ in differing}
-    if pin != was:
+    if pin != old_pin:
         with edit_errors(FILE):
             changed[FILE] = with_pin(checkout.files.get(FILE, b""), name, pin)
     lines, left = diff(before, fetched.files, name)
     files = [(path, action) for _, path, action in differing]
-    commit = was.commit if was else None
+    commit = old_pin.commit if old_pin else None
     return changed, VendorResult(
         name=name,
         remote=remote,

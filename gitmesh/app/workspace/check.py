@@ -10,8 +10,8 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import logger
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clear_passwords import passwords_in_clear
-from gitmesh.app.workspace.git_hints import ignored_by_git, irreversible_refusals, with_history
+from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
+from gitmesh.app.workspace.git_hints import gitignore_warnings, irreversible_refusals, with_history
 from gitmesh.app.workspace.mesh_warnings import mesh_warnings
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution
@@ -29,10 +29,10 @@ class CheckedMesh(Struct, frozen=True):
         """Return all warnings. For a `working_tree`, these include mesh files that git ignores."""
         found = self.checkout.warnings  # also if the mesh is refused: an ignored file may be the cause
         if working_tree:
-            found += tuple(ignored_by_git(self.checkout))
+            found += tuple(gitignore_warnings(self.checkout))
         if not self.refusals:
             found = sort_refusals([*found, *mesh_warnings(self.checkout, self.resolution)])
-        return found + passwords_in_clear(self.checkout.mesh)
+        return found + plaintext_password_warnings(self.checkout.mesh)
 
 
 def check_checkout(checkout: Checkout) -> CheckedMesh:

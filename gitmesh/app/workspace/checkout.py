@@ -50,11 +50,11 @@ class Checkout(Struct, frozen=True):
         found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
         return resolution, sort_refusals([*self.refused, *found])
 
-    def deployed(self) -> str | None:
+    def deployed_commit(self) -> str | None:
         """Return the deployed commit as last fetched, or None before the first deploy."""
         return None if self.record is EMPTY else approved_commit(self.folder, self.mesh.branch)
 
-    def fetched(self, otherwise: str = "") -> Checkout:
+    def fetched(self, failure_note: str = "") -> Checkout:
         """Fetch origin and return a copy with its current record; deploys happen after a clone's push.
 
         If the fetch fails, keep the record and append `failure_note` to `where`.
@@ -63,11 +63,11 @@ class Checkout(Struct, frozen=True):
         if "mesh.yaml" in mesh.broken or not _has_origin(folder):
             return self
         if not fetch_deployed(folder, mesh.branch):
-            return replace(self, where=self.where + otherwise, fetch_failed=True)
+            return replace(self, where=self.where + failure_note, fetch_failed=True)
         record, where = last_record(folder, mesh.branch, mesh.id)
         return replace(self, record=record, where=where)
 
-    def with_settings(self) -> Checkout:
+    def require_settings(self) -> Checkout:
         """Return this checkout, or raise CommandError if mesh.yaml is invalid."""
         if "mesh.yaml" in self.mesh.broken:
             raise CommandError("mesh.yaml is invalid; nothing was written", "gitmesh check")
@@ -104,14 +104,14 @@ def open_mesh(
     Reads `revision`, the index if `staged`, or else the working tree. Uncommitted trees with unreadable files
     log a warning; a caller that reports all refusals itself passes `quiet`.
     """
-    folder = _top(repo, revision)
+    folder = _find_mesh_folder(repo, revision)
     tree = open_staged(folder) if staged else open_tree(folder, revision)
     cache = Cache.of(folder)
     mesh, refused = load(tree.files, cache, tree.refusals)
     cache.keep()
     record, where = last_record(folder, mesh.branch, mesh.id)
     if record is EMPTY:
-        where += _unchecked(folder, mesh, tree.files)
+        where += _missing_record_note(folder, mesh, tree.files)
     if revision is None and not staged:
         unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
         refused = [*refused, *map(unmerged_refusal, unmerged(folder, unmarked))]
@@ -141,7 +141,7 @@ def report_unreadable_files(checkout: Checkout) -> None:
         logger.warning("cannot load %s; results may be incomplete", names, extra={UNREADABLE: checkout})
 
 
-def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
+def _missing_record_note(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
     """Return a note on the checks that need a record, or "" if the mesh cannot be deployed yet.
 
     The note gives a refspec, because a plain `git fetch` is not enough in CI's single-branch clones.
@@ -156,32 +156,32 @@ def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
 
 
 def _has_origin(folder: Path) -> bool:
-    from gitmesh.app.workspace.local_git import origin_of  # imported late because few checks need it
+    from gitmesh.app.workspace.local_git import clone_origin_url  # imported late because few checks need it
 
-    return (folder / ".git").exists() and origin_of(folder) is not None
+    return (folder / ".git").exists() and clone_origin_url(folder) is not None
 
 
-def mesh_around() -> Path | None:
+def find_enclosing_mesh() -> Path | None:
     """Return the nearest directory with a mesh.yaml, searching upward from the current one."""
-    return _first_mesh((Path(), *Path().resolve().parents))
+    return _first_mesh_folder((Path(), *Path().resolve().parents))
 
 
-def _first_mesh(folders: Iterable[Path]) -> Path | None:
+def _first_mesh_folder(folders: Iterable[Path]) -> Path | None:
     return next((each for each in folders if (each / "mesh.yaml").is_file()), None)
 
 
-def _top(repo: Path | None, revision: str | None) -> Path:
+def _find_mesh_folder(repo: Path | None, revision: str | None) -> Path:
     """Return `repo` or the nearest directory with a mesh.yaml. With `revision`, accept a bare repository."""
     folders = (Path(), *Path().resolve().parents) if repo is None else (repo,)
-    if found := _first_mesh(folders):
+    if found := _first_mesh_folder(folders):
         return found
     if revision is not None:
         return folders[0]
     for folder in folders:
         for other in sorted(folder.glob("[Mm]esh.y*ml")):
             if other.name != "mesh.yaml":
-                mend = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
-                raise CommandError(f"{other} must be named mesh.yaml", mend)
+                fix = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
+                raise CommandError(f"{other} must be named mesh.yaml", fix)
         if (folder / "approval.json").is_file():
             raise CommandError(
                 "this is the deploy branch, which only `gitmesh deploy` writes", "git switch main"

@@ -20,27 +20,27 @@ _NAME = re.compile(r"(?:[a-z]{1,15}(?:[0-9]{1,3})?(?:[.@-]|\Z))*")
 """A word, host name or email address. Most values match, which avoids loading the importer's patterns."""
 
 
-def passwords_in_clear(mesh: Mesh) -> tuple[Refusal, ...]:
+def plaintext_password_warnings(mesh: Mesh) -> tuple[Refusal, ...]:
     """Return a warning for each value whose name or form suggests a secret, without quoting its line."""
     found: dict[At, Refusal] = {}
-    for module, node, values, at in _given(mesh):
+    for module, node, values, at in _value_maps(mesh):
         requires = mesh.modules[module].requires if module in mesh.modules else {}
         for key, value in values.items():
             if key in requires and is_handed(requires[key]):
                 continue
-            if any(_is_password(*each) for each in _texts(key, value)):
+            if any(_is_password(*each) for each in _named_scalars(key, value)):
                 place = replace(at.child(key), shown=False)
-                found.setdefault(place, _warning(module, node, key, place))
-    return sort_refusals([*found.values(), *_in_modules(mesh)])
+                found.setdefault(place, _password_warning(module, node, key, place))
+    return sort_refusals([*found.values(), *_environment_warnings(mesh)])
 
 
-def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
+def _environment_warnings(mesh: Mesh) -> Iterator[Refusal]:
     """Yield warnings for literal passwords in the environment variables of the mesh's own modules."""
     for module in (each for each in mesh.modules.values() if each.at.file.startswith("modules/")):
         for spot in (each for each in module.texts if each.at.keys[-2:-1] == ("env",)):
             name = str(spot.at.keys[-1])
             match spot.text:
-                case (str(text),) if name not in module.exceptions and _is_written_out(name, text):
+                case (str(text),) if name not in module.exceptions and _is_literal_password(name, text):
                     yield module_refusal(
                         module,
                         Code.SECRET_EXPOSED,
@@ -52,13 +52,13 @@ def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
 
 
 @cache  # many modules have the same variables
-def _is_written_out(name: str, text: str) -> bool:
+def _is_literal_password(name: str, text: str) -> bool:
     if "://" in text:
         return _LOGIN.search(text) is not None
     return ends_as_secret(name) and is_secret(name, text) and not is_reference(text)
 
 
-def _given(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At]]:
+def _value_maps(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At]]:
     """Yield (module, node, values, location) for each map of values. Shared values have no node."""
     for each in mesh.assignments.values():
         yield each.module, None if each.spread else each.node, each.values, each.at.child("values")
@@ -68,12 +68,12 @@ def _given(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At
             yield module, None, values, layers.at.child("labels", label)
 
 
-def _texts(name: str, value: Json) -> Iterator[tuple[str, str]]:
+def _named_scalars(name: str, value: Json) -> Iterator[tuple[str, str]]:
     """Yield (nearest key, text) for each scalar in a nested value."""
     if isinstance(value, dict):
-        yield from (text for key, each in value.items() for text in _texts(key, each))
+        yield from (text for key, each in value.items() for text in _named_scalars(key, each))
     elif isinstance(value, list):
-        yield from (text for each in value for text in _texts(name, each))
+        yield from (text for each in value for text in _named_scalars(name, each))
     elif value is not None:
         yield name, str(value)
 
@@ -88,7 +88,7 @@ def _is_password(name: str, text: str) -> bool:
     return holds_password(text)
 
 
-def _warning(module: str, node: str | None, key: str, at: At) -> Refusal:
+def _password_warning(module: str, node: str | None, key: str, at: At) -> Refusal:
     return Refusal(
         Code.SECRET_EXPOSED,
         f"{module}@{node}.{key}" if node else f"{module}.{key}",

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.workspace.local_git import (
-    origin_of,
+    clone_origin_url,
     state_folder,
 )
 from gitmesh.repo.git.run import Access
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from gitmesh.deploy.remote_state import Origin, RemoteState
 
 
-def access_from(folder: Path, credentials: Path | None) -> Access:
+def operator_access(folder: Path, credentials: Path | None) -> Access:
     """Return git access that uses the `credentials` file and the credential helpers of `folder`."""
     return Access(credentials=credentials and credentials.absolute(), helpers=folder)
 
@@ -35,15 +35,15 @@ def open_origin(
     from gitmesh.deploy.remote_state import Origin
 
     folder = repo or Path()
-    own = state_folder(folder)
-    if own is None:
+    state = state_folder(folder)
+    if state is None:
         raise CommandError(f"{folder.resolve()} is not a clone of the mesh repository", "git clone URL")
-    url = url or origin_of(folder)
+    url = url or clone_origin_url(folder)
     if url is None:
         raise CommandError(f"{folder.resolve()} has no remote `origin`", "git remote add origin URL")
-    access = access_from(folder, credentials)
+    access = operator_access(folder, credentials)
     return Origin(
-        cache=own / "origin.git",
+        cache=state / "origin.git",
         url=url,
         now=now,
         access=access,
@@ -53,14 +53,14 @@ def open_origin(
 
 
 @contextmanager
-def look_at_origin(folder: Path) -> Iterator[RemoteState]:
+def fetch_origin_state(folder: Path) -> Iterator[RemoteState]:
     """Fetch and yield origin's current state, holding the lock on the cache.
 
     Raises CommandError, VerificationError and RepoError.
     """
     origin = open_origin(folder, None, None, int(time.time()), restored=False)
-    with origin.in_turn():
-        yield origin.look(readers=False)
+    with origin.lock():
+        yield origin.fetch_state(readers=False)
 
 
 @contextmanager

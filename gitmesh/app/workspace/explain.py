@@ -14,7 +14,7 @@ from gitmesh.app.errors import (
     unknown_name_error,
 )
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clear_passwords import passwords_in_clear
+from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks_of, explain_requirements
@@ -29,48 +29,52 @@ def explain_subject(
     UsageError for an unknown name, and CommandError if the module itself is invalid.
     """
     resolution, refusals = checkout.resolve()
-    assignment, requirement, field = _named(checkout.mesh, subject, refusals)
+    assignment, requirement, field = _parse_subject(checkout.mesh, subject, refusals)
     if checkout.mesh.broken:
         return None, refusals
     found = explain_requirements(resolution, checkout.record, assignment, requirement)
     if requirement is not None and field is not None:
         parts = (*found[0].parts, *asks_of(resolution, assignment, requirement))
-        found = (_only(replace(found[0], parts=parts), field, refusals),)
-    found = _without_passwords(checkout.mesh, assignment, found)
+        found = (_select_field(replace(found[0], parts=parts), field, refusals),)
+    found = _mask_passwords(checkout.mesh, assignment, found)
     ids = {assignment, *(each.id for each in found)}
     return found, [each for each in refusals if each.subject in ids]
 
 
-def _without_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) -> tuple[Explanation, ...]:
+def _mask_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) -> tuple[Explanation, ...]:
     """Mask every field that contains a value that `check` reports as a plaintext password."""
     assigned = mesh.assignments[assignment]
     layers = mesh.values.get(assigned.module)
     given = [assigned.values, *((layers.mesh, *layers.labels.values()) if layers else ())]
-    warned = {each.subject for each in passwords_in_clear(mesh)}
+    warned = {each.subject for each in plaintext_password_warnings(mesh)}
     hidden = {
         text
         for values in given
         for key, value in values.items()
         if warned & {f"{assignment}.{key}", f"{assigned.module}.{key}"}
-        for text in _texts(value)
+        for text in _scalar_texts(value)
     }
 
     def shown(part: FieldExplanation) -> FieldExplanation:
-        tells = any(each in text for text in _texts(part.value) for each in hidden)
-        return replace(part, value="********") if tells else part
+        leaks = any(each in text for text in _scalar_texts(part.value) for each in hidden)
+        return replace(part, value="********") if leaks else part
 
     return tuple(replace(row, parts=tuple(map(shown, row.parts))) for row in rows)
 
 
-def _texts(value: Json) -> list[str]:
+def _scalar_texts(value: Json) -> list[str]:
     if isinstance(value, dict | list | tuple):
         return [
-            text for each in (value.values() if isinstance(value, dict) else value) for text in _texts(each)
+            text
+            for each in (value.values() if isinstance(value, dict) else value)
+            for text in _scalar_texts(each)
         ]
     return [] if value in (None, "") else [str(value)]
 
 
-def _named(mesh: Mesh, subject: str, refusals: Collection[Refusal]) -> tuple[str, str | None, str | None]:
+def _parse_subject(
+    mesh: Mesh, subject: str, refusals: Collection[Refusal]
+) -> tuple[str, str | None, str | None]:
     """Split `subject` into a known assignment, an optional requirement and an optional field."""
     assignment, _, rest = subject.partition(".")
     requirement, _, field = rest.partition(".")
@@ -88,7 +92,7 @@ def _named(mesh: Mesh, subject: str, refusals: Collection[Refusal]) -> tuple[str
     return assignment, requirement or None, field or None
 
 
-def _only(row: Explanation, field: str, refusals: Collection[Refusal]) -> Explanation:
+def _select_field(row: Explanation, field: str, refusals: Collection[Refusal]) -> Explanation:
     """Return the explanation with only `field`. Raises UsageError if the field is unknown."""
     names = [each.name for each in row.parts]
     if field not in names:

@@ -27,31 +27,31 @@ def add_assignment_headings(draft: AssignmentDraft, module: Module) -> None:
         ("holds",): dict.fromkeys(module.seats, "seat"),
         ("pins",): {each.name: each.contract for each in requires if is_pinnable(each)},
         ("uses",): {each.name: "optional" for each in requires if each.optional},
-        ("values",): _values(mesh, module),
+        ("values",): _value_headings(mesh, module),
         ("place",): {each.name: each.contract for each in placed},
         ("grants",): dict.fromkeys(possible_grants(module), "grant"),
         (): once,
     }
-    _head(draft, {keys: names for keys, names in sections.items() if names})
+    _add_headings(draft, {keys: names for keys, names in sections.items() if names})
 
 
 def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
     """Add headings to a module's shared values file, for the mesh and each label of its nodes."""
     mesh = draft.checkout.mesh
-    values = {key: about for key, about in _values(mesh, module).items() if "." not in key}
+    values = {key: about for key, about in _value_headings(mesh, module).items() if "." not in key}
     on = {each.node for each in draft.checkout.assignments_of(module.name)}
     labels = sorted({label for node in mesh.nodes.values() if node.name in on for label in node.labels})
-    _head(draft, {("mesh",): values, **{("labels", label): values for label in labels}})
+    _add_headings(draft, {("mesh",): values, **{("labels", label): values for label in labels}})
 
 
-def _head(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Mapping[str, str]]) -> None:
+def _add_headings(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Mapping[str, str]]) -> None:
     if release_to_record(draft.checkout.mesh.gitmesh):  # 0.1.0 refuses empty sections
         with edit_errors(draft.path):
             for keys, names in sections.items():
                 draft.blob = with_headings(draft.blob, keys, names)
 
 
-def _values(mesh: Mesh, module: Module) -> dict[str, str]:
+def _value_headings(mesh: Mesh, module: Module) -> dict[str, str]:
     found = {}
     for key, schema in value_schemas(mesh, module).items():
         handed = is_handed(module.requires[key.partition(".")[0]])

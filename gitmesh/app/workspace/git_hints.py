@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.app.workspace.behind_main import catch_up
+from gitmesh.app.workspace.behind_main import rebase_command
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY
@@ -26,36 +26,38 @@ from gitmesh.repo.git.tree import Tree, ignored, open_tree, unadded
 from gitmesh.repo.load.commit import load
 
 _NAME = re.compile(rb"(?m)^module:.*")
-_HELD = {Code.NAME_HELD, Code.PLACE_HELD, Code.PORT_HELD, Code.IDENTITY_HELD}
+_CLAIM_CODES = {Code.NAME_HELD, Code.PLACE_HELD, Code.PORT_HELD, Code.IDENTITY_HELD}
 """Refusals for two claims on one resource, in which the later claimant is at fault."""
-_TRIED = 8
+_MAX_REVERT_TRIALS = 8
 """The number of changed files to try reverting. Each trial resolves the whole mesh."""
 
 
 def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
     """Improve the refusals and their fixes using the latest commits, the deployed commit and main."""
-    held = {each.code for each in refusals} & _HELD
-    earlier = _earlier(checkout) if held or any(each.missing for each in refusals) else []
+    held = {each.code for each in refusals} & _CLAIM_CODES
+    earlier = _earlier_trees(checkout) if held or any(each.missing for each in refusals) else []
     if held and earlier:
-        resolution = resolve(checkout.mesh, checkout.record, _undisputed(checkout, earlier))
+        resolution = resolve(checkout.mesh, checkout.record, _undisputed_mesh(checkout, earlier))
         refusals = sort_refusals([*checkout.refused, *resolution.refusals])
-    answered = (_with_usual_name(_moving(each, checkout), checkout) for each in refusals)
-    return tuple(_for_branch(_restoring(each, checkout.files, earlier), checkout) for each in answered)
+    answered = (_with_default_name_fix(_with_plain_mv(each, checkout), checkout) for each in refusals)
+    return tuple(
+        _with_rebase_fix(_with_restore_fix(each, checkout.files, earlier), checkout) for each in answered
+    )
 
 
-def _undisputed(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
+def _undisputed_mesh(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
     """Return the first mesh without conflicting claims: main, which may be deployed, then `earlier`."""
     trees = list(earlier)
     with suppress(RepoError):
         trees.insert(0, open_tree(checkout.folder, "refs/remotes/origin/main"))
     for tree in trees:
         mesh = load(tree.files)[0]
-        if _HELD.isdisjoint(each.code for each in resolve(mesh, checkout.record).refusals):
+        if _CLAIM_CODES.isdisjoint(each.code for each in resolve(mesh, checkout.record).refusals):
             break
     return mesh
 
 
-def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
+def _with_plain_mv(refusal: Refusal, checkout: Checkout) -> Refusal:
     """Replace `git mv` with `mv` in the fixes for an untracked file, which git cannot move."""
     command = next((each.command for each in refusal.answers if each.command), "")
     if (
@@ -69,7 +71,7 @@ def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
     return replace(refusal, answers=tuple(answers))
 
 
-def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
+def _with_default_name_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
     """Add a fix that sets the default public name, unless the assignment is deployed and has a name."""
     id_, _, key = refusal.subject.partition(".")
     assignment = checkout.mesh.assignments.get(id_)
@@ -82,13 +84,13 @@ def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
     return replace(refusal, answers=(usual, *refusal.answers))
 
 
-def _earlier(checkout: Checkout) -> list[Tree]:
+def _earlier_trees(checkout: Checkout) -> list[Tree]:
     """Return the previous and the deployed tree, if they exist and differ from the checkout."""
     last = checkout.commit or "HEAD"
     trees = []
     for choices in (
         (last, f"{last}^"),
-        (checkout.deployed() or "origin/main",),
+        (checkout.deployed_commit() or "origin/main",),
     ):
         with suppress(RepoError):
             other = (
@@ -99,7 +101,7 @@ def _earlier(checkout: Checkout) -> list[Tree]:
     return trees
 
 
-def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[Tree]) -> Refusal:
+def _with_restore_fix(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[Tree]) -> Refusal:
     """Add a fix that restores removed files. Renamed files are skipped to avoid duplicates."""
     for tree in earlier if refusal.missing else ():
         if refusal.code is Code.MODULE_UNKNOWN and (names := _renamed_module(refusal, files, tree.files)):
@@ -119,7 +121,9 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
             # The module existed, so its name is not a typo, and a similar name is a different service.
             guess = refusal.code is Code.MODULE_UNKNOWN
             rest = (each for each in refusal.answers if not (guess and each.is_spelling_guess))
-            return replace(refusal, answers=(Fix("restore the removed files", _restore(tree, *gone)), *rest))
+            return replace(
+                refusal, answers=(Fix("restore the removed files", _restore_command(tree, *gone)), *rest)
+            )
     return refusal
 
 
@@ -138,17 +142,17 @@ def _renamed_module(
     return pairs.pop() if len(pairs) == 1 else None
 
 
-def _restore(tree: Tree, *paths: str) -> str:
+def _restore_command(tree: Tree, *paths: str) -> str:
     return shlex.join(("git", "restore", f"--source={str(tree.commit)[:12]}", "--", *paths))
 
 
-def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refusal, ...]:
+def with_revert_fixes(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refusal, ...]:
     """Add a fix that reverts one file, if a trial shows that it ends the refusal and causes no other.
 
     Deployed changes are never reverted.
     """
-    earlier, files = _earlier(checkout), checkout.files
-    if checkout.deployed() not in (None, *(each.commit for each in earlier)):
+    earlier, files = _earlier_trees(checkout), checkout.files
+    if checkout.deployed_commit() not in (None, *(each.commit for each in earlier)):
         return tuple(refusals)
     changed = [
         (number, path)
@@ -157,20 +161,20 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
         if tree.files[path] != files[path] != earlier[-1].files.get(path)
     ]
     named = {each.at.file for each in refusals}
-    changed = sorted(changed, key=lambda each: each[1] not in named)[:_TRIED]
-    known = set(map(_identity, checkout.resolve()[1]))
+    changed = sorted(changed, key=lambda each: each[1] not in named)[:_MAX_REVERT_TRIALS]
+    known = set(map(_refusal_key, checkout.resolve()[1]))
 
     @cache
     def left(number: int, path: str) -> set[tuple[Code, str]]:
         trial = checkout.with_files({path: earlier[number].files[path]})
-        return set(map(_identity, trial.resolve()[1]))
+        return set(map(_refusal_key, trial.resolve()[1]))
 
     def answered(refusal: Refusal) -> Refusal:
-        key = _identity(refusal)
+        key = _refusal_key(refusal)
         # During a merge, the earlier file lacks all changes from the other side.
         for number, path in changed if key in known and refusal.code is not Code.FILE_CONFLICT else ():
             if left(number, path) <= known - {key}:
-                command = _restore(earlier[number], path)
+                command = _restore_command(earlier[number], path)
                 back = Fix(f"revert all changes to {path}", command, cost=Cost.DISCARDS_TEXT)
                 return replace(refusal, answers=(*refusal.answers, back))
         return refusal
@@ -178,19 +182,19 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
     return tuple(map(answered, refusals))
 
 
-def _identity(refusal: Refusal) -> tuple[Code, str]:
+def _refusal_key(refusal: Refusal) -> tuple[Code, str]:
     """Return a key to compare refusals. A trial may blame either claimant, so claims omit the subject."""
-    return refusal.code, "" if refusal.code in _HELD else refusal.subject
+    return refusal.code, "" if refusal.code in _CLAIM_CODES else refusal.subject
 
 
-def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
+def _with_rebase_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
     """Put a rebase before the fixes if they concern files that only main has changed or removed."""
     differ = {path for path, blob in checkout.on_branch.items() if blob != checkout.files.get(path)}
     edits = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put | Drop))
     is_removed = any(fnmatch.filter(differ - checkout.files.keys(), each) for each in refusal.missing)
     if not is_removed and differ.isdisjoint({refusal.at.file, *(each.at.file for each in edits if each.at)}):
         return refusal
-    rebase = catch_up(checkout.folder, checkout.on_branch)
+    rebase = rebase_command(checkout.folder, checkout.on_branch)
 
     def later(answer: Fix) -> Fix:
         # gitmesh commands detect a missing rebase, but git would restore a file that still exists.
@@ -207,7 +211,7 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
 
     `merged` means that the files are a branch merged with the deployed commit.
     """
-    deployed = checkout.deployed()
+    deployed = checkout.deployed_commit()
     if deployed is None:
         return ()
     from gitmesh.deploy.irreversible import find_reversals  # imported late: it loads the signature code
@@ -216,45 +220,47 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
     return find_reversals(checkout.folder, deployed, tip, checkout.mesh, checkout.files)
 
 
-def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
+def gitignore_warnings(checkout: Checkout) -> Iterator[Refusal]:
     """Yield a warning for each mesh file that git ignores."""
-    for path in _read_among(checkout, ignored(checkout.folder)):
+    for path in _mesh_files_among(checkout, ignored(checkout.folder)):
         add = Fix("add the file if it contains no secrets", shlex.join(("git", "add", "-f", path)))
         message = "git ignores this file, so it would not be committed or deployed"
         yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
 
 
-def not_added(checkout: Checkout) -> Iterator[Refusal]:
+def untracked_warnings(checkout: Checkout) -> Iterator[Refusal]:
     """Yield a warning if a deployed mesh has untracked files.
 
     After a move, `git commit -a` would commit only the removal.
     """
     if checkout.commit is not None or checkout.record is EMPTY:
         return
-    if (paths := _read_among(checkout, unadded(checkout.folder))) and checkout.deployed():
+    if (paths := _mesh_files_among(checkout, unadded(checkout.folder))) and checkout.deployed_commit():
         more = f" (along with {len(paths) - 1} more)" if paths[1:] else ""
         message = f"this file is part of the mesh but is untracked{more}, so `git commit -a` would omit it"
-        add = Fix("add the untracked files if they contain no plaintext secrets", _add(checkout, paths))
+        add = Fix(
+            "add the untracked files if they contain no plaintext secrets", _git_add_command(checkout, paths)
+        )
         yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
 
 
-def add_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
+def stage_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
     """Return the command that stages an edit without unrelated files, which may hold secrets.
 
     A mesh that was never deployed is staged whole. `written` files are staged even if their module is
     invalid.
     """
     new = [] if checkout.record is EMPTY else unadded(checkout.folder)
-    read = sorted({*_read_among(checkout, new), *{*written}.intersection(new)})
-    return "git add -A" if len(read) == len(new) else f"git add -u && {_add(checkout, read)}"
+    read = sorted({*_mesh_files_among(checkout, new), *{*written}.intersection(new)})
+    return "git add -A" if len(read) == len(new) else f"git add -u && {_git_add_command(checkout, read)}"
 
 
-def _add(checkout: Checkout, paths: Iterable[str]) -> str:
+def _git_add_command(checkout: Checkout, paths: Iterable[str]) -> str:
     is_below = checkout.folder.resolve() in Path.cwd().parents
     return shlex.join(("git", "add", *(f":/{each}" if is_below else each for each in paths)))
 
 
-def _read_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
+def _mesh_files_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
     """Return the `paths` that the mesh reads, without stray files such as a `.env` beside a module."""
     named = {
         f"{folder}/{name}"

@@ -7,10 +7,10 @@ import subprocess
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from gitmesh.repo.git.run import environment, in_repository
+from gitmesh.repo.git.run import environment, git_command_for
 
 
-def origin_of(folder: Path) -> str | None:
+def clone_origin_url(folder: Path) -> str | None:
     """Return the URL of the clone's remote `origin`, or None if it has none."""
     return git_output(folder, "remote", "get-url", "origin")
 
@@ -28,7 +28,7 @@ def remembered_host(folder: Path, key: str) -> str | None:
     return git_output(folder, "config", "--local", "--get", f"gitmesh.{key}.host")
 
 
-def uncommitted(folder: Path, *paths: str) -> bool:
+def has_uncommitted(folder: Path, *paths: str) -> bool:
     """Return whether a file at or below one of `paths` is new or changed."""
     return (
         git_output(folder, "--no-optional-locks", "status", "--porcelain", "-unormal", "--", *paths)
@@ -47,7 +47,9 @@ def versions_since(folder: Path, added: str, path: str) -> list[bytes]:
 
     The list is empty if `added` has uncommitted changes.
     """
-    first = None if uncommitted(folder, added) else git_output(folder, "rev-list", "-1", "HEAD", "--", added)
+    first = (
+        None if has_uncommitted(folder, added) else git_output(folder, "rev-list", "-1", "HEAD", "--", added)
+    )
     if first is None:
         return []
     later = git_output(folder, "rev-list", "--reverse", f"{first}..HEAD", "--", path) or ""
@@ -59,7 +61,7 @@ def committed_text(folder: Path, commit: str, path: str) -> str:
     return git_output(folder, "cat-file", "blob", f"{commit}:{path}") or ""
 
 
-def seen_at_origin(folder: Path, branch: str) -> str | None:
+def last_seen_commit(folder: Path, branch: str) -> str | None:
     """Return the last fetched commit of origin's branch, or the previous one after a forced update."""
     ref = f"refs/remotes/origin/{branch}"
     last = git_output(folder, "reflog", "show", "-1", "--format=%gs", ref, "--") or ""
@@ -93,7 +95,7 @@ def stage_with_rotations(folder: Path, written: Collection[str]) -> bool:
     Both belong in one commit: without the requests old secrets keep working, and the requests alone give the
     new secrets to the party being revoked. If staging fails, `status` reports the files.
     """
-    pending = uncommitted(folder, "rotations.yaml", "rotations.d")
+    pending = has_uncommitted(folder, "rotations.yaml", "rotations.d")
     return pending and bool(
         git_output(folder, "update-index", "--verbose", "--add", "--remove", "--", *written)
     )
@@ -107,6 +109,6 @@ def state_folder(folder: Path) -> Path | None:
 
 def git_output(folder: Path, *arguments: str) -> str | None:
     """Run git and return its stripped output, or None if it fails or prints nothing."""
-    command = [*in_repository(folder), *arguments]
+    command = [*git_command_for(folder), *arguments]
     done = subprocess.run(command, env=environment(None), capture_output=True, text=True, check=False)
     return (done.stdout.strip() or None) if done.returncode == 0 else None

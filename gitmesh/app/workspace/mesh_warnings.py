@@ -6,23 +6,28 @@ import time
 from contextlib import suppress
 
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.git_hints import not_added
-from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
+from gitmesh.app.workspace.git_hints import untracked_warnings
+from gitmesh.catalogue.literals import (
+    MeshLiterals,
+    hard_coded_refusals,
+    literal_warnings,
+    mesh_specific_names,
+)
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
-from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
+from gitmesh.core.definition.unused import consumed_fields, enforced_field_warnings
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
 from gitmesh.core.resolve.checks import unread_handed_warnings
-from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
+from gitmesh.core.resolve.grants import name_server_warnings, public_address_warnings, unsafe_place_warnings
 from gitmesh.core.resolve.mass_removal import removed_node_warnings
-from gitmesh.core.resolve.requirement_renames import fallen_out_of_use
+from gitmesh.core.resolve.requirement_renames import unused_data_warnings
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.repo.git.history import files_at
-from gitmesh.repo.git.log import ever_had
+from gitmesh.repo.git.log import history_contains
 from gitmesh.repo.git.run import RepoError
 
 
@@ -30,32 +35,35 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     """Return warnings about assigned modules and their placement, because no deploy step runs the lint."""
     mesh = resolution.mesh
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
-    names, own = {mesh.name, *mesh.nodes}, given_names(mesh)
-    found = [*public_address_warnings(mesh), *own_folder_warnings(mesh), *name_server_warnings(mesh)]
+    names, own = {mesh.name, *mesh.nodes}, mesh_specific_names(mesh)
+    found = [*public_address_warnings(mesh), *unsafe_place_warnings(mesh), *name_server_warnings(mesh)]
     found += removed_node_warnings(mesh, checkout.record)
     found += left_data_warnings(mesh, checkout.record)
     found += paused_target_warnings(mesh, checkout.record, int(time.time()))
-    found += fallen_out_of_use(mesh, checkout.record)
+    found += unused_data_warnings(mesh, checkout.record)
     found += unread_handed_warnings(mesh, resolution.secrets)
-    found += map(_replay_warning, replayed_handed(checkout))
-    found += not_added(checkout)
+    found += map(_replay_warning, replayed_handed_files(checkout))
+    found += untracked_warnings(checkout)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [
             *provision_warnings(module),
-            *needed_yet_unused(module, consumed),
+            *enforced_field_warnings(module, consumed),
             *unpublished_upstreams(module),
             *podman_warnings(module),
         ]
         found += [each.refusal for each in (*image_flaws(module), *command_flaws(module)) if not each.sure]
         if module.at.file.startswith("modules/"):
-            written = list(written_out(module, names, own))
-            told = {each.at.of_value() for each in written}
-            found += [*written, *(each for each in literal_warnings(module, given) if each.at not in told)]
+            written = list(hard_coded_refusals(module, names, own))
+            reported = {each.at.of_value() for each in written}
+            found += [
+                *written,
+                *(each for each in literal_warnings(module, given) if each.at not in reported),
+            ]
     return [relocate_refusal(each, mesh.dropped_in) for each in found]
 
 
-def replayed_handed(checkout: Checkout) -> dict[str, bytes]:
+def replayed_handed_files(checkout: Checkout) -> dict[str, bytes]:
     """Return the deployed content, by path, of each handed file that was reverted to an earlier deploy.
 
     The vault never imports the same file twice (G6).
@@ -63,14 +71,14 @@ def replayed_handed(checkout: Checkout) -> dict[str, bytes]:
     paths = [f"handed/{name}.yaml" for name in checkout.mesh.handed]
     branch = f"refs/remotes/origin/{checkout.mesh.branch}"
     with suppress(RepoError):
-        if deployed := paths and checkout.deployed():
+        if deployed := paths and checkout.deployed_commit():
             blobs = files_at(checkout.folder, [f"{deployed}:{path}" for path in paths])
             return {
                 path: blob
                 for path, blob in zip(paths, blobs, strict=True)
                 if blob
                 and blob != checkout.files[path]
-                and ever_had(checkout.folder, branch, checkout.files[path])
+                and history_contains(checkout.folder, branch, checkout.files[path])
             }
     return {}
 

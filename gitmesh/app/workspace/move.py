@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
-from gitmesh.app.workspace.arguments import known_assignment, known_module, known_node
+from gitmesh.app.workspace.arguments import check_node_exists, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.app.workspace.save_edits import Edit, edit_errors
+from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
 from gitmesh.core.resolve.next_record import is_fixed_secret, with_content
@@ -16,47 +16,49 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 
 
-def move_assignment(checkout: Checkout, assignment: str, to: str) -> Edit:
+def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
     """Return the edit that moves an assignment. `to` is a node or the new assignment ID."""
     new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
     _check_move(checkout, assignment, new)
     changes = rename_in_files(checkout, {assignment: new})
-    return Edit(checkout, changes, [new], _to_do(checkout, checkout.with_files(changes), assignment, new))
+    return MeshEdit(
+        checkout, changes, [new], _move_notes(checkout, checkout.with_files(changes), assignment, new)
+    )
 
 
 def _check_move(checkout: Checkout, old: str, new: str) -> None:
     """Raise UsageError or CommandError if the assignment `old` cannot become `new`."""
     mesh = checkout.mesh
     module, _, node = new.partition("@")
-    known_node(mesh, node)
+    check_node_exists(mesh, node)
     if old == new:
         raise UsageError(f"{old} is already on `{node}`")
     if old not in mesh.assignments:
         if old not in checkout.record.assignments:
-            known_assignment(checkout, old)
+            require_assignment(checkout, old)
         if new not in mesh.assignments:
             raise UsageError(
                 f"{old} was removed, and {new} does not exist", f"gitmesh assign {module} {node}"
             )
         return
-    known_module(mesh, module)
+    require_module(mesh, module)
     if new in mesh.assignments:
         raise UsageError(
             f"`{module}` is already assigned to `{node}`, and a module can run only once per node"
         )
-    standing = mesh.assignments[old]
-    if standing.spread is not None:
+    assignment = mesh.assignments[old]
+    if assignment.spread is not None:
         raise CommandError(
-            f"{old} is defined by the spread {standing.at.file}\n  edit that file or the nodes' labels"
+            f"{old} is defined by the spread {assignment.at.file}\n  edit that file or the nodes' labels"
         )
 
 
-def rename_module(checkout: Checkout, old: str, new: str) -> Edit:
+def rename_module(checkout: Checkout, old: str, new: str) -> MeshEdit:
     """Return the edit that updates every reference to a renamed module, including its `module:` key."""
-    there, changes = f"modules/{new}/module.yaml", Changes()
-    if _module_of(checkout, there) == old:
-        with edit_errors(there):
-            changes[there] = put(checkout.files[there], ["module"], new)
+    definition_path, changes = f"modules/{new}/module.yaml", Changes()
+    if _read_module_key(checkout, definition_path) == old:
+        with edit_errors(definition_path):
+            changes[definition_path] = put(checkout.files[definition_path], ["module"], new)
     before, checkout = checkout, checkout.with_files(changes)
     mesh = checkout.mesh
     if new not in mesh.modules:
@@ -65,25 +67,25 @@ def rename_module(checkout: Checkout, old: str, new: str) -> Edit:
                 f"`{old}` is not a module, and this command does not rename nodes",
                 f"gitmesh node rename {old} {new}",
             )
-        if new in mesh.nodes and there not in checkout.files:
+        if new in mesh.nodes and definition_path not in checkout.files:
             ids = [id_ for id_ in mesh.assignments if module_of(id_) == old]
             id_ = ids[0] if len(ids) == 1 else f"{old}@NODE"
             raise UsageError(
                 f"to move `{old}` to the node `{new}`, specify its current node", f"gitmesh move {id_} {new}"
             )
         fix = (
-            f"gitmesh check  # shows the errors in {there}"
-            if there in checkout.files
+            f"gitmesh check  # shows the errors in {definition_path}"
+            if definition_path in checkout.files
             else f"git mv modules/{old} modules/{new}"
         )
         raise UsageError(
             f"module `{new}` does not exist yet\n  rename the module's folder and its `module:` key first",
             fix,
         )
-    names = assignment_renames(checkout, lambda id_: _renamed(id_, old, new))
+    names = assignment_renames(checkout, lambda id_: _rename_module_in_id(id_, old, new))
     changes |= rename_in_files(checkout, names)
     for path, blob in checkout.files.items():
-        if path.startswith("spreads/") and _module_of(checkout, path) == old:
+        if path.startswith("spreads/") and _read_module_key(checkout, path) == old:
             with edit_errors(path):
                 changes[path] = put(changes.get(path) or blob, ["module"], new)
     values = f"values/{old}.yaml"
@@ -91,7 +93,7 @@ def rename_module(checkout: Checkout, old: str, new: str) -> Edit:
         changes |= {values: None, f"values/{new}.yaml": checkout.files[values]}
     if not changes:
         raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
-    return Edit(
+    return MeshEdit(
         before,
         changes,
         list(names.values()),
@@ -99,25 +101,25 @@ def rename_module(checkout: Checkout, old: str, new: str) -> Edit:
     )
 
 
-def _module_of(checkout: Checkout, path: str) -> Json:
+def _read_module_key(checkout: Checkout, path: str) -> Json:
     """Return a file's `module` value, or None if it is missing or the file is unreadable."""
     value, _ = read(path, checkout.files.get(path, b""))
     return value.get("module") if isinstance(value, dict) else None
 
 
-def _renamed(id_: str, old: str, new: str) -> str:
+def _rename_module_in_id(id_: str, old: str, new: str) -> str:
     module, _, node = id_.partition("@")
     return f"{new}@{node}" if module == old else id_
 
 
-def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> Iterator[str]:
+def _directory_copy_notes(after: Checkout, old: str, new: str, directories: list[str]) -> Iterator[str]:
     """Yield notes on which directories to copy from where. The record accounts for unfinished moves."""
-    kept = after.resolve()[0].record.of(new)
-    known = any(each.as_ == kept.as_ for each in after.record.assignments.values())
+    recorded = after.resolve()[0].record.of(new)
+    known = any(each.as_ == recorded.as_ for each in after.record.assignments.values())
     by_node: dict[str, list[str]] = {}
     for name in directories:
-        if name in kept.moving:
-            by_node.setdefault(kept.moving[name].node, []).append(name)
+        if name in recorded.moving:
+            by_node.setdefault(recorded.moving[name].node, []).append(name)
         elif not known:
             by_node.setdefault(node_of(old), []).append(name)
     for node, names in by_node.items():
@@ -142,24 +144,26 @@ def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> It
         yield f"already on the new node: {', '.join(here)}"
 
 
-def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]:
+def _move_notes(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]:
     """Return notes on the manual steps of a move, such as copying data."""
     notes = ["the service keeps its identity, so its databases and logins are unchanged"]
-    node, there = node_of(old), node_of(new)
+    node, new_node = node_of(old), node_of(new)
     module = checkout.mesh.modules.get(module_of(new))
-    standing = checkout.mesh.assignments.get(old) or checkout.mesh.assignments[new]
-    if node == there or module is None:
+    assignment = checkout.mesh.assignments.get(old) or checkout.mesh.assignments[new]
+    if node == new_node or module is None:
         return notes
     requires = module.requires.values()
-    kept, now = checkout.record.of(old), after.mesh.assignments.get(new, standing)
-    unsaid = [
+    recorded, now = checkout.record.of(old), after.mesh.assignments.get(new, assignment)
+    unconfirmed = [
         name
         for name in with_content(module, checkout.mesh.contracts)
-        if standing.has_moved(name)
-        and not (kept.has_moved(name) or now.has_moved(name) or is_fixed_secret(module.requires[name]))
+        if assignment.has_moved(name)
+        and not (recorded.has_moved(name) or now.has_moved(name) or is_fixed_secret(module.requires[name]))
     ]
-    if unsaid:
-        notes.append(f"removed `moved` for {', '.join(unsaid)}: it referred to {node} and was not deployed")
+    if unconfirmed:
+        notes.append(
+            f"removed `moved` for {', '.join(unconfirmed)}: it referred to {node} and was not deployed"
+        )
     provisioners = [each.provisioner for each in module.provides.values() if each.provisioner is not None]
     stores = {each.at for each in provisioners if each.adapter == "vault"}
     directories = [
@@ -173,7 +177,7 @@ def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]
         )
         notes.append("gitmesh explain seat-break-glass")
     if directories:
-        notes += _to_bring(after, old, new, directories)
-    if standing.place:
-        notes.append(f"check that these paths and ports suit the new node: {', '.join(standing.place)}")
+        notes += _directory_copy_notes(after, old, new, directories)
+    if assignment.place:
+        notes.append(f"check that these paths and ports suit the new node: {', '.join(assignment.place)}")
     return notes

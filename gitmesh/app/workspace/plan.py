@@ -12,10 +12,10 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.check import check_checkout
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed
+from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed_files
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
-from gitmesh.repo.git.approved_commit import approved_commit, newest_main
+from gitmesh.repo.git.approved_commit import approved_commit, default_base_revision
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
 
@@ -65,7 +65,7 @@ def plan_checkout(
     Raises UnresolvedCommitError, CommandError and RepoError.
     """
     deployed = None if base else approved_commit(new.folder, new.mesh.branch)
-    base = base or deployed or ("origin/main" if new.commit else newest_main(new.folder))
+    base = base or deployed or ("origin/main" if new.commit else default_base_revision(new.folder))
     on_progress("reading base")
     old = replace(open_mesh(new.folder, base), where=new.where)
     on_progress("resolving base")
@@ -88,7 +88,9 @@ def plan_checkout(
         if warnings and not old.refused
         else set()
     )
-    if kept := {path: blob for path, blob in replayed_handed(new).items() if old.files.get(path) == blob}:
+    if kept := {
+        path: blob for path, blob in replayed_handed_files(new).items() if old.files.get(path) == blob
+    }:
         after = new.with_files(kept).resolve()[0]
     new_warnings = sort_refusals([each for each in warnings if (each.subject, each.message) not in known])
     return PlannedChange(old, new, plan_mesh(before, after), new_warnings)

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from gitmesh.app.workspace.arguments import is_pinnable, readable_node
+from gitmesh.app.workspace.arguments import is_pinnable, require_node
 from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.request_edits import rename_in_requests, with_entries
+from gitmesh.app.workspace.request_edits import rename_in_requests, request_changes
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of
@@ -38,27 +38,29 @@ def rename_in_files(
 
     Covers their own files, their consumers, the mesh's choices and secret requests. Raises CommandError.
     """
-    edited = _RepoEdit(checkout)
+    edited = _RenameEditor(checkout)
     for old, new in names.items():
-        if _has_to_say(checkout, old, new):
-            edited.assignment(old, new, node_of(new) in (node_of(old), (nodes or {}).get(node_of(old))))
-    edited.pins(names)
-    edited.sources(names, nodes or {})
+        if _needs_own_file(checkout, old, new):
+            edited.move_assignment_file(
+                old, new, node_of(new) in (node_of(old), (nodes or {}).get(node_of(old)))
+            )
+    edited.update_pins(names)
+    edited.update_sources(names, nodes or {})
     chosen = checkout.mesh.choose.items()
-    edited.changes |= with_entries(
+    edited.changes |= request_changes(
         checkout, "choose", {(key,): names[by] for key, by in chosen if by in names}
     )
     return {**edited.changes, **rename_in_requests(checkout, names, nodes or {})}
 
 
-def _has_to_say(checkout: Checkout, old: str, new: str) -> bool:
+def _needs_own_file(checkout: Checkout, old: str, new: str) -> bool:
     """Return whether the assignment has its own file, or comes from a spread and has data to keep."""
-    standing, kept = checkout.mesh.assignments.get(old), checkout.record.of(old)
-    standing = standing or checkout.mesh.assignments[new]
-    return standing.spread is None or bool(kept.places or kept.resources)
+    assignment, recorded = checkout.mesh.assignments.get(old), checkout.record.of(old)
+    assignment = assignment or checkout.mesh.assignments[new]
+    return assignment.spread is None or bool(recorded.places or recorded.resources)
 
 
-class _RepoEdit:
+class _RenameEditor:
     """Collects the file changes of a rename."""
 
     def __init__(self, checkout: Checkout) -> None:
@@ -71,56 +73,60 @@ class _RepoEdit:
         with edit_errors(path):
             self.changes[path] = put(blob or b"", keys, value)
 
-    def assignment(self, old: str, new: str, same_machine: bool) -> None:
+    def move_assignment_file(self, old: str, new: str, same_machine: bool) -> None:
         """Move an assignment's file and record its identity under `as` (B14).
 
         On the same machine, its directories and data confirmations stay unchanged.
         """
-        mesh, kept = self.checkout.mesh, self.checkout.record.of(old)
-        path = _path(new)
+        mesh, recorded = self.checkout.mesh, self.checkout.record.of(old)
+        path = _assignment_path(new)
         before = AssignmentDraft.of(self.checkout, *(old if old in mesh.assignments else new).split("@"))
         if before.path != path and before.path in self.checkout.files:
             self.changes[before.path] = None
-        standing = mesh.assignments.get(old) or mesh.assignments[new]
-        module = mesh.modules.get(module_of(new)) or mesh.modules.get(standing.module)
+        assignment = mesh.assignments.get(old) or mesh.assignments[new]
+        module = mesh.modules.get(module_of(new)) or mesh.modules.get(assignment.module)
         if not same_machine:
-            _drop_earlier_move(before, standing, kept, module)
-        before.put(["as"], kept.as_ or identity_of(standing, None))
+            _drop_earlier_move(before, assignment, recorded, module)
+        before.put(["as"], recorded.as_ or identity_of(assignment, None))
         self.changes[path] = before.blob
         for name, requirement in module.requires.items() if module is not None else ():
             # A handed secret is encrypted under its name, so the new assignment keeps using the old name.
             handed = f"{old}.{name}"
-            if is_handed(requirement) and handed in mesh.handed and name not in standing.values:
+            if is_handed(requirement) and handed in mesh.handed and name not in assignment.values:
                 self.put(path, ["values", name], handed)
-            if requirement.contract == "directory" and name not in standing.place and _stays(old, new):
+            if (
+                requirement.contract == "directory"
+                and name not in assignment.place
+                and _is_module_rename(old, new)
+            ):
                 old_module, _, node = old.partition("@")
-                usual = default_place(readable_node(mesh, node), old_module, requirement)
-                self.put(path, ["place", name], kept.places.get(name, usual))
+                usual = default_place(require_node(mesh, node), old_module, requirement)
+                self.put(path, ["place", name], recorded.places.get(name, usual))
 
-    def pins(self, names: Mapping[str, str]) -> None:
+    def update_pins(self, names: Mapping[str, str]) -> None:
         """Pin consumers to the renamed providers. Unpinned consumers could otherwise get another provider."""
         bindings = self.checkout.resolve()[0].bindings
         for (id_, name), binding in sorted(bindings.items(), key=lambda item: item[0]):
             if binding.by in names and id_ != binding.by and is_pinnable(binding.requirement):
-                self.put(self._file_of(id_, names), ["pins", name], names[binding.by])
+                self.put(self._path_after_rename(id_, names), ["pins", name], names[binding.by])
         for id_, each in self.checkout.mesh.assignments.items():
             for name, provider in each.pins.items():
                 if provider in names:
-                    self.put(self._file_of(id_, names), ["pins", name], names[provider])
+                    self.put(self._path_after_rename(id_, names), ["pins", name], names[provider])
 
-    def sources(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
+    def update_sources(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
         """Update the node names in `from` entries."""
         for id_, each in self.checkout.mesh.assignments.items():
             for name, source in each.from_.items():
                 if source.node in nodes:
-                    self.put(self._file_of(id_, names), ["from", name, "node"], nodes[source.node])
+                    self.put(self._path_after_rename(id_, names), ["from", name, "node"], nodes[source.node])
 
-    def _file_of(self, id_: str, names: Mapping[str, str]) -> str:
-        return _path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
+    def _path_after_rename(self, id_: str, names: Mapping[str, str]) -> str:
+        return _assignment_path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
 
 
 def _drop_earlier_move(
-    draft: AssignmentDraft, standing: Assignment, kept: AssignmentRecord, module: Module | None
+    draft: AssignmentDraft, assignment: Assignment, recorded: AssignmentRecord, module: Module | None
 ) -> None:
     """Remove the `moved` and `from` entries that do not apply on another machine.
 
@@ -129,10 +135,10 @@ def _drop_earlier_move(
     requires = {} if module is None else module.requires
     stay = [
         name
-        for name in (() if isinstance(standing.moved, bool) else standing.moved)
-        if name in requires and requires[name].contract != "directory" and not kept.has_moved(name)
+        for name in (() if isinstance(assignment.moved, bool) else assignment.moved)
+        if name in requires and requires[name].contract != "directory" and not recorded.has_moved(name)
     ]
-    for name in standing.from_.keys() - standing.awaited.keys() - set(stay):
+    for name in assignment.from_.keys() - assignment.awaited.keys() - set(stay):
         draft.drop(["from", name])
     if stay:
         draft.put(["moved"], stay)
@@ -140,12 +146,12 @@ def _drop_earlier_move(
         draft.drop(["moved"])
 
 
-def _path(id_: str) -> str:
+def _assignment_path(id_: str) -> str:
     module, _, node = id_.partition("@")
     return f"assignments/{node}/{module}.yaml"
 
 
-def _stays(old: str, new: str) -> bool:
+def _is_module_rename(old: str, new: str) -> bool:
     """Return whether only the module name changes, which would change the default directory paths."""
     module, _, node = old.partition("@")
     return module_of(new) != module and node_of(new) == node

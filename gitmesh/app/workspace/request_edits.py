@@ -17,25 +17,25 @@ from gitmesh.repo.yaml.document import check, read
 from gitmesh.repo.yaml.edit import drop, put
 
 
-def with_entries(checkout: Checkout, kind: str, changes_: Mapping[Keys, Json]) -> dict[str, bytes | None]:
+def request_changes(checkout: Checkout, kind: str, changes_: Mapping[Keys, Json]) -> dict[str, bytes | None]:
     """Return the file changes that set entries of a `kind`, such as "rotations". Raises CommandError.
 
     A value of None removes its entry, and emptied files are removed.
     """
-    standing = _standing(checkout, kind)
+    existing = _read_entries(checkout, kind)
     changed: dict[str, bytes] = {}
 
     def edit(file: str, keys: Keys, value: Json, listed: bool) -> None:
         above = map(str, SHARED[kind].keys if file == SHARED[kind].file else ())
         blob = changed.get(file, checkout.files.get(file, b""))
         with edit_errors(file):
-            changed[file] = _edited(blob, (*above, *keys), value, listed)
+            changed[file] = _edit_entry(blob, (*above, *keys), value, listed)
 
     for keys, value in changes_.items():
-        same = [each for each in standing if each.keys == keys]
-        for file in () if value is None else _homes(checkout, kind, keys, value, same):
+        same = [each for each in existing if each.keys == keys]
+        for file in () if value is None else _target_files(checkout, kind, keys, value, same):
             edit(file, keys, value, value is True)
-        for each in standing:
+        for each in existing:
             # An entry under a former name has no effect now, but would again if the rename were reverted.
             earlier = (
                 (*each.keys[:-1], current_secret_id(each.keys[-1], checkout.mesh.modules))
@@ -47,7 +47,7 @@ def with_entries(checkout: Checkout, kind: str, changes_: Mapping[Keys, Json]) -
     return {file: blob if read(file, blob)[0] else None for file, blob in changed.items()}
 
 
-def _standing(checkout: Checkout, kind: str) -> list[DropInEntry]:
+def _read_entries(checkout: Checkout, kind: str) -> list[DropInEntry]:
     """Return the entries of a `kind` from its shared file and drop-in folder. Raises CommandError."""
     found = []
     for at in places(kind, checkout.files):
@@ -60,7 +60,9 @@ def _standing(checkout: Checkout, kind: str) -> list[DropInEntry]:
     return found
 
 
-def _homes(checkout: Checkout, kind: str, keys: Keys, value: Json, same: list[DropInEntry]) -> list[str]:
+def _target_files(
+    checkout: Checkout, kind: str, keys: Keys, value: Json, same: list[DropInEntry]
+) -> list[str]:
     """Return the files to write an entry to: those that already have it, or a new drop-in file.
 
     A generation always gets a drop-in file, because the highest wins. A 0.1.0 mesh uses the shared file,
@@ -71,7 +73,7 @@ def _homes(checkout: Checkout, kind: str, keys: Keys, value: Json, same: list[Dr
     return [f"{kind}.d/{keys[-1]}.yaml" if release_to_record(checkout.mesh.gitmesh) else SHARED[kind].file]
 
 
-def _edited(blob: bytes, keys: Keys, value: Json, listed: bool) -> bytes:
+def _edit_entry(blob: bytes, keys: Keys, value: Json, listed: bool) -> bytes:
     """Set a map entry, or a list item if `listed`. A `value` of None removes it."""
     if not listed:
         return drop(blob, keys) if value is None else put(blob, keys, value)
@@ -94,7 +96,7 @@ def rename_in_requests(
     changes: dict[str, bytes | None] = {}
     for kind in ("rotations", "reveals"):
         edits: dict[Keys, Json] = {}
-        for keys, each in effective_entries(_standing(checkout, kind))[0].items():
+        for keys, each in effective_entries(_read_entries(checkout, kind))[0].items():
             assignment, _, requirement = keys[-1].rpartition(".")
             name, value = names.get(assignment, assignment), each.value
             if isinstance(value, list):
@@ -104,5 +106,5 @@ def rename_in_requests(
                 edits[(*keys[:-1], f"{name}.{requirement}")] = value
             if name != assignment:
                 edits[keys] = None
-        changes |= with_entries(checkout, kind, edits)
+        changes |= request_changes(checkout, kind, edits)
     return changes

@@ -17,12 +17,12 @@ from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.signals import handling_signals
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clear_passwords import AS_HANDED, passwords_in_clear
-from gitmesh.app.workspace.git_hints import add_command, with_history
+from gitmesh.app.workspace.clear_passwords import AS_HANDED, plaintext_password_warnings
+from gitmesh.app.workspace.git_hints import stage_command, with_history
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.core.resolve.grants import own_folder_warnings
+from gitmesh.core.resolve.grants import unsafe_place_warnings
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.repo.git.log import unignored
@@ -36,7 +36,7 @@ Changes = Mapping[str, bytes | None]
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
 
 
-class Edit(Struct, frozen=True):
+class MeshEdit(Struct, frozen=True):
     """Changes to the files of `checkout` that are not written yet."""
 
     checkout: Checkout
@@ -49,7 +49,7 @@ class Edit(Struct, frozen=True):
     def final_changes(self) -> Changes:
         """Return `changes` as they will be written, without duplicate pins."""
         return {
-            path: blob and _deduplicated(self.checkout, path, blob) for path, blob in self.changes.items()
+            path: blob and _deduplicate_pins(self.checkout, path, blob) for path, blob in self.changes.items()
         }
 
 
@@ -63,30 +63,38 @@ class SavedEdit(Struct, frozen=True, kw_only=True):
     notes: Sequence[str]
 
 
-def save_edit(edit: Edit) -> SavedEdit:
+def save_edit(edit: MeshEdit) -> SavedEdit:
     """Write an edit and find the refusals that it caused or left unfixed. Raises the errors of `write`."""
     checkout, changes = edit.checkout, edit.final_changes()
     actions = file_actions(checkout, changes)
-    real = checkout.differing(changes)
-    after = checkout.with_files(real) if real else checkout
-    notes = [*edit.notes, *_warnings(after, real)]
-    after.with_settings()  # an edit that repairs mesh.yaml is allowed
-    write(checkout, real)
-    rest = _left(checkout, after, set(changes), edit.about)
-    anyway = {each.message for each in _refusals(replace(after, record=EMPTY))} if rest else set()
-    if any(each.message not in anyway for each in rest):
+    effective = checkout.differing(changes)
+    after = checkout.with_files(effective) if effective else checkout
+    notes = [*edit.notes, *_edit_warnings(after, effective)]
+    after.require_settings()  # an edit that repairs mesh.yaml is allowed
+    write_changes(checkout, effective)
+    remaining = _remaining_refusals(checkout, after, set(changes), edit.about)
+    without_record = (
+        {each.message for each in _refusals_with_history(replace(after, record=EMPTY))}
+        if remaining
+        else set()
+    )
+    if any(each.message not in without_record for each in remaining):
         notes = [*notes, f"the refusals depend on the record ({after.where}); to update it: git fetch"]
     return SavedEdit(
-        after=after, written=bool(real), actions=actions, refusals=rest, notes=notes if real else ()
+        after=after,
+        written=bool(effective),
+        actions=actions,
+        refusals=remaining,
+        notes=notes if effective else (),
     )
 
 
-def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
+def _edit_warnings(after: Checkout, changes: Changes) -> Iterator[str]:
     """Yield warnings in the changed files: passwords, system paths, abandoned data and blocked moves."""
     mesh = after.mesh
     for each in (
-        *passwords_in_clear(mesh),
-        *own_folder_warnings(mesh),
+        *plaintext_password_warnings(mesh),
+        *unsafe_place_warnings(mesh),
         *left_data_warnings(mesh, after.record),
         *paused_target_warnings(mesh, after.record, int(time.time())),
     ):
@@ -95,7 +103,7 @@ def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
             yield f"warning: {each.message}; {answer}"
 
 
-def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
+def exposed_input_warnings(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
     """Return a warning if `git add` would stage any of the `inputs` that secrets were read from."""
     found = [
         str(each) for each in dict.fromkeys(inputs) if each.is_file() and unignored(checkout.folder, each)
@@ -109,7 +117,7 @@ def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     added = [path for path, action in actions if action == "added"]
     if not added:
         return "next: git diff, gitmesh check"
-    return safe(f"next: {add_command(after, added)}, git diff --staged, gitmesh check")
+    return safe(f"next: {stage_command(after, added)}, git diff --staged, gitmesh check")
 
 
 @contextmanager
@@ -117,21 +125,21 @@ def edit_errors(path: str) -> Iterator[None]:
     """Convert UneditableError (invalid or unsupported YAML in `path`) to CommandError."""
     try:
         yield
-    except UneditableError as wrong:
-        raise CommandError(f"{path}: {wrong}", "gitmesh check") from wrong
+    except UneditableError as error:
+        raise CommandError(f"{path}: {error}", "gitmesh check") from error
 
 
-def _deduplicated(checkout: Checkout, path: str, blob: bytes) -> bytes:
+def _deduplicate_pins(checkout: Checkout, path: str, blob: bytes) -> bytes:
     with edit_errors(path):
         return without_duplicate_pins(path, blob, checkout.mesh.modules)
 
 
 def file_actions(checkout: Checkout, changes: Changes) -> list[tuple[str, str]]:
     """Return (path, action) pairs, with actions from `report.edit_result.ACTIONS`."""
-    return [(path, _action(checkout.files.get(path), blob)) for path, blob in changes.items()]
+    return [(path, _file_action(checkout.files.get(path), blob)) for path, blob in changes.items()]
 
 
-def _action(before: bytes | None, blob: bytes | None) -> str:
+def _file_action(before: bytes | None, blob: bytes | None) -> str:
     if blob is None:
         return "unchanged" if before is None else "removed"
     if before is None:
@@ -139,7 +147,7 @@ def _action(before: bytes | None, blob: bytes | None) -> str:
     return "unchanged" if before == blob else "changed"
 
 
-def write(checkout: Checkout, changes: Changes) -> None:
+def write_changes(checkout: Checkout, changes: Changes) -> None:
     """Write all changes or none: Ctrl-C is delayed, and an error restores the earlier files.
 
     Removals come last, so that no setting is ever missing. Raises OSError, ConcurrentEditError if a file
@@ -148,23 +156,23 @@ def write(checkout: Checkout, changes: Changes) -> None:
     changes, before = changes_on_branch(checkout, changes), {**checkout.files, **checkout.on_branch}
     with (
         exclusive_lock(checkout.folder, announce_lock_wait),
-        _uninterrupted(),
+        _deferring_signals(),
         RootDir(checkout.folder) as root,
     ):
-        _check_same(root, before, changes)
+        _check_unchanged_on_disk(root, before, changes)
         done: list[str] = []
         try:
             for path in sorted(changes, key=lambda each: changes[each] is None):
-                _put(root, path, changes[path])
+                _write_or_remove(root, path, changes[path])
                 done.append(path)
         except OSError:
             for path in reversed(done):
                 with suppress(OSError):  # report the first error
-                    _put(root, path, before.get(path))
+                    _write_or_remove(root, path, before.get(path))
             raise
 
 
-def _put(root: RootDir, path: str, blob: bytes | None) -> None:
+def _write_or_remove(root: RootDir, path: str, blob: bytes | None) -> None:
     if blob is not None:
         found = root.stat(path)
         root.write(path, blob, 0o644 if found is None else stat.S_IMODE(found.st_mode))
@@ -176,7 +184,7 @@ def _put(root: RootDir, path: str, blob: bytes | None) -> None:
             folder = folder.rpartition("/")[0]
 
 
-def _check_same(root: RootDir, read: Changes, changes: Changes) -> None:
+def _check_unchanged_on_disk(root: RootDir, read: Changes, changes: Changes) -> None:
     for path in changes:
         current = root.read_if_there(path)
         # Confirm with the tree reader, which may normalise the file's bytes or ignore the file.
@@ -186,31 +194,33 @@ def _check_same(root: RootDir, read: Changes, changes: Changes) -> None:
 
 
 @contextmanager
-def _uninterrupted() -> Iterator[None]:
+def _deferring_signals() -> Iterator[None]:
     """Delay SIGINT and SIGTERM until the block ends. A signal mask would cover only this thread."""
-    came: list[int] = []
+    received: list[int] = []
     try:
-        with handling_signals((signal.SIGINT, signal.SIGTERM), lambda number, _: came.append(number)):
+        with handling_signals((signal.SIGINT, signal.SIGTERM), lambda number, _: received.append(number)):
             yield
     finally:
-        for number in came:
+        for number in received:
             signal.raise_signal(number)
 
 
-def _refusals(checkout: Checkout) -> tuple[Refusal, ...]:
+def _refusals_with_history(checkout: Checkout) -> tuple[Refusal, ...]:
     """Return the refusals as `check` reports them, using git history to blame the later of two claims."""
     return with_history(checkout, checkout.resolve()[1])
 
 
-def _left(before: Checkout, after: Checkout, paths: set[str], about: Sequence[str]) -> list[Refusal]:
+def _remaining_refusals(
+    before: Checkout, after: Checkout, paths: set[str], about: Sequence[str]
+) -> list[Refusal]:
     """Return the refusals that are new, or that concern the edited `paths` or the assignments `about`."""
-    refusals = _refusals(after)
-    others = {each for each in refusals if not _is_about(each, paths, about)}
-    known = {(each.code, each.subject) for each in _refusals(before)} if others else set()
+    refusals = _refusals_with_history(after)
+    others = {each for each in refusals if not _concerns_edit(each, paths, about)}
+    known = {(each.code, each.subject) for each in _refusals_with_history(before)} if others else set()
     return [each for each in refusals if each not in others or (each.code, each.subject) not in known]
 
 
-def _is_about(refusal: Refusal, paths: set[str], about: Sequence[str]) -> bool:
+def _concerns_edit(refusal: Refusal, paths: set[str], about: Sequence[str]) -> bool:
     return refusal.at.file in paths or any(
         f"{refusal.subject}.".startswith(f"{id_}.") or is_of_module(refusal, module_of(id_)) for id_ in about
     )

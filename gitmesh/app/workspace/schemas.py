@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
-from gitmesh.app.workspace.arguments import known_module, known_node
+from gitmesh.app.workspace.arguments import check_node_exists, require_module
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.core.contract.json_schema import contract_schema
 from gitmesh.core.model.mesh import Json, Mesh
@@ -15,26 +15,26 @@ from gitmesh.repo.load import editor_schemas
 from gitmesh.repo.yaml import validate
 
 
-def find_schema(repo: Path | None, what: str, name: str | None) -> Mapping[str, Json]:
+def find_schema(repo: Path | None, subject: str, name: str | None) -> Mapping[str, Json]:
     """Return the schema of a file kind, assignment or file, or of the contract `name`. Raises UsageError."""
     if name is not None:
-        if what != "contract":
+        if subject != "contract":
             raise UsageError("only `contract` takes a second argument", "gitmesh schema contract NAME")
-        return _contract(open_mesh(repo).mesh, name)
-    if what in validate.KINDS:
-        return validate.schema(what)
-    if "@" in what:
-        return _assignment(open_mesh(repo).mesh, what)
-    if "/" in what or what.endswith(".yaml"):
-        found = editor_schemas.schema_of_file(open_mesh(repo).mesh, what)
+        return _find_contract_schema(open_mesh(repo).mesh, name)
+    if subject in validate.KINDS:
+        return validate.schema(subject)
+    if "@" in subject:
+        return _find_assignment_schema(open_mesh(repo).mesh, subject)
+    if "/" in subject or subject.endswith(".yaml"):
+        found = editor_schemas.schema_of_file(open_mesh(repo).mesh, subject)
         if found is None:
-            raise UsageError(f"`{what}` is not a file that gitmesh reads", "gitmesh schema")
+            raise UsageError(f"`{subject}` is not a file that gitmesh reads", "gitmesh schema")
         return found
-    message = f"unknown file kind `{what}`{did_you_mean(what, validate.KINDS)}"
+    message = f"unknown file kind `{subject}`{did_you_mean(subject, validate.KINDS)}"
     raise UsageError(message, "gitmesh schema")
 
 
-def _contract(mesh: Mesh, name: str) -> Mapping[str, Json]:
+def _find_contract_schema(mesh: Mesh, name: str) -> Mapping[str, Json]:
     if name in mesh.contracts:
         return contract_schema(mesh.contracts[name])
     if f"contracts/{name}" in mesh.broken:
@@ -42,10 +42,10 @@ def _contract(mesh: Mesh, name: str) -> Mapping[str, Json]:
     raise unknown_name_error("contract", name, mesh.contracts, mesh.broken)
 
 
-def _assignment(mesh: Mesh, id_: str) -> Mapping[str, Json]:
+def _find_assignment_schema(mesh: Mesh, id_: str) -> Mapping[str, Json]:
     module, _, node = id_.partition("@")
-    known_module(mesh, module)
-    known_node(mesh, node)
+    require_module(mesh, module)
+    check_node_exists(mesh, node)
     return editor_schemas.schema_of_assignment(mesh, module, node)
 
 
@@ -56,12 +56,12 @@ def write_schemas(checkout: Checkout) -> list[editor_schemas.EditorSchema]:
     with RootDir(checkout.folder) as root:
         for each in schemas:
             root.write(each.path, each.blob)
-        for path in _written(root) - {each.path for each in schemas}:
+        for path in _existing_schema_paths(root) - {each.path for each in schemas}:
             root.remove(path)
     return schemas
 
 
-def _written(root: RootDir) -> set[str]:
+def _existing_schema_paths(root: RootDir) -> set[str]:
     folders = [
         editor_schemas.FOLDER,
         *(f"{editor_schemas.FOLDER}/{each}" for each in ("assignment", "values", "file")),

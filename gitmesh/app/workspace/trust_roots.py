@@ -15,33 +15,35 @@ if TYPE_CHECKING:
     from gitmesh.trust.root import TrustedRoot
 
 
-def root_of(checkout: Checkout) -> TrustedRoot:
+def newest_verified_root(checkout: Checkout) -> TrustedRoot:
     """Return the newest trust root of `verified_roots`. Raises CommandError if there is none."""
-    from gitmesh.trust.succession import NEXT
+    from gitmesh.trust.succession import PENDING_ROOT_PATH
 
-    found = roots_in(checkout)
-    if not found and NEXT in checkout.files:
-        raise CommandError(f"{NEXT} does not have enough signatures yet", "gitmesh trust sign --key FILE")
+    found = verified_roots(checkout)
+    if not found and PENDING_ROOT_PATH in checkout.files:
+        raise CommandError(
+            f"{PENDING_ROOT_PATH} does not have enough signatures yet", "gitmesh trust sign --key FILE"
+        )
     if not found:
         raise CommandError("main has no trust/1.root.json: genesis has not run yet", "gitmesh genesis")
     return found[-1]
 
 
-def roots_in(checkout: Checkout, *, keep: bool = True) -> tuple[TrustedRoot, ...]:
+def verified_roots(checkout: Checkout, *, keep: bool = True) -> tuple[TrustedRoot, ...]:
     """Return the clone's trust roots, oldest first. With `keep`, remember the first root.
 
     Raises CommandError if they do not continue the chain that this clone saw before.
     """
     from gitmesh.trust.anchor import Anchor, root_chain
 
-    own = state_folder(checkout.folder)
+    state = state_folder(checkout.folder)
     try:
         chain = root_chain(checkout.files)
-        if own is not None:
-            anchor = Anchor(own / "origin.roots.json")
-            (anchor.begin if keep else anchor.check)(chain)
-    except VerificationError as wrong:
-        raise CommandError(f"trust/: {wrong.message}", "gitmesh check") from None
+        if state is not None:
+            anchor = Anchor(state / "origin.roots.json")
+            (anchor.pin_first if keep else anchor.check)(chain)
+    except VerificationError as error:
+        raise CommandError(f"trust/: {error.message}", "gitmesh check") from None
     return chain
 
 
@@ -60,7 +62,7 @@ def removed_roots(folder: Path) -> list[TrustedRoot]:
     return roots
 
 
-def check_not_behind(checkout: Checkout, version: int) -> None:
+def check_root_is_newest(checkout: Checkout, version: int) -> None:
     """Raise CommandError if origin or a commit had a trust root newer than `version`.
 
     No node would accept a second root with the same number.
@@ -69,7 +71,7 @@ def check_not_behind(checkout: Checkout, version: int) -> None:
 
     path = f"trust/{version + 1}.root.json"
     reverted = any(each.subject == path for each in irreversible_refusals(checkout, merged=False))
-    if reverted or _origin_had(checkout, version + 1):
+    if reverted or _origin_had_root(checkout, version + 1):
         raise CommandError(
             f"this clone is missing {path}, which was already pushed to origin\n"
             "a trust change cannot be reverted; undo it with another `gitmesh trust` command\n"
@@ -82,12 +84,14 @@ def check_not_behind(checkout: Checkout, version: int) -> None:
 def root_warnings(checkout: Checkout, version: int) -> list[str]:
     """Return reasons why nodes may not use the clone's newest root, `version`. Does not fetch."""
     removal = git_output(checkout.folder, "rev-list", "-1", "HEAD", "--", f"trust/{version + 1}.root.json")
-    if _origin_had(checkout, version + 1) or (removal and _has_root(checkout, f"{removal}^", version + 1)):
+    if _origin_had_root(checkout, version + 1) or (
+        removal and _has_root(checkout, f"{removal}^", version + 1)
+    ):
         return [
             f"this clone is missing trust root {version + 1}; if it was deployed, nodes keep using it even "
             "after a revert: git pull && gitmesh status"
         ]
-    if _deployed(checkout, 1) and not _deployed(checkout, version):
+    if _is_root_deployed(checkout, 1) and not _is_root_deployed(checkout, version):
         return [
             f"trust root {version} is not deployed as of the last fetch, so it is not in effect yet: "
             "gitmesh status"
@@ -95,16 +99,16 @@ def root_warnings(checkout: Checkout, version: int) -> list[str]:
     return []
 
 
-def _origin_had(checkout: Checkout, version: int) -> bool:
+def _origin_had_root(checkout: Checkout, version: int) -> bool:
     from gitmesh.trust.anchor import Anchor
 
-    own = state_folder(checkout.folder)
-    if own is None:
+    state = state_folder(checkout.folder)
+    if state is None:
         return False
-    return Anchor(own / "origin.roots.json").count() >= version or _deployed(checkout, version)
+    return Anchor(state / "origin.roots.json").count() >= version or _is_root_deployed(checkout, version)
 
 
-def _deployed(checkout: Checkout, version: int) -> bool:
+def _is_root_deployed(checkout: Checkout, version: int) -> bool:
     """Return whether the deploy branch, as last fetched, has this version of the trust root."""
     return _has_root(checkout, f"refs/remotes/origin/{checkout.mesh.branch}", version)
 

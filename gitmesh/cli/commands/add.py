@@ -12,10 +12,10 @@ from msgspec import Struct, to_builtins
 from gitmesh.app.add import AddRequest, AddResult, add_service, mark_password_shown
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.add_draft import suitability_table
-from gitmesh.app.workspace.assign import Wishes
+from gitmesh.app.workspace.assign import AssignOptions
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli import completers
-from gitmesh.cli.assign_options import TerminalPrompter, wish_options
+from gitmesh.cli.assign_options import TerminalPrompter, assign_options
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
@@ -25,11 +25,11 @@ from gitmesh.report.safe import safe
 
 
 @click.command(epilog="Example: gitmesh add gitea --node athens --set web.name=git.example.org")
-@click.argument("name", shell_complete=completers.addable)
+@click.argument("name", shell_complete=completers.addable_modules)
 @click.option(
     "--node", shell_complete=completers.nodes, help="Node to run the service on, if several are suitable."
 )
-@wish_options
+@assign_options
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @click.option(
     "--wait",
@@ -75,10 +75,10 @@ def add(
     """
     with report_errors_as(form):
         request = AddRequest(
-            folder=open_mesh(repo).with_settings().folder,
+            folder=open_mesh(repo).require_settings().folder,
             name=name,
             node=node,
-            wishes=Wishes(**options),
+            wishes=AssignOptions(**options),
             wait_minutes=wait,
             vault_host=on,
             read_password=not no_password,

@@ -23,10 +23,10 @@ from gitmesh.app.keys.approvals import (
 )
 from gitmesh.app.workspace.clone import open_origin
 from gitmesh.cli.options import credentials_option, format_option, repo_option, restored_option
-from gitmesh.cli.output.approval import describe_keys, key_ids, spelled_keys
+from gitmesh.cli.output.approval import describe_keys, key_ids, key_texts
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.prompts import confirm
-from gitmesh.cli.output.refusals import end_refused
+from gitmesh.cli.output.refusals import exit_refused
 from gitmesh.core.model.mesh import Json
 from gitmesh.deploy.agenda import Proposal, UnresolvedMainError
 from gitmesh.deploy.approve import Operator
@@ -37,9 +37,9 @@ from gitmesh.report.safe import safe
 from gitmesh.report.wording import in_utc
 from gitmesh.trust.people import People
 
-_PATIENCE = 15
+_DEFAULT_WAIT_MINUTES = 15
 """Long enough for a deployment and a few pulls."""
-_LISTED = 5
+_MAX_LISTED_COMMITS = 5
 
 
 @click.command(epilog="Example: gitmesh approve --key ~/.ssh/id_ed25519 --wait 5")
@@ -101,17 +101,17 @@ def approve(
     if form == "json" and not yes and key is not None:
         raise UsageError("signing with --format json requires --yes", "gitmesh approve --yes --format json")
     signer = None if key is None else load_approval_signer(key)
-    seen = open_origin(repo, origin, credentials, int(time.time()), restored)
+    remote = open_origin(repo, origin, credentials, int(time.time()), restored)
     if signer is None:
-        _show(seen, form)
+        _print_pending_approvals(remote, form)
         return
-    signed, is_approved = _approve(Operator(seen, signer, renew, anew), yes, form)
+    signed, is_approved = _review_and_sign(Operator(remote, signer, renew, anew), yes, form)
     if form != "json":
         # Report the signature first, because the wait may be interrupted.
-        for line in _result_lines(signed, is_approved, people_on_main(seen)):
+        for line in _result_lines(signed, is_approved, people_on_main(remote)):
             click.echo(line)
-        _show_root(seen)
-    minutes = waits(wait, attended=not yes and sys.stdout.isatty())
+        _print_root_notices(remote)
+    minutes = minutes_to_wait(wait, attended=not yes and sys.stdout.isatty())
     complete = [each for each in signed if each.complete]
     if minutes and complete and form != "json":
         # An operator who deploys manually would otherwise wait for nothing.
@@ -120,31 +120,33 @@ def approve(
             "press Ctrl-C"
         )
         click.echo(notice, err=True)
-    acknowledgements = None if minutes is None or not complete else _wait(seen, complete[-1], minutes)
+    acknowledgements = (
+        None if minutes is None or not complete else _wait_with_progress(remote, complete[-1], minutes)
+    )
     if form == "json":
-        click.echo(json.dumps(_as_json(signed, acknowledgements)))
+        click.echo(json.dumps(_result_json(signed, acknowledgements)))
     elif acknowledgements is not None:
-        for line in _heard(acknowledgements):
+        for line in _node_report_lines(acknowledgements):
             click.echo(line)
     if acknowledgements is not None and (not acknowledgements.seq or acknowledgements.missing):
         sys.exit(1)
 
 
-def waits(minutes: int | None, *, attended: bool) -> int | None:
+def minutes_to_wait(minutes: int | None, *, attended: bool) -> int | None:
     """Return how long to wait for node reports, or None to skip them.
 
     An attended run waits by default, so that the operator notices if updates are withheld from nodes (S5).
     """
-    return _PATIENCE if minutes is None and attended else minutes
+    return _DEFAULT_WAIT_MINUTES if minutes is None and attended else minutes
 
 
-def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
+def _review_and_sign(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
     """Show and confirm each proposal, and return the result of `sign_approvals`."""
 
     def agreed(proposal: Proposal) -> bool:
         if form != "json":
             click.echo(review_text(proposal), nl=False)
-        return yes or _agrees(proposal.approval.seq)
+        return yes or _confirm_signing(proposal.approval.seq)
 
     with _exit_if_unresolved(form):
         return sign_approvals(operator, agreed)
@@ -155,11 +157,11 @@ def _exit_if_unresolved(form: str) -> Iterator[None]:
     """Print the refusals and exit with code 3 if the block finds that main is invalid."""
     try:
         yield
-    except UnresolvedMainError as wrong:
-        end_refused(wrong.refusals, wrong.files, form, "nothing is signed", record="origin's")
+    except UnresolvedMainError as error:
+        exit_refused(error.refusals, error.files, form, "nothing is signed", record="origin's")
 
 
-def _agrees(seq: int) -> bool:
+def _confirm_signing(seq: int) -> bool:
     """Ask whether to sign approval `seq`. Raise UsageError if there is no input."""
     unanswered = UsageError(
         f"approval {seq} was not signed because there is no terminal for confirmation\n"
@@ -168,28 +170,28 @@ def _agrees(seq: int) -> bool:
     return confirm(f"Sign approval {seq}?", unanswered)
 
 
-def _show(origin: Origin, form: str) -> None:
+def _print_pending_approvals(origin: Origin, form: str) -> None:
     """Print each pending approval with its commits, age and missing signers."""
     with _exit_if_unresolved(form):
-        found = list_approvals(origin)
+        agenda = list_approvals(origin)
     if form == "json":
-        click.echo(json.dumps({"v": 1, "waits": [_waiting_json(each) for each in found.all]}))
+        click.echo(json.dumps({"v": 1, "waits": [_proposal_json(each) for each in agenda.all]}))
         return
-    if found.overtaken:
-        click.echo(f"{found.overtaken}; its signatures are ignored")
-    root = _show_root(origin)
-    if not found.all:
+    if agenda.stale_reason:
+        click.echo(f"{agenda.stale_reason}; its signatures are ignored")
+    root = _print_root_notices(origin)
+    if not agenda.all:
         if not root:
             click.echo("no pending approvals: main is already approved")
         return
     people = people_on_main(origin)
-    for each in found.all:
-        for line in _waiting(each, people):
+    for each in agenda.all:
+        for line in _proposal_lines(each, people):
             click.echo(line)
     click.echo("  try: gitmesh approve --key FILE")
 
 
-def _show_root(origin: Origin) -> bool:
+def _print_root_notices(origin: Origin) -> bool:
     """Report an expired or pending trust root, which approving cannot fix. Return whether there is one."""
     lines, is_pending = trust_root_notices(origin)
     if lines:
@@ -198,29 +200,36 @@ def _show_root(origin: Origin) -> bool:
     return bool(lines)
 
 
-def _waiting(each: Proposal, people: People) -> Iterator[str]:
-    found = included_commits(each)
-    signed = describe_keys(() if each.waits is None else each.waits.signers, people)
+def _proposal_lines(proposal: Proposal, people: People) -> Iterator[str]:
+    commits = included_commits(proposal)
+    signed = describe_keys(() if proposal.pending is None else proposal.pending.signers, people)
     waits_for = (
-        f"{each.wanting} more of {describe_keys(each.missing, people)}" if each.wanting else "the controller"
+        f"{proposal.signatures_needed} more of {describe_keys(proposal.missing, people)}"
+        if proposal.signatures_needed
+        else "the controller"
     )
     by = f"signed by {signed}, waiting for {waits_for}" if signed else f"waiting for {waits_for}"
-    first = in_utc(min([each.approval.issued, *(commit.when for commit in found)]))
-    yield f"approval {each.approval.seq} of commit {each.approval.source.commit[:12]}, since {first}: {by}"
-    yield from (f"  {one.id[:12]} {safe(one.author)}: {safe(one.subject)}" for one in found[:_LISTED])
-    if len(found) > _LISTED:
-        yield f"  and {len(found) - _LISTED} more"
+    first = in_utc(min([proposal.approval.issued, *(commit.when for commit in commits)]))
+    yield (
+        f"approval {proposal.approval.seq} of commit {proposal.approval.source.commit[:12]}, since {first}: "
+        f"{by}"
+    )
+    yield from (
+        f"  {one.id[:12]} {safe(one.author)}: {safe(one.subject)}" for one in commits[:_MAX_LISTED_COMMITS]
+    )
+    if len(commits) > _MAX_LISTED_COMMITS:
+        yield f"  and {len(commits) - _MAX_LISTED_COMMITS} more"
 
 
-def _waiting_json(each: Proposal) -> dict[str, Json]:
+def _proposal_json(proposal: Proposal) -> dict[str, Json]:
     return {
-        "approval": each.approval.seq,
-        "commit": each.approval.source.commit,
-        "commits": [one.id for one in included_commits(each)],
-        "since": min([each.approval.issued, *(one.when for one in included_commits(each))]),
-        "signed": key_ids(() if each.waits is None else each.waits.signers),
-        "wanting": each.wanting,
-        "may-sign": key_ids(each.missing),
+        "approval": proposal.approval.seq,
+        "commit": proposal.approval.source.commit,
+        "commits": [one.id for one in included_commits(proposal)],
+        "since": min([proposal.approval.issued, *(one.when for one in included_commits(proposal))]),
+        "signed": key_ids(() if proposal.pending is None else proposal.pending.signers),
+        "wanting": proposal.signatures_needed,
+        "may-sign": key_ids(proposal.missing),
     }
 
 
@@ -238,11 +247,14 @@ def _result_lines(signed: tuple[PendingApproval, ...], is_approved: bool, people
             until = in_utc(each.approval.expires)
             yield f"the approval is valid until {until}; the controller publishes it on its next run"
         else:
-            yield f"{each.wanting} more of these operators must sign with `gitmesh approve --key FILE`:"
-            yield from (f"  {people.describe(name)}" for name in spelled_keys(each.missing))
+            yield (
+                f"{each.signatures_needed} more of these operators must sign with `gitmesh approve --key "
+                "FILE`:"
+            )
+            yield from (f"  {people.describe(name)}" for name in key_texts(each.missing))
 
 
-def _as_json(
+def _result_json(
     signed: tuple[PendingApproval, ...], acknowledgements: Acknowledgements | None
 ) -> dict[str, Json]:
     """Return the JSON for the newest approval, earlier pending approvals and any node reports."""
@@ -253,19 +265,19 @@ def _as_json(
     return document
 
 
-def _pending_json(each: PendingApproval) -> dict[str, Json]:
+def _pending_json(pending: PendingApproval) -> dict[str, Json]:
     return {
-        "approval": each.approval.seq,
-        "sha256": each.digest,
-        "commit": each.approval.source.commit,
-        "expires": each.approval.expires,
-        "signed": key_ids(each.signers),
-        "wanting": each.wanting,
-        "may-sign": key_ids(each.missing),
+        "approval": pending.approval.seq,
+        "sha256": pending.digest,
+        "commit": pending.approval.source.commit,
+        "expires": pending.approval.expires,
+        "signed": key_ids(pending.signers),
+        "wanting": pending.signatures_needed,
+        "may-sign": key_ids(pending.missing),
     }
 
 
-def _wait(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgements:
+def _wait_with_progress(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgements:
     """Run `wait_for_nodes` while showing which nodes have not reported."""
     with progress_line() as show:
 
@@ -275,10 +287,10 @@ def _wait(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgem
         return wait_for_nodes(origin, signed, minutes, show_missing)
 
 
-def _heard(found: Acknowledgements) -> Iterator[str]:
-    if not found.seq:
+def _node_report_lines(reports: Acknowledgements) -> Iterator[str]:
+    if not reports.seq:
         yield "alarm: the approval has not been published"
-    elif not found.missing:
-        yield f"every node has reported deploy {found.seq}"
-    for node, wrong in found.missing.items():
-        yield f"alarm: {node} has not reported deploy {found.seq}: it {wrong}"
+    elif not reports.missing:
+        yield f"every node has reported deploy {reports.seq}"
+    for node, wrong in reports.missing.items():
+        yield f"alarm: {node} has not reported deploy {reports.seq}: it {wrong}"

@@ -6,20 +6,20 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.workspace.assign import Wishes, assign_module
+from gitmesh.app.workspace.assign import AssignOptions, assign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.assign_options import TerminalPrompter, wish_options
-from gitmesh.cli.options import format_option, module_alone, repo_option
+from gitmesh.cli.assign_options import TerminalPrompter, assign_options
+from gitmesh.cli.options import format_option, reject_assignment_id, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 
 
 @click.command(epilog="Example: gitmesh assign gitea athens --use smtp --set web.name=git.example.org")
-@click.argument("module", callback=module_alone, shell_complete=completers.modules)
+@click.argument("module", callback=reject_assignment_id, shell_complete=completers.modules)
 @click.argument("node", shell_complete=completers.nodes)
-@wish_options
+@assign_options
 @click.option(
     "--fresh",
     multiple=True,
@@ -48,7 +48,7 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: tupl
     settings merge cleanly. Run the command without options to add missing comments to an existing file.
     """
     with report_errors_as(form):
-        wishes = Wishes(**options)
+        wishes = AssignOptions(**options)
         prompter = TerminalPrompter() if is_interactive() and form == "text" else None
         edit, fresh_notes = assign_module(open_to_edit(repo), module, node, wishes, prompter=prompter)
         save_and_print(edit, form)

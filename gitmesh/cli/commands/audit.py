@@ -22,13 +22,13 @@ from gitmesh.report.safe import safe
 from gitmesh.trust.errors import VerificationError
 
 
-def _newest(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
+def _complete_deploy(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     """Complete `newest`, the only non-numeric value of the deployment argument."""
     return ["newest"] if "newest".startswith(incomplete) else []
 
 
 @click.command(epilog="Example: gitmesh audit newest --repo ~/hellas --format json")
-@click.argument("deploy", metavar="[NUMBER|newest]", default="newest", shell_complete=_newest)
+@click.argument("deploy", metavar="[NUMBER|newest]", default="newest", shell_complete=_complete_deploy)
 @repo_option
 @click.option("--origin", help="URL of the mesh repository. Default: the clone's remote `origin`.")
 @credentials_option
@@ -51,48 +51,48 @@ def audit(
     if deploy != "newest" and not (deploy.isascii() and deploy.isdigit() and int(deploy) > 0):
         raise UsageError(f"`{deploy}` is not a deploy number", "gitmesh audit newest")
     with report_errors_as(form):
-        seen = open_origin(repo, origin, credentials, int(time.time()), restored)
+        remote = open_origin(repo, origin, credentials, int(time.time()), restored)
         try:
-            found = audited(seen, NEWEST if deploy == "newest" else int(deploy))
-        except VerificationError as wrong:
-            document: dict[str, Json] = {"v": 1, "matches": False, "why": str(wrong)}
+            result = audited(remote, NEWEST if deploy == "newest" else int(deploy))
+        except VerificationError as error:
+            document: dict[str, Json] = {"v": 1, "matches": False, "why": str(error)}
             click.echo(
-                json.dumps(document) if form == "json" else f"refused: the deploy fails verification: {wrong}"
+                json.dumps(document) if form == "json" else f"refused: the deploy fails verification: {error}"
             )
             sys.exit(3)
     if form == "json":
-        click.echo(json.dumps(_as_json(found)))
+        click.echo(json.dumps(_result_json(result)))
     else:
-        for line in _result_lines(found):
+        for line in _result_lines(result):
             click.echo(line)
-    if found.differs:
+    if result.differs:
         sys.exit(3)
 
 
-def _result_lines(found: AuditResult) -> Iterator[str]:
-    head = found.head
+def _result_lines(result: AuditResult) -> Iterator[str]:
+    head = result.head
     source = head.approval.source.commit
     yield f"deploy {head.deploy.seq}: approval {head.approval.seq} of commit {source}"
-    yield f"signed by {describe_keys(found.signers, found.people)} (trust root {head.trusted.root.version})"
-    if found.own_record:
+    yield f"signed by {describe_keys(result.signers, result.people)} (trust root {head.trusted.root.version})"
+    if result.own_record:
         yield "the previous deploy is no longer stored, so this deploy was rebuilt with its own record"
-    if not found.differs:
+    if not result.differs:
         yield "every file matches the source commit"
         return
     yield "these files do not match the source commit:"
-    yield from (f"  {safe(path)}" for path in found.differs)
+    yield from (f"  {safe(path)}" for path in result.differs)
 
 
-def _as_json(found: AuditResult) -> dict[str, Json]:
-    head = found.head
+def _result_json(result: AuditResult) -> dict[str, Json]:
+    head = result.head
     return {
         "v": 1,
-        "matches": not found.differs,
+        "matches": not result.differs,
         "deploy": head.deploy.seq,
         "approval": head.approval.seq,
         "commit": head.approval.source.commit,
         "root": head.trusted.root.version,
-        "signed": key_ids(found.signers),
-        "record": "own" if found.own_record else "before",
-        "differs": list(found.differs),
+        "signed": key_ids(result.signers),
+        "record": "own" if result.own_record else "before",
+        "differs": list(result.differs),
     }

@@ -29,12 +29,12 @@ def boot(root: Path) -> None:
     except BusyError:
         click.echo("a pull is running and will restore the secrets")
         return
-    except NotEnrolledError as wrong:
-        raise CommandError(str(wrong), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
-    except DamagedStateError as wrong:
-        raise CommandError(str(wrong), "gitmesh pull") from None
-    except OSError as wrong:
-        raise file_error(wrong, root) from None
+    except NotEnrolledError as error:
+        raise CommandError(str(error), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
+    except DamagedStateError as error:
+        raise CommandError(str(error), "gitmesh pull") from None
+    except OSError as error:
+        raise file_error(error, root) from None
     click.echo(f"secret files restored to memory: {len(placement.changed)}")
     for path, why in placement.failed.items():
         click.echo(f"failed: {path}: {why}", err=True)

@@ -19,13 +19,13 @@ from gitmesh.app.workspace.catalogues import (
     remove_catalogue,
 )
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import write
+from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.catalogue.lint import Exemption, LintResult
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.cli.output.refusals import end_refused, refusals_text
+from gitmesh.cli.output.refusals import exit_refused, refusals_text
 from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
@@ -86,7 +86,7 @@ def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes]) -> st
 def _lint_text(found: LintResult, files: Mapping[str, bytes]) -> str:
     """Render each exemption, the count per kind, the warnings and the refusals."""
     colour = colourful(sys.stdout)
-    lines = [_counted_line(each, files) for each in found.counted]
+    lines = [_exemption_line(each, files) for each in found.counted]
     lines += [f"{kind}: {count}" for kind, count in found.counts.items()]
     listed = "".join(f"{line}\n" for line in lines)
     listed += terminal.render_warnings(found.warnings, files, colour=colour)
@@ -110,20 +110,20 @@ def _lint_json(found: LintResult, files: Mapping[str, bytes]) -> dict[str, Json]
                 "module": each.module,
                 "what": each.what,
                 "reason": each.reason,
-                "at": _place(each.at, files),
+                "at": _location_json(each.at, files),
             }
             for each in found.counted
         ],
     }
 
 
-def _place(at: At, files: Mapping[str, bytes]) -> dict[str, Json]:
+def _location_json(at: At, files: Mapping[str, bytes]) -> dict[str, Json]:
     span = locate(files.get(at.file, b""), at)
     return {"file": at.file, "line": span.line, "column": span.column}
 
 
-def _counted_line(counted: Exemption, files: Mapping[str, bytes]) -> str:
-    at = _place(counted.at, files)
+def _exemption_line(counted: Exemption, files: Mapping[str, bytes]) -> str:
+    at = _location_json(counted.at, files)
     place = f"{safe(counted.at.file)}:{at['line']}:{at['column']}"
     return f"{place}: {counted.kind}: {safe(counted.what)}: {safe(counted.reason)}"
 
@@ -191,18 +191,18 @@ def _review_and_write(
         change = prepare()
     except CatalogueRefusedError as error:
         fetched = error.fetched
-        end_refused(fetched.refusals, fetched.files, form, "nothing is vendored", commit=fetched.commit)
+        exit_refused(fetched.refusals, fetched.files, form, "nothing is vendored", commit=fetched.commit)
     if change.changes:
         if form == "text":
-            _show(change.summary, change.refusals)
-        _agree(change.summary.name, yes, form)
-        write(checkout, change.changes)
-    _tell(change.after, change.summary, change.refusals, len(change.changes), form)
+            _print_preview(change.summary, change.refusals)
+        _confirm_write(change.summary.name, yes, form)
+        write_changes(checkout, change.changes)
+    _print_result(change.after, change.summary, change.refusals, len(change.changes), form)
 
 
-def _show(moved: VendorResult, refusals: Sequence[Refusal]) -> None:
-    click.echo(as_text(moved), nl=False)
-    if moved.planned is None:
+def _print_preview(summary: VendorResult, refusals: Sequence[Refusal]) -> None:
+    click.echo(as_text(summary), nl=False)
+    if summary.planned is None:
         click.echo(
             "no plan, because the mesh is refused "
             f"{'with this change:' if refusals else 'already; run gitmesh check'}"
@@ -211,7 +211,7 @@ def _show(moved: VendorResult, refusals: Sequence[Refusal]) -> None:
         click.echo(safe(f"  {each.at.file}: {each.message}"))
 
 
-def _agree(name: str, yes: bool, form: str) -> None:
+def _confirm_write(name: str, yes: bool, form: str) -> None:
     """Ask for confirmation unless --yes was passed. Raises UsageError if prompting is impossible."""
     if yes:
         return
@@ -222,15 +222,17 @@ def _agree(name: str, yes: bool, form: str) -> None:
     click.confirm(f"Write this to catalogue/{name}?", abort=True)
 
 
-def _tell(after: Checkout, moved: VendorResult, refusals: Sequence[Refusal], written: int, form: str) -> None:
+def _print_result(
+    after: Checkout, summary: VendorResult, refusals: Sequence[Refusal], written: int, form: str
+) -> None:
     """Print the number of `written` files and the remaining refusals."""
     match form:
         case "json":
-            click.echo(vendor_result.as_json(moved, refusals, after.files), nl=False)
+            click.echo(vendor_result.as_json(summary, refusals, after.files), nl=False)
         case "markdown":
-            click.echo(vendor_result.as_markdown(moved, refusals, after.files), nl=False)
+            click.echo(vendor_result.as_markdown(summary, refusals, after.files), nl=False)
         case _:
-            same = f"catalogue/{moved.name} is already at {moved.commit[:12]}; nothing was written"
+            same = f"catalogue/{summary.name} is already at {summary.commit[:12]}; nothing was written"
             click.echo(f"wrote {pluralize(written, 'file')}" if written else same)
             if refusals:
                 click.echo("\nstill to fix:\n")

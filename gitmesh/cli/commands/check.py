@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.git_hints import with_way_back
+from gitmesh.app.workspace.git_hints import with_revert_fixes
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import colourful
@@ -46,7 +46,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     Exit codes: 0 resolved; 3 refused; 1 the repository could not be read.
     """
     from gitmesh.app.workspace.check import check_checkout, open_to_check
-    from gitmesh.app.workspace.clear_passwords import passwords_in_clear
+    from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
 
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")
@@ -56,15 +56,15 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     refusals = checked.refusals
     # Only programs get the fix that reverts a file: a person could lose work by pasting it.
     if refusals and form == "json" and not checkout.on_branch:
-        refusals = with_way_back(checkout, refusals)
+        refusals = with_revert_fixes(checkout, refusals)
     if form in ("sarif", "markdown"):
-        warnings = passwords_in_clear(checkout.mesh)
+        warnings = plaintext_password_warnings(checkout.mesh)
     else:
         warnings = checked.warnings(working_tree=revision is None and not staged)
     if refusals:
-        click.echo(_refused(checkout, refusals, warnings, form), nl=False)
+        click.echo(_render_refused(checkout, refusals, warnings, form), nl=False)
     else:
-        click.echo(_resolved(checkout, checked.resolution, warnings, form), nl=False)
+        click.echo(_render_resolved(checkout, checked.resolution, warnings, form), nl=False)
     if warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 
@@ -73,10 +73,10 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         sys.exit(3)
 
 
-def _refused(
+def _render_refused(
     checkout: Checkout, refusals: tuple[Refusal, ...], warnings: tuple[Refusal, ...], form: str
 ) -> str:
-    from gitmesh.cli.output.job_summary import summarize
+    from gitmesh.cli.output.job_summary import append_job_summary
     from gitmesh.report import github, sarif, terminal
     from gitmesh.report import json as as_json
 
@@ -85,24 +85,26 @@ def _refused(
             result = as_json.refused(refusals, checkout.files, checkout.commit, checkout.where)
             return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
         case "github":
-            summarize(_comment(checkout, refusals))
+            append_job_summary(_markdown_comment(checkout, refusals))
             return github.render(refusals, checkout.files)
         case "sarif":
             return sarif.render(refusals, checkout.files)
         case "markdown":
-            return _comment(checkout, refusals)
+            return _markdown_comment(checkout, refusals)
         case _:
             text = terminal.render(refusals, checkout.files, colour=colourful(sys.stdout))
             return f"{text}record: {checkout.where}\n"
 
 
-def _comment(checkout: Checkout, refusals: tuple[Refusal, ...]) -> str:
+def _markdown_comment(checkout: Checkout, refusals: tuple[Refusal, ...]) -> str:
     from gitmesh.report import markdown
 
     return f"{markdown.render(refusals, checkout.files)}\nRecord: {markdown.code(checkout.where)}\n"
 
 
-def _resolved(checkout: Checkout, resolution: Resolution, warnings: tuple[Refusal, ...], form: str) -> str:
+def _render_resolved(
+    checkout: Checkout, resolution: Resolution, warnings: tuple[Refusal, ...], form: str
+) -> str:
     counts = {
         "assignments": len(resolution.mesh.assignments),
         "nodes": len(resolution.mesh.nodes),

@@ -60,9 +60,9 @@ class DemoStory(DemoMesh):
 
     def tell(self) -> None:
         """Run every step of the demo, stopping at the first failure."""
-        self.begin()
-        self.refuse()
-        self.answer()
+        self.create()
+        self.show_refusals()
+        self.fix_refusals()
         self.deploy()
         self.pull()
         self.show()
@@ -75,7 +75,7 @@ class DemoStory(DemoMesh):
         if self.ports is not None:
             self.ports.close()
 
-    def refuse(self) -> None:
+    def show_refusals(self) -> None:
         """Show how `check` refuses the incomplete mesh."""
         _print_heading(
             1,
@@ -84,7 +84,7 @@ class DemoStory(DemoMesh):
         )
         self._run("check", expect=3)
 
-    def answer(self) -> None:
+    def fix_refusals(self) -> None:
         """Fix the refusals, generate the keys and enrol the nodes."""
         _print_heading(
             2, "Each refusal suggests a command that fixes it. These commands preserve comments in the files:"
@@ -117,7 +117,7 @@ class DemoStory(DemoMesh):
             "encrypts them for each node:",
         )
         click.echo()
-        self._round()
+        self._pull_all_nodes()
         self._run("status", expect=None)
         if self._start_postgres():
             click.echo(
@@ -125,7 +125,7 @@ class DemoStory(DemoMesh):
             )
         click.echo("\nThe nodes keep pulling until nothing changes:")
         for _ in range(6):
-            if not self._round():
+            if not self._pull_all_nodes():
                 break
         self._run("status", expect=None)
 
@@ -158,7 +158,7 @@ class DemoStory(DemoMesh):
         _print_heading(6, "Deploying and pulling the same commit again changes nothing:")
         self._deploy()
         click.echo()
-        self._round()
+        self._pull_all_nodes()
         click.echo(
             textwrap.dedent(
                 """
@@ -193,7 +193,7 @@ class DemoStory(DemoMesh):
     def _deploy(self) -> None:
         self._run("deploy", "--root", str(self.node("delphi")))
 
-    def _round(self) -> bool:
+    def _pull_all_nodes(self) -> bool:
         """Pull once on each node, print the results, and return whether anything changed."""
         changed = False
         quiet = []
@@ -233,10 +233,10 @@ class DemoStory(DemoMesh):
         )
         try:
             self.server.start()
-        except (PostgresStartError, OSError) as wrong:
+        except (PostgresStartError, OSError) as error:
             self.server = None
-            click.echo(f"\nPostgreSQL failed to start, so sparta keeps waiting: {wrong}")
-            if os.geteuid() == 0 and not _open_to_all(self.folder):
+            click.echo(f"\nPostgreSQL failed to start, so sparta keeps waiting: {error}")
+            if os.geteuid() == 0 and not _is_world_traversable(self.folder):
                 click.echo(
                     f"The user `postgres` cannot access {self.folder}.\nChoose another directory with --keep."
                 )
@@ -247,7 +247,7 @@ class DemoStory(DemoMesh):
         return self._run("genesis", "--show", quiet=True).strip()
 
 
-def _open_to_all(folder: Path) -> bool:
+def _is_world_traversable(folder: Path) -> bool:
     """Return whether every user can traverse the folder and its parents."""
     return all(each.stat().st_mode & 0o001 for each in (folder, *folder.parents))
 

@@ -15,11 +15,11 @@ from gitmesh import fsops
 from gitmesh.host.adapters.postgres_session import verifier
 from gitmesh.trust.secret import Secret
 
-_DEBIAN = Path("/usr/lib/postgresql")
-_PATIENCE = 30.0
+_DEBIAN_FOLDER = Path("/usr/lib/postgresql")
+_TIMEOUT_SECONDS = 30.0
 """The time allowed for the server to start or stop."""
 _ENVIRONMENT = {"PATH": "/usr/bin:/bin", "LC_ALL": "C.UTF-8"}
-_RULES = b"local all all reject\nhost all all all scram-sha-256\n"
+_PG_HBA = b"local all all reject\nhost all all all scram-sha-256\n"
 
 
 class PostgresStartError(Exception):
@@ -29,7 +29,7 @@ class PostgresStartError(Exception):
 def find_postgres() -> Path | None:
     """Return the folder with the newest installed `initdb` and `postgres`, or None if there is none."""
     versions = sorted(
-        (each for each in _DEBIAN.glob("*/bin") if (each / "initdb").exists()),
+        (each for each in _DEBIAN_FOLDER.glob("*/bin") if (each / "initdb").exists()),
         key=lambda each: [int(part) for part in each.parent.name.split(".") if part.isdigit()],
     )
     if versions:
@@ -91,29 +91,29 @@ class PostgresServer:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                **_as_owner(),
+                **_process_options(),
             )
-        self._wait(self._running)
+        self._wait_until_ready(self._running)
 
     def stop(self) -> None:
         """Close all sessions and stop the server, if it is running."""
         if self._running is not None:
             self._running.send_signal(signal.SIGINT)
-            self._running.wait(_PATIENCE)
+            self._running.wait(_TIMEOUT_SECONDS)
             self._running = None
 
-    def _wait(self, running: subprocess.Popen[bytes]) -> None:
+    def _wait_until_ready(self, running: subprocess.Popen[bytes]) -> None:
         ready = [str(self._binaries / "pg_isready"), "-q", "-h", self.address, "-p", str(self.port)]
-        until = time.monotonic() + _PATIENCE
+        until = time.monotonic() + _TIMEOUT_SECONDS
         while subprocess.run(ready, env=_ENVIRONMENT, check=False).returncode != 0:
             if running.poll() is not None or time.monotonic() > until:
                 self.stop()
-                raise PostgresStartError(f"PostgreSQL did not start: {self._end_of_log()}")
+                raise PostgresStartError(f"PostgreSQL did not start: {self._log_tail()}")
             time.sleep(0.05)
 
     def _initialise(self) -> None:
         """Create the cluster. Its password is set through standard input, never an argument or a file."""
-        owner = _owner()
+        owner = _server_user()
         fsops.make_directory(self._data, 0o700, owner)
         self._run(
             [
@@ -129,7 +129,7 @@ class PostgresServer:
         password = Secret(self._password_file.read_bytes().rstrip(b"\n"))
         statement = f"ALTER ROLE postgres PASSWORD '{verifier(password).text()}'\n"
         self._run(["postgres", "--single", "-D", str(self._data), "postgres"], statement.encode())
-        fsops.write(self._data / "pg_hba.conf", _RULES, 0o600, owner)
+        fsops.write(self._data / "pg_hba.conf", _PG_HBA, 0o600, owner)
 
     def _run(self, command: list[str], stdin: bytes = b"") -> None:
         """Run a PostgreSQL program as the server's user. Raise `PostgresStartError` if it fails."""
@@ -138,24 +138,24 @@ class PostgresServer:
             input=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            **_as_owner(),
+            **_process_options(),
             check=False,
         )
         if done.returncode != 0:
             raise PostgresStartError(f"{command[0]} failed: {done.stdout.decode(errors='replace')[-500:]}")
 
-    def _end_of_log(self) -> str:
+    def _log_tail(self) -> str:
         return self.log.read_bytes().decode(errors="replace")[-500:]
 
 
-def _as_owner() -> dict[str, Any]:
+def _process_options() -> dict[str, Any]:
     """Return the `subprocess` arguments that set the server's user, directory and environment."""
-    owner = _owner()
+    owner = _server_user()
     user = {} if owner is None else {"user": owner[0], "group": owner[1], "extra_groups": []}
     return {"cwd": "/", "env": _ENVIRONMENT, **user}
 
 
-def _owner() -> fsops.Owner | None:
+def _server_user() -> fsops.Owner | None:
     """Return the UID and GID of `postgres` under root, which PostgreSQL refuses to run as. Otherwise None."""
     if os.geteuid() != 0:
         return None

@@ -72,55 +72,55 @@ def deploy(
         controller = load_controller(
             root, origin=origin, key=key, cache=cache, credentials=credentials, restored=restored
         )
-        done = run_deploy(controller, 60 * (wait or 0))
+        result = run_deploy(controller, 60 * (wait or 0))
     if form == "json":
         document = {
             "v": 1,
-            "deploy": done.seq,
-            "commit": done.commit,
-            "pushed": list(done.pushed),
-            "not-enrolled": list(done.absent),
-            "refused": [each.code.value for each in done.refusals],
-            "held": None if done.held is None else done.held.message,
+            "deploy": result.seq,
+            "commit": result.commit,
+            "pushed": list(result.pushed),
+            "not-enrolled": list(result.absent),
+            "refused": [each.code.value for each in result.refusals],
+            "held": None if result.held is None else result.held.message,
             "rollout": {}
-            if done.rollout is None
-            else dict.fromkeys(done.rollout.modules, done.rollout.first),
-            "unheard": None if done.unheard is None else done.unheard.message,
+            if result.rollout is None
+            else dict.fromkeys(result.rollout.modules, result.rollout.first),
+            "unheard": None if result.unheard is None else result.unheard.message,
         }
         click.echo(json.dumps(document))
     else:
-        if done.refusals:
-            click.echo(refusals_text(done.refusals, done.files), nl=False)
-        click.echo(_result_line(done.seq, done.pushed, bool(done.refusals)))
-        for line in _operators(done, controller.now):
+        if result.refusals:
+            click.echo(refusals_text(result.refusals, result.files), nl=False)
+        click.echo(_result_line(result.seq, result.pushed, bool(result.refusals)))
+        for line in _operator_notices(result, controller.now):
             click.echo(line)
-        if done.rollout is not None:
-            first = ", ".join(done.rollout.first)
-            click.echo(f"  rolling out to {first} first: {', '.join(done.rollout.modules)}")
+        if result.rollout is not None:
+            first = ", ".join(result.rollout.first)
+            click.echo(f"  rolling out to {first} first: {', '.join(result.rollout.modules)}")
             click.echo(
                 "  once the change has proved healthy there, the next deploy releases it to the other nodes"
             )
-        for node in done.absent:
+        for node in result.absent:
             click.echo(f"  {node} has not enrolled: gitmesh enrol {node} --origin URL --root-sha256 HEX")
-    if done.refusals or (done.held is not None and done.held.refused):
+    if result.refusals or (result.held is not None and result.held.refused):
         sys.exit(3)
-    if done.unheard is not None:
-        message = f"the next step needs the node reports, which cannot be read: {done.unheard.message}"
-        raise CommandError(message, done.unheard.command)
+    if result.unheard is not None:
+        message = f"the next step needs the node reports, which cannot be read: {result.unheard.message}"
+        raise CommandError(message, result.unheard.command)
 
 
-def _operators(done: DeployResult, now: int) -> Iterator[str]:
+def _operator_notices(result: DeployResult, now: int) -> Iterator[str]:
     """Yield notices, with fixes, about a pending trust root and a blocked or expiring approval."""
-    if waits := describe_pending_root(done.files):
+    if waits := describe_pending_root(result.files):
         yield waits
         yield "  try: gitmesh trust sign --key FILE"
-    if done.held is not None:
-        yield f"{'refused: ' if done.held.refused else ''}{done.held.message}"
-        yield f"  try: {done.held.command}"
-    soon = expiry_warning(done.expires, now) if done.expires else None
+    if result.held is not None:
+        yield f"{'refused: ' if result.held.refused else ''}{result.held.message}"
+        yield f"  try: {result.held.command}"
+    soon = expiry_warning(result.expires, now) if result.expires else None
     if soon:
         yield soon
-        if done.expires > now:  # after expiry, the notice above already has the command
+        if result.expires > now:  # after expiry, the notice above already has the command
             yield "  try: gitmesh approve --renew --key FILE"
 
 

@@ -34,7 +34,7 @@ from gitmesh.host.node.enrolment import (
 from gitmesh.host.node.home import ETC
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.report.safe import safe
-from gitmesh.trust.enrolment import Token, one_line
+from gitmesh.trust.enrolment import Token, enrolment_to_line
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError
 from gitmesh.trust.secret import Secret
@@ -155,7 +155,7 @@ def enrol(
             request, mesh, given, epoch=epoch, account=account, wireguard=wireguard, check_origin=not printed
         )
         if printed:
-            click.echo(one_line(enrolment.document))
+            click.echo(enrolment_to_line(enrolment.document))
             _print_timer(root, install_timer(root), err=True)
             return
         click.echo(f"the keys of {node} are in {root / ETC / 'keys'} and never leave this machine")
@@ -164,8 +164,8 @@ def enrol(
         if pull:
             _first_pull(root)
         _print_timer(root, install_timer(root))
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, f"gitmesh enrol {node} …") from None
+    except PermissionError as error:
+        raise needs_root_error(error, f"gitmesh enrol {node} …") from None
 
 
 def _read_token(text: str | None, file: Path | None) -> Token:
@@ -186,8 +186,8 @@ def _read_token(text: str | None, file: Path | None) -> Token:
         else:
             given = Secret(sys.stdin.buffer.read(_MAX_TOKEN_BYTES))
         return Token.parse(given)
-    except InvalidKeyError as wrong:
-        raise UsageError(wrong.message, "gitmesh node add NODE") from None
+    except InvalidKeyError as error:
+        raise UsageError(error.message, "gitmesh node add NODE") from None
     except fsops.ExposedFileError:
         raise CommandError(
             f"the token file {file} is accessible to other users", f"chmod 600 {file}"
@@ -201,10 +201,10 @@ def _first_pull(root: Path) -> None:
     """
     try:
         result = pull_once(root)
-    except (VerificationError, RepoError) as wrong:
-        if command := repin_root_hint(root, wrong):
-            raise CommandError(str(wrong), command) from None
-        click.echo(safe(f"waiting for approval: {wrong}"))
+    except (VerificationError, RepoError) as error:
+        if command := repin_root_hint(root, error):
+            raise CommandError(str(error), command) from None
+        click.echo(safe(f"waiting for approval: {error}"))
     else:
         click.echo(as_text(result))
 
@@ -223,10 +223,10 @@ def _submit(root: Path, enrolment: SignedEnrolment) -> None:
     click.echo(f"  {enrolment.fingerprint}")
     try:
         mailbox, ref = send_enrolment(root, enrolment.document)
-    except RepoError as wrong:
-        click.echo(f"the mailbox cannot be reached yet: {wrong.message}")
+    except RepoError as error:
+        click.echo(f"the mailbox cannot be reached yet: {error.message}")
         click.echo(f"next, in a clone: gitmesh node accept {enrolment.node} --document -, with this line:")
-        click.echo(one_line(enrolment.document))
+        click.echo(enrolment_to_line(enrolment.document))
         return
     click.echo(f"sent to {mailbox}, {ref}")
     click.echo(f"next, in a clone: gitmesh node accept {enrolment.node}")

@@ -36,7 +36,7 @@ def explain(code: str | None, repo: Path | None, form: str) -> None:
     """
     with report_errors_as(form):
         if code is None:
-            _list(form)
+            _print_codes(form)
         elif "@" in code:
             _explain_assignment(code.strip(), repo, form)
         else:
@@ -78,21 +78,23 @@ def _explain_code(code: str, form: str) -> None:
         raise UsageError(f"unknown code `{code}`{hint}", "gitmesh explain")
     text = pages.page(code) if code in known else pages.reasons()[code]
     if form == "json":
-        click.echo(json.dumps({"v": 1, **(_row(code) if code in known else {"code": code}), "page": text}))
+        click.echo(
+            json.dumps({"v": 1, **(_code_json(code) if code in known else {"code": code}), "page": text})
+        )
     elif colourful(sys.stdout):
         page.show(text, sys.stdout)
     else:
         click.echo(text, nl=False)
 
 
-def _list(form: str) -> None:
+def _print_codes(form: str) -> None:
     if form == "json":
-        click.echo(json.dumps({"v": 1, "codes": [_row(each.value) for each in Code]}))
+        click.echo(json.dumps({"v": 1, "codes": [_code_json(each.value) for each in Code]}))
         return
     width = max(len(each.value) for each in Code)
     for each in Code:
         click.echo(f"{each.value:<{width}}  {pages.summary(each.value)}")
 
 
-def _row(code: str) -> dict[str, str]:
+def _code_json(code: str) -> dict[str, str]:
     return {"code": code, "rule": pages.rule(code), "summary": pages.summary(code)}

@@ -12,19 +12,19 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.first_keys import (
     TOKEN_FILE,
     GenesisResult,
-    operator_keys,
-    root_digest,
+    first_root_digest,
+    read_operator_keys,
     run_genesis,
-    run_genesis_from_afar,
+    run_remote_genesis,
 )
-from gitmesh.app.keys.node_token import enrol_line
+from gitmesh.app.keys.node_token import enrol_command
 from gitmesh.app.nodes.remote_genesis import generate_remote_keys
 from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import repo_option
 from gitmesh.cli.output.prompts import confirm
-from gitmesh.trust.people import with_names
+from gitmesh.trust.people import new_people_files
 
 
 @click.command(epilog="Example: gitmesh genesis --repo ~/hellas")
@@ -83,7 +83,7 @@ def genesis(
     """
     checkout = open_mesh(repo)
     if show:
-        click.echo(root_digest(checkout.folder))
+        click.echo(first_root_digest(checkout.folder))
         return
     if host is not None or keys is not None:
         if host is None or keys is None or root_key or operators or threshold or approve == "operators":
@@ -91,7 +91,7 @@ def genesis(
                 "--on and --keys must be used together, without --root-key or operator options\n"
                 "add operators afterwards with gitmesh trust join"
             )
-        _from_afar(checkout, host, keys)
+        _genesis_on_host(checkout, host, keys)
         return
     by_operators = bool(operators) if approve is None else approve == "operators"
     if by_operators is not bool(operators) or (threshold is not None and not operators):
@@ -100,23 +100,23 @@ def genesis(
             "pass --operator KEY.pub for each operator, or use --approve merge without --operator and "
             "--threshold"
         )
-    who = operator_keys(operators, threshold) if by_operators else None
+    approvers = read_operator_keys(operators, threshold) if by_operators else None
     public = [] if root_key is None else [root_key, root_key.with_name(f"{root_key.name}.pub")]
-    named = with_names(checkout.files, [*operators, *filter(Path.is_file, public)])
+    owner_files = new_people_files(checkout.files, [*operators, *filter(Path.is_file, public)])
     try:
-        begun = run_genesis(
+        result = run_genesis(
             checkout,
             root,
             root_key,
             int(time.time()),
-            operators=who,
-            named=named,
+            operators=approvers,
+            owner_files=owner_files,
             confirm_reset=_confirm_new_secrets,
         )
-    except PermissionError as wrong:
-        raise needs_root_error(wrong, "gitmesh genesis") from None
-    _tell_begun(checkout.folder, root, begun, made_root=who is None and root_key is None)
-    if who is None:
+    except PermissionError as error:
+        raise needs_root_error(error, "gitmesh genesis") from None
+    _print_genesis_result(checkout.folder, root, result, made_root=approvers is None and root_key is None)
+    if approvers is None:
         # Alert users who chose `operators` in `gitmesh init` but omitted the options here.
         click.echo(
             "changes are approved by merging to main\n"
@@ -125,30 +125,30 @@ def genesis(
         )
 
 
-def _from_afar(checkout: Checkout, host: str, keys: Path) -> None:
+def _genesis_on_host(checkout: Checkout, host: str, keys: Path) -> None:
     """Run genesis with the vault on `host` and the offline keys in `keys`, and print the result."""
-    genesis = run_genesis_from_afar(
+    genesis = run_remote_genesis(
         checkout, keys, int(time.time()), lambda node: generate_remote_keys(host, node)
     )
     click.echo(f"the vault keys and the controller key are on {genesis.node}; created on this machine:")
-    _list_files(genesis)
+    _print_created_files(genesis)
     click.echo(f"Keep a second copy of {keys} elsewhere.\nnext: gitmesh node add {genesis.node} --on {host}")
 
 
-def _list_files(begun: GenesisResult) -> None:
-    for path, what in begun.files.items():
-        click.echo(f"  {path}  {what}{' (already existed)' if path in begun.kept else ''}")
+def _print_created_files(result: GenesisResult) -> None:
+    for path, what in result.files.items():
+        click.echo(f"  {path}  {what}{' (already existed)' if path in result.reused else ''}")
 
 
-def _tell_begun(folder: Path, root: Path, begun: GenesisResult, made_root: bool) -> None:
-    click.echo(f"created on node {begun.node}:")
-    _list_files(begun)
-    click.echo(f"sha256 of the first trust root, needed to enrol each node:\n  {begun.sha256}")
+def _print_genesis_result(folder: Path, root: Path, result: GenesisResult, made_root: bool) -> None:
+    click.echo(f"created on node {result.node}:")
+    _print_created_files(result)
+    click.echo(f"sha256 of the first trust root, needed to enrol each node:\n  {result.sha256}")
     away = "the root key and the recovery key" if made_root else "the recovery key"
     click.echo(f"Move {away} off this machine now. Then commit the new files in the mesh repository.")
     also = " and the trust root can no longer be changed" if made_root else ""
     click.echo(f"WARNING: if you lose this machine and have no copy elsewhere, every secret is lost{also}.")
-    if begun.without_store:
+    if result.without_store:
         click.echo(
             "WARNING: the vault's store is not on this machine, so every secret will be regenerated, "
             "including keys that encrypt data. To keep the secrets, do one of these before you push:\n"
@@ -156,18 +156,18 @@ def _tell_begun(folder: Path, root: Path, begun: GenesisResult, made_root: bool)
             "  or, with the old recovery key and a fresh clone: sudo gitmesh vault recover --key FILE "
             "--repo CLONE"
         )
-    if begun.lacks:
+    if result.missing_signatures:
         click.echo(
-            f"Signatures missing from the trust root: {begun.lacks}\n"
+            f"Signatures missing from the trust root: {result.missing_signatures}\n"
             "next: gitmesh trust sign --key ~/.ssh/id_ed25519"
         )
-    if str(root / TOKEN_FILE) in begun.files:
+    if str(root / TOKEN_FILE) in result.files:
         here = () if root == Path("/") else ("--root", str(root))
         token = (*here, "--token-file", str(root / TOKEN_FILE))
         click.echo(
             "next, here: "
-            f"{enrol_line(open_mesh(folder), begun.node, begun.sha256, token)}\n"
-            f"then, in a clone: gitmesh node accept {begun.node}"
+            f"{enrol_command(open_mesh(folder), result.node, result.sha256, token)}\n"
+            f"then, in a clone: gitmesh node accept {result.node}"
         )
 
 

@@ -48,10 +48,10 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
             terminal.render(refusals, checkout.files, colour=colourful(sys.stderr)), nl=False, err=True
         )
         sys.exit(3)
-    whole = drawn.graph(resolution, assignment)
+    whole = drawn.build_graph(resolution, assignment)
     shown = drawn.simplify_graph(whole)
-    if form == "mermaid" and len(shown.edges) > drawn.MERMAID_DRAWS:
-        more = f"Mermaid draws at most {drawn.MERMAID_DRAWS} edges, but this graph has {len(shown.edges)}"
+    if form == "mermaid" and len(shown.edges) > drawn.MERMAID_MAX_EDGES:
+        more = f"Mermaid draws at most {drawn.MERMAID_MAX_EDGES} edges, but this graph has {len(shown.edges)}"
         click.echo(f"warning: {more}\nspecify an assignment, or use --format svg", err=True)
     match form:
         case "json":
@@ -59,13 +59,13 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
         case "dot":
             text = drawn.as_dot(shown)
         case "svg":
-            text = _svg(drawn.as_dot(shown))
+            text = _dot_to_svg(drawn.as_dot(shown))
         case _:
             text = drawn.as_mermaid(shown)
     click.echo(text, nl=False)
 
 
-def _svg(graph: str) -> str:
+def _dot_to_svg(graph: str) -> str:
     """Convert DOT to SVG with Graphviz. The labels, which are names from the mesh, remain text."""
     try:
         done = subprocess.run(["dot", "-Tsvg"], input=graph, capture_output=True, text=True, check=False)

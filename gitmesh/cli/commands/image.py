@@ -19,7 +19,7 @@ from gitmesh.app.image_updates import (
     updated_definitions,
 )
 from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
-from gitmesh.app.workspace.save_edits import write
+from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -52,7 +52,7 @@ def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     Without MODULE, pins only the images that have no digest. With MODULE, pins all images of that module
     again, which is required after you edit a tag.
     """
-    _run(repo, modules, pin_image if modules else complete_image, form, writes=True)
+    _run_lookups(repo, modules, pin_image if modules else complete_image, form, writes=True)
 
 
 @image.command(epilog="Example: gitmesh image outdated --format json")
@@ -61,7 +61,7 @@ def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
 @format_option
 def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
     """List images that have a newer version or build."""
-    _run(repo, modules, partial(update_image, major=False), form, writes=False)
+    _run_lookups(repo, modules, partial(update_image, major=False), form, writes=False)
 
 
 @image.command(epilog="Example: gitmesh image update postgres --major")
@@ -75,59 +75,63 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
     Each image moves to the latest version of the same variant, such as -alpine. It keeps its major version
     unless you pass --major.
     """
-    _run(repo, modules, partial(update_image, major=major), form, writes=True)
+    _run_lookups(repo, modules, partial(update_image, major=major), form, writes=True)
 
 
-def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool) -> None:
+def _run_lookups(
+    repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool
+) -> None:
     """Look up the images, update their definitions if `writes`, and print the result."""
     with report_errors_as(form):
         before = open_for_images(repo)
         with progress_line() as on_progress:
             found = look_up_images(before, modules, lookup, on_progress)
         changes = updated_definitions(before, found) if writes else {}
-        write(before, changes)
+        write_changes(before, changes)
     after = before.with_files(changes)
     if form == "json":
         document = edit_result_json([(path, "changed") for path in changes], after.resolve()[1], after.files)
-        click.echo(as_json.dump({**document, "images": list(_as_json(found))}))
+        click.echo(as_json.dump({**document, "images": list(_lookups_json(found))}))
     else:
-        _tell(found, modules, writes=writes)
+        _print_lookups(found, modules, writes=writes)
         if lookup is complete_image and not changes and not found.errors:
             click.echo("if you edited a tag, specify its module: gitmesh image pin MODULE")
         for path in changes:
             click.echo(f"wrote {path}")
         if changes:
-            click.echo(f"\n{_outcome(before, after)}next: git diff, gitmesh check")
+            click.echo(f"\n{_render_outcome(before, after)}next: git diff, gitmesh check")
         else:
             report_unreadable_files(after)
     if found.errors:
         sys.exit(1)
 
 
-def _tell(found: ImageLookups, modules: Sequence[str], *, writes: bool) -> None:
+def _print_lookups(found: ImageLookups, modules: Sequence[str], *, writes: bool) -> None:
     news = [each for each in found.updates if each.changes or each.major]
     for each in news:
         major = f"; {each.major} is available with --major" if each.major else ""
-        click.echo(safe(f"{_name(each.line)}: {each.line.repository} {_change(each)}{major}"))
+        click.echo(
+            safe(f"{_container_label(each.line)}: {each.line.repository} {_describe_update(each)}{major}")
+        )
         for stale in each.stale:
             click.echo(safe(f"  {stale}; update it in {each.line.file} unless this is intended"))
     for each in found.updates:
         if each.warning and writes:
-            click.echo(safe(f"warning: {_name(each.line)}: {each.warning}"), err=True)
+            click.echo(safe(f"warning: {_container_label(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
         stays = f"; {line.file} was not changed" if writes else ""
-        print_error(CommandError(f"{_name(line)}: {error}{stays}", error.command))
+        print_error(CommandError(f"{_container_label(line)}: {error}{stays}", error.command))
     if not news and not found.errors:
         click.echo("no images need to change")
     if not writes and any(each.changes for each in news):
         click.echo(" ".join(("next: gitmesh image update", *modules)))
 
 
-def _name(line: ImageLine) -> str:
+def _container_label(line: ImageLine) -> str:
     return f"{line.module}.{line.keys[1]}"
 
 
-def _change(update: ImageUpdate) -> str:
+def _describe_update(update: ImageUpdate) -> str:
     if update.tag != update.line.tag:
         return f"{update.line.tag} -> {update.tag}"
     if update.line.digest not in (None, update.digest):
@@ -139,7 +143,7 @@ def _change(update: ImageUpdate) -> str:
     return f"{update.tag} {'gets a pinned digest' if update.changes else 'is up to date'}"
 
 
-def _outcome(before: Checkout, after: Checkout) -> str:
+def _render_outcome(before: Checkout, after: Checkout) -> str:
     """Render the remaining refusals, or the plan of this edit if the mesh resolves before and after."""
     old, refused_before = before.resolve()
     new, refusals = (after if refused_before else replace(after, record=old.record)).resolve()
@@ -148,7 +152,7 @@ def _outcome(before: Checkout, after: Checkout) -> str:
     return "" if refused_before else plan.as_text(plan_mesh(old, new), before.where)
 
 
-def _as_json(found: ImageLookups) -> Iterator[dict[str, Json]]:
+def _lookups_json(found: ImageLookups) -> Iterator[dict[str, Json]]:
     def about(line: ImageLine) -> dict[str, Json]:
         return {"module": line.module, "container": line.keys[1], "image": line.image}
 

@@ -74,5 +74,5 @@ def compose(
             print_json(result)
         else:
             print_text(result)
-    if result.needs_confirmation or result.ledger.of(Disposition.LEFT):
+    if result.needs_confirmation or result.ledger.with_outcome(Disposition.LEFT):
         sys.exit(1)

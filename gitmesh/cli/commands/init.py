@@ -10,13 +10,13 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.keys.first_keys import operator_keys
-from gitmesh.app.keys.new_mesh import REQUIREMENTS, InitOptions, InvalidNewMeshError, create_mesh
-from gitmesh.app.keys.node_token import is_name
+from gitmesh.app.keys.first_keys import read_operator_keys
+from gitmesh.app.keys.new_mesh import CI_REQUIREMENTS_FILE, InitOptions, InvalidNewMeshError, create_mesh
+from gitmesh.app.keys.node_token import is_valid_name
 from gitmesh.assets import asset
 from gitmesh.cli.output.refusals import refusals_text
 
-_A_NAME = "a name of at most 63 characters: a-z, 0-9 and inner hyphens"
+_NAME_RULE = "a name of at most 63 characters: a-z, 0-9 and inner hyphens"
 
 
 @click.command(
@@ -78,12 +78,12 @@ def init(
     """
     if folder.exists() and any(folder.iterdir()):
         raise UsageError(f"{folder} is not empty", f"gitmesh init {shlex.quote(str(folder))}-2 …")
-    name = _asked(name, "--name", "mesh name", fits=_name)
-    domain = _asked(domain, "--domain", "domain for public names")
-    forge = _asked(forge, "--forge", "git host", ("github", "bare"))
-    origin = _asked(origin, "--origin", "URL of the mesh repository")
+    name = _option_or_prompt(name, "--name", "mesh name", validate=_validate_name)
+    domain = _option_or_prompt(domain, "--domain", "domain for public names")
+    forge = _option_or_prompt(forge, "--forge", "git host", ("github", "bare"))
+    origin = _option_or_prompt(origin, "--origin", "URL of the mesh repository")
     mailbox = mailbox or (origin if forge == "bare" else None)
-    mailbox = _asked(
+    mailbox = _option_or_prompt(
         mailbox, "--mailbox", "URL of an empty repository for node reports, with Actions disabled"
     )
     if forge == "github" and mailbox == origin:
@@ -93,24 +93,26 @@ def init(
         )
     if operators and approve is None:
         approve = "operators"
-    approve = _asked(approve, "--approve", "approval mode", ("merge", "operators"))
+    approve = _option_or_prompt(approve, "--approve", "approval mode", ("merge", "operators"))
     if approve == "operators" and not operators and _on_a_terminal():
-        operators, threshold = _asked_operators(threshold)
+        operators, threshold = _prompt_operators(threshold)
     if (approve == "operators") is not bool(operators):
         raise UsageError(
             "the approval options do not match\n"
             "pass --operator KEY.pub for each operator, or use --approve merge without --operator"
         )
     if operators:
-        operator_keys(operators, threshold)  # fail now rather than after the repository is pushed
-    node = _asked(node, "--node", "name of the first node, which will hold the vault", fits=_name)
+        read_operator_keys(operators, threshold)  # fail now rather than after the repository is pushed
+    node = _option_or_prompt(
+        node, "--node", "name of the first node, which will hold the vault", validate=_validate_name
+    )
     if not wireguard:
-        address = _asked(address, "--address", f"private address of {node}")
+        address = _option_or_prompt(address, "--address", f"private address of {node}")
     elif address is not None:
         raise UsageError("--address cannot be used with --wireguard, which allocates addresses automatically")
     for what, value in (("--name", name), ("--node", node)):
-        if not is_name(value):
-            raise UsageError(f"{what} must be {_A_NAME}")
+        if not is_valid_name(value):
+            raise UsageError(f"{what} must be {_NAME_RULE}")
     options = InitOptions(
         name=name,
         domain=domain,
@@ -127,32 +129,32 @@ def init(
     except InvalidNewMeshError as error:
         click.echo(refusals_text(error.refusals, error.files))
         raise
-    _tell(folder, options)
+    _print_next_steps(folder, options)
 
 
-def _asked(
+def _option_or_prompt(
     value: str | None,
     option: str,
-    what: str,
-    among: tuple[str, ...] = (),
-    fits: Callable[[str], str] | None = None,
+    prompt: str,
+    choices: tuple[str, ...] = (),
+    validate: Callable[[str], str] | None = None,
 ) -> str:
     """Return `value`, or prompt until the answer is valid. Raise UsageError if there is no terminal."""
     if value is not None:
         return value
     if not _on_a_terminal():
-        raise UsageError(f"missing option {option} ({what})", "gitmesh init -h")
-    answer: str = click.prompt(what, type=click.Choice(among) if among else None, value_proc=fits)
+        raise UsageError(f"missing option {option} ({prompt})", "gitmesh init -h")
+    answer: str = click.prompt(prompt, type=click.Choice(choices) if choices else None, value_proc=validate)
     return answer
 
 
-def _name(text: str) -> str:
-    if not is_name(text):
-        raise click.BadParameter(f"expected {_A_NAME}")
+def _validate_name(text: str) -> str:
+    if not is_valid_name(text):
+        raise click.BadParameter(f"expected {_NAME_RULE}")
     return text
 
 
-def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
+def _prompt_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
     """Prompt for the operators' public key files and, unless given, the signature threshold."""
     files: list[Path] = []
     what = "path of an operator's OpenSSH public key"
@@ -160,7 +162,7 @@ def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
         what,
         default="" if files else None,
         show_default=False,
-        value_proc=lambda reply: _one_more(reply, files),
+        value_proc=lambda reply: _parse_operator_path(reply, files),
     ):
         files.append(file)
         what = "path of another operator's key (leave empty to finish)"
@@ -171,17 +173,17 @@ def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
     return tuple(files), threshold
 
 
-def _one_more(reply: str, files: list[Path]) -> Path | None:
+def _parse_operator_path(reply: str, files: list[Path]) -> Path | None:
     """Validate a key path against the earlier `files` and return it, or None for an empty reply."""
     if not reply:
         return None
     path = Path(reply).expanduser()
     try:
-        operator_keys([*files, path], None)
-    except UsageError as wrong:
-        raise click.BadParameter(wrong.message) from None
-    except OSError as wrong:
-        raise click.BadParameter(f"{path}: {wrong.strerror}") from None
+        read_operator_keys([*files, path], None)
+    except UsageError as error:
+        raise click.BadParameter(error.message) from None
+    except OSError as error:
+        raise click.BadParameter(f"{path}: {error.strerror}") from None
     return path
 
 
@@ -189,7 +191,7 @@ def _on_a_terminal() -> bool:
     return sys.stdin.isatty()
 
 
-def _tell(folder: Path, options: InitOptions) -> None:
+def _print_next_steps(folder: Path, options: InitOptions) -> None:
     """Print the commands that publish the new repository and create its keys."""
     genesis = ["gitmesh", "genesis", "--approve", "operators" if options.operators else "merge"]
     for each in options.operators:
@@ -208,5 +210,5 @@ def _tell(folder: Path, options: InitOptions) -> None:
             "on GitHub (see docs/how-to/git-hosts.md):\n"
             "- create the mailbox repository and disable Actions in it, because nodes can push workflows\n"
             "- create the environment `deploy` with the controller key\n"
-            f"- set the gitmesh version in {REQUIREMENTS}"
+            f"- set the gitmesh version in {CI_REQUIREMENTS_FILE}"
         )

@@ -21,7 +21,7 @@ from gitmesh.host.pull.uninstall import Footprint, find_footprint, handover_fold
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import join_with_and
 
-_FOR_ALL = {
+_MESH_WIDE_ROLES = {
     "vault": "the vault: no secrets are generated or sealed until another node runs it",
     "git": "the git accounts: git is unchanged, but nodes can no longer be added or revoked there",
 }
@@ -49,26 +49,26 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
                 name = "mesh" if footprint.declaration is None else footprint.declaration.name
                 kept_in = handover_folder(name) if keep_running and footprint.units else ""
                 if form == "text":
-                    click.echo("\n".join(map(safe, _before(footprint, kept_in))))
-                if footprint.anything:
-                    _agree(yes, again)
+                    click.echo("\n".join(map(safe, _preview_lines(footprint, kept_in))))
+                if footprint.is_installed:
+                    _confirm(yes, again)
                     with progress_line() as doing:
                         uninstall(files, footprint, kept_in, doing)
         except KeyboardInterrupt:
             click.echo(f"\nthe uninstall may be incomplete; to finish it, run: sudo {again}", err=True)
             raise
-        except PermissionError as wrong:
-            raise needs_root_error(wrong, again) from None
-        except ContainerError as wrong:
-            raise CommandError(str(wrong), "systemctl --failed") from None
+        except PermissionError as error:
+            raise needs_root_error(error, again) from None
+        except ContainerError as error:
+            raise CommandError(str(error), "systemctl --failed") from None
     if form == "json":
         how = "kept-running" if kept_in else "ended"
-        click.echo(json.dumps({"v": 1, how: footprint.assignments, "stays": footprint.stays}))
-    elif footprint.anything:
-        click.echo("\n".join(map(safe, _after(footprint))))
+        click.echo(json.dumps({"v": 1, how: footprint.assignments, "stays": footprint.retained}))
+    elif footprint.is_installed:
+        click.echo("\n".join(map(safe, _next_step_lines(footprint))))
 
 
-def _agree(yes: bool, again: str) -> None:
+def _confirm(yes: bool, again: str) -> None:
     """Raise `UsageError` unless --yes was passed or the operator confirms."""
     if not yes and not (
         sys.stdin.isatty() and click.confirm("Uninstall gitmesh from this machine?", err=True)
@@ -76,9 +76,9 @@ def _agree(yes: bool, again: str) -> None:
         raise UsageError("nothing was changed", f"sudo {again} --yes")
 
 
-def _before(footprint: Footprint, kept_in: str) -> Iterator[str]:
+def _preview_lines(footprint: Footprint, kept_in: str) -> Iterator[str]:
     """Yield lines listing what is removed and kept. `kept_in` is the folder for --keep-running, or empty."""
-    if not footprint.anything:
+    if not footprint.is_installed:
         yield "gitmesh is not installed on this machine"
     if kept_in:
         own = [each for each in footprint.assignments if not each.startswith("gitmesh-controller@")]
@@ -88,22 +88,22 @@ def _before(footprint: Footprint, kept_in: str) -> Iterator[str]:
         )
     elif footprint.assignments:
         yield f"will remove, with their volumes and images: {', '.join(footprint.assignments)}"
-    if footprint.anything:
+    if footprint.is_installed:
         yield "will remove: gitmesh's units and state, and the node's keys and secrets"
     if footprint.declaration is not None and footprint.declaration.wireguard is not None:
         yield f"will {'keep, with its current peers' if kept_in else 'remove'}: the WireGuard interface"
-    yield from (f"will keep: {path}  ({what})" for path, what in footprint.stays.items())
+    yield from (f"will keep: {path}  ({what})" for path, what in footprint.retained.items())
     for id_, spec in ({} if footprint.declaration is None else footprint.declaration.assignments).items():
         for each in spec.provides.values():
-            if each.adapter in _FOR_ALL:
-                yield f"warning: at its last pull, this node managed {_FOR_ALL[each.adapter]}"
+            if each.adapter in _MESH_WIDE_ROLES:
+                yield f"warning: at its last pull, this node managed {_MESH_WIDE_ROLES[each.adapter]}"
             elif each.consumers and not kept_in:
                 yield f"warning: {id_} serves {join_with_and(sorted(one.to for one in each.consumers))}"
         if id_.startswith("gitmesh-controller@"):
             yield "warning: at its last pull, this node was the controller, so deployments will stop"
 
 
-def _after(footprint: Footprint) -> Iterator[str]:
+def _next_step_lines(footprint: Footprint) -> Iterator[str]:
     """Yield the instructions to print after the uninstall."""
     node = "NODE" if footprint.declaration is None else footprint.declaration.node
     yield f"gitmesh is uninstalled, except for the program itself in {sys.prefix}"

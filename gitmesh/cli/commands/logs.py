@@ -16,7 +16,7 @@ from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 
-_LINES = 100
+_DEFAULT_LINES = 100
 
 
 @click.command(epilog="Example: gitmesh logs gitea --since 10m --follow")
@@ -50,7 +50,7 @@ def logs(
     forward_if_remote(target, "logs", *given, f"--format={form}")
     matches = service_journal_matches(root, target.name, container)
     ago = since is not None and re.fullmatch(r"(\d+ ?[a-z]+ ?)+", since) and not since.endswith("ago")
-    options = [f"--lines={_LINES}" if since is None else f"--since={'-' if ago else ''}{since}"]
+    options = [f"--lines={_DEFAULT_LINES}" if since is None else f"--since={'-' if ago else ''}{since}"]
     options += ["--output=json"] if form == "json" else ["--no-hostname"]
     command = ["journalctl", "--no-pager", *options, *["--follow"] * follow, *matches]
     try:

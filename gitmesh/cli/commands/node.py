@@ -9,7 +9,7 @@ import click
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
-from gitmesh.app.keys.node_token import NodeFile, check_name, issue_token
+from gitmesh.app.keys.node_token import NodeFile, check_node_name, issue_token
 from gitmesh.app.nodes.lifecycle import (
     REVOKE_COMMAND,
     draft_node_file,
@@ -31,7 +31,7 @@ from gitmesh.app.nodes.ssh_forward import Target
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import stage_with_rotations
-from gitmesh.app.workspace.own_commit import is_level_with_origin
+from gitmesh.app.workspace.own_commit import is_in_sync_with_origin
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node
@@ -42,7 +42,7 @@ from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.trust.enrolment import LIMIT, from_line
+from gitmesh.trust.enrolment import LIMIT, enrolment_from_line
 from gitmesh.trust.enrolment import fingerprint as fingerprint_of
 
 _token_file_option = click.option(
@@ -98,9 +98,9 @@ def add(
     """
     _check_token_options(host, token_file)
     checkout = open_mesh(repo)
-    check_name(checkout, name)
-    there = checkout.mesh.nodes.get(name)
-    if there is not None and there.keys is not None:
+    check_node_name(checkout, name)
+    existing = checkout.mesh.nodes.get(name)
+    if existing is not None and existing.keys is not None:
         has_settings = address or public or ports or labels
         if host is None or has_settings or not upgrade_node(checkout, name, host, print_step):
             raise CommandError(f"`{name}` already has keys", f"gitmesh node replace {name}")
@@ -139,7 +139,11 @@ def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path 
 def _offer_push(folder: Path, file: NodeFile) -> None:
     """Offer to commit and push only the node's file. Otherwise, print the commands to do so."""
     lines = f"git add {file.path} && git commit -qm 'Add the node {file.name}' {file.path} && git push -q"
-    if is_interactive() and is_level_with_origin(folder) and click.confirm("Commit and push?", default=True):
+    if (
+        is_interactive()
+        and is_in_sync_with_origin(folder)
+        and click.confirm("Commit and push?", default=True)
+    ):
         run_steps([ShellStep(folder, lines)], print_step)
         click.echo(f"next: gitmesh add MODULE --node {file.name}")
     else:
@@ -169,12 +173,16 @@ def accept(
     checkout = open_mesh(repo)
 
     def read_enrolment() -> bytes:
-        return fetch_enrolment(checkout, name, credentials) if document is None else _handed(document)
+        return (
+            fetch_enrolment(checkout, name, credentials)
+            if document is None
+            else _read_enrolment_file(document)
+        )
 
     keys = verify_enrolment(checkout, name, read_enrolment)
     shown = fingerprint_of(checkout.mesh.id, name, keys)
     click.echo(f"the enrolment of {name} has this fingerprint:\n  {shown}")
-    _compare(name, shown, fingerprint, asks=document != Path("-"))
+    _confirm_fingerprint(name, shown, fingerprint, can_prompt=document != Path("-"))
     file = accept_keys(checkout, name, keys)
     click.echo(f"wrote {file.path}: node keys, epoch {keys.epoch}")
     if keys.git is not None and "mesh-git" not in checkout.resolve()[0].holders:
@@ -187,15 +195,15 @@ def accept(
     click.echo("next: commit and deploy this change")
 
 
-def _handed(path: Path) -> bytes:
+def _read_enrolment_file(path: Path) -> bytes:
     """Read an enrolment document from `path`, or from standard input if it is `-`."""
     if path == Path("-"):
-        return from_line(sys.stdin.buffer.read(2 * LIMIT))
+        return enrolment_from_line(sys.stdin.buffer.read(2 * LIMIT))
     with path.open("rb") as file:
-        return from_line(file.read(2 * LIMIT))
+        return enrolment_from_line(file.read(2 * LIMIT))
 
 
-def _compare(name: str, shown: str, given: str | None, asks: bool) -> None:
+def _confirm_fingerprint(name: str, shown: str, given: str | None, can_prompt: bool) -> None:
     """Compare the `shown` fingerprint with the `given` one, or ask the operator to compare it.
 
     Raise RefusedError if they differ, and UsageError if prompting is impossible.
@@ -205,7 +213,7 @@ def _compare(name: str, shown: str, given: str | None, asks: bool) -> None:
             raise RefusedError(
                 f"the fingerprint of {name} does not match, so someone else may have used its token"
             )
-    elif asks and sys.stdin.isatty():
+    elif can_prompt and sys.stdin.isatty():
         if not click.confirm("Does the node show the same fingerprint?"):
             raise RefusedError(
                 "the fingerprint was not confirmed, so nothing was written\n  issue a new token",

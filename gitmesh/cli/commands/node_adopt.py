@@ -49,7 +49,7 @@ def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Pat
     until you stop the container whose data it takes over.
     """
     with report_errors_as(form):
-        plan = plan_adoption(open_to_edit(repo).with_settings(), name, source, pairs)
+        plan = plan_adoption(open_to_edit(repo).require_settings(), name, source, pairs)
         for line in adopt_lines(plan.report) if form == "text" else ():
             click.echo(line)
         if plan.edit is None:

@@ -48,11 +48,11 @@ def pin(
         if unset is (provider is not None):
             raise UsageError("pass exactly one of PROVIDER and --unset")
         checkout = open_to_edit(repo)
-        requirements = [(assignment, requirement), *map(_id_and_name, also)]
+        requirements = [(assignment, requirement), *map(_split_requirement_id, also)]
         save_and_print(pin_provider(checkout, requirements, provider), form)
 
 
-def _id_and_name(text: str) -> tuple[str, str]:
+def _split_requirement_id(text: str) -> tuple[str, str]:
     id_, dot, name = text.partition(".")
     if not (id_ and dot and name):
         raise UsageError("--also takes ASSIGNMENT.REQUIREMENT, such as gitea@athens.database")

@@ -59,7 +59,7 @@ def plan(
         click.echo(refusal_json.dump(plan_report.not_planned(failed, None)))
         sys.exit(1)
     except UnresolvedCommitError as refused:
-        click.echo(_refused(refused, form), nl=False)
+        click.echo(_render_unresolved(refused, form), nl=False)
         which = refused.checkout.commit or "the working tree"
         click.echo(f"error: {refused.side} ({which}) does not resolve", err=True)
         sys.exit(3)
@@ -79,7 +79,7 @@ def plan(
         print_warnings(change.warnings, new.files)
 
 
-def _refused(refused: UnresolvedCommitError, form: str) -> str:
+def _render_unresolved(refused: UnresolvedCommitError, form: str) -> str:
     from gitmesh.report import json as refusal_json
     from gitmesh.report import markdown, terminal
     from gitmesh.report import plan as plan_report

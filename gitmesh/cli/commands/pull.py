@@ -57,10 +57,10 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None,
     now = int(time.time())
     try:
         result = pull_once(root, retry, ending, timed=form == "journal")
-    except (VerificationError, RepoError) as wrong:
-        _exit_failed(root, NothingAcceptedError(str(wrong), repin_root_hint(root, wrong)), form, now)
-    except CommandError as wrong:
-        _exit_failed(root, wrong, form, now)
+    except (VerificationError, RepoError) as error:
+        _exit_failed(root, NothingAcceptedError(str(error), repin_root_hint(root, error)), form, now)
+    except CommandError as error:
+        _exit_failed(root, error, form, now)
     if upgraded is not None:
         with report_errors_as(form):
             _upgrade(root, upgraded, form)
@@ -75,13 +75,13 @@ def _upgrade(root: Path, name: str, form: str) -> None:
     """Upgrade a service's PostgreSQL data and print the next step. Raises `CommandError`."""
     from gitmesh.app.nodes.services import upgrade_service_data
 
-    id_, then = upgrade_service_data(root, name, lambda step: click.echo(safe(step), err=True))
+    id_, next_command = upgrade_service_data(root, name, lambda step: click.echo(safe(step), err=True))
     if form == "json":
-        click.echo(json.dumps({"v": 1, "assignment": id_, "next": then or None}))
-    elif then:
+        click.echo(json.dumps({"v": 1, "assignment": id_, "next": next_command or None}))
+    elif next_command:
         click.echo(
             f"the data of {id_} is upgraded; to start the service, run this in the mesh repository and "
-            f"deploy the change:\n  {then}"
+            f"deploy the change:\n  {next_command}"
         )
     else:
         click.echo(f"the data of {id_} is upgraded; the service starts within the next few pulls")
@@ -95,8 +95,8 @@ def _switch_release(root: Path, result: PullResult, now: int) -> None:
     try:
         for message in switch_release(root, result.gitmesh, result.seq, now):
             click.echo(journal.journal_line(journal.NOTICE, message), err=True)
-    except (BrokenReleaseError, DamagedStateError) as wrong:
-        click.echo(journal.journal_line(journal.ERROR, f"gitmesh {result.gitmesh}: {wrong}"), err=True)
+    except (BrokenReleaseError, DamagedStateError) as error:
+        click.echo(journal.journal_line(journal.ERROR, f"gitmesh {result.gitmesh}: {error}"), err=True)
         sys.exit(1)
 
 

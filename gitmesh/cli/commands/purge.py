@@ -37,44 +37,44 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
-        lines = list(checkout.mesh.purges)
+        requested = list(checkout.mesh.purges)
         if done and not orphans:
-            raise _nameless(lines)
+            raise _missing_id_error(requested)
         found = find_orphans(checkout)
         known = found.known
         if not orphans:
             if form != "text":
                 raise UsageError("specify the ID of the data to purge", "gitmesh status --format json")
-            _list(checkout.record, found, fetch_unrecorded_data(checkout))
+            _print_orphans(checkout.record, found, fetch_unrecorded_data(checkout))
             if not known:
                 click.echo(f"the record is {checkout.where}; to update it, run: git fetch")
             return
         if not done:
             check_orphan_ids(checkout, found, orphans)
-            new = [each for each in dict.fromkeys(orphans) if each not in lines]
+            new = [each for each in dict.fromkeys(orphans) if each not in requested]
             if new and is_interactive() and form == "text" and not yes:
-                listed = "".join(f"\n  {each}: {_describe(known[each], checkout.record)}" for each in new)
+                listed = "".join(f"\n  {each}: {_orphan_line(known[each], checkout.record)}" for each in new)
                 click.confirm(f"Deploying this change permanently deletes:{listed}\nContinue?", abort=True)
             elif form == "text":
                 for each in new:
                     if purge_warning(checkout.record, known[each]):
-                        click.echo(f"warning: {each}: {_describe(known[each], checkout.record)}", err=True)
+                        click.echo(f"warning: {each}: {_orphan_line(known[each], checkout.record)}", err=True)
         save_and_print(purge_edit(checkout, orphans, done=done), form)
 
 
-def _nameless(lines: list[str]) -> UsageError:
+def _missing_id_error(requested: list[str]) -> UsageError:
     """Return the error for `--done` without an ID, listing the `requested` IDs."""
-    if not lines:
+    if not requested:
         return UsageError("there are no purge requests to remove", "gitmesh purge")
     return UsageError(
-        f"--done needs an ID that `gitmesh status` reports as purged (requested: {', '.join(lines)})",
-        f"gitmesh purge {lines[0]} --done",
+        f"--done needs an ID that `gitmesh status` reports as purged (requested: {', '.join(requested)})",
+        f"gitmesh purge {requested[0]} --done",
     )
 
 
-def _list(record: Record, found: OrphanedData, unrecorded: list[str]) -> None:
+def _print_orphans(record: Record, found: OrphanedData, unrecorded: list[str]) -> None:
     for id_, each in sorted(found.known.items(), key=lambda item: orphan_order(item[0])):
-        click.echo(f"{id_}  {_describe(each, record)}")
+        click.echo(f"{id_}  {_orphan_line(each, record)}")
     for line in unrecorded:
         click.echo(line)
     if not (found.known or unrecorded):
@@ -82,12 +82,12 @@ def _list(record: Record, found: OrphanedData, unrecorded: list[str]) -> None:
     if found.upcoming:
         click.echo("also orphaned once this change is deployed and fetched:")
     for each in found.upcoming:
-        click.echo(f"    {_describe(each)}")
+        click.echo(f"    {_orphan_line(each)}")
     if found.refused:
         click.echo("the mesh has validation errors, so this list may be incomplete: gitmesh check")
 
 
-def _describe(orphan: Orphan, record: Record | None = None) -> str:
+def _orphan_line(orphan: Orphan, record: Record | None = None) -> str:
     """Describe an orphan. With `record`, add a purge warning or whether it is the latest copy."""
     latest = None if record is None else is_latest(record, orphan)
     age = {None: "", True: " (the latest copy)", False: " (an older copy)"}[latest]

@@ -81,8 +81,8 @@ def _open_dump(file: str, name: str) -> Iterator[IO[bytes]]:
         return
     try:
         backup = Path(file).open("rb")  # noqa: SIM115 - only errors from opening are usage errors
-    except OSError as wrong:
-        raise UsageError(f"{file}: {wrong.strerror}") from None
+    except OSError as error:
+        raise UsageError(f"{file}: {error.strerror}") from None
     with backup:
         yield backup
 
@@ -99,7 +99,7 @@ def _progress() -> Iterator[Callable[[str], None]]:
             with suppress(OSError):  # a lost connection must not abort the restore
                 click.echo(text, err=True)
 
-    with progress_line(otherwise=print_throttled) as on_progress:
+    with progress_line(fallback=print_throttled) as on_progress:
         yield on_progress
 
 

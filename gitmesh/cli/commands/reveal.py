@@ -102,7 +102,7 @@ def reveal(
         if now and (to or done or opens or key_file or save or mailbox):
             raise UsageError("--now cannot be combined with --to, --done, --open, --key, --save or --mailbox")
         if now:
-            _at_once(name, back, on, root, repo, credentials, stdout)
+            _reveal_now(name, back, on, root=root, repo=repo, credentials=credentials, stdout=stdout)
             return
         if on or back:
             raise UsageError(f"{'--on' if on else '--back'} requires --now")
@@ -115,17 +115,18 @@ def reveal(
 
         if opens:
             read = partial(fetch_revealed, open_mesh(repo), name, mailbox, credentials)
-            _open(name, read, key_file, stdout, save)
+            _open_revealed(name, read, key_file, stdout, save)
         elif done:
             save_and_print(cancel_reveal(open_to_edit(repo), name), form)
         else:
             save_and_print(request_reveal(open_to_edit(repo), name, to), form)
 
 
-def _at_once(
+def _reveal_now(
     name: str,
     back: int,
     on: str | None,
+    *,
     root: Path,
     repo: Path | None,
     credentials: Path | None,
@@ -135,19 +136,19 @@ def _at_once(
     from gitmesh.app.nodes.reveal_now import read_local_secret, route_to_vault
 
     options = ["--now", *(["--back", str(back)] if back else [])]
-    typed = f"gitmesh reveal {name} {' '.join(options)}"
+    command = f"gitmesh reveal {name} {' '.join(options)}"
     if not (stdout or sys.stdout.isatty()):
         raise UsageError(
-            "the secret was not shown because standard output is not a terminal", f"{typed} --stdout"
+            "the secret was not shown because standard output is not a terminal", f"{command} --stdout"
         )
     route = route_to_vault(on, root, repo, credentials)
     if route.host != HERE:
         sys.exit(run_remote(route, ["reveal", *options, *["--stdout"] * stdout, "--", name]))
     value = read_local_secret(root, name, back)
-    _print_secret(value, stdout, typed)
+    _print_secret(value, stdout, command)
 
 
-def _open(
+def _open_revealed(
     name: str, read: Callable[[], RevealedValue], key_file: Path | None, stdout: bool, save: Path | None
 ) -> None:
     """Fetch a revealed secret with `read`, then decrypt and print it, or `save` it encrypted."""
@@ -172,7 +173,7 @@ def _open(
         click.echo(f"next: gitmesh reveal {name} --done", err=True)
 
 
-def _print_secret(value: Secret, stdout: bool, typed: str) -> None:
+def _print_secret(value: Secret, stdout: bool, command: str) -> None:
     """Print a secret. Unless `stdout` asks for raw bytes, raise CommandError if it is not printable."""
     raw = value.reveal()
     if stdout:
@@ -185,6 +186,6 @@ def _print_secret(value: Secret, stdout: bool, typed: str) -> None:
         controls, text = True, ""
     if controls:
         raise CommandError(
-            "the secret contains bytes that a terminal cannot display", f"{typed} --stdout > FILE"
+            "the secret contains bytes that a terminal cannot display", f"{command} --stdout > FILE"
         )
     click.echo(text, nl=not text.endswith("\n"))

@@ -53,7 +53,7 @@ def rotate(
 
     def confirm(silent: Mapping[str, list[str]]) -> None:
         if not yes:
-            _confirm(silent, form)
+            _confirm_cut_off(silent, form)
 
     with report_errors_as(form):
         if abandon and emergency:
@@ -66,7 +66,7 @@ def rotate(
         save_and_print(edit, form)
 
 
-def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
+def _confirm_cut_off(silent: Mapping[str, list[str]], form: str) -> None:
     """Ask before cutting off nodes that are not reporting. Raise UsageError if prompting is impossible."""
     from gitmesh.cli.output.prompts import is_interactive
 

@@ -17,7 +17,7 @@ from gitmesh.repo.load import editor_schemas
 from gitmesh.repo.yaml import validate
 
 
-def _whats(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
+def _complete_subjects(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
     kinds = [each for each in validate.KINDS if each.startswith(incomplete)]
     try:
         mesh = open_mesh(ctx.params.get("repo")).mesh
@@ -27,7 +27,7 @@ def _whats(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[Comp
 
 
 @click.command(epilog="Example: gitmesh schema gitea@athens")
-@click.argument("what", required=False, metavar="[KIND|ASSIGNMENT|FILE]", shell_complete=_whats)
+@click.argument("what", required=False, metavar="[KIND|ASSIGNMENT|FILE]", shell_complete=_complete_subjects)
 @click.argument("name", required=False, metavar="[CONTRACT]")
 @click.option("--write", is_flag=True, help="Write all of the mesh's schemas for use in an editor.")
 @repo_option
@@ -42,20 +42,20 @@ def schema(what: str | None, name: str | None, write: bool, repo: Path | None) -
     if write:
         if what is not None:
             raise UsageError("--write writes every schema and takes no arguments", "gitmesh schema --write")
-        _write(repo)
+        _write_editor_schemas(repo)
     elif what is None:
-        _list()
+        _print_kinds()
     else:
         click.echo(json.dumps(find_schema(repo, what, name), indent=2, ensure_ascii=False))
 
 
-def _list() -> None:
+def _print_kinds() -> None:
     width = max(map(len, validate.KINDS))
     for each in validate.KINDS:
         click.echo(f"{each:<{width}}  {validate.schema(each)['title']}")
 
 
-def _write(repo: Path | None) -> None:
+def _write_editor_schemas(repo: Path | None) -> None:
     checkout = open_mesh(repo)
     schemas = write_schemas(checkout)
     click.echo(f"wrote {len(schemas)} schemas to {editor_schemas.FOLDER}/")

@@ -35,7 +35,7 @@ def show(
     These are the settings that the node last applied, so after a rollback they differ from the deployment.
     From another machine, connects to the node with your SSH login.
     """
-    from gitmesh.host.runtimes.container_settings import as_text
+    from gitmesh.host.runtimes.container_settings import format_settings
     from gitmesh.report.safe import safe
 
     with report_errors_as(form):
@@ -45,4 +45,4 @@ def show(
     if form == "json":
         click.echo(json.dumps({"v": 1, "assignment": id_, "containers": found}))
     else:
-        click.echo("\n".join(map(safe, as_text(id_, found))))
+        click.echo("\n".join(map(safe, format_settings(id_, found))))

@@ -18,7 +18,7 @@ from gitmesh.app.nodes.preflight import (
     bare_repo,
     check_undo,
     is_restored,
-    warnings,
+    setup_warnings,
 )
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
@@ -79,7 +79,7 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
 def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool, yes: bool) -> None:
     """Print the plan, ask for confirmation, run the setup and wait for the services."""
     _print_plan(first, survey)
-    for each in warnings(first, survey):
+    for each in setup_warnings(first, survey):
         click.echo(f"note: {each}")
     if not (dry_run or yes):
         _confirm("Continue?")
@@ -98,7 +98,7 @@ def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: 
 
 def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
     click.echo(f"\n{first.name} runs on {first.node}, and each push to main is deployed.")
-    mesh = first.written()
+    mesh = first.existing_mesh()
     if mesh is not None and not all(each.holds for each in mesh.assignments.values()):
         return  # the mesh has applications, so this was an upgrade
     click.echo(f"The root key and the recovery key are in {first.keys}.")
@@ -111,7 +111,7 @@ def _print_next_steps(first: FirstMachine, copy: Path | None) -> None:
 
 def _print_plan(first: FirstMachine, survey: Survey) -> None:
     lines = [
-        f"{'Updating' if first.written() else 'Creating'} the mesh `{first.name}` for {first.domain}.",
+        f"{'Updating' if first.existing_mesh() else 'Creating'} the mesh `{first.name}` for {first.domain}.",
         f"{first.public} will be the node `{first.node}`, with:",
         *([f"  the Debian packages {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
         *([f"  this version of gitmesh, in {VENV}"] if survey.needs_gitmesh() else []),
@@ -158,9 +158,9 @@ def _run_or_preview(steps: Sequence[ShellStep], dry_run: bool) -> None:
     again = shlex.join(["gitmesh", *sys.argv[1:]])
     try:
         run_steps(steps, print_step)
-    except CommandError as wrong:
+    except CommandError as error:
         raise CommandError(
-            wrong.message, wrong.command or f"{again}  # continues from the failed step"
+            error.message, error.command or f"{again}  # continues from the failed step"
         ) from None
     except KeyboardInterrupt:
         click.echo(f"\ninterrupted before all steps finished; to continue, run: {again}", err=True)

@@ -18,12 +18,12 @@ from gitmesh.cli.options import credentials_option, format_option, repo_option
 if TYPE_CHECKING:
     from gitmesh.report.overview import Overview
 
-_PAUSE = 10
+_POLL_SECONDS = 10
 """The polling interval of --watch. Each poll connects to git twice, and nodes report once a minute."""
 
 
 @click.command(epilog="Example: gitmesh status --watch")
-@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=completers.anything)
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=completers.nodes_and_services)
 @click.option(
     "--watch",
     is_flag=True,
@@ -58,33 +58,33 @@ def status(
     Run it with `--notify` on a timer to be notified when a problem starts, daily while it lasts, and when it
     is resolved.
     """
-    from gitmesh.app.nodes.ssh_forward import printed_ssh
+    from gitmesh.app.nodes.ssh_forward import ssh_prefix_lookup
     from gitmesh.app.status import expiry_error, filter_status, read_status
     from gitmesh.report.overview import as_json, render
 
-    shown, ssh = "", printed_ssh(repo)
+    shown, ssh = "", ssh_prefix_lookup(repo)
     while True:
         try:
-            found = read_status(repo, credentials)
-        except CommandError as wrong:
-            _notify(repo, wrong, memory)
-            _fail(wrong, form)
-        _notify(repo, found, memory)
-        stale = expiry_error(found.status) if found.status.stale else None
+            overview = read_status(repo, credentials)
+        except CommandError as error:
+            _notify(repo, error, memory)
+            _fail(error, form)
+        _notify(repo, overview, memory)
+        stale = expiry_error(overview.status) if overview.status.stale else None
         try:
-            found = filter_status(found, names) if names else found
-        except UsageError as wrong:
-            _fail(wrong, form)
-        text = render(found, ssh)
-        if (news := render(found.without_ages(), ssh) if watch else text) != shown:
-            document = json.dumps(as_json(found) | (_error(stale) if stale else {})) + "\n"
+            overview = filter_status(overview, names) if names else overview
+        except UsageError as error:
+            _fail(error, form)
+        text = render(overview, ssh)
+        if (news := render(overview.without_ages(), ssh) if watch else text) != shown:
+            document = json.dumps(as_json(overview) | (_error_json(stale) if stale else {})) + "\n"
             click.echo(document if form == "json" else "\n" * bool(shown) + text, nl=False)
         shown = news
         if stale and form != "json":
             raise stale
-        if stale or not (watch and found.under_way):
-            sys.exit(stale.exit_code if stale else int(found.wrong))
-        sleep(_PAUSE)
+        if stale or not (watch and overview.under_way):
+            sys.exit(stale.exit_code if stale else int(overview.wrong))
+        sleep(_POLL_SECONDS)
 
 
 def _notify(repo: Path | None, result: Overview | CommandError, history: Path | None) -> None:
@@ -100,9 +100,9 @@ def _fail(failure: CommandError, form: str) -> NoReturn:
     """Raise the failure or, for JSON, print it on standard output and exit with its code."""
     if form != "json":
         raise failure
-    click.echo(json.dumps({"v": 1} | _error(failure)))
+    click.echo(json.dumps({"v": 1} | _error_json(failure)))
     sys.exit(failure.exit_code)
 
 
-def _error(failure: CommandError) -> dict[str, dict[str, str | None]]:
+def _error_json(failure: CommandError) -> dict[str, dict[str, str | None]]:
     return {"error": {"message": failure.message, "command": failure.command}}

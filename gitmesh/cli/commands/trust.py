@@ -57,7 +57,9 @@ def _role_options(command: Command) -> Command:
     return add(remove(threshold(command)))
 
 
-def _apply(checkout: Checkout, edit: RootEdit | None, keys: Sequence[Path], yes: bool, form: str) -> None:
+def _sign_and_print(
+    checkout: Checkout, edit: RootEdit | None, keys: Sequence[Path], yes: bool, form: str
+) -> None:
     """Apply and sign `edit`, or sign the pending trust root if it is None, and print the result."""
     signing = root_signing(keys, yes, form)
     update = sign_pending_root(checkout, signing) if edit is None else change_root(checkout, edit, signing)
@@ -106,7 +108,7 @@ def join(
             )
         if change.replaced and form == "text":
             click.echo(f"this replaces {name}'s key {', '.join(map(display_key, change.replaced))}")
-        _apply(checkout, add_operator(checkout, change), keys, yes, form)
+        _sign_and_print(checkout, add_operator(checkout, change), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust leave carol --key ~/.ssh/id_ed25519")
@@ -130,7 +132,7 @@ def leave(
     """
     with report_errors_as(form):
         checkout = open_mesh(repo)
-        _apply(checkout, remove_operator(checkout, name, threshold), keys, yes, form)
+        _sign_and_print(checkout, remove_operator(checkout, name, threshold), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust show --format json")
@@ -141,11 +143,11 @@ def show(repo: Path | None, form: str) -> None:
     with report_errors_as(form):
         checkout = open_mesh(repo)
         chain = load_root_chain(checkout, keep=False)
-        doubts = root_warnings(checkout, len(chain.chain)) if chain.chain else []
+        warnings = root_warnings(checkout, len(chain.chain)) if chain.chain else []
         if form == "json":
-            click.echo(json.dumps(root_chain_json(chain, doubts)))
+            click.echo(json.dumps(root_chain_json(chain, warnings)))
             return
-        for each in doubts:
+        for each in warnings:
             click.echo(f"warning: {each}")
         if chain.newest is None:
             following = "gitmesh genesis" if chain.pending is None else "gitmesh trust sign --key FILE"
@@ -193,7 +195,7 @@ def approvers(
         raise UsageError("--merge cannot be combined with --add, --remove, --threshold or --roots-stay")
     edit = approve_by_merge() if merge else edit_approvers(added, removed, threshold, roots_stay)
     with report_errors_as(form):
-        _apply(open_mesh(repo), edit, keys, yes, form)
+        _sign_and_print(open_mesh(repo), edit, keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust roots --add carol.pub --threshold 2 --key root.key")
@@ -210,7 +212,7 @@ def roots(
 ) -> None:
     """Change the root keys or their signature threshold."""
     with report_errors_as(form):
-        _apply(open_mesh(repo), edit_root_keys(added, removed, threshold), keys, yes, form)
+        _sign_and_print(open_mesh(repo), edit_root_keys(added, removed, threshold), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust deployer --set ed25519:… --key root.key")
@@ -224,7 +226,7 @@ def deployer(public: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, 
     """
     edit = replace_controller_key(public)
     with report_errors_as(form):
-        _apply(open_mesh(repo), edit, keys, yes, form)
+        _sign_and_print(open_mesh(repo), edit, keys, yes, form)
 
 
 @trust.command("key", epilog="Example: gitmesh trust key /etc/gitmesh/controller/deploy.key")
@@ -271,7 +273,7 @@ def vault(
 
     with report_errors_as(form):
         checkout = open_mesh(repo)
-        _apply(checkout, replace_vault(checkout, node, keys_file, read_keys), keys, yes, form)
+        _sign_and_print(checkout, replace_vault(checkout, node, keys_file, read_keys), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust recovery --add age1… --remove age1… --key root.key")
@@ -294,7 +296,7 @@ def recovery(
     check_recovery_keys(added, removed)
     with report_errors_as(form):
         checkout = open_mesh(repo)
-        _apply(checkout, edit_recovery_keys(checkout, added, removed), keys, yes, form)
+        _sign_and_print(checkout, edit_recovery_keys(checkout, added, removed), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust client 0.2.0 --key root.key")
@@ -308,7 +310,7 @@ def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, f
     """
     edit = require_release(release)
     with report_errors_as(form):
-        _apply(open_mesh(repo), edit, keys, yes, form)
+        _sign_and_print(open_mesh(repo), edit, keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust renew --key root.key")
@@ -316,7 +318,7 @@ def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, f
 def renew(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
     """Renew the trust root for another five years."""
     with report_errors_as(form):
-        _apply(open_mesh(repo), RootEdit(lambda root: root, renews=True), keys, yes, form)
+        _sign_and_print(open_mesh(repo), RootEdit(lambda root: root, renews=True), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust sign --key ~/.ssh/id_ed25519")
@@ -329,4 +331,4 @@ def sign(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> Non
     with report_errors_as(form):
         if not keys:
             raise UsageError("--key is required to sign", "gitmesh trust sign --key ~/.ssh/id_ed25519")
-        _apply(open_mesh(repo), None, keys, yes, form)
+        _sign_and_print(open_mesh(repo), None, keys, yes, form)

@@ -11,14 +11,14 @@ from gitmesh.app.workspace.assignment_edits import (
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
-from gitmesh.cli.options import format_option, module_alone, repo_option
+from gitmesh.cli.options import format_option, reject_assignment_id, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 
 
 @click.command(epilog="Example: gitmesh unassign gitea athens")
-@click.argument("module", callback=module_alone, shell_complete=completers.assigned_modules)
+@click.argument("module", callback=reject_assignment_id, shell_complete=completers.assigned_modules)
 @click.argument("node", shell_complete=completers.assigned_nodes)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @repo_option

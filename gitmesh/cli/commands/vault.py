@@ -14,7 +14,7 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import in_utc
-from gitmesh.vault.keys import PublicHalves, make_keys
+from gitmesh.vault.keys import VaultPublicKeys, ensure_vault_keys
 from gitmesh.vault.status import SecretStatus
 from gitmesh.vault.store import ORPHANED
 
@@ -34,18 +34,18 @@ def keys(root: Path, form: str) -> None:
     exist, prints their public keys instead.
     """
     try:
-        vault_keys = make_keys(root)
-    except OSError as wrong:
-        raise file_error(wrong, root, "sudo gitmesh vault keys") from None
+        vault_keys = ensure_vault_keys(root)
+    except OSError as error:
+        raise file_error(error, root, "sudo gitmesh vault keys") from None
     if form == "json":
         click.echo(json.dumps({"v": 1, "made": vault_keys.new, **keys_by_name(vault_keys)}))
         return
     click.echo("generated keys:" if vault_keys.new else "existing keys:")
-    _show_keys(vault_keys)
+    _print_keys(vault_keys)
 
 
-def _show_keys(of: PublicHalves) -> None:
-    for name, text in keys_by_name(of).items():
+def _print_keys(public_keys: VaultPublicKeys) -> None:
+    for name, text in keys_by_name(public_keys).items():
         click.echo(f"  {name}: {text}")
 
 
@@ -88,7 +88,7 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
         click.echo("next: gitmesh pull")
         return
     click.echo("next: add these vault keys to the trust root, deploy the change, and pull on this node:")
-    _show_keys(vault_keys)
+    _print_keys(vault_keys)
     click.echo("  gitmesh explain seat-break-glass")
     click.echo(
         "every secret of the mesh is now stored here; if this machine will not be the "
@@ -106,17 +106,17 @@ def status(root: Path, form: str) -> None:
     is revealed. The information comes from the vault's last run on this node. Secret values are never shown.
     """
     with report_errors_as(form):
-        found, state = read_vault_status(root)
+        secrets, state = read_vault_status(root)
     if form == "json":
         backup = {"seq": state.backup.seq, "saved": state.backup.issued}
-        document = {"v": 1, "backup": backup, "secrets": [_as_json(each) for each in found]}
+        document = {"v": 1, "backup": backup, "secrets": [_secret_json(each) for each in secrets]}
         click.echo(json.dumps({**document, "orphans": sorted(state.orphans)}))
         return
     when = in_utc(state.backup.issued)
-    waiting = sum(bool(each.waits) for each in found)
+    waiting = sum(bool(each.waits) for each in secrets)
     saved = f"saved as backup {state.backup.seq}, {when}" if state.backup.seq else "never saved"
-    click.echo(f"{len(found)} secrets, {waiting} of them waiting; {saved}")
-    for each in found:
+    click.echo(f"{len(secrets)} secrets, {waiting} of them waiting; {saved}")
+    for each in secrets:
         readers = ", ".join(f"{node} ({role})" for node, role in sorted(each.readers.items())) or "nobody"
         version = f"version {each.version}, {each.phase}" if each.version else "no value yet"
         click.echo(safe(f"{each.secret}  {each.kind}, {version}; for {readers}"))
@@ -137,7 +137,7 @@ def status(root: Path, form: str) -> None:
         click.echo(safe(f"kept for orphaned data: {', '.join(sorted(state.orphans))}"))
 
 
-def _as_json(each: SecretStatus) -> dict[str, object]:
+def _secret_json(each: SecretStatus) -> dict[str, object]:
     return {
         "secret": each.secret,
         "kind": each.kind,

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 
 import click
 
-from gitmesh.app.workspace.save_edits import Edit, next_step, save_edit
+from gitmesh.app.workspace.save_edits import MeshEdit, next_step, save_edit
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json
 
 
-def save_and_print(edit: Edit, form: str, extra_json: Mapping[str, Json] | None = None) -> None:
+def save_and_print(edit: MeshEdit, form: str, extra_json: Mapping[str, Json] | None = None) -> None:
     """Save an edit, then print the written files, notes, remaining refusals and next step."""
     saved = save_edit(edit)
     if form == "json":

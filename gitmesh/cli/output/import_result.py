@@ -114,7 +114,7 @@ def _plaintext_warnings(result: ImportResult, actions: Iterable[tuple[str, str]]
 
 def _print_ledger(ledger: Ledger, module: str, node: str | None) -> None:
     for outcome in Disposition:
-        entries = ledger.of(outcome)
+        entries = ledger.with_outcome(outcome)
         click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
         for each in entries:
             about = f"{each.about}: " if each.about else ""
@@ -133,7 +133,7 @@ def _ledger_json(ledger: Ledger, module: str, node: str | None) -> dict[str, Jso
                 "said": entry.message,
                 "command": _full_command(entry, module, node),
             }
-            for entry in ledger.of(outcome)
+            for entry in ledger.with_outcome(outcome)
         ]
         for outcome in Disposition
     }

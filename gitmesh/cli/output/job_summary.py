@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 
-def summarize(text: str) -> None:
+def append_job_summary(text: str) -> None:
     """Append Markdown to the job summary if GITHUB_STEP_SUMMARY is set. Raises OSError."""
     summary = os.environ.get("GITHUB_STEP_SUMMARY")
     if summary:

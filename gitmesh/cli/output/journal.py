@@ -22,35 +22,37 @@ if TYPE_CHECKING:
 
 ERROR, WARNING, NOTICE = 3, 4, 5
 """Priorities of syslog(3)."""
-TOLD_FILE = "run/gitmesh/journal.json"
+HISTORY_FILE = "run/gitmesh/journal.json"
 """The ongoing problems that were logged. A reboot clears the file, so they are logged again."""
-_PACE = NoticeTiming(again=3600)
+_REPEAT_TIMING = NoticeTiming(again=3600)
 """Ongoing problems are repeated only hourly, so that pulls do not fill the journal."""
 
 
 def write_journal(
-    root: Path, did: Iterable[str], standing: Iterable[tuple[int, str]], now: int, failed: bool = False
+    root: Path, actions: Iterable[str], problems: Iterable[tuple[int, str]], now: int, failed: bool = False
 ) -> None:
     """Print the pull's `actions` and those (priority, text) `problems` that are due, and record them.
 
     If the pull `failed`, its first error is always printed last, because systemd logs every failure and would
     bury the cause.
     """
-    standing = list(standing)
-    path = root / TOLD_FILE
-    before = _read(path)
+    problems = list(problems)
+    path = root / HISTORY_FILE
+    before = _load_history(path)
     # The whole text is the key, so a changed message is logged as new.
-    notices = due_notices({f"{priority} {text}": text for priority, text in standing}, before, now, _PACE)
-    lines = [journal_line(NOTICE, each) for each in did]
+    notices = due_notices(
+        {f"{priority} {text}": text for priority, text in problems}, before, now, _REPEAT_TIMING
+    )
+    lines = [journal_line(NOTICE, each) for each in actions]
     lines += [journal_line(int(key[0]), each.text) for key, each in {**notices.new, **notices.again}.items()]
     lines += [journal_line(NOTICE, f"resolved: {each.text}") for each in notices.over.values()]
-    errors = [journal_line(priority, text) for priority, text in standing if priority == ERROR]
+    errors = [journal_line(priority, text) for priority, text in problems if priority == ERROR]
     if failed and errors:
         lines = [each for each in lines if each != errors[0]] + errors[:1]
     for each in lines:
         print(each)
     if notices.kept != before:
-        _keep(path, notices.kept)
+        _save_history(path, notices.kept)
 
 
 def journal_line(priority: int, text: str) -> str:
@@ -73,7 +75,7 @@ def open_problems(result: PullResult) -> Iterator[tuple[int, str]]:
     yield from ((NOTICE, remark) for remark in result.remarks)
 
 
-def _keep(path: Path, histories: Mapping[str, NoticeHistory]) -> None:
+def _save_history(path: Path, histories: Mapping[str, NoticeHistory]) -> None:
     """Record the logged problems. If that fails, the next pull logs them again."""
     blob = json.dumps(codec.encode(dict(histories)), sort_keys=True).encode()
     with suppress(OSError):
@@ -81,7 +83,7 @@ def _keep(path: Path, histories: Mapping[str, NoticeHistory]) -> None:
         fsops.write(path, blob, 0o600)
 
 
-def _read(path: Path) -> Mapping[str, NoticeHistory]:
+def _load_history(path: Path) -> Mapping[str, NoticeHistory]:
     """Return the logged problems. An unreadable file counts as empty, so all are logged again."""
     try:
         return {key: codec.decode(NoticeHistory, each) for key, each in json.loads(path.read_bytes()).items()}

@@ -22,7 +22,7 @@ def report_errors_as(form: str) -> Iterator[None]:
     except CommandError as error:
         if form != "json":
             raise
-        _tell_failed(error.message, error.command)
+        _print_json_error(error.message, error.command)
         sys.exit(error.exit_code)
 
 
@@ -31,12 +31,12 @@ def report_usage_error(error: click.UsageError | UsageError, arguments: Sequence
     if "--format=json" not in arguments and ("--format", "json") not in pairwise(arguments):
         return
     if isinstance(error, UsageError):
-        _tell_failed(error.message, error.command)
+        _print_json_error(error.message, error.command)
     elif error.ctx:
-        _tell_failed(error.format_message(), f"{error.ctx.command_path} --help")
+        _print_json_error(error.format_message(), f"{error.ctx.command_path} --help")
 
 
-def _tell_failed(message: str, command: str | None) -> None:
+def _print_json_error(message: str, command: str | None) -> None:
     from gitmesh.report import json as as_json
 
     click.echo(as_json.dump(as_json.failed(message, command)))

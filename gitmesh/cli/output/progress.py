@@ -10,10 +10,10 @@ from gitmesh.cli.output.terminal import colourful
 
 
 @contextmanager
-def progress_line(otherwise: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
+def progress_line(fallback: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
     """Yield a function that updates a status line on standard error, or `fallback` without a terminal."""
     if not colourful(sys.stderr):
-        yield otherwise
+        yield fallback
         return
     from rich.console import Console  # imported late because only a terminal needs it
 

@@ -15,7 +15,7 @@ from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.pull.metrics import metrics_file, write_metrics
 from gitmesh.report.safe import safe
-from gitmesh.trust.errors import RESTORED, VerificationReason
+from gitmesh.trust.errors import RESTORE_GUIDE, VerificationReason
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
@@ -44,10 +44,10 @@ def save_metrics(root: Path, result: PullResult | None, code: int, now: int) -> 
         path = metrics_file(root, read_settings(root))
         if path is not None:
             write_metrics(path, result, code, now)
-    except DamagedStateError as wrong:
-        print(f"cannot write metrics: {wrong}; {wrong.way_out}", file=sys.stderr)
-    except OSError as wrong:
-        print(f"cannot write metrics: {wrong.filename}: {wrong.strerror}", file=sys.stderr)
+    except DamagedStateError as error:
+        print(f"cannot write metrics: {error}; {error.fix}", file=sys.stderr)
+    except OSError as error:
+        print(f"cannot write metrics: {error.filename}: {error.strerror}", file=sys.stderr)
 
 
 def summary(result: PullResult) -> str:
@@ -103,7 +103,7 @@ def as_text(result: PullResult) -> str:
     """Render the pull's result for a terminal."""
     lines = [f"{result.node}: {_heading(result)}"]
     if has_verification_code(result.stale, VerificationReason.ROLLBACK):
-        lines.append(f"  see {RESTORED}")
+        lines.append(f"  see {RESTORE_GUIDE}")
     lines += [f"  new: {each}" for each in result.new]
     down = {(each.assignment, each.requirement) for each in result.unanswered}
     for each in result.waiting:

@@ -11,15 +11,17 @@ import click
 from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report import json as as_json
-from gitmesh.report.terminal import DEPLOYS, render, render_warnings
+from gitmesh.report.terminal import DEFAULT_EFFECT, render, render_warnings
 
 
-def refusals_text(refusals: Iterable[Refusal], files: Mapping[str, bytes], effect: str = DEPLOYS) -> str:
+def refusals_text(
+    refusals: Iterable[Refusal], files: Mapping[str, bytes], effect: str = DEFAULT_EFFECT
+) -> str:
     """Render refusals, in colour if standard output supports it."""
     return render(refusals, files, colour=colourful(sys.stdout), effect=effect)
 
 
-def end_refused(
+def exit_refused(
     refusals: Iterable[Refusal],
     files: Mapping[str, bytes],
     form: str,

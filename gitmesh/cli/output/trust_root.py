@@ -24,7 +24,7 @@ from gitmesh.trust.document_bytes import payload_of
 from gitmesh.trust.documents import Root
 from gitmesh.trust.people import People
 from gitmesh.trust.root_risks import root_risks
-from gitmesh.trust.succession import PendingRoot, describe_vault, differences
+from gitmesh.trust.succession import PendingRoot, describe_vault, root_differences
 
 
 def print_root_update(update: RootUpdate, form: str, *, unconfirmed: bool) -> None:
@@ -121,7 +121,7 @@ def print_root_change(chain: RootChain, pending: PendingRoot) -> None:
         return
     before = chain.newest.root
     click.echo(f"changes in trust root {pending.root.version}, valid until {day_of(pending.root.expires)}:")
-    changes = differences(before, pending.root, people)
+    changes = root_differences(before, pending.root, people)
     for name, (was, will_be) in changes.items():
         click.echo(f"  {name}\n    was      {was}\n    will be  {will_be}")
     if not changes:
@@ -136,7 +136,7 @@ def _changes_json(chain: RootChain, pending: PendingRoot) -> dict[str, dict[str,
     """Return the old and new values, so that a calling program can show the change that it signed."""
     if chain.newest is None:
         return {}
-    changes = differences(chain.newest.root, pending.root, chain.people)
+    changes = root_differences(chain.newest.root, pending.root, chain.people)
     return {name: {"was": was, "will-be": will_be} for name, (was, will_be) in changes.items()}
 
 
@@ -156,7 +156,7 @@ def _print_keys(keys: Sequence[str], people: People) -> None:
         click.echo(f"    {people.describe(key)}")
 
 
-def root_chain_json(chain: RootChain, doubts: Sequence[str]) -> dict[str, object]:
+def root_chain_json(chain: RootChain, warnings: Sequence[str]) -> dict[str, object]:
     """Return the JSON for `trust show`. `warnings` explain why nodes may be using another trust root."""
     newest, pending = chain.newest, chain.pending
     following = (
@@ -170,7 +170,7 @@ def root_chain_json(chain: RootChain, doubts: Sequence[str]) -> dict[str, object
         "root": None if newest is None else payload_of(newest.root),
         "next": following,
         "people": {name: list(keys) for name, keys in chain.people.keys.items()},
-        "beware": [] if newest is None else [*doubts, *root_risks(newest.root, chain.people)],
+        "beware": [] if newest is None else [*warnings, *root_risks(newest.root, chain.people)],
     }
 
 

@@ -15,14 +15,14 @@ from gitmesh.composefile.common.texts import fields_read, join_literals, replace
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.common.variable_stems import Stems
 from gitmesh.composefile.common.words import (
-    IN_ADDRESS,
+    URL_CREDENTIAL,
     holds_database,
-    holds_host,
     holds_port,
     holds_user,
     is_secret,
     last_word,
-    says_host,
+    may_hold_host,
+    names_host,
     words,
 )
 from gitmesh.core.model.reference import Ref, Text
@@ -30,7 +30,9 @@ from gitmesh.images import ImageFacts
 
 MYSQL = "docker.io/library/mysql"
 """The only server that is replaced by a different product."""
-_CALLED = re.compile(r"DB\w*|DATABASE\w*|SCHEMA|DATASOURCE|JDBC|POSTGRES\w*|PG(?!ID)\w*|\w*SQL|MARIA\w*")
+_DATABASE_WORD = re.compile(
+    r"DB\w*|DATABASE\w*|SCHEMA|DATASOURCE|JDBC|POSTGRES\w*|PG(?!ID)\w*|\w*SQL|MARIA\w*"
+)
 _KEYS = {
     "host": "host|server|data source|datasource|addr|address",
     "port": "port",
@@ -47,7 +49,7 @@ _ENDS = {"login": ("USER", "USERNAME", "PASSWORD", "PASS", "PWD"), "database": (
 """The suffixes of variables that hold a login or a database name."""
 _DEFAULT_USERS = frozenset(("postgres", "root"))
 _FIELD = re.compile(r"\{([a-z]+)\}")
-_OWN_DATA = "/docker-entrypoint-initdb.d"
+_INIT_SCRIPTS = "/docker-entrypoint-initdb.d"
 
 
 @dataclass(frozen=True)
@@ -58,147 +60,151 @@ class Server:
     may use for `user`, `password` and `database`.
     """
 
-    part: str
+    service: str
     facts: ImageFacts
     contract: str
     requirement: str
     names: frozenset[str]
     fields: frozenset[str]
     logins: Mapping[str, frozenset[str]]
-    users: frozenset[str] = frozenset()
+    clients: frozenset[str] = frozenset()
 
     @cached_property
-    def host(self) -> str:
+    def host_pattern(self) -> str:
         return f"(?:{'|'.join(map(re.escape, sorted(self.names, key=len, reverse=True)))})"
 
     @cached_property
-    def address(self) -> re.Pattern[str]:
+    def url_pattern(self) -> re.Pattern[str]:
         return re.compile(
-            rf"(?P<scheme>[A-Za-z][A-Za-z0-9+.:-]*://)(?:(?P<user>[^:/@\s]*)(?::(?P<password>{IN_ADDRESS}|))?@)?"
-            rf"{self.host}(?::(?P<port>[0-9]+))?(?:/(?P<database>[^?\s/\"';,]*))?(?=$|[?\s\"',;])"
+            rf"(?P<scheme>[A-Za-z][A-Za-z0-9+.:-]*://)(?:(?P<user>[^:/@\s]*)(?::(?P<password>{URL_CREDENTIAL}|))?@)?"
+            rf"{self.host_pattern}(?::(?P<port>[0-9]+))?(?:/(?P<database>[^?\s/\"';,]*))?(?=$|[?\s\"',;])"
         )
 
     @cached_property
-    def dsn(self) -> re.Pattern[str]:
+    def dsn_pattern(self) -> re.Pattern[str]:
         return re.compile(
-            rf"(?P<user>[^:/@\s\"'=]*):(?P<password>{IN_ADDRESS}|)@"
-            rf"(?:tcp\({self.host}:[0-9]+\)|{self.host}:[0-9]+)/(?P<database>[^?\s\"';,]*)"
+            rf"(?P<user>[^:/@\s\"'=]*):(?P<password>{URL_CREDENTIAL}|)@"
+            rf"(?:tcp\({self.host_pattern}:[0-9]+\)|{self.host_pattern}:[0-9]+)/(?P<database>[^?\s\"';,]*)"
         )
 
     @cached_property
-    def pair(self) -> re.Pattern[str]:
-        return re.compile(rf"(?<![\w.-]){self.host}:{self.facts.port}(?![0-9])")
+    def host_port_pattern(self) -> re.Pattern[str]:
+        return re.compile(rf"(?<![\w.-]){self.host_pattern}:{self.facts.port}(?![0-9])")
 
     @cached_property
-    def option(self) -> re.Pattern[str]:
-        return re.compile(rf"(?<=-h ){self.host}(?![\w.-])|(?<=--host[= ]){self.host}(?![\w.-])")
+    def host_option_pattern(self) -> re.Pattern[str]:
+        return re.compile(
+            rf"(?<=-h ){self.host_pattern}(?![\w.-])|(?<=--host[= ]){self.host_pattern}(?![\w.-])"
+        )
 
     def ref(self, name: str) -> Ref:
         """Return a reference to the field `name` of the server's requirement."""
         return Ref(self.requirement, name)
 
-    def is_called(self, name: str) -> bool:
+    def matches_name(self, name: str) -> bool:
         """Return whether a setting's name refers to this kind of server."""
-        return any(map(_CALLED.fullmatch, words(name)))
+        return any(map(_DATABASE_WORD.fullmatch, words(name)))
 
     # --- one text ----------------------------------------------------------------------------------------
 
-    def rewritten(self, text: Text) -> Text:
+    def rewrite_addresses(self, text: Text) -> Text:
         """Replace every address of the server in `text` with references."""
-        text = replace_matches(text, self.address, self._address)
-        text = replace_matches(text, self.dsn, self._dsn)
-        text = self._keyed(text)
-        text = replace_matches(text, self.pair, lambda _: self._wanted("{host}:{port}"))
-        return replace_matches(text, self.option, lambda _: (self.ref("host"),))
+        text = replace_matches(text, self.url_pattern, self._rewrite_address)
+        text = replace_matches(text, self.dsn_pattern, self._rewrite_dsn)
+        text = self._rewrite_parameters(text)
+        text = replace_matches(text, self.host_port_pattern, lambda _: self._expand_template("{host}:{port}"))
+        return replace_matches(text, self.host_option_pattern, lambda _: (self.ref("host"),))
 
-    def _address(self, found: re.Match[str]) -> Text:
+    def _rewrite_address(self, found: re.Match[str]) -> Text:
         form = found["scheme"]
         if found["user"] is not None:
             form += "{user}@" if found["password"] is None else "{user}:{password}@"
         form += "{host}:{port}"
         if found["database"] is not None:
             form += "/{database}" if found["database"] else "/"
-        return self._wanted(form)
+        return self._expand_template(form)
 
-    def _dsn(self, found: re.Match[str]) -> Text:
+    def _rewrite_dsn(self, found: re.Match[str]) -> Text:
         where = "tcp({host}:{port})" if "@tcp(" in found[0] else "{host}:{port}"
-        return self._wanted("{user}:{password}@" + where + "/{database}")
+        return self._expand_template("{user}:{password}@" + where + "/{database}")
 
-    def _keyed(self, text: Text) -> Text:
+    def _rewrite_parameters(self, text: Text) -> Text:
         """Rewrite `host=db;user=x;password=y` and query parameters such as `?user=x&sslmode=disable`."""
         plain = "".join(each for each in text if isinstance(each, str))
         is_ours = fields_read(text, self.requirement) or re.search(
-            rf"(?i)(?<![^\s;?&\"'])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?{self.host}(?![\w.-])",
+            rf"(?i)(?<![^\s;?&\"'])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?{self.host_pattern}(?![\w.-])",
             plain,
         )
         if not is_ours:
             return text
         for name, keys in _KEYS.items():
             if name in self.fields:
-                text = self._behind_key(text, keys, name)
+                text = self._rewrite_parameter(text, keys, name)
         return text
 
-    def _behind_key(self, text: Text, keys: str, name: str) -> Text:
+    def _rewrite_parameter(self, text: Text, keys: str, name: str) -> Text:
         """Replace the value after any of `keys` with a reference to the field `name`."""
         pattern = re.compile(rf"(?i)(?<![\w-])(?P<key>(?:{keys})\s*=\s*)(?P<value>[^;\s&\"']+)")
         return replace_matches(text, pattern, lambda found: (found["key"], self.ref(name)))
 
     # --- one service's variables ---------------------------------------------------------------------------
 
-    def wired(
-        self, part: ComposeValue, user: ImageFacts | None, numbers: set[str]
+    def rewrite_client(
+        self, service: ComposeValue, facts: ImageFacts | None, numbers: set[str]
     ) -> tuple[dict[str, Text], str]:
         """Return a client's rewritten variables, and the reason why they are insufficient or "".
 
         `facts` describes the client's image. `numbers` collects the Redis database numbers of all clients.
         """
-        variables = part.under("environment")
+        variables = service.under("environment")
         found: dict[str, Text] = {}
         for name, value in variables.items():
             text = value.text
-            new = self.rewritten((text,)) if text else ()
-            if text in self.names and holds_host(name):
+            new = self.rewrite_addresses((text,)) if text else ()
+            if text in self.names and may_hold_host(name):
                 new = (self.ref("host"),)
             if text and new != (text,):
                 found[name] = new
         if not found:
             return {}, ""
         # If another variable has the host, `SESSIONS: database` probably names a kind of store.
-        unsure = [name for name in found if variables[name].text in self.names and not says_host(name)]
+        unsure = [name for name in found if variables[name].text in self.names and not names_host(name)]
         if len(unsure) < len(found):
             found = {name: text for name, text in found.items() if name not in unsure}
         stems, shared = Stems(variables, found), ""
         heads = [name.rpartition("_")[0] for name in found if variables[name].text in self.names]
-        wants = {} if user is None else user.wants.get(self.facts.contract or "", {})
+        wants = {} if facts is None else facts.wants.get(self.facts.contract or "", {})
         for name, value in variables.items():
-            known = self._field(name, value.text) if name not in found and value.text else ""
-            agrees = name in wants or self.is_called(name) or name.rpartition("_")[0] in heads
-            if known and (agrees or known == "port") and not stems.is_others(name):
+            known = self._field_of(name, value.text) if name not in found and value.text else ""
+            agrees = name in wants or self.matches_name(name) or name.rpartition("_")[0] in heads
+            if known and (agrees or known == "port") and not stems.is_for_other_server(name):
                 found[name] = (self.ref(known),)
-                shared = shared or stems.sharing(name)
+                shared = shared or stems.why_shared(name)
         own = {each for names in self.facts.login.values() for each in names} - wants.keys()
         # A shared `env_file` also gives `POSTGRES_DB` to a client that only reads `APP_DB_…`.
         unread = {
             name
             for name in found.keys() & own
-            if variables[name].apart and not variables[name].variables and not stems.is_ours(name)
+            if variables[name].from_env_files
+            and not variables[name].variables
+            and not stems.is_for_server(name)
         }
-        if self._lacking({name: found[name] for name in found.keys() - unread}):
-            free = (name for name in wants if name not in variables or not stems.is_others(name))
-            found |= {name: self._wanted(wants[name]) for name in free}
+        if self._why_incomplete({name: found[name] for name in found.keys() - unread}):
+            free = (name for name in wants if name not in variables or not stems.is_for_other_server(name))
+            found |= {name: self._expand_template(wants[name]) for name in free}
         why = (
             shared
-            or self._second(variables, found, stems)
-            or self._lacking({name: found[name] for name in found.keys() - unread})
+            or self._why_needs_more(variables, found, stems)
+            or self._why_incomplete({name: found[name] for name in found.keys() - unread})
         )
         return found, why and f"cannot switch to the mesh's server: {why}"
 
-    def _wanted(self, form: str) -> Text:
+    def _expand_template(self, form: str) -> Text:
         """Convert a template such as `{host}:{port}` into text with references."""
         pieces = _FIELD.split(form)
         return join_literals([self.ref(each) if index % 2 else each for index, each in enumerate(pieces)])
 
-    def _field(self, name: str, text: str) -> str:
+    def _field_of(self, name: str, text: str) -> str:
         """Return the contract field that a client's variable holds, or an empty string."""
         if holds_port(name) and text == str(self.facts.port):
             return "port"
@@ -210,14 +216,18 @@ class Server:
             return "database"
         return ""
 
-    def _second(self, variables: Mapping[str, ComposeValue], found: Mapping[str, Text], stems: Stems) -> str:
+    def _why_needs_more(
+        self, variables: Mapping[str, ComposeValue], found: Mapping[str, Text], stems: Stems
+    ) -> str:
         """Describe a variable that uses a second login or database, which consumers cannot create, or return
         ""."""
         for name, value in variables.items():
             if name in found:
-                fields = list(self.others_in(value.text).values())
+                fields = list(self.unknown_logins(value.text).values())
             else:
-                is_ours = stems.is_ours(name) or (self.is_called(name) and not stems.is_others(name))
+                is_ours = stems.is_for_server(name) or (
+                    self.matches_name(name) and not stems.is_for_other_server(name)
+                )
                 # `BACKUP_DATABASE: true` is a switch.
                 last = last_word(name) if is_ours and value.text.lower() not in ("", "true", "false") else ""
                 fields = [each for each, ends in _ENDS.items() if last.endswith(ends)]
@@ -228,30 +238,33 @@ class Server:
                 )
         return ""
 
-    def others_in(self, text: str, fields: Container[str] = ("user", "database")) -> dict[str, str]:
+    def unknown_logins(self, text: str, fields: Container[str] = ("user", "database")) -> dict[str, str]:
         """Map each value of `fields` in a connection string that is not in `logins` to its field."""
         return {
             value: name
-            for pattern in (self.address, self.dsn, _KEYED_DATABASE, _KEYED_USER, _KEYED_PASSWORD)
+            for pattern in (self.url_pattern, self.dsn_pattern, _KEYED_DATABASE, _KEYED_USER, _KEYED_PASSWORD)
             for match in pattern.finditer(text)
             for name, value in match.groupdict().items()
             if name in fields and value and value not in self.logins[name]
         }
 
-    def _lacking(self, found: Mapping[str, Text]) -> str:
+    def _why_incomplete(self, found: Mapping[str, Text]) -> str:
         """Describe a connection field that no rewritten variable carries, or return an empty string."""
         read = {each for text in found.values() for each in fields_read(text, self.requirement)}
         lacking = sorted({"host", "port", "user", "password", "database"} - read)
         return f"no environment variable is known for the {lacking[0]}" if lacking else ""
 
-    def unfit(self, part: ComposeValue) -> str:
+    def why_irreplaceable(self, service: ComposeValue) -> str:
         """Return why a provider cannot replace this server, or an empty string."""
-        if any(target.startswith(_OWN_DATA) for target in (*part.under("volumes"), *part.under("configs"))):
+        if any(
+            target.startswith(_INIT_SCRIPTS)
+            for target in (*service.under("volumes"), *service.under("configs"))
+        ):
             return "the server is initialised with custom data or scripts"
-        for name in part.under("environment"):
+        for name in service.under("environment"):
             if name in ("POSTGRES_INITDB_ARGS", "POSTGRES_MULTIPLE_DATABASES"):
                 return f"providers do not support `{name}`"
-        if any("shared_preload_libraries" in each.text for each in part.items_at("command")):
+        if any("shared_preload_libraries" in each.text for each in service.items_at("command")):
             return "the server preloads custom libraries"
         return ""
 

@@ -9,28 +9,30 @@ import json
 
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.module_schema import schema_problem
-from gitmesh.composefile.common.value import MARKED, ComposeValue
+from gitmesh.composefile.common.value import UNSET_PATTERN, ComposeValue
 from gitmesh.core.model.mesh import Json
 
 _BY_PATH = ("volumes", "devices", "tmpfs", "configs", "secrets")
 """The service keys whose entries are keyed by container path."""
 
 
-def without_invalid_paths(part: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
+def without_invalid_paths(service_name: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
     """Drop the mounts whose path has an unset variable or is not valid in a module, so that nothing is
     required for them."""
     kept = dict(service.map)
     for key in (each for each in _BY_PATH if each in kept):
         valid = {}
         for path, entry in kept[key].map.items():
-            if found := MARKED.search(path):
-                ledger.leave(entry.at, f"{part}.{key}", _why(found[1], "the container path"))
+            if found := UNSET_PATTERN.search(path):
+                ledger.left_out(
+                    entry.at, f"{service_name}.{key}", _unset_message(found[1], "the container path")
+                )
             elif problem := _path_problem(key, path):
-                ledger.leave(entry.at, f"{part}.{key}", problem)
+                ledger.left_out(entry.at, f"{service_name}.{key}", problem)
             else:
                 valid[path] = entry
-        kept[key] = kept[key].of(valid)
-    return service.of(kept)
+        kept[key] = kept[key].with_content(valid)
+    return service.with_content(kept)
 
 
 def _path_problem(key: str, path: str) -> str:
@@ -41,18 +43,20 @@ def _path_problem(key: str, path: str) -> str:
     return schema_problem({"image-paths": [path]})
 
 
-def drop_unset_settings(part: str, service: ComposeValue, container: dict[str, Json], ledger: Ledger) -> None:
+def drop_unset_settings(
+    service_name: str, service: ComposeValue, container: dict[str, Json], ledger: Ledger
+) -> None:
     """Remove and report each key of `container` that still contains an unset variable."""
     for key, setting in list(container.items()):
-        if found := MARKED.search(json.dumps(setting, ensure_ascii=False)):
+        if found := UNSET_PATTERN.search(json.dumps(setting, ensure_ascii=False)):
             del container[key]
-            ledger.leave(service.at, part, _why(found[1], f"the container's `{key}`"))
+            ledger.left_out(service.at, service_name, _unset_message(found[1], f"the container's `{key}`"))
 
 
-def as_written(text: str) -> str:
+def display_unset(text: str) -> str:
     """Replace the unset-variable markers in `text` with `${NAME}`."""
-    return MARKED.sub(r"${\1}", text)
+    return UNSET_PATTERN.sub(r"${\1}", text)
 
 
-def _why(variable: str, what: str) -> str:
+def _unset_message(variable: str, what: str) -> str:
     return f"`{variable}` has no value but is used in {what}; set it in `.env` and import again"

@@ -12,10 +12,10 @@ from gitmesh.composefile.common.services import short_image
 from gitmesh.composefile.common.value import scalars
 
 
-def other_reader(analysis: Analysis, part: str, variable: str) -> str:
+def other_reader(analysis: Analysis, service: str, variable: str) -> str:
     """Describe what else in the service may read `variable`, or return an empty string."""
-    value = analysis.project.parts[part]
-    config = analysis.config(value)
+    value = analysis.project.services[service]
+    config = analysis.image_config(value)
     if "entrypoint" in value.map and value.map["entrypoint"].content is not None:
         return "its own entrypoint"
     command = [each.text for each in value.items_at("command")]
@@ -24,7 +24,7 @@ def other_reader(analysis: Analysis, part: str, variable: str) -> str:
     if command and not command[0].startswith("-") and command[0] not in usual:
         return "its own command"
     named = re.compile(rf"(?<!\w){re.escape(variable)}(?!\w)")
-    health = " ".join(each.text for each in scalars(value.map.get("healthcheck", value.of(None))))
+    health = " ".join(each.text for each in scalars(value.map.get("healthcheck", value.with_content(None))))
     others = (each.text for each in value.under("environment").values() if variable not in each.variables)
     texts = {
         "its command": " ".join(command),
@@ -35,6 +35,6 @@ def other_reader(analysis: Analysis, part: str, variable: str) -> str:
         if named.search(text):
             return who
     # A mounted script may be on another machine or too large to read.
-    if any(each.target in health for each in analysis.mounted(part)):
+    if any(each.target in health for each in analysis.mounted(service)):
         return "its health check"
-    return next(("a mounted file" for _, text in analysis.mounted_texts(part) if named.search(text)), "")
+    return next(("a mounted file" for _, text in analysis.mounted_texts(service) if named.search(text)), "")

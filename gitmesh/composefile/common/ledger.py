@@ -102,7 +102,7 @@ class Ledger(Struct):
 
     entries: dict[LedgerEntry, None] = field(default_factory=dict)
 
-    def take(
+    def imported(
         self,
         at: ComposeLine,
         about: str,
@@ -131,16 +131,16 @@ class Ledger(Struct):
         command = " ".join(map(str, answers)) or None
         self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, answers=answers)] = None
 
-    def leave(self, at: ComposeLine, about: str, message: str, *, topic: Topic | None = None) -> None:
+    def left_out(self, at: ComposeLine, about: str, message: str, *, topic: Topic | None = None) -> None:
         """Record a setting that is not imported, so the service may behave differently."""
         self.entries[LedgerEntry(Disposition.LEFT, at, about, message, topic=topic)] = None
 
-    def leave_all(self, problems: Iterable[ComposeProblem]) -> None:
+    def record_problems(self, problems: Iterable[ComposeProblem]) -> None:
         """Record each unreadable setting as left out."""
         for each in problems:
-            self.leave(each.at, "", f"{each.message}; {each.answer}" if each.answer else each.message)
+            self.left_out(each.at, "", f"{each.message}; {each.fix}" if each.fix else each.message)
 
-    def reworded(self, by: Callable[[str], str]) -> Ledger:
+    def map_text(self, by: Callable[[str], str]) -> Ledger:
         """Return a copy with `by` applied to all displayed text."""
         entries = (
             replace(e, about=by(e.about), message=by(e.message), command=e.command and by(e.command))
@@ -148,7 +148,7 @@ class Ledger(Struct):
         )
         return Ledger(dict.fromkeys(entries))
 
-    def of(self, outcome: Disposition) -> list[LedgerEntry]:
+    def with_outcome(self, outcome: Disposition) -> list[LedgerEntry]:
         """Return the entries with `outcome`, sorted by file and line."""
         found = [each for each in self.entries if each.outcome is outcome]
         return sorted(found, key=lambda each: (each.at.file, each.at.line))

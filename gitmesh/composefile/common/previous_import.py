@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
 
-OWN_KEY = "x-gitmesh"
+EXTENSION_KEY = "x-gitmesh"
 """The service key whose value `container` prevents a provider from replacing the service."""
 EMPTY_PASSWORDS = "empty-passwords"
 """The import record's key for the variables whose empty password was replaced by a generated one."""

@@ -7,7 +7,7 @@ import re
 _NAME = re.compile(r"[\w./*\[\]-]*")
 
 
-def quotable(key: str) -> str:
+def redact_key(key: str) -> str:
     """Return `key` with anything after its leading name replaced by an ellipsis."""
     if _NAME.fullmatch(key):
         return key

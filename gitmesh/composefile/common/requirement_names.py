@@ -16,10 +16,10 @@ from gitmesh.composefile.common.previous_import import FOLDERS, section
 from gitmesh.composefile.common.words import to_module_name
 from gitmesh.core.model.mesh import Json
 
-_OWN_MEANING = ("consumer", "database", "mesh", "web")
-_READ = re.compile(r"\$\{([a-z0-9-]+):value\}")
+_RESERVED = ("consumer", "database", "mesh", "web")
+_VALUE_REFERENCE = re.compile(r"\$\{([a-z0-9-]+):value\}")
 _NUMBER = re.compile(r"(?:-[0-9]+)+$")
-_AROUND = 40
+_CONTEXT_CHARS = 40
 """The number of preceding characters that identify a place in a file."""
 Use = tuple[str, ...]
 
@@ -27,43 +27,43 @@ Use = tuple[str, ...]
 class NameAllocator(Struct):
     """An allocator of unique requirement names. `overrides` replaces names that it would otherwise return."""
 
-    instead: Mapping[str, str] = field(default_factory=dict)
-    given: set[str] = field(default_factory=lambda: set(_OWN_MEANING))
-    fuller: dict[str, str] = field(default_factory=dict)
+    overrides: Mapping[str, str] = field(default_factory=dict)
+    allocated: set[str] = field(default_factory=lambda: set(_RESERVED))
+    fallbacks: dict[str, str] = field(default_factory=dict)
     """A more specific alternative for each name, used if the name is taken."""
     numbered: set[str] = field(default_factory=set)
     """The names with a fallback that needed a numeric suffix."""
     last_number: dict[str, int] = field(default_factory=dict)
     """The number at which the search resumes, by preferred name."""
 
-    def _free(self, wish: str) -> str:
-        name = stem = to_module_name(wish)
+    def _find_free(self, preferred: str) -> str:
+        name = stem = to_module_name(preferred)
         numbers = count(self.last_number.get(stem, 2))
-        while name in self.given:
+        while name in self.allocated:
             self.last_number[stem] = next(numbers)
             name = f"{stem}-{self.last_number[stem]}"
         return name
 
-    def next(self, wish: str) -> str:
+    def peek(self, preferred: str) -> str:
         """Return the name that `allocate` would return, without reserving it."""
-        name = self._free(wish)
-        return self.instead.get(name, name)
+        name = self._find_free(preferred)
+        return self.overrides.get(name, name)
 
-    def new(self, wish: str, fuller: str = "") -> str:
+    def allocate(self, preferred: str, fallback: str = "") -> str:
         """Reserve `preferred`, numbered if taken. `choose_names` replaces the number with `fallback`."""
-        name = self._free(wish)
-        self.given.add(name)
-        if fuller:
-            self.fuller[name] = to_module_name(fuller)
-            self.numbered |= {name} - {to_module_name(wish)}
-        return self.instead.get(name, name)
+        name = self._find_free(preferred)
+        self.allocated.add(name)
+        if fallback:
+            self.fallbacks[name] = to_module_name(fallback)
+            self.numbered |= {name} - {to_module_name(preferred)}
+        return self.overrides.get(name, name)
 
 
-def first_free_name(wish: str, taken: Container[str]) -> str:
+def first_free_name(preferred: str, taken: Container[str]) -> str:
     """Return `preferred`, with the lowest numeric suffix needed to avoid `taken`."""
-    name, number = wish, 2
+    name, number = preferred, 2
     while name in taken:
-        name, number = f"{wish}-{number}", number + 1
+        name, number = f"{preferred}-{number}", number + 1
     return name
 
 
@@ -74,7 +74,7 @@ def choose_names(
 
     New requirements avoid the names `in_use`, and get their fallback name rather than a number.
     """
-    given, required, drafted = naming.given, section(before, "requires"), section(current, "requires")
+    given, required, drafted = naming.allocated, section(before, "requires"), section(current, "requires")
     had: dict[Use, list[str]] = {}
     for use, name in requirement_uses(before):
         had.setdefault(use, []).append(name)
@@ -83,14 +83,14 @@ def choose_names(
             had.setdefault((*use[:2], "env", f"{use[4]}_FILE", "file", *use[5:]), []).append(name)
     # A directory follows its volume or folder, even if the service was renamed.
     folders = {folder: name for name, folder in (before.get(FOLDERS) or {}).items()}
-    instead: dict[str, str] = {
+    overrides: dict[str, str] = {
         name: folders.pop(folder) for name, folder in current.get(FOLDERS, {}).items() if folder in folders
     }
-    reused = set(instead.values())
+    reused = set(overrides.values())
 
     def reuse(name: str, old: str) -> None:
-        if name not in instead and old not in reused:
-            instead[name] = old
+        if name not in overrides and old not in reused:
+            overrides[name] = old
             reused.add(old)
 
     for use, name in requirement_uses(current):
@@ -101,8 +101,8 @@ def choose_names(
     for use, name in requirement_uses(current):
         for old in had.get(use, ()):
             kinds = {
-                asked.get("host") or asked.get("module")
-                for asked in (required.get(old, {}), drafted.get(name, {}))
+                requirement.get("host") or requirement.get("module")
+                for requirement in (required.get(old, {}), drafted.get(name, {}))
             }
             is_new_secret = kinds == {"secret"} and name not in required
             if (kinds == {"directory"} or is_new_secret) and old not in given:
@@ -119,8 +119,8 @@ def choose_names(
     for use, old in requirement_uses(before):
         held.setdefault(use[:2], set()).update({old} & secrets)
     for use, name in requirement_uses(current):
-        if held.get(use[:2]) and name not in instead and name not in required:
-            olds = held[use[:2]] - {instead.get(each, each) for each in given}
+        if held.get(use[:2]) and name not in overrides and name not in required:
+            olds = held[use[:2]] - {overrides.get(each, each) for each in given}
             if same := _renamed_secret(before, olds, name, drafted.get(name, {})):
                 reuse(name, same)
     # A port is identified by its service, regardless of its position in the list.
@@ -128,27 +128,29 @@ def choose_names(
     for use, name in requirement_uses(current):
         if (use[:3], name) in ports:
             reuse(name, name)
-    taken = given.union(required, instead.values())
-    others = {name for names in had.values() for name in names if name in in_use} - _operators(before)
-    for name in sorted((given - instead.keys()) & {*instead.values(), *others, *naming.numbered}):
-        wish = naming.fuller.get(name, _NUMBER.sub("", name))
-        instead[name] = first_free_name(wish, taken)
-        taken.add(instead[name])
-    return instead
+    taken = given.union(required, overrides.values())
+    others = {name for names in had.values() for name in names if name in in_use} - _operator_values(before)
+    for name in sorted((given - overrides.keys()) & {*overrides.values(), *others, *naming.numbered}):
+        preferred = naming.fallbacks.get(name, _NUMBER.sub("", name))
+        overrides[name] = first_free_name(preferred, taken)
+        taken.add(overrides[name])
+    return overrides
 
 
-def _renamed_secret(before: Json, olds: Collection[str], name: str, asked: Json) -> str | None:
+def _renamed_secret(before: Json, olds: Collection[str], name: str, requirement: Json) -> str | None:
     """Return the one unused secret in `olds` that `name` appears to replace, or None.
 
     The requirements must be equal. Passwords also need similar names, since they may be for another login.
     """
-    alike = [old for old in olds if asked.get("takes") and section(before, "requires")[old] == asked]
-    if len(alike) != 1 or asked["takes"] != "never":
+    alike = [
+        old for old in olds if requirement.get("takes") and section(before, "requires")[old] == requirement
+    ]
+    if len(alike) != 1 or requirement["takes"] != "never":
         alike = [old for old in alike if old in name or name in old]
     return alike[0] if len(alike) == 1 else None
 
 
-def _operators(module: Json) -> set[str]:
+def _operator_values(module: Json) -> set[str]:
     """Return the requirements that are plain values set in the assignment."""
     return {
         name for name, each in section(module, "requires").items() if not each.keys() & {"module", "host"}
@@ -166,9 +168,9 @@ def requirement_uses(value: Json, keys: Use = ()) -> Iterator[tuple[Use, str]]:
     elif isinstance(value, str) and keys[2:3] in (("mounts",), ("publish",)):
         yield keys, value
     elif isinstance(value, str):
-        pieces = _READ.split(value)
+        pieces = _VALUE_REFERENCE.split(value)
         for index in range(1, len(pieces), 2):
-            context = pieces[index - 1][-_AROUND:], pieces[index + 1].partition("\n")[0]
+            context = pieces[index - 1][-_CONTEXT_CHARS:], pieces[index + 1].partition("\n")[0]
             yield (*keys, *context), pieces[index]
             if len(pieces) == 3:
                 yield keys, pieces[index]

@@ -8,38 +8,38 @@ from collections.abc import Iterable, Mapping
 from gitmesh.composefile.common.requirement_names import first_free_name
 from gitmesh.composefile.common.substrings import SubstringDict
 from gitmesh.composefile.common.value import ComposeValue, blank_unset
-from gitmesh.composefile.common.words import LISTS, to_module_name
+from gitmesh.composefile.common.words import WORD_LISTS, to_module_name
 from gitmesh.images.registry import full_image_name
 
 IMAGE_NAME = re.compile(r"[][A-Za-z0-9_./:@-]+")
 
 
-def image_of(part: ComposeValue) -> str:
+def image_of(service: ComposeValue) -> str:
     """Return a service's full image name, or an empty string. An unset tag becomes `latest`."""
-    name = blank_unset(part.text_at("image")).rstrip(":")
+    name = blank_unset(service.text_at("image")).rstrip(":")
     return full_image_name(name) if name else ""
 
 
-def short_image(part: ComposeValue) -> str:
+def short_image(service: ComposeValue) -> str:
     """Return the last path component of a service's image, without its tag."""
-    return image_of(part).partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return image_of(service).partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
-def is_store(part: ComposeValue) -> bool:
+def is_store(service: ComposeValue) -> bool:
     """Return whether a service's image is a data store, which only other services use."""
-    return short_image(part) in LISTS["stores"]
+    return short_image(service) in WORD_LISTS["stores"]
 
 
-def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> SubstringDict[str]:
+def host_names(services: Mapping[str, ComposeValue], names: Mapping[str, str]) -> SubstringDict[str]:
     """Map every host name that services use for each other to the new container name."""
     found: SubstringDict[str] = SubstringDict()
-    for part, value in parts.items():
+    for service, value in services.items():
         more = [value.text_at("container_name"), value.text_at("hostname")]
         for network in value.under("networks").values():
             more += [each.text for each in network.items_at("aliases")]
-        for host in filter(None, (part, *more)):
-            found.setdefault(host, names[part])
-    for value in parts.values():
+        for host in filter(None, (service, *more)):
+            found.setdefault(host, names[service])
+    for value in services.values():
         for link in value.under("links"):
             other, _, alias = link.partition(":")
             if alias and other in names:
@@ -47,11 +47,11 @@ def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> S
     return found
 
 
-def container_names(parts: Iterable[str]) -> dict[str, str]:
+def container_names(services: Iterable[str]) -> dict[str, str]:
     """Map each service to a unique container name that is valid in a module."""
     found: dict[str, str] = {}
     taken: set[str] = set()
-    for part in parts:
-        found[part] = first_free_name(to_module_name(part), taken)
-        taken.add(found[part])
+    for service in services:
+        found[service] = first_free_name(to_module_name(service), taken)
+        taken.add(found[service])
     return found

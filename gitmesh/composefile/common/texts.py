@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 from gitmesh.core.model.reference import Ref, Text, references
 
-Swap = Callable[[re.Match[str]], Text | None]
+Replacer = Callable[[re.Match[str]], Text | None]
 """Returns the replacement for a match, or None to keep it."""
 
 
-def replace_matches(text: Text, pattern: re.Pattern[str], by: Swap) -> Text:
+def replace_matches(text: Text, pattern: re.Pattern[str], by: Replacer) -> Text:
     """Replace each match of `pattern` in the literal pieces of `text`."""
     pieces: list[str | Ref] = []
     for piece in text:
@@ -44,7 +44,7 @@ def format_text(text: Text) -> str:
     return "".join(str(each) if isinstance(each, Ref) else each.replace("${", "$${") for each in text)
 
 
-def answers_in(written: str) -> str:
+def references_suffix(written: str) -> str:
     """Return a message suffix that lists the references in `written`, or an empty string."""
     found = dict.fromkeys(re.findall(r"(?<!\$)\$\{[a-z0-9-]+:[a-z0-9-]+\}", written))
     return f", with {', '.join(f'`{each}`' for each in found)}" if found else ""

@@ -14,7 +14,7 @@ from gitmesh.core.model.mesh import Json
 Scalar = str | int | float | bool | None
 UNSET, END = "\ue000", "\ue001"
 """The delimiters that mark an unset variable's name in a text. Compose never produces them."""
-MARKED = re.compile(f"{UNSET}([^{END}]*){END}")
+UNSET_PATTERN = re.compile(f"{UNSET}([^{END}]*){END}")
 
 
 class ComposeLine(Struct, frozen=True):
@@ -36,7 +36,7 @@ class ComposeProblem(Struct, frozen=True):
 
     at: ComposeLine
     message: str
-    answer: str = ""
+    fix: str = ""
     is_syntax: bool = False
     hides_settings: bool = False
     hides_value: bool = False
@@ -45,9 +45,9 @@ class ComposeProblem(Struct, frozen=True):
 class ComposeSyntaxError(Exception):
     """A file or line that cannot be read at all."""
 
-    def __init__(self, at: ComposeLine, message: str, answer: str = "") -> None:
-        super().__init__(f"{at}: {message}" + (f"; {answer}" if answer else ""))
-        self.problem = ComposeProblem(at, message, answer)
+    def __init__(self, at: ComposeLine, message: str, fix: str = "") -> None:
+        super().__init__(f"{at}: {message}" + (f"; {fix}" if fix else ""))
+        self.problem = ComposeProblem(at, message, fix)
 
 
 class ComposeValue(Struct, frozen=True):
@@ -61,8 +61,8 @@ class ComposeValue(Struct, frozen=True):
     at: ComposeLine
     tag: str = ""
     variables: tuple[str, ...] = ()
-    apart: tuple[tuple[str, str], ...] = ()
-    insists: bool = False
+    from_env_files: tuple[tuple[str, str], ...] = ()
+    required: bool = False
 
     @property
     def map(self) -> Mapping[str, ComposeValue]:
@@ -100,14 +100,14 @@ class ComposeValue(Struct, frozen=True):
         found = self.get(*keys)
         return [] if found is None else found.items
 
-    def of(self, content: Scalar | dict[str, ComposeValue] | list[ComposeValue]) -> ComposeValue:
+    def with_content(self, content: Scalar | dict[str, ComposeValue] | list[ComposeValue]) -> ComposeValue:
         """Return a copy with other content and the same location."""
         return replace(self, content=content)
 
 
 def as_env_file_value(name: str, value: ComposeValue) -> ComposeValue:
     """Mark `value` as coming from the variable `name` in an environment file."""
-    return replace(value, apart=((name, value.text),))
+    return replace(value, from_env_files=((name, value.text),))
 
 
 def scalar_text(value: object) -> str:
@@ -118,25 +118,25 @@ def scalar_text(value: object) -> str:
         case bool():
             return "true" if value else "false"
         case float():
-            return _float(value)
+            return _format_float(value)
         case _:
             return str(value)
 
 
-def _float(number: float) -> str:
+def _format_float(number: float) -> str:
     """Format a float as Go does: `1.10` becomes 1.1, and a million or more gets an exponent."""
     if abs(number) >= 1e6:
         return re.sub(r"e\+(\d)$", r"e+0\1", f"{Decimal(repr(number)).normalize():e}")
     return repr(number).removesuffix(".0")
 
 
-def plain(value: ComposeValue) -> Json:
+def to_json(value: ComposeValue) -> Json:
     """Convert `value` to plain data, with unset variables empty as in Compose."""
     match value.content:
         case dict():
-            return {key: plain(each) for key, each in value.content.items()}
+            return {key: to_json(each) for key, each in value.content.items()}
         case list():
-            return [plain(each) for each in value.content]
+            return [to_json(each) for each in value.content]
         case str():
             return blank_unset(value.content)
         case _:
@@ -150,10 +150,10 @@ def unset_mark(name: str) -> str:
 
 def blank_unset(text: str) -> str:
     """Remove the unset-variable markers from `text`."""
-    return "".join(each for each, name in pieces(text) if name is None)
+    return "".join(each for each, name in split_unset(text) if name is None)
 
 
-def pieces(text: str) -> Iterator[tuple[str, str | None]]:
+def split_unset(text: str) -> Iterator[tuple[str, str | None]]:
     """Yield (literal, None) for plain parts of `text` and ("", name) for unset variables."""
     first, *rest = text.split(UNSET)
     if first:
@@ -167,7 +167,7 @@ def pieces(text: str) -> Iterator[tuple[str, str | None]]:
 
 def unset_variables(value: ComposeValue) -> Iterator[tuple[str, ComposeValue]]:
     """Yield each unset variable in `value` with the scalar that contains it."""
-    return ((name, each) for each in scalars(value) for _, name in pieces(each.text) if name is not None)
+    return ((name, each) for each in scalars(value) for _, name in split_unset(each.text) if name is not None)
 
 
 def scalars(value: ComposeValue) -> Iterator[ComposeValue]:
@@ -178,18 +178,18 @@ def scalars(value: ComposeValue) -> Iterator[ComposeValue]:
         yield from scalars(each)
 
 
-def commands(part: ComposeValue, *more: str) -> list[ComposeValue]:
+def command_words(service: ComposeValue, *more: str) -> list[ComposeValue]:
     """Return the words of a service's entrypoint and command, and the scalars under `more` keys."""
-    keys = (key for key in ("entrypoint", "command", *more) if key in part.map)
-    return [each for key in keys for each in scalars(part.map[key])]
+    keys = (key for key in ("entrypoint", "command", *more) if key in service.map)
+    return [each for key in keys for each in scalars(service.map[key])]
 
 
-def command_line(part: ComposeValue) -> str:
+def command_line(service: ComposeValue) -> str:
     """Return a service's entrypoint and command as one string."""
-    return " ".join(each.text for each in commands(part))
+    return " ".join(each.text for each in command_words(service))
 
 
-def at_keys(value: ComposeValue, keys: tuple[str | int, ...]) -> ComposeValue:
+def deepest_at(value: ComposeValue, keys: tuple[str | int, ...]) -> ComposeValue:
     """Return the value at `keys`, or its deepest existing ancestor."""
     for key in keys:
         if isinstance(key, int) and key < len(value.items):

@@ -29,16 +29,16 @@ class Stems:
             if (last_word(name) in HOSTS and "://" not in each.text) or _NOT_WEB.match(each.text)
         ]
 
-    def is_others(self, name: str) -> bool:
+    def is_for_other_server(self, name: str) -> bool:
         """Return whether a variable holds another server's host or is named more like one that does."""
-        return name in self.theirs or _nearness(name, self.theirs) > _nearness(name, self.ours)
+        return name in self.theirs or _name_similarity(name, self.theirs) > _name_similarity(name, self.ours)
 
-    def is_ours(self, name: str) -> bool:
+    def is_for_server(self, name: str) -> bool:
         """Return whether a variable is named after one in `ours`, as `APP_DB_USER` is after `DB_HOST`."""
         is_called = any(stem(each) and stem(each) <= stem(name) for each in self.ours)
-        return is_called and not self.is_others(name)
+        return is_called and not self.is_for_other_server(name)
 
-    def sharing(self, name: str, also: Collection[str] = ()) -> str:
+    def why_shared(self, name: str, also: Collection[str] = ()) -> str:
         """Return why a variable may also apply to another server, or an empty string.
 
         `also` lists host variables to which it applies regardless of their names.
@@ -56,7 +56,7 @@ class Stems:
         return ""
 
 
-def _nearness(name: str, hosts: Iterable[str]) -> tuple[int, int]:
+def _name_similarity(name: str, hosts: Iterable[str]) -> tuple[int, int]:
     """Return a sort key for how closely `name` matches the most similar variable in `hosts`."""
     own = stem(name)
     near = (each for each in map(stem, hosts) if own & each)

@@ -13,12 +13,12 @@ from typing import Any
 from ryaml import loads  # type: ignore[attr-defined]  # its stubs export nothing
 
 # Every `gitmesh check` loads this file, and the strict reader would add a tenth to its run time.
-_SAID: Any = loads((Path(__file__).parent / "words.yaml").read_text("utf-8"))
-LISTS = {key: frozenset(each) for key, each in _SAID.items() if isinstance(each, list)}
+_DATA: Any = loads((Path(__file__).parent / "words.yaml").read_text("utf-8"))
+WORD_LISTS = {key: frozenset(each) for key, each in _DATA.items() if isinstance(each, list)}
 """The word lists in `words.yaml`."""
-PORTS = {int(number): name for number, name in _SAID["ports"].items()}
+NON_HTTP_PORTS = {int(number): name for number, name in _DATA["ports"].items()}
 """Protocol names by well-known port."""
-IN_ADDRESS = r"""[^@/\s]+(?:@[^@/\s"',;?]*)*"""
+URL_CREDENTIAL = r"""[^@/\s]+(?:@[^@/\s"',;?]*)*"""
 """A password in a URL. Clients treat the last `@` as its end."""
 HOSTS = ("HOST", "HOSTNAME", "SERVER", "ADDR", "ADDRESS")
 """The last words of variables that hold a host."""
@@ -31,7 +31,7 @@ PUBLIC_KEY = (
 """A certificate or public key, which looks random but is not secret."""
 _SPLIT = re.compile(r"[^A-Za-z0-9]+|(?<=[a-z0-9])(?=[A-Z])")
 _BEFORE_SECRET = frozenset(("PRIVATE", "PUBLIC", "PUB", "DB")).union(
-    *(LISTS[each] for each in ("secret", "others", "own", "api", "encrypts", "first", "keeps", "admits"))
+    *(WORD_LISTS[each] for each in ("secret", "others", "own", "api", "encrypts", "first", "keeps", "admits"))
 )
 """The words that can be joined to the front of a word for a secret."""
 
@@ -43,15 +43,17 @@ def words(name: str) -> frozenset[str]:
     Words for secrets are also found if numbered or joined, as in `PASSWORD2` and `SIGNINGKEY`.
     """
     whole = [each.upper() for each in _SPLIT.split(name) if each]
-    return frozenset(whole).union(*(_joined(each.rstrip("0123456789"), LISTS["secret"]) for each in whole))
+    return frozenset(whole).union(
+        *(_split_compound(each.rstrip("0123456789"), WORD_LISTS["secret"]) for each in whole)
+    )
 
 
-def _joined(word: str, endings: frozenset[str]) -> tuple[str, ...]:
+def _split_compound(word: str, endings: frozenset[str]) -> tuple[str, ...]:
     """Split `word` into known words, the last from `endings`. Return () if that is impossible."""
     if word in endings:
         return (word,)
     for end in sorted((each for each in endings if word.endswith(each)), key=len, reverse=True):
-        if before := _joined(word.removesuffix(end), _BEFORE_SECRET):
+        if before := _split_compound(word.removesuffix(end), _BEFORE_SECRET):
             return (*before, end)
     return ()
 
@@ -73,29 +75,29 @@ class SecretOrigin(StrEnum):
     HANDED = "handed"
 
 
-_SECRET = LISTS["secret"]
-_ENDS = tuple(LISTS["secret-ends"])
+_SECRET = WORD_LISTS["secret"]
+_ENDS = tuple(WORD_LISTS["secret-ends"])
 _PAIRS = ({"SNMP", "COMMUNITY"}, *({each, "TOKENS"} for each in ("API", "AUTH", "ACCESS", "BEARER", "ADMIN")))
 """Words that indicate a secret only in combination. `TOKENS` alone is a language model's count."""
-_SEVERAL = frozenset(("PASSWORDS", "APIKEYS", "TOKENS"))
-_PLAIN = LISTS["plain"]
+_PLURALS = frozenset(("PASSWORDS", "APIKEYS", "TOKENS"))
+_PLAIN = WORD_LISTS["plain"]
 _SURE = frozenset(["PASSWORD", "PASSWD", "SECRET", "PASSPHRASE"])
 """Words that indicate a secret even next to a word in `_PLAIN`."""
 _ABOUT = frozenset(("FILE", "FILENAME", "FILEPATH", "PATH", "LENGTH", "POLICY", "REGEX"))
 """Exceptions to `_SURE`: these words describe a property of a secret."""
-_OTHERS = LISTS["others"]
+_ISSUERS = WORD_LISTS["others"]
 """External issuers of keys, such as mail providers, clouds and Git hosts."""
 _HASHES = frozenset(("HASH", "HASHED", "SHA2", "SHA256", "BCRYPT", "ARGON2"))
-_FIRST = LISTS["first"]
-_KEEPS = LISTS["keeps"]
+_INITIAL_USERS = WORD_LISTS["first"]
+_DATA_KEY_WORDS = WORD_LISTS["keeps"]
 _KEY = re.compile(r"(.*)(?:KEY|SECRET|SALT|PEPPER)S?")
 """A word for a key, capturing the purpose joined to its front."""
-_WORKERS = LISTS["workers"]
-_DRAWN = re.compile(r"[A-Za-z0-9+/_=]{16,}|eyJ[\w.-]{20,}")
+_WORKERS = WORD_LISTS["workers"]
+_RANDOM = re.compile(r"[A-Za-z0-9+/_=]{16,}|eyJ[\w.-]{20,}")
 _PIECE = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|[0-9]+")
-_HARD = "[b-df-hj-np-tv-xz]"
-_UNSPOKEN = rf"(?i)(?!.?.?ql)(?={_HARD}{{4}}|[qjxzv]{_HARD}|{_HARD}[qjxz])"
-_PAIRED = frozenset(each[0] + follower for each in LISTS["followers"] for follower in each[1:])
+_CONSONANT = "[b-df-hj-np-tv-xz]"
+_UNPRONOUNCEABLE = rf"(?i)(?!.?.?ql)(?={_CONSONANT}{{4}}|[qjxzv]{_CONSONANT}|{_CONSONANT}[qjxz])"
+_PAIRED = frozenset(each[0] + follower for each in WORD_LISTS["followers"] for follower in each[1:])
 _WORD = r"(?<![\w+/.:-])[\w+/]{16,}==?(?![\w=])|(?<!sha256:)(?<![\w+])(?<![\w+-]-)[\w+][\w+-]*(?:==?(?!\S))?"
 """Base64, or a word in a URL, path or list. Digests and `--long-option` names are excluded, but a key may
 start with one dash."""
@@ -111,7 +113,7 @@ _LAST = re.compile(r"(?i)(?:PASSWORD|PASSWD|_PASS|_PWD?|_TOKEN|(?:API|PUSHOVER_U
 _PASSWORD = re.compile(r"(?:(?<!BY)(?<!COM)PASS|PASSWORD|PASSWD|PWD?)$")
 """A password suffix, excluding BYPASS and COMPASS."""
 _BACKENDS = frozenset(("DB", "DATABASE", "SQL", "JDBC", "BROKER", "CELERY", "AMQP", "CACHE", "SMTP", "MAIL"))
-_WHOSE = frozenset(("USER", "EMAIL", "LOGIN", "HOST"))
+_OWNER_WORDS = frozenset(("USER", "EMAIL", "LOGIN", "HOST"))
 """Words that name a secret's owner when followed by a `_LAST` suffix: `EMAIL_PASS`."""
 
 
@@ -129,7 +131,7 @@ def is_secret(name: str, value: str) -> bool:
     if last_word(name) in ("FROM", "SENDER") and _MAIL_ADDRESS.fullmatch(value):
         return False
     if is_last:
-        terms -= _WHOSE
+        terms -= _OWNER_WORDS
     elif re.fullmatch(KEY_FILE, value) and not terms & _SURE:
         return False
     if _OPEN_ADDRESS.fullmatch(value):
@@ -165,7 +167,7 @@ def is_reference(value: str, script: str = "", variables: Container[str] | None 
 
 def ends_as_secret(name: str) -> bool:
     """Return whether a name's last word denotes a secret, unlike in `PASSWORD_SENDER`."""
-    return last_word(name).endswith((*_SECRET, *_ENDS, *_KEEPS))
+    return last_word(name).endswith((*_SECRET, *_ENDS, *_DATA_KEY_WORDS))
 
 
 def may_hold_login(name: str) -> bool:
@@ -179,14 +181,14 @@ def may_hold_login(name: str) -> bool:
         return not {*terms} & {"NO", "TRUST", "TRUSTED", "BEHIND", "USE", "ENABLE", "REVERSE"}
     if not terms or not terms[-1].endswith(("URL", "URI", "URLS", "URIS")):
         return False
-    is_store = any(each.lower() in LISTS["stores"] or each in _BACKENDS for each in terms)
-    return is_store or not (terms == ["URL"] or {*terms} & LISTS["outside"])
+    is_store = any(each.lower() in WORD_LISTS["stores"] or each in _BACKENDS for each in terms)
+    return is_store or not (terms == ["URL"] or {*terms} & WORD_LISTS["outside"])
 
 
-def is_usual(value: str) -> bool:
+def is_common_word(value: str) -> bool:
     """Return whether `value` is common in Compose files, such as `secret` or `postgres`."""
     lists = ("secret", "plain", "settings", "choices", "first", "workers")
-    return value.lower() in LISTS["stores"] or any(value.upper() in LISTS[each] for each in lists)
+    return value.lower() in WORD_LISTS["stores"] or any(value.upper() in WORD_LISTS[each] for each in lists)
 
 
 def needs_value(name: str) -> bool:
@@ -196,7 +198,7 @@ def needs_value(name: str) -> bool:
 
 def looks_generated(value: str) -> bool:
     """Return whether `value` looks like randomly generated letters and digits."""
-    if not _DRAWN.fullmatch(value) or _UUID.fullmatch(value):
+    if not _RANDOM.fullmatch(value) or _UUID.fullmatch(value):
         return False
     turns = sum(a.isdigit() != b.isdigit() for a, b in pairwise(value))
     return (turns >= 4 and sum(map(str.isdigit, value)) >= 3) or is_scrambled(value)
@@ -214,19 +216,19 @@ def _lacks_words(text: str) -> bool:
     `camelCase` does about every fifth.
     """
     runs, pieces = re.findall("[A-Za-z0-9]+", text), _PIECE.findall(text)
-    joints = len(pieces) - len(runs) + sum(len(re.findall(_UNSPOKEN, each)) for each in pieces)
+    joints = len(pieces) - len(runs) + sum(len(re.findall(_UNPRONOUNCEABLE, each)) for each in pieces)
     return joints >= 0.3 * max(sum(map(len, runs)), 12)
 
 
-def drawn_words(text: str) -> list[str]:
+def random_words(text: str) -> list[str]:
     """Return the words that may be random by any test, longest first, so that none is written unreviewed."""
     found = re.findall(_WORD, re.sub(PUBLIC_KEY, " ", text))
     long = sorted((each for each in found if len(each) >= 12), key=len, reverse=True)
-    tests = (_lacks_words, looks_generated, _is_unbroken, _is_misspelt)
+    tests = (_lacks_words, looks_generated, _is_unbroken, _has_rare_letter_pairs)
     return [each for each in long if any(test(each) for test in tests)]
 
 
-def _is_misspelt(word: str) -> bool:
+def _has_rare_letter_pairs(word: str) -> bool:
     """Return whether a mixed-case word has many letter pairs that are rare in real words.
 
     A key can resemble `camelCase` in its capitals but rarely in its letters. Single-case names are skipped
@@ -256,34 +258,42 @@ def is_worker(name: str) -> bool:
 
 def is_cache(*names: str) -> bool:
     """Return whether any volume or folder name indicates disposable data. `cache-db` does not."""
-    return any(last_word(each) in LISTS["cache"] for each in names)
+    return any(last_word(each) in WORD_LISTS["cache"] for each in names)
 
 
 def secret_origin(name: str) -> SecretOrigin:
     """Infer from a variable's name whether the vault can generate its secret."""
     terms = words(name)
     is_issued = (
-        terms & _OTHERS or terms & {"EMAIL", "SNMP"} or ("CLIENT" in terms and terms & {"ID", "SECRET"})
+        terms & _ISSUERS or terms & {"EMAIL", "SNMP"} or ("CLIENT" in terms and terms & {"ID", "SECRET"})
     )
     # Nobody would know the password for a randomly generated hash.
     is_hash = terms & {"PASSWORD", "PASS"} and terms & _HASHES and not terms & {"SALT", "PEPPER"}
     # The vault generates independent values, not key pairs or fingerprints.
     is_half = "KEY" in terms and terms & {"PRIVATE", "PUBLIC", "FINGERPRINT"}
-    return SecretOrigin.HANDED if is_issued or is_hash or is_half or terms & _SEVERAL else SecretOrigin.MADE
+    return SecretOrigin.HANDED if is_issued or is_hash or is_half or terms & _PLURALS else SecretOrigin.MADE
 
 
-def is_first_users(name: str) -> bool:
+def names_initial_user(name: str) -> bool:
     """Return whether a variable is named after an initial account, as in `ADMINPASS`."""
-    return any(_PASSWORD.sub("", each) in _FIRST for each in words(name))
+    return any(_PASSWORD.sub("", each) in _INITIAL_USERS for each in words(name))
 
 
 def is_foreign(name: str, ours: str) -> bool:
     """Return whether a variable is named after something outside `ours`, the project's lower-case names."""
-    whose = words(name) - LISTS["api"] - LISTS["own"] - LISTS["outside"] - _FIRST - _KEEPS - _PLAIN
+    whose = (
+        words(name)
+        - WORD_LISTS["api"]
+        - WORD_LISTS["own"]
+        - WORD_LISTS["outside"]
+        - _INITIAL_USERS
+        - _DATA_KEY_WORDS
+        - _PLAIN
+    )
     return bool(whose) and not any(each.lower() in ours for each in whose)
 
 
-def is_others_key(name: str, ours: str) -> bool:
+def is_external_key(name: str, ours: str) -> bool:
     """Return whether a variable is a token or API key for something outside the project names `ours`."""
     terms = words(name)
     is_key = "APIKEY" in terms or terms >= {"API", "KEY"} or last_word(name) == "TOKEN"
@@ -293,10 +303,10 @@ def is_others_key(name: str, ours: str) -> bool:
 def rotation_mode_of(name: str) -> str | None:
     """Infer a secret's `takes`: `never` if it may encrypt data, `first-start` for a password, else None."""
     terms = words(name)
-    if terms & LISTS["encrypts"]:
+    if terms & WORD_LISTS["encrypts"]:
         return "never"
     whose = {found[1] for each in terms if (found := _KEY.fullmatch(each))}
-    may_encrypt = (terms | whose) & _KEEPS or not (terms | whose) & LISTS["admits"]
+    may_encrypt = (terms | whose) & _DATA_KEY_WORDS or not (terms | whose) & WORD_LISTS["admits"]
     if name.upper().endswith("SECRET_KEY") or (whose and may_encrypt):
         return "never"
     return "first-start" if is_password(name) else None
@@ -307,15 +317,15 @@ def is_password(name: str) -> bool:
     return any(map(_PASSWORD.fullmatch, words(name))) or _PASSWORD.search(name.upper()) is not None
 
 
-def holds_host(name: str) -> bool:
+def may_hold_host(name: str) -> bool:
     """Return whether a service name in this variable would be a host rather than a database type."""
     terms = words(name)
-    return not terms & LISTS["no-host"] or bool(
+    return not terms & WORD_LISTS["no-host"] or bool(
         terms & {"HOST", "HOSTNAME", "SERVER", "ADDR", "ADDRESS", "URL"}
     )
 
 
-def says_host(name: str) -> bool:
+def names_host(name: str) -> bool:
     """Return whether a variable's name explicitly indicates a host."""
     terms = words(name)
     is_place = terms & {*HOSTS, "HOSTS", "SERVERS", "URL", "URI", "ENDPOINT", "UPSTREAM", "SEEDS"}
@@ -325,8 +335,8 @@ def says_host(name: str) -> bool:
 def names_server(name: str, own: frozenset[str] = frozenset()) -> bool:
     """Return whether a variable is named after mail, a data store or a third party, ignoring `own` words."""
     terms = words(name) - own
-    return bool(terms & (_OTHERS | _BACKENDS | {"EMAIL", "MQTT"})) or any(
-        each.lower() in LISTS["stores"] for each in terms
+    return bool(terms & (_ISSUERS | _BACKENDS | {"EMAIL", "MQTT"})) or any(
+        each.lower() in WORD_LISTS["stores"] for each in terms
     )
 
 
@@ -361,9 +371,9 @@ def holds_database(name: str) -> bool:
 def holds_public_name(name: str) -> bool:
     """Return whether a variable's name may indicate the application's public address."""
     terms = words(name)
-    if terms & _OTHERS or terms & {"TEMPLATES", "REGISTRY", "UPDATE", "PROXY", "BIND", "LISTEN"}:
+    if terms & _ISSUERS or terms & {"TEMPLATES", "REGISTRY", "UPDATE", "PROXY", "BIND", "LISTEN"}:
         return False
-    return bool(terms & LISTS["addresses"]) or name.upper().endswith(("URL", "DOMAIN", "HOST", "FQDN"))
+    return bool(terms & WORD_LISTS["addresses"]) or name.upper().endswith(("URL", "DOMAIN", "HOST", "FQDN"))
 
 
 def to_module_name(name: str) -> str:

@@ -36,18 +36,20 @@ class ModuleBuilder:
     verbatim_texts: list[str] = field(default_factory=list)
     """The contents of files that are not rewritten. Secrets in them must keep their values."""
 
-    def container_of(self, part: str) -> dict[str, Json]:
+    def container_of(self, service: str) -> dict[str, Json]:
         """Return the container or job emitted for a service, or {} if there is none."""
         return (
-            self.containers.get(self.analysis.names[part]) or self.jobs.get(self.analysis.names[part]) or {}
+            self.containers.get(self.analysis.names[service])
+            or self.jobs.get(self.analysis.names[service])
+            or {}
         )
 
-    def is_mounted(self, part: str, path: str) -> bool:
+    def is_mounted(self, service: str, path: str) -> bool:
         """Return whether the container's `path` is mounted from the host rather than copied."""
-        return any(is_at_or_below(path, each) for each in self.container_of(part).get("mounts", ()))
+        return any(is_at_or_below(path, each) for each in self.container_of(service).get("mounts", ()))
 
-    def require(self, wish: str, requirement: dict[str, Json], fuller: str = "") -> str:
+    def require(self, preferred: str, requirement: dict[str, Json], fallback: str = "") -> str:
         """Add a requirement and return its name: `preferred`, or else `fallback` or a variant."""
-        name = self.secrets.naming.new(wish, fuller)
+        name = self.secrets.naming.allocate(preferred, fallback)
         self.requires[name] = requirement
         return name

@@ -8,87 +8,91 @@ from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import UnsupportedValueError
 from gitmesh.composefile.common.value import ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
-from gitmesh.composefile.emit.service_keys import seconds
-from gitmesh.composefile.emit.variables import command_becomes, command_without_secrets
+from gitmesh.composefile.emit.service_keys import parse_seconds
+from gitmesh.composefile.emit.variables import command_without_secrets, rewritten_command_suffix
 from gitmesh.core.model.mesh import Json
 
 _URL = re.compile(
     r"(?P<scheme>https?)://(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\])(?::(?P<port>[0-9]+))?(?P<path>/[^\s\"'|;&)?]*)?(?=$|[\s\"'|;&)])"
 )
-_PLAIN = re.compile(
+_SIMPLE_FETCH = re.compile(
     r"(?:.*/)?(?:curl(?=.* (?:-[a-zA-Z]*f|--fail))|wget)\b"
     r"(?i:(?!.*(?:-H |--header|-d |--data|--post|-X |grep|jq|-u |--user|&& (?!exit|echo))))"
 )
 """A check that fails exactly when a page is unavailable. Without `-f`, curl accepts error pages."""
 
 
-def put_health(builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json]) -> str:
+def put_health(builder: ModuleBuilder, service: str, value: ComposeValue, container: dict[str, Json]) -> str:
     """Write a container's `health`, and return the ledger message. Raises UnsupportedValueError."""
     test = value.get("test")
     if value.text_at("disable") == "true" or [each.text for each in value.items_at("test")] == ["NONE"]:
         return "the health check is disabled"
     times = {
-        key: seconds(value.map[key].text)
+        key: parse_seconds(value.map[key].text)
         for key in ("interval", "timeout", "start_period")
         if value.text_at(key)
     }
     retries = value.text_at("retries")
     if retries and not retries.isdecimal():
-        builder.ledger.leave(value.at, f"{part}.healthcheck", "`retries` is not a whole number, so 3 is used")
+        builder.ledger.left_out(
+            value.at, f"{service}.healthcheck", "`retries` is not a whole number, so 3 is used"
+        )
     tries = int(retries) if retries.isdecimal() else 3
-    patience = max(
+    deadline = max(
         60, times.get("start_period", 0) + tries * (times.get("interval", 30) + times.get("timeout", 0))
     )
     if test is None or not test.items:
-        into["health"] = "image"
+        container["health"] = "image"
         if times or retries:
             why = "the image's health check is used without these timings; add `test` to import them"
-            builder.ledger.leave(value.at, f"{part}.healthcheck", why)
+            builder.ledger.left_out(value.at, f"{service}.healthcheck", why)
         return "`health`, using the image's health check"
-    within = f"{min(patience, 3600)}s"
+    within = f"{min(deadline, 3600)}s"
     timing = f"; its timings only set the startup deadline, {within}" if times or retries else ""
-    if asked := _asked(builder, into, test):
-        into["health"] = {"http": asked, "within": within}
-        return f"`health`; the node requests {asked['path']} from outside the container{timing}"
-    command = _command(test)
-    written = command_without_secrets(builder, part, command, into, literal=True)
-    into["health"] = {"command": written, "within": within}
-    return "`health`" + command_becomes(command, written) + timing
+    if request := _http_check(builder, container, test):
+        container["health"] = {"http": request, "within": within}
+        return f"`health`; the node requests {request['path']} from outside the container{timing}"
+    command = _check_command(test)
+    written = command_without_secrets(builder, service, command, container, literal=True)
+    container["health"] = {"command": written, "within": within}
+    return "`health`" + rewritten_command_suffix(command, written) + timing
 
 
-def known_page(analysis: Analysis, part: ComposeValue, port: int) -> str | None:
+def known_health_path(analysis: Analysis, service: ComposeValue, port: int) -> str | None:
     """Return the image's known health check path on `port`, or None.
 
     Options or an entrypoint may move or protect that page, and a failing check rolls a deployment back.
     """
-    facts = analysis.facts(part)
-    if facts is None or facts.port != port or "entrypoint" in part.map:
+    facts = analysis.facts(service)
+    if facts is None or facts.port != port or "entrypoint" in service.map:
         return None
-    has_options = any(each.text.startswith("-") for each in part.items_at("command"))
+    has_options = any(each.text.startswith("-") for each in service.items_at("command"))
     return None if has_options else facts.health
 
 
-def _asked(builder: ModuleBuilder, into: dict[str, Json], test: ComposeValue) -> dict[str, Json] | None:
+def _http_check(
+    builder: ModuleBuilder, container: dict[str, Json], test: ComposeValue
+) -> dict[str, Json] | None:
     """Return an HTTP check if `test` only fetches a page from a published port, otherwise None."""
     command = " ".join(each.text for each in test.items[1:])
     found = _URL.search(command)
-    if found is None or not _PLAIN.match(command):
+    if found is None or not _SIMPLE_FETCH.match(command):
         return None
     number = int(found["port"] or (443 if found["scheme"] == "https" else 80))
-    listens = {builder.requires[name].get("listens"): name for name in into.get("publish", ())}
+    listens = {builder.requires[name].get("listens"): name for name in container.get("publish", ())}
     if number not in listens:  # the node connects from outside the container
         return None
-    asked: dict[str, Json] = {"port": listens[number], "path": found["path"] or "/"}
+    request: dict[str, Json] = {"port": listens[number], "path": found["path"] or "/"}
     if found["scheme"] == "https":
-        asked["https"] = True
-    return asked
+        request["https"] = True
+    return request
 
 
-def _command(test: ComposeValue) -> ComposeValue:
+def _check_command(test: ComposeValue) -> ComposeValue:
     """Return the arguments that a `test` runs. Raises UnsupportedValueError."""
     how, *words = test.items
     if how.text == "CMD-SHELL":
-        return test.of([how.of("sh"), how.of("-c"), *words])
+        return test.with_content([how.with_content("sh"), how.with_content("-c"), *words])
     if how.text != "CMD" or not words:
         raise UnsupportedValueError("`test` must be `CMD` or `CMD-SHELL` followed by a command")
-    return test.of(words)
+    return test.with_content(words)

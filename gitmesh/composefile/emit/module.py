@@ -9,15 +9,15 @@ from msgspec import Struct
 from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.redis import RedisServer
 from gitmesh.composefile.analyse.servers import Server
-from gitmesh.composefile.analyse.unset_variables import as_written
+from gitmesh.composefile.analyse.unset_variables import display_unset
 from gitmesh.composefile.common.ledger import Ledger
 from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, FOLDERS
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.containers import convert_to_job, put_container
-from gitmesh.composefile.emit.dependencies import put_order
+from gitmesh.composefile.emit.dependencies import put_dependencies
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.emit.remaining_keys import record_remaining_keys
-from gitmesh.composefile.emit.review_notes import ask_of_leftovers
+from gitmesh.composefile.emit.review_notes import add_review_notes
 from gitmesh.composefile.emit.secret_requirements import put_secrets
 from gitmesh.composefile.emit.variables import put_exports
 from gitmesh.composefile.secrets.collect import Secrets
@@ -34,8 +34,8 @@ class ModuleDraft(Struct, frozen=True):
     module: dict[str, Json]
     files: Mapping[str, bytes]
     assignment: dict[str, Json]
-    account: Ledger
-    tells_secret: str = ""
+    ledger: Ledger
+    leaked_secret_at: str = ""
     folders: Mapping[str, str] = {}
     env_files: tuple[str, ...] = ()
     empty_passwords: tuple[str, ...] = ()
@@ -43,7 +43,7 @@ class ModuleDraft(Struct, frozen=True):
     """The project name that Compose uses in container labels."""
 
     @property
-    def remembered(self) -> dict[str, Json]:
+    def as_previous(self) -> dict[str, Json]:
         """The document that a later import receives as `before`."""
         return {**self.module, FOLDERS: dict(self.folders), EMPTY_PASSWORDS: list(self.empty_passwords)}
 
@@ -54,31 +54,33 @@ def emit_module(name: str, analysis: Analysis, secrets: Secrets, ledger: Ledger)
     for server in analysis.servers.values():
         extensions = {} if isinstance(server, RedisServer) else _extensions(analysis, server)
         builder.requires[server.requirement] = {"module": server.contract, **extensions}
-    for part, value in analysis.project.parts.items():
-        if part not in analysis.servers:
-            put_container(builder, part, value, analysis.public.get(part), once=part in analysis.run_once)
-    for part in filter(builder.container_of, analysis.project.parts):
-        put_exports(builder, part)
-    for part in analysis.run_once:
-        convert_to_job(builder, part)
-    put_order(builder)
-    ask_of_leftovers(builder)
+    for service, value in analysis.project.services.items():
+        if service not in analysis.servers:
+            put_container(
+                builder, service, value, analysis.public.get(service), is_job=service in analysis.run_once
+            )
+    for service in filter(builder.container_of, analysis.project.services):
+        put_exports(builder, service)
+    for service in analysis.run_once:
+        convert_to_job(builder, service)
+    put_dependencies(builder)
+    add_review_notes(builder)
     record_remaining_keys(builder)
     put_secrets(builder)
-    return _drafted(builder, name)
+    return _assemble_draft(builder, name)
 
 
 def _extensions(analysis: Analysis, found: Server) -> dict[str, Json]:
     """Return the `extensions` parameter that the server's known clients need, or {}."""
-    known = [analysis.facts(analysis.project.parts[each]) for each in found.users]
+    known = [analysis.facts(analysis.project.services[each]) for each in found.clients]
     wanted = sorted({name for each in known if each is not None for name in each.extensions})
     return {"extensions": list(wanted)} if wanted else {}
 
 
-def _drafted(builder: ModuleBuilder, name: str) -> ModuleDraft:
+def _assemble_draft(builder: ModuleBuilder, name: str) -> ModuleDraft:
     """Assemble the draft from `builder`, and check that it contains no secret value."""
     analysis = builder.analysis
-    how = "running containers" if analysis.project.runs else "a Compose file"
+    how = "running containers" if analysis.project.is_running else "a Compose file"
     module: dict[str, Json] = {
         "module": name,
         "about": f"{name.replace('-', ' ').capitalize()}, imported from {how}.",
@@ -94,14 +96,14 @@ def _drafted(builder: ModuleBuilder, name: str) -> ModuleDraft:
         *builder.files.values(),
         repr((assignment, builder.ledger)).encode(),
     ]
-    leak = builder.secrets.written_in(b"\n".join(everything))
-    account = builder.ledger.reworded(builder.secrets.masked) if leak else builder.ledger
+    leak = builder.secrets.find_leak(b"\n".join(everything))
+    ledger = builder.ledger.map_text(builder.secrets.masked) if leak else builder.ledger
     return ModuleDraft(
         module=module,
         files=builder.files,
         assignment=assignment,
-        account=account.reworded(as_written),
-        tells_secret=leak,
+        ledger=ledger.map_text(display_unset),
+        leaked_secret_at=leak,
         folders=builder.folders,
         empty_passwords=builder.secrets.empty_passwords,
         project=analysis.project.name,

@@ -21,7 +21,7 @@ class UnwritableModuleError(ValueError):
 
 def format_document(document: dict[str, Json]) -> bytes:
     """Serialise `document`. Raises UnwritableModuleError if it would not parse back unchanged."""
-    blob = ("\n".join(_map(document, 0)) + "\n").encode()
+    blob = ("\n".join(_mapping_lines(document, 0)) + "\n").encode()
     parsed, refusals = read("module.yaml", blob)
     if refusals or parsed != document:
         raise UnwritableModuleError(
@@ -31,57 +31,59 @@ def format_document(document: dict[str, Json]) -> bytes:
     return blob
 
 
-def put_laid_out(blob: bytes, keys: tuple[str, ...], value: Json) -> bytes:
+def put_formatted(blob: bytes, keys: tuple[str, ...], value: Json) -> bytes:
     """Set `keys` to `value` in a file, formatted as in a new module if possible. Raises UneditableError."""
     if len(keys) == 2 and not read("module.yaml", blob)[0].get(keys[0]):
-        return put_laid_out(blob, keys[:1], {keys[1]: value})  # an empty section has no layout
+        return put_formatted(blob, keys[:1], {keys[1]: value})  # an empty section has no layout
     plain = put(blob, keys, value)
     if not isinstance(value, dict) or (len(keys) == 2 and keys[0] == "requires"):
         return plain
     line = rf"(?m)^{'  ' * (len(keys) - 1)}{re.escape(render(keys[-1]))}: +{re.escape(render(value))}$"
-    block = "\n".join(_map({keys[-1]: value}, len(keys) - 1))
+    block = "\n".join(_mapping_lines({keys[-1]: value}, len(keys) - 1))
     laid_out = re.sub(line, lambda _: block, plain.decode()).encode()
     return laid_out if read("module.yaml", laid_out) == read("module.yaml", plain) else plain
 
 
-def _map(value: dict[str, Json], depth: int) -> Iterator[str]:
+def _mapping_lines(value: dict[str, Json], depth: int) -> Iterator[str]:
     space = "  " * depth
     width = max((len(render(key)) for key in value), default=0) if depth == 1 else 0
     for key, each in value.items():
         head = f"{space}{render(key)}:"
         flow = render(each)
-        if isinstance(each, str) and (block := _text(each, depth + 1)):
+        if isinstance(each, str) and (block := _block_scalar(each, depth + 1)):
             yield f"{head} {block[0]}"
             yield from block[1:]
         elif (
             isinstance(each, dict)
             and each
-            and (key in BLOCKS or (depth == 1 and _is_deep(each)) or len(head) + len(flow) > _WIDTH)
+            and (
+                key in BLOCKS or (depth == 1 and _is_container_or_job(each)) or len(head) + len(flow) > _WIDTH
+            )
         ):
             yield head
-            yield from _map(each, depth + 1)
+            yield from _mapping_lines(each, depth + 1)
         elif isinstance(each, list) and (
             len(head) + len(flow) > _WIDTH or any("\n" in str(one) for one in each)
         ):
             yield head
-            yield from _list(each, depth + 1)
+            yield from _list_lines(each, depth + 1)
         else:
             yield f"{head:<{len(space) + width + 1}} {flow}"
 
 
-def _is_deep(value: dict[str, Json]) -> bool:
+def _is_container_or_job(value: dict[str, Json]) -> bool:
     return "image" in value or "like" in value
 
 
-def _list(value: list[Json], depth: int) -> Iterator[str]:
+def _list_lines(value: list[Json], depth: int) -> Iterator[str]:
     space = "  " * depth
     for each in value:
-        block = _text(each, depth + 1) if isinstance(each, str) else []
+        block = _block_scalar(each, depth + 1) if isinstance(each, str) else []
         yield f"{space}- {block[0] if block else render(each)}"
         yield from block[1:]
 
 
-def _text(text: str, depth: int) -> list[str]:
+def _block_scalar(text: str, depth: int) -> list[str]:
     """Return multi-line `text` as the lines of a YAML block scalar, or [] if it needs quotes."""
     lines = text.split("\n")
     if len(lines) < 2 or text[:1].isspace() or not re.sub("[\n\t]", "", text).isprintable():

@@ -7,71 +7,73 @@ from itertools import islice
 from gitmesh.composefile.analyse import proxy
 from gitmesh.composefile.analyse.public_services import (
     PublicService,
-    bound_to,
+    bind_address,
     excess_ports,
-    is_guess,
+    format_ports,
     is_local_name,
-    is_web,
-    port_numbers,
+    is_port_guessed,
+    may_be_http,
     scheme_of,
     was_public,
 )
 from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer, Topic
-from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.value import UNSET, ComposeValue
-from gitmesh.composefile.common.words import PORTS
+from gitmesh.composefile.common.words import NON_HTTP_PORTS
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.core.model.mesh import Json
 
-_MOST = 20
+_MAX_LISTED = 20
 _DNS = "53"
 _NO_ROUTE = ("traefik.enable", "traefik.docker.")
 
 
 def put_ports(
     builder: ModuleBuilder,
-    part: str,
+    service: str,
     value: ComposeValue,
-    into: dict[str, Json],
+    container: dict[str, Json],
     public: PublicService | None,
 ) -> None:
     """Require and publish a service's ports, with a route for the `public` one."""
-    ports: list[str] = into.setdefault("publish", [])
+    ports: list[str] = container.setdefault("publish", [])
     if public is not None:
-        ports.append(_put_route(builder, part, public, into))
+        ports.append(_put_route(builder, service, public, container))
     found: dict[tuple[int, str], tuple[ComposeValue, set[str]]] = {}
     for port in value.under("ports").values():
         listens, protocol = port.map["target"].text, port.text_at("protocol", default="tcp")
         if not listens.isdecimal():
             if listens.replace("-", "", 1).isdecimal():
-                builder.ledger.leave(
-                    port.at, f"{part}.ports", f"{listens}: modules do not support this port range"
+                builder.ledger.left_out(
+                    port.at, f"{service}.ports", f"{listens}: modules do not support this port range"
                 )
             else:
                 why = "the port number is unset or invalid"
-                builder.ledger.leave(port.at, f"{part}.ports", why, topic=Topic.INVALID_PORT)
+                builder.ledger.left_out(port.at, f"{service}.ports", why, topic=Topic.INVALID_PORT)
             continue
         if protocol not in ("tcp", "udp"):
-            why = f"{listens}/{quotable(protocol)}: modules only support TCP and UDP ports"
-            builder.ledger.leave(port.at, f"{part}.ports", why)
+            why = f"{listens}/{redact_key(protocol)}: modules only support TCP and UDP ports"
+            builder.ledger.left_out(port.at, f"{service}.ports", why)
             continue
         key = (int(listens), port.text_at("published"))
         found.setdefault(key, (port, set()))[1].add(protocol)
     if excess := excess_ports(value):
         at = next((port.at for (target, _), (port, _) in found.items() if target in excess), value.at)
-        builder.ledger.leave(
+        builder.ledger.left_out(
             at,
-            f"{part}.ports",
-            f"{len(excess)} ports are too many to publish ({port_numbers(value, excess)}); use fewer ports, "
+            f"{service}.ports",
+            f"{len(excess)} ports are too many to publish ({format_ports(value, excess)}); use fewer ports, "
             "or host networking (`network: host`)",
         )
         found = {key: each for key, each in found.items() if key[0] not in excess}
     for (target, number), (port, protocols) in found.items():
         if public is not None and target == public.port and "tcp" in protocols:
-            builder.ledger.take(port.at, f"{part}.ports", "reachable through the route")
+            builder.ledger.imported(port.at, f"{service}.ports", "reachable through the route")
             if "udp" in protocols:
-                ports.append(_put_port(builder, part, port, target, number, {"udp"}))
+                ports.append(
+                    _put_port(builder, service, port, target=target, number=number, protocols={"udp"})
+                )
         elif public is not None and target in (443, 8443) and "tcp" in protocols:
             why = (
                 f"the route terminates TLS and forwards to port {public.port}, which must respond without a "
@@ -79,73 +81,77 @@ def put_ports(
                 f"its own certificate, set `listens: {target}` on that port and `scheme: https` on the route"
             )
             if number in ("443", ""):
-                why = f"{port_numbers(value, {target})} is not published: {why}"
+                why = f"{format_ports(value, {target})} is not published: {why}"
             else:
-                ports.append(_put_port(builder, part, port, target, number, protocols))
-            builder.ledger.ask(port.at, f"{part}.ports", why)
+                ports.append(
+                    _put_port(builder, service, port, target=target, number=number, protocols=protocols)
+                )
+            builder.ledger.ask(port.at, f"{service}.ports", why)
         else:
-            ports.append(_put_port(builder, part, port, target, number, protocols))
+            ports.append(_put_port(builder, service, port, target=target, number=number, protocols=protocols))
     if not ports:
-        del into["publish"]
+        del container["publish"]
 
 
-def note_dropped_names(builder: ModuleBuilder, part: str, public: PublicService | None) -> None:
+def note_dropped_names(builder: ModuleBuilder, service: str, public: PublicService | None) -> None:
     """Record the proxy host names that the route lacks, or the proxy settings if there is no route."""
-    value = builder.analysis.project.parts[part]
+    value = builder.analysis.project.services[service]
     if public is None:
         settings = (each for each in proxy.proxy_settings(value) if not each[1].startswith(_NO_ROUTE))
         for key, _, setting in islice(settings, 1):
-            builder.ledger.leave(
-                setting.at, f"{part}.{key}", "this setting is for a proxy, but the service has no route"
+            builder.ledger.left_out(
+                setting.at, f"{service}.{key}", "this setting is for a proxy, but the service has no route"
             )
         return
-    for key, name, setting in proxy.names(value):
+    for key, name, setting in proxy.proxied_hosts(value):
         # The route's own entry covers a first name that is unset or local.
-        if name != public.name or not (_is_name(name) or UNSET in name or name.isalnum()):
+        if name != public.name or not (_is_domain_name(name) or UNSET in name or name.isalnum()):
             shown = name if UNSET not in name else "an additional host name"
             why = "a route has exactly one full host name; require another route for this name"
-            builder.ledger.leave(setting.at, f"{part}.{key}", f"{shown}: {why}")
+            builder.ledger.left_out(setting.at, f"{service}.{key}", f"{shown}: {why}")
 
 
-def _put_route(builder: ModuleBuilder, part: str, public: PublicService, into: dict[str, Json]) -> str:
+def _put_route(
+    builder: ModuleBuilder, service: str, public: PublicService, container: dict[str, Json]
+) -> str:
     """Require the public port and its route, and return the port requirement's name."""
     analysis = builder.analysis
     port = builder.require("http", {"host": "port", "listens": public.port})
     asks: dict[str, Json] = {"module": "route", "upstream": f"${{{port}:address}}"}
-    value = analysis.project.parts[part]
+    value = analysis.project.services[service]
     if (scheme := scheme_of(value, public.port)) != "http":
         asks["scheme"] = scheme
     if "web" in builder.requires:
-        name = builder.require(f"web-{part}", asks)
+        name = builder.require(f"web-{service}", asks)
         builder.requires[name]["as"] = "".join(filter(str.isalnum, name))[:18]
     else:
         name = "web"
         builder.requires[name] = asks
     for each in proxy.unsupported_settings(value):
         gate = f"routes do not restrict access; use `{name}` only if the application has its own login"
-        why = gate if each.is_gate else "routes do not support this setting"
-        builder.ledger.leave(each.value.at, f"{part}.{each.key}", f"{each.what}: {why}")
+        why = gate if each.may_restrict else "routes do not support this setting"
+        builder.ledger.left_out(each.value.at, f"{service}.{each.key}", f"{each.description}: {why}")
     facts = analysis.facts(value)
-    if not public.sure:
+    if not public.is_port_known:
         builder.ledger.ask(
             value.at,
-            f"{part}.ports",
+            f"{service}.ports",
             f"the service's port is unknown, so `{port}` uses port 80; change `listens` if that is wrong",
         )
-    elif is_guess(value, public.port) and (facts is None or facts.port != public.port):
+    elif is_port_guessed(value, public.port) and (facts is None or facts.port != public.port):
         why = (
             f"the import assumes that port {public.port} serves HTTP; if it does not, change `{port}` or "
             f"remove the route `{name}`"
         )
-        builder.ledger.ask(value.at, f"{part}.ports", why)
+        builder.ledger.ask(value.at, f"{service}.ports", why)
     if public.rivals:
-        others = " or ".join(f"`{each}`" for each in public.rivals[:_MOST])
+        others = " or ".join(f"`{each}`" for each in public.rivals[:_MAX_LISTED])
         how = (
             "add the label `caddy: NAME` with a host name to each public service, and import again with --yes"
         )
         builder.ledger.ask(
             value.at,
-            part,
+            service,
             f"this service gets the route, but {others} could be the intended target; if so, {how}",
         )
     host = public.name.lower() if public.name and not public.name_owner else None
@@ -153,43 +159,43 @@ def _put_route(builder: ModuleBuilder, part: str, public: PublicService, into: d
         why = (
             f"{public.name} is routed to `{public.name_owner}` only, because routes cannot share a host name"
         )
-        builder.ledger.leave(value.at, f"{part}.labels", f"{why}; `{name}` needs another name")
-    if public.private:
+        builder.ledger.left_out(value.at, f"{service}.labels", f"{why}; `{name}` needs another name")
+    if public.why_private:
         builder.requires[name]["optional"] = True
         why = (
-            f"{public.private}, so the route is disabled and only the mesh's nodes can reach the service; "
-            "enable the route if the service should be public"
+            f"{public.why_private}, so the route is disabled and only the mesh's nodes can reach the "
+            "service; enable the route if the service should be public"
         )
         answers = [ImportAnswer("use", name)]
-        if host and _is_name(host) and not is_local_name(host):
+        if host and _is_domain_name(host) and not is_local_name(host):
             answers.append(ImportAnswer("set", f"{name}.name", host))
         elif analysis.domain is None:
             answers.append(ImportAnswer("set", f"{name}.name"))
-        builder.ledger.ask_for(value.at, part, why, *answers)
+        builder.ledger.ask_for(value.at, service, why, *answers)
         return port
     if not was_public(value):
         why = f"the route makes this service public; to keep it private, remove `{name}` from the module"
-        if f"${{{name}:" in str(into):
+        if f"${{{name}:" in str(container):
             why += " and put the service's address in the environment variables that refer to the route"
-        builder.ledger.ask(value.at, part, why)
-    if host is not None and _is_name(host):
+        builder.ledger.ask(value.at, service, why)
+    if host is not None and _is_domain_name(host):
         builder.values[f"{name}.name"] = host
-        builder.ledger.take(value.at, part, f"publicly reachable at {host}", topic=Topic.ROUTE)
+        builder.ledger.imported(value.at, service, f"publicly reachable at {host}", topic=Topic.ROUTE)
     elif analysis.domain is not None:
-        builder.ledger.take(
+        builder.ledger.imported(
             value.at,
-            part,
+            service,
             f"publicly reachable; the assignment gets a host name under {analysis.domain}",
             topic=Topic.ROUTE,
         )
     else:
         builder.ledger.ask_for(
-            value.at, part, "this public service needs a host name", ImportAnswer("set", f"{name}.name")
+            value.at, service, "this public service needs a host name", ImportAnswer("set", f"{name}.name")
         )
     return port
 
 
-def _is_name(text: str) -> bool:
+def _is_domain_name(text: str) -> bool:
     labels = text.split(".")
     return (
         len(labels) > 1
@@ -199,7 +205,7 @@ def _is_name(text: str) -> bool:
 
 
 def _put_port(
-    builder: ModuleBuilder, part: str, port: ComposeValue, target: int, number: str, protocols: set[str]
+    builder: ModuleBuilder, service: str, port: ComposeValue, *, target: int, number: str, protocols: set[str]
 ) -> str:
     """Require the container port `target`, published as `number`, and return the requirement's name."""
     analysis = builder.analysis
@@ -208,11 +214,11 @@ def _put_port(
         entry["protocol"] = "tcp+udp" if len(protocols) > 1 else "udp"
     if "-" in number:
         why = "a module cannot choose a host port from a range; set `number` to one port"
-        builder.ledger.leave(port.at, f"{part}.ports", why)
-    address = bound_to(port)
-    value = analysis.project.parts[part]
-    seems_private = is_web(target) or is_store(value) or analysis.contract(value) is not None
-    is_private = bool(address) or (seems_private and not analysis.project.runs)
+        builder.ledger.left_out(port.at, f"{service}.ports", why)
+    address = bind_address(port)
+    value = analysis.project.services[service]
+    seems_private = may_be_http(target) or is_store(value) or analysis.contract(value) is not None
+    is_private = bool(address) or (seems_private and not analysis.project.is_running)
     if address.startswith("127.") or address in ("::1", "localhost"):
         entry["reach"] = "local"
         message = "only the node itself can reach this port, at an allocated port number"
@@ -235,11 +241,11 @@ def _put_port(
         message += "; to restrict it to the mesh, set `reach: mesh`"
     if number.isdecimal() and entry.get("reach") == "public":
         entry["number"] = int(number)
-    name = builder.require(PORTS.get(target, f"port-{target}"), entry)
+    name = builder.require(NON_HTTP_PORTS.get(target, f"port-{target}"), entry)
     # The original machine may have been behind a router, unlike the node.
-    is_as_before = entry.get("reach") == "local" or (analysis.project.runs and "reach" in entry)
+    is_as_before = entry.get("reach") == "local" or (analysis.project.is_running and "reach" in entry)
     if is_as_before:
-        builder.ledger.take(port.at, f"{part}.ports", f"`{name}`: {message}", DraftedAs(reads=(name,)))
+        builder.ledger.imported(port.at, f"{service}.ports", f"`{name}`: {message}", DraftedAs(reads=(name,)))
     else:
-        builder.ledger.ask(port.at, f"{part}.ports", f"`{name}`: {message}")
+        builder.ledger.ask(port.at, f"{service}.ports", f"`{name}`: {message}")
     return name

@@ -11,20 +11,20 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
-from gitmesh.composefile.analyse.addresses import own_words
+from gitmesh.composefile.analyse.addresses import service_words
 from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.redis import RedisServer
 from gitmesh.composefile.analyse.servers import MYSQL, Server
 from gitmesh.composefile.common.ledger import Topic
-from gitmesh.composefile.common.previous_import import OWN_KEY
+from gitmesh.composefile.common.previous_import import EXTENSION_KEY
 from gitmesh.composefile.common.services import is_store
 from gitmesh.composefile.common.texts import requirements_read
 from gitmesh.composefile.common.words import (
-    LISTS,
+    WORD_LISTS,
     any_of,
-    holds_host,
     holds_public_name,
     last_word,
+    may_hold_host,
     names_server,
     words,
 )
@@ -33,7 +33,7 @@ from gitmesh.composefile.emit.rewrite import rename_hosts
 from gitmesh.composefile.emit.variables import image_variables
 from gitmesh.core.model.paths import is_at_or_below
 
-_MOST = 6
+_MAX_LISTED = 6
 """The limit on listed files and on lines per file. A mounted folder may hold a whole program."""
 _PAIR = re.compile(
     r"""(?:^[\s$<-]*+|(?<![\w.-])(?=--|[\w.-]++["']?\s*(?:=|:(?![\w:]{0,20}//))))"""
@@ -46,16 +46,18 @@ _HOST = re.compile(
     r"|(?P<bare>[\w.-]+\.[a-z]{2,}(?![\w@.-])))"
 )
 """A host that is not a container. A `bare` name could also be a file name."""
-_USUAL = ("PASSWORD", "TZ", "PGDATA", "UID", "GID", "HOST", "URL")
+_HARMLESS_SUFFIXES = ("PASSWORD", "TZ", "PGDATA", "UID", "GID", "HOST", "URL")
 """The endings of server variables that do not affect clients."""
 _PINGS = re.compile(r"\b(?:ping[', ]+-\w*c|fping|arping|traceroute|nmap|tcpdump)")
-_INSTEAD = "add a requirement for the service on the host, or use the host's address"
-_OF_DOCKER = {
+_GATEWAY_FIX = "add a requirement for the service on the host, or use the host's address"
+_DOCKER_FEATURES = {
     r"127\.0\.0\.11": (
         "nodes do not have Docker's DNS server, so use the `nameserver` in the container's "
         "/etc/resolv.conf or remove the setting (nginx needs no `resolver` if `proxy_pass` has no variable)"
     ),
-    r"(?:host|gateway)\.docker\.internal|172\.17\.0\.1": f"nodes do not have Docker's gateway, so {_INSTEAD}",
+    r"(?:host|gateway)\.docker\.internal|172\.17\.0\.1": (
+        f"nodes do not have Docker's gateway, so {_GATEWAY_FIX}"
+    ),
     r"docker\.sock": (
         "Docker's socket does not show the containers that gitmesh runs, so avoid depending on it"
     ),
@@ -70,7 +72,7 @@ _OF_DOCKER = {
 class _Setting(Struct, frozen=True):
     """An emitted variable or command of a service, or one line of a mounted file."""
 
-    part: str
+    service: str
     place: str
     text: str
     variable: str = ""
@@ -84,55 +86,62 @@ class _Setting(Struct, frozen=True):
         return [(self.variable, self.text), *inner] if self.variable else inner
 
 
-def ask_of_leftovers(builder: ModuleBuilder) -> None:
+def add_review_notes(builder: ModuleBuilder) -> None:
     """Add a question for each change in the services' surroundings, listing the affected settings."""
     analysis = builder.analysis
-    parts = analysis.project.parts
-    settings = [each for part in filter(builder.container_of, parts) for each in _settings(builder, part)]
+    services = analysis.project.services
+    settings = [
+        each
+        for service in filter(builder.container_of, services)
+        for each in _service_settings(builder, service)
+    ]
     mounts = [
-        _Setting(each.part, f"the mount {each.target} of `{each.part}`", each.spelling)
+        _Setting(each.service, f"the mount {each.target} of `{each.service}`", each.spelling)
         for each in analysis.mounts
-        if builder.container_of(each.part)
+        if builder.container_of(each.service)
     ]
     built_in = [
-        _Setting(part, f"`{name}` in the image of `{part}`", text, name)
-        for part in filter(builder.container_of, parts)
-        for name, text in image_variables(analysis, part).items()
+        _Setting(service, f"`{name}` in the image of `{service}`", text, name)
+        for service in filter(builder.container_of, services)
+        for name, text in image_variables(analysis, service).items()
     ]
 
-    for pattern, change in _OF_DOCKER.items():
+    for pattern, change in _DOCKER_FEATURES.items():
         named = re.compile(rf"(?i)(?<![0-9.])(?:{pattern})(?!\w)")
         found = [each for each in (*settings, *mounts, *built_in) if named.search(each.text)]
         if found := [each for each in found if not _is_set_at_start(builder, each)]:
             builder.ledger.ask(
-                parts[found[0].part].at, "Docker", change + _staying(found), topic=Topic.DOCKER_ONLY
+                services[found[0].service].at,
+                "Docker",
+                change + _review_suffix(found),
+                topic=Topic.DOCKER_ONLY,
             )
-    _ask_of_lost_names(builder, [*settings, *built_in])
-    _ask_of_raw_sockets(builder)
-    if analysis.project.runs:
+    _note_lost_hostnames(builder, [*settings, *built_in])
+    _note_raw_sockets(builder)
+    if analysis.project.is_running:
         return
-    _ask_of_open_stores(builder)
-    for part in [*analysis.public, *(each for each in parts if parts[each].under("ports"))][:1]:
+    _note_open_stores(builder)
+    for service in [*analysis.public, *(each for each in services if services[each].under("ports"))][:1]:
         change = "the service's port numbers change"
         if analysis.public:
             change += ", and its route uses HTTPS on port 443 behind a proxy"
             change += " (`${web:url}`, `${web:name}`)" if analysis.main_route else " once enabled"
-        if staying := _staying(filter(_of_address(analysis), settings)):
-            builder.ledger.ask(parts[part].at, f"{part}'s address", change + staying)
+        if suffix := _review_suffix(filter(_address_filter(analysis), settings)):
+            builder.ledger.ask(services[service].at, f"{service}'s address", change + suffix)
     for server in analysis.servers.values():
-        _ask_of_server(builder, server, _staying(filter(_of_server(server), settings)))
+        _note_replaced_server(builder, server, _review_suffix(filter(_server_filter(server), settings)))
 
 
-def _ask_of_raw_sockets(builder: ModuleBuilder) -> None:
+def _note_raw_sockets(builder: ModuleBuilder) -> None:
     """Warn if a service may need NET_RAW. Docker adds it by default, but it allows forging packets."""
     analysis = builder.analysis
-    for part, value in analysis.project.parts.items():
-        service, facts = builder.containers.get(analysis.names[part], {}), analysis.facts(value)
+    for service_name, value in analysis.project.services.items():
+        service, facts = builder.containers.get(analysis.names[service_name], {}), analysis.facts(value)
         has = service.get("capabilities", ())
         pings = _PINGS.search(str([service.get(key) for key in ("entrypoint", "command", "health")]))
         may_need = pings or "NET_ADMIN" in has or "network" in service or (facts and facts.raw_sockets)
         if service and may_need and "NET_RAW" not in has and "privileged" not in service:
-            why = f"`{part}` has no raw sockets on a node, which ping, DHCP and iptables may need"
+            why = f"`{service_name}` has no raw sockets on a node, which ping, DHCP and iptables may need"
             how = (
                 "to allow them, add NET_RAW to the container's `capabilities` in the module and grant "
                 "`cap:NET_RAW`"
@@ -142,19 +151,19 @@ def _ask_of_raw_sockets(builder: ModuleBuilder) -> None:
 
 def _is_set_at_start(builder: ModuleBuilder, setting: _Setting) -> bool:
     """Return whether the entrypoint's shell wrapper overrides the setting's variable."""
-    return f"export {setting.variable};" in str(builder.container_of(setting.part).get("entrypoint"))
+    return f"export {setting.variable};" in str(builder.container_of(setting.service).get("entrypoint"))
 
 
-def _ask_of_lost_names(builder: ModuleBuilder, settings: Sequence[_Setting]) -> None:
+def _note_lost_hostnames(builder: ModuleBuilder, settings: Sequence[_Setting]) -> None:
     """Warn about container aliases that no longer resolve, listing the settings that use them."""
     analysis = builder.analysis
     mentions: dict[str, list[_Setting]] = {}
     for setting in settings:
-        for part in {analysis.service_by_host[host] for host in analysis.hosts_in(setting.text)}:
-            mentions.setdefault(part, []).append(setting)
-    for part, name in analysis.names.items():
-        kept = dict.fromkeys((name, builder.container_of(part).get("hostname", name)))
-        lost = [each for each in analysis.other_names(part) if each not in kept]
+        for service in {analysis.service_by_host[host] for host in analysis.hosts_in(setting.text)}:
+            mentions.setdefault(service, []).append(setting)
+    for service, name in analysis.names.items():
+        kept = dict.fromkeys((name, builder.container_of(service).get("hostname", name)))
+        lost = [each for each in analysis.aliases_of(service) if each not in kept]
         if lost and name in builder.containers and len(builder.containers) > 1:
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
             why = (
@@ -165,106 +174,121 @@ def _ask_of_lost_names(builder: ModuleBuilder, settings: Sequence[_Setting]) -> 
             named = rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])"
             found = [
                 each
-                for each in mentions.get(part, ())
+                for each in mentions.get(service, ())
                 if any(host in each.text for host in lost)
                 and re.search(named, each.text)
-                and holds_host(each.variable)
+                and may_hold_host(each.variable)
             ]
             builder.ledger.ask(
-                analysis.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME
+                analysis.project.services[service].at,
+                service,
+                why + _review_suffix(found),
+                topic=Topic.LOST_HOSTNAME,
             )
 
 
-def _settings(builder: ModuleBuilder, part: str) -> Iterator[_Setting]:
+def _service_settings(builder: ModuleBuilder, service_name: str) -> Iterator[_Setting]:
     """Yield a service's variables, health check, command and lines of mounted files."""
     analysis = builder.analysis
-    service = builder.container_of(part)
+    service = builder.container_of(service_name)
     for name, text in {**service.get("env", {}), **service.get("env-file", {}).get("env", {})}.items():
-        yield _Setting(part, f"`{name}`", text["file"] if isinstance(text, dict) else text, name)
+        yield _Setting(service_name, f"`{name}`", text["file"] if isinstance(text, dict) else text, name)
     check = service["health"].get("command", ()) if isinstance(service.get("health"), dict) else ()
     # A health check connects to its own container, where the port is unchanged.
     check = re.sub(r"localhost|127\.0\.0\.1\b", "", " ".join(check))
-    yield _Setting(part, f"the health check of `{part}`", check)
+    yield _Setting(service_name, f"the health check of `{service_name}`", check)
     command = (*service.get("entrypoint", ()), *service.get("command", ()))
-    yield _Setting(part, f"the command of `{part}`", "\n".join(command))
-    facts = analysis.facts(analysis.project.parts[part])
+    yield _Setting(service_name, f"the command of `{service_name}`", "\n".join(command))
+    facts = analysis.facts(analysis.project.services[service_name])
     data = facts.content if facts is not None and facts.contract else ()
-    for path, text in analysis.mounted_texts(part):
+    for path, text in analysis.mounted_texts(service_name):
         if any(is_at_or_below(path, each) for each in data):
             continue  # a database's data files are not settings
         written = (
-            text if builder.is_mounted(part, path) else "".join(map(str, rename_hosts(analysis, (text,))))
+            text
+            if builder.is_mounted(service_name, path)
+            else "".join(map(str, rename_hosts(analysis, (text,))))
         )
         lines = enumerate(written.split("\n"), 1)
-        yield from (_Setting(part, path, line, line=at) for at, line in lines if not _COMMENT.match(line))
+        yield from (
+            _Setting(service_name, path, line, line=at) for at, line in lines if not _COMMENT.match(line)
+        )
 
 
-def _staying(settings: Iterable[_Setting]) -> str:
+def _review_suffix(settings: Iterable[_Setting]) -> str:
     """Return a message suffix that lists settings as "`A`, /app.ini:3,7", or "" if there are none."""
     lines: dict[str, dict[str, None]] = {}
     for each in sorted(settings, key=lambda each: each.line > 0):
         lines.setdefault(each.place, {}).update({str(each.line): None} if each.line else {})
-    files = [f"{place}:{_few(list(found), ',')}" for place, found in lines.items() if found]
-    places = ", ".join(filter(None, (*(each for each in lines if not lines[each]), _few(files, ", "))))
+    files = [f"{place}:{_join_truncated(list(found), ',')}" for place, found in lines.items() if found]
+    places = ", ".join(
+        filter(None, (*(each for each in lines if not lines[each]), _join_truncated(files, ", ")))
+    )
     return places and f"; review these unchanged settings: {places}"
 
 
-def _few(items: list[str], between: str) -> str:
-    return between.join(items[:_MOST] + ["…"] * (len(items) > _MOST))
+def _join_truncated(items: list[str], between: str) -> str:
+    return between.join(items[:_MAX_LISTED] + ["…"] * (len(items) > _MAX_LISTED))
 
 
-def _of_address(analysis: Analysis) -> Callable[[_Setting], bool]:
+def _address_filter(analysis: Analysis) -> Callable[[_Setting], bool]:
     """Return a predicate for settings that hold an old or external address or configure proxying or TLS."""
     ports = any_of(analysis.ingress.published)
-    hosts = {each.host for each, _ in analysis.ingress.spoken} | analysis.ingress.proxied.keys()
+    hosts = {each.host for each, _ in analysis.ingress.declared} | analysis.ingress.proxied.keys()
     names = any_of(hosts - {"localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104 - nothing is bound
     old = re.compile(rf"(?:localhost|127\.0\.0\.1):{ports}(?![0-9])|(?<![\w@.-]){names}(?![\w@-]|\.\w)")
     inside = re.compile(
         rf"(?:\w+://)?(?:\S*@)?(?:{any_of(analysis.hosts.values())}|\$\{{\S+:host\}})(?:[:/]\S*)?"
     )
-    own = {part: own_words(part, value) for part, value in analysis.project.parts.items()}
+    own = {service: service_words(service, value) for service, value in analysis.project.services.items()}
 
     def may_concern(setting: _Setting, name: str, text: str) -> bool:
         is_settled = text in ("", "*", "https") or "${web:" in text or re.fullmatch(r"\$\{[^}]*\}=*", text)
         if not analysis.public or is_settled or inside.fullmatch(text):
             return False
-        terms, host = words(name) - own[setting.part], _HOST.search(text)
-        if names_server(name, own[setting.part]) and not terms & {"REDIRECT", "CALLBACK", "PUBLIC"}:
+        terms, host = words(name) - own[setting.service], _HOST.search(text)
+        if names_server(name, own[setting.service]) and not terms & {"REDIRECT", "CALLBACK", "PUBLIC"}:
             return False
-        is_outer = holds_public_name(name) or terms & (LISTS["outside"] | {"ENDPOINT"})
+        is_outer = holds_public_name(name) or terms & (WORD_LISTS["outside"] | {"ENDPOINT"})
         if host and (is_outer or (setting.variable and not host["bare"])):
             return True
         is_port = "PORT" in terms and terms & {"PUBLIC", "EXTERNAL", "URL"}
-        return bool(is_port or terms & LISTS["way"]) or last_word(name).endswith(("SSL", "TLS", "DOMAIN"))
+        return bool(is_port or terms & WORD_LISTS["way"]) or last_word(name).endswith(
+            ("SSL", "TLS", "DOMAIN")
+        )
 
     return lambda each: bool(old.search(each.text)) or any(may_concern(each, *pair) for pair in each.pairs)
 
 
-def _of_server(server: Server) -> Callable[[_Setting], bool]:
+def _server_filter(server: Server) -> Callable[[_Setting], bool]:
     """Return a predicate for settings that name `server`, hold its old login or add options to its URL."""
-    values = (server.logins["user"] | server.logins["database"] | server.names) - LISTS["stores"]
+    values = (server.logins["user"] | server.logins["database"] | server.names) - WORD_LISTS["stores"]
     options = re.compile(rf"\$\{{{server.requirement}:\S*[?&](?!schema=public)\w+=(?!\$)")
 
     def may_concern(name: str, text: str) -> bool:
-        is_kind = last_word(name) in LISTS["kinds"]
-        return bool(text) and "${" not in text and not is_kind and (server.is_called(name) or text in values)
+        is_kind = last_word(name) in WORD_LISTS["kinds"]
+        return (
+            bool(text) and "${" not in text and not is_kind and (server.matches_name(name) or text in values)
+        )
 
     return lambda each: (
-        each.part in server.users
+        each.service in server.clients
         and (bool(options.search(each.text)) or any(may_concern(*pair) for pair in each.pairs))
     )
 
 
-def _ask_of_server(builder: ModuleBuilder, server: Server, staying: str) -> None:
+def _note_replaced_server(builder: ModuleBuilder, server: Server, suffix: str) -> None:
     """Explain how the mesh's server differs from `server`. `suffix` lists the client settings to review."""
     analysis = builder.analysis
-    value = analysis.project.parts[server.part]
+    value = analysis.project.services[server.service]
     login = {name for names in server.facts.login.values() for name in names}
     # An `env_file` that it shares has the application's variables too.
     variables = value.under("environment")
-    own = (name for name, each in variables.items() if server.is_called(name) or not each.apart)
-    settings = [name for name in own if name not in login and not last_word(name).endswith(_USUAL)]
-    mounted = [each.target for each in analysis.mounted(server.part) if not each.is_written]
+    own = (name for name, each in variables.items() if server.matches_name(name) or not each.from_env_files)
+    settings = [
+        name for name in own if name not in login and not last_word(name).endswith(_HARMLESS_SUFFIXES)
+    ]
+    mounted = [each.target for each in analysis.mounted(server.service) if not each.is_written]
     lost = [*settings, *mounted, *value.under("configs"), *value.map.keys() & {"command"}]
     rights = _lost_rights(analysis, server)
     again = "then remove the module and import again before it has data"
@@ -273,7 +297,7 @@ def _ask_of_server(builder: ModuleBuilder, server: Server, staying: str) -> None
         change = "the mesh's Redis starts empty and rejects unprefixed keys, FLUSHDB and PSUBSCRIBE"
     elif MYSQL in server.facts.images:
         change = "the mesh's server is MariaDB and provides one database with one login"
-    elif lost or staying:
+    elif lost or suffix:
         change = (
             "the mesh's server has its own version and settings, and provides one database with one login"
         )
@@ -283,8 +307,8 @@ def _ask_of_server(builder: ModuleBuilder, server: Server, staying: str) -> None
         return
     change += rights
     change += f"; the server runs without {', '.join(f'`{each}`' for each in lost)}" if lost else ""
-    how = f"To keep your own server, set `{OWN_KEY}: container` in this service, {again}"
-    builder.ledger.ask(value.at, server.part, f"{change}{staying}. {how}")
+    how = f"To keep your own server, set `{EXTENSION_KEY}: container` in this service, {again}"
+    builder.ledger.ask(value.at, server.service, f"{change}{suffix}. {how}")
 
 
 def _lost_rights(analysis: Analysis, server: Server) -> str:
@@ -295,22 +319,24 @@ def _lost_rights(analysis: Analysis, server: Server) -> str:
             f"`extensions` of `{server.requirement}`)"
         )
     variables = (
-        each for user in server.users for each in analysis.project.parts[user].under("environment").values()
+        each
+        for user in server.clients
+        for each in analysis.project.services[user].under("environment").values()
     )
     is_root = any(re.search(r"(?:^|//|=)root(?:$|[:@;&])", each.text) for each in variables)
     return ", which is not the root user" if is_root and not isinstance(server, RedisServer) else ""
 
 
-def _ask_of_open_stores(builder: ModuleBuilder) -> None:
+def _note_open_stores(builder: ModuleBuilder) -> None:
     """Warn about data stores without a password, which Docker isolated from other projects."""
     analysis = builder.analysis
-    for part, value in analysis.project.parts.items():
-        service = builder.containers.get(analysis.names[part])
-        if service is None or not is_store(value) or "files" in service or part in analysis.public:
+    for service_name, value in analysis.project.services.items():
+        service = builder.containers.get(analysis.names[service_name])
+        if service is None or not is_store(value) or "files" in service or service_name in analysis.public:
             continue
         if builder.secrets.used.isdisjoint(requirements_read(str(service))):
             why = (
                 "this service has no password, and the node's other containers can reach it; check that "
                 "you trust them"
             )
-            builder.ledger.ask(value.at, f"{part}'s network", why)
+            builder.ledger.ask(value.at, f"{service_name}'s network", why)

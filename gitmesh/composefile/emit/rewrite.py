@@ -9,13 +9,13 @@ from functools import partial
 from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import ImportAnswer
 from gitmesh.composefile.common.texts import replace_matches
-from gitmesh.composefile.common.value import MARKED, ComposeLine, ComposeValue, unset_mark
+from gitmesh.composefile.common.value import UNSET_PATTERN, ComposeLine, ComposeValue, unset_mark
 from gitmesh.composefile.common.words import (
     SecretOrigin,
-    holds_host,
     is_secret,
+    may_hold_host,
     may_hold_login,
-    says_host,
+    names_host,
     to_module_name,
 )
 from gitmesh.composefile.emit.builder import ModuleBuilder
@@ -25,18 +25,21 @@ from gitmesh.core.model.reference import Ref, Text
 def rewrite_value(builder: ModuleBuilder, value: ComposeValue, variable: str = "") -> Text:
     """Return a value's text with references for secrets, public addresses and unset variables."""
     text = rewrite_text(
-        builder, builder.secrets.hidden(value, builder.analysis.project.variables, variable), value, variable
+        builder,
+        builder.secrets.replace_all(value, builder.analysis.project.variables, variable),
+        value,
+        variable,
     )
-    return builder.secrets.without_drawn(text, variable, value.at)
+    return builder.secrets.replace_random_words(text, variable, value.at)
 
 
 def rewrite_text(builder: ModuleBuilder, text: Text, value: ComposeValue, variable: str = "") -> Text:
     """Rewrite addresses, unset variables and suspected secrets in `text`, the partly rewritten `value`."""
     analysis = builder.analysis
     if analysis.main_route is not None:
-        text = analysis.main_route.renamed(variable, text)
-    text = replace_matches(text, MARKED, lambda found: _unset(builder, found[1], value.at))
-    return builder.secrets.without_doubts(rename_hosts(analysis, text, variable), value)
+        text = analysis.main_route.rewrite_addresses(variable, text)
+    text = replace_matches(text, UNSET_PATTERN, lambda found: _require_unset(builder, found[1], value.at))
+    return builder.secrets.replace_suspects(rename_hosts(analysis, text, variable), value)
 
 
 def rename_hosts(analysis: Analysis, text: Text, variable: str = "") -> Text:
@@ -47,27 +50,27 @@ def rename_hosts(analysis: Analysis, text: Text, variable: str = "") -> Text:
         return text
     if variable and len(text) == 1 and text[0] in analysis.hosts:
         # A container often has the same name as its user, its database or its kind.
-        is_host = says_host(variable) and holds_host(variable)
+        is_host = names_host(variable) and may_hold_host(variable)
         return (analysis.hosts[str(text[0])],) if is_host else text
-    return replace_matches(text, as_host(renamed), partial(_host, analysis))
+    return replace_matches(text, _host_pattern(renamed), partial(_rename_host, analysis))
 
 
-def _host(analysis: Analysis, found: re.Match[str]) -> Text | None:
+def _rename_host(analysis: Analysis, found: re.Match[str]) -> Text | None:
     """Replace a matched alias. Return None for a dotted name without a port, which means the public host."""
     if "." in found["host"] and not found.string.startswith(":", found.end()):
         return None
     return found["head"], analysis.hosts[found["host"]]
 
 
-def _unset(builder: ModuleBuilder, variable: str, at: ComposeLine) -> Text:
+def _require_unset(builder: ModuleBuilder, variable: str, at: ComposeLine) -> Text:
     """Return a reference for an unset variable, requiring a secret or an operator value for it."""
     mark = unset_mark(variable)
     if mark in builder.secrets.by_value:
-        return builder.secrets.read(builder.secrets.by_value[mark])
+        return builder.secrets.reference(builder.secrets.by_value[mark])
     if may_hold_login(variable):
-        return builder.secrets.read(builder.secrets.add(variable, mark, at, SecretOrigin.HANDED))
+        return builder.secrets.reference(builder.secrets.add(variable, mark, at, SecretOrigin.HANDED))
     if is_secret(variable, "x"):
-        return builder.secrets.read(builder.secrets.add(variable, mark, at))
+        return builder.secrets.reference(builder.secrets.add(variable, mark, at))
     name = to_module_name(variable)
     if name not in builder.requires:
         name = builder.require(variable, {"operator": {"type": "string"}})
@@ -75,7 +78,7 @@ def _unset(builder: ModuleBuilder, variable: str, at: ComposeLine) -> Text:
     return (Ref(name, "value"),)
 
 
-def as_host(names: Iterable[str]) -> re.Pattern[str]:
+def _host_pattern(names: Iterable[str]) -> re.Pattern[str]:
     """Return a pattern for `names` used as a host: in a URL, before a port or after a key such as `host`."""
     choices = "|".join(map(re.escape, names))
     key = r"""(?i:host(?:name)?|server|addr(?:ess)?|reverse_proxy)["']?[ \t:=>,]+["']?"""

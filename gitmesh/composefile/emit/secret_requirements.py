@@ -10,41 +10,41 @@ from gitmesh.composefile.common.words import (
     secret_origin,
 )
 from gitmesh.composefile.emit.builder import ModuleBuilder
-from gitmesh.composefile.emit.unshared_logins import untold_logins
-from gitmesh.composefile.secrets.reused_values import admin_and_server, mail_settings
+from gitmesh.composefile.emit.unshared_logins import unshared_logins
+from gitmesh.composefile.secrets.reused_values import admin_and_server_passwords, mail_passwords
 from gitmesh.composefile.secrets.secret import ComposeSecret
 
 _SHARED = (
     "these variables had the same value and both use `{}`, so anyone who can sign in knows the server's "
     "password; to separate them, require another secret for `{}` in the module"
 )
-_UNTOLD = "`{}` does not receive this secret and may expect the old value"
+_UNSHARED = "`{}` does not receive this secret and may expect the old value"
 
 
 def put_secrets(builder: ModuleBuilder) -> None:
     """Require all used secrets. This runs last, since any text may show that a value must be kept."""
     analysis = builder.analysis
-    for part, value in analysis.project.parts.items():
-        files = list(analysis.mounted_texts(part))
+    for service, value in analysis.project.services.items():
+        files = list(analysis.mounted_texts(service))
         texts = (" ".join(each.text for each in scalars(value)), *(text for _, text in files))
-        builder.secrets.keep(mail_settings("\n".join(texts)))
+        builder.secrets.keep_values_in(mail_passwords("\n".join(texts)))
         # Files that are not copied are not rewritten, so their passwords must not change.
-        builder.verbatim_texts += [text for path, text in files if builder.is_mounted(part, path)]
-    builder.secrets.keep("\n".join(builder.verbatim_texts))
-    untold = untold_logins(builder)
+        builder.verbatim_texts += [text for path, text in files if builder.is_mounted(service, path)]
+    builder.secrets.keep_values_in("\n".join(builder.verbatim_texts))
+    unshared = unshared_logins(builder)
     for secret in builder.secrets.by_value.values():
         if secret.name not in builder.secrets.used or secret.name in builder.requires:
             continue
         was = entry_of(analysis.before, "requires", secret.name)
         if secret.kind is secret_origin(secret.variable) is SecretOrigin.HANDED:
-            untold.pop(secret.name, None)  # its name is better evidence of its issuer
-        if secret.name in untold:
-            builder.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
+            unshared.pop(secret.name, None)  # its name is better evidence of its issuer
+        if secret.name in unshared:
+            builder.secrets.mark_supplied(secret, _UNSHARED.format(unshared[secret.name]))
         builder.requires[secret.name] = secret.requirement
-        if both := admin_and_server(secret.aliases):
+        if both := admin_and_server_passwords(secret.aliases):
             builder.ledger.ask(secret.at, " and ".join(both), _SHARED.format(secret.name, both[0]))
         if secret.is_unset and was.get("module") == "secret" and not was.get("optional"):
-            builder.ledger.take(
+            builder.ledger.imported(
                 secret.at,
                 secret.variable,
                 f"no file sets this variable; the secret `{secret.name}` is kept",
@@ -53,31 +53,35 @@ def put_secrets(builder: ModuleBuilder) -> None:
         elif secret.kind is SecretOrigin.HANDED:
             how = ImportAnswer("use" if secret.optional else "hand", secret.name)
             builder.ledger.ask_for(
-                secret.at, secret.variable, _why_handed(secret, untold.get(secret.name)), how
+                secret.at, secret.variable, _supplied_message(secret, unshared.get(secret.name)), how
             )
         elif secret.is_unset:
             answers = [ImportAnswer("use", secret.name)] if secret.optional else []
-            builder.ledger.ask_for(secret.at, secret.variable, _why_unset(secret), *answers)
+            builder.ledger.ask_for(secret.at, secret.variable, _unset_message(secret), *answers)
         else:
-            is_handed = secret.name in builder.secrets.handed_since
+            is_handed = secret.name in builder.secrets.now_supplied
             why = (
                 "the module expects you to supply this secret"
                 if is_handed
-                else _why_made(secret, untold.get(secret.name))
+                else _generated_message(secret, unshared.get(secret.name))
             )
             builder.ledger.ask_for(secret.at, secret.variable, why, ImportAnswer("hand", secret.name))
 
 
-def _why_handed(secret: ComposeSecret, server: str | None) -> str:
+def _supplied_message(secret: ComposeSecret, server: str | None) -> str:
     """Explain why the user must supply `secret`. `server` is a service that may expect its old value."""
     if secret.optional:
         return "this optional secret has no value; enable it once you have one"
-    if secret.in_doubt:
+    if secret.is_suspected:
         return (
             f"this value may be a secret; supply the text that `${{{secret.name}:value}}` replaces in the "
             "module, or, if it is not secret, write it in the module and remove the requirement"
         )
-    why = _UNTOLD.format(server) if server else secret.why_handed or "this secret was issued outside the mesh"
+    why = (
+        _UNSHARED.format(server)
+        if server
+        else secret.why_supplied or "this secret was issued outside the mesh"
+    )
     if secret.is_unset:
         why = "this secret has no value and cannot stay unset"
     if secret.has_two_forms:
@@ -85,18 +89,18 @@ def _why_handed(secret: ComposeSecret, server: str | None) -> str:
     return f"{why}; supply the text that `${{{secret.name}:value}}` replaces in the module"
 
 
-def _why_made(secret: ComposeSecret, server: str | None) -> str:
+def _generated_message(secret: ComposeSecret, server: str | None) -> str:
     """Explain that the vault generates `secret`. `server` is a service that may expect its old value."""
     usual = (
         "if you keep existing data, another system uses the old value, or only the application can "
         "generate a valid one"
     )
-    when = f"{_UNTOLD.format(server)}, so if the login fails" if server else usual
+    when = f"{_UNSHARED.format(server)}, so if the login fails" if server else usual
     how = f"set `source: operator` for `{secret.name}` in the module (as adopt does) and supply the value"
     return f"the vault generates a new value; {when}, {how}"
 
 
-def _why_unset(secret: ComposeSecret) -> str:
+def _unset_message(secret: ComposeSecret) -> str:
     what = "stays unset until you enable it, and then" if secret.optional else "cannot stay unset, so"
     return (
         f"this secret has no value and {what} the vault generates one; to keep a value from your shell, set "

@@ -11,9 +11,9 @@ from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.common.ledger import ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.common.module_schema import schema_problem
 from gitmesh.composefile.common.previous_import import entry_of
-from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.services import is_store
-from gitmesh.composefile.common.value import MARKED, ComposeValue
+from gitmesh.composefile.common.value import UNSET_PATTERN, ComposeValue
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.unknown_options import is_off
 from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
@@ -35,7 +35,7 @@ _TMPFS_DEFAULTS = frozenset(("", "rw", "exec", "nosuid", "nodev"))
 _SMALLER = {"t": "g", "g": "m", "m": "k", "k": "b"}
 
 
-def seconds(text: str) -> int:
+def parse_seconds(text: str) -> int:
     """Convert a duration such as `1m30s` to whole seconds, at least 1. Raises UnsupportedValueError."""
     found = _DURATION.fullmatch(text)
     if found is None or not text:
@@ -44,7 +44,7 @@ def seconds(text: str) -> int:
     return max(1, round(hours * 3600 + minutes * 60 + rest + small / 1000))
 
 
-def size(text: str) -> Json:
+def convert_size(text: str) -> Json:
     """Convert a Compose byte size to the module format. Raises UnsupportedValueError."""
     found = _SIZE.fullmatch(text.lower())
     if found is None or float(found[1]) == 0:
@@ -55,131 +55,135 @@ def size(text: str) -> Json:
     return f"{ceil(amount)}{unit}" if unit else ceil(amount)
 
 
-def _command(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+def _put_command(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
     if not value.items:
-        if "entrypoint" not in into and not builder.analysis.project.runs:
+        if "entrypoint" not in container and not builder.analysis.project.is_running:
             raise UnsupportedValueError(
                 "the image's default command still runs; set `entrypoint` to replace it"
             )
         return "`command`"
-    entrypoint = _entrypoint_of(builder.analysis, part)
-    if not needs_shell(builder, part, value) or "-c" in entrypoint:
-        into["command"] = command_without_secrets(builder, part, value, into)
+    entrypoint = _entrypoint_of(builder.analysis, service)
+    if not needs_shell(builder, service, value) or "-c" in entrypoint:
+        container["command"] = command_without_secrets(builder, service, value, container)
         return "`command`"
     # The shell must come first, or the entrypoint would receive `sh -c …` as arguments.
-    whole = value.of([*map(value.of, entrypoint), *value.items])
-    into["command"] = command_without_secrets(builder, part, whole, into)
+    whole = value.with_content([*map(value.with_content, entrypoint), *value.items])
+    container["command"] = command_without_secrets(builder, service, whole, container)
     if entrypoint:
-        into["entrypoint"] = [into["command"].pop(0)]
+        container["entrypoint"] = [container["command"].pop(0)]
     return "`command`"
 
 
-def _entrypoint_of(analysis: Analysis, part: str) -> list[str]:
-    value = analysis.project.parts[part]
+def _entrypoint_of(analysis: Analysis, service: str) -> list[str]:
+    value = analysis.project.services[service]
     if "entrypoint" in value.map:
         return [each.text for each in value.map["entrypoint"].items]
-    return analysis.config(value).get("Entrypoint") or []
+    return analysis.image_config(value).get("Entrypoint") or []
 
 
-def _entrypoint(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
-    into["entrypoint"] = command_without_secrets(builder, part, value, into)
+def _put_entrypoint(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
+    container["entrypoint"] = command_without_secrets(builder, service, value, container)
     return "`entrypoint`"
 
 
-def user_in(text: str) -> str:
+def user_with_defaults(text: str) -> str:
     """Replace unset variables in `user` with 1000. Any non-root ID works, as directories follow it."""
-    return "1000:1000" if MARKED.fullmatch(text) else MARKED.sub("1000", text)
+    return "1000:1000" if UNSET_PATTERN.fullmatch(text) else UNSET_PATTERN.sub("1000", text)
 
 
-def _user(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
-    user = user_in(value.text)
+def _put_user(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    user = user_with_defaults(value.text)
     if not re.fullmatch(r"[A-Za-z0-9_][\w.-]*(:[A-Za-z0-9_][\w.-]*)?", user):
         raise UnsupportedValueError("invalid user or group")
-    into["user"] = user
+    container["user"] = user
     return "`user`" if user == value.text else f"`user`; it uses an unset variable, so it becomes {user}"
 
 
-def put_known_name(analysis: Analysis, part: str, into: Container) -> None:
+def put_previous_hostname(analysis: Analysis, service: str, container: Container) -> None:
     """Set `hostname` to the name that other services used, since they may have stored it.
 
     A previously imported container keeps its host name, because some software locates its data by it.
     """
-    if "hostname" in into or "network" in into:
+    if "hostname" in container or "network" in container:
         return
-    parts = analysis.project.parts
-    others = [parts[each] for each in analysis.possible_clients[part]]
-    told = " ".join(each.text for value in others for each in value.under("environment").values())
+    services = analysis.project.services
+    others = [services[each] for each in analysis.possible_clients[service]]
+    settings = " ".join(each.text for value in others for each in value.under("environment").values())
     # A dotted name is also public, and would bypass the route.
-    names = [each for each in analysis.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
-    known = [each for each in names if each in re.findall(r"[\w.-]+", told)]
-    known += names if len(parts) > 1 and is_store(parts[part]) else ()
-    if was := entry_of(analysis.before, "containers", analysis.names[part]):
-        name, old = analysis.names[part], was.get("hostname")
+    names = [each for each in analysis.aliases_of(service) if _HOSTNAME.fullmatch(each) and "." not in each]
+    known = [each for each in names if each in re.findall(r"[\w.-]+", settings)]
+    known += names if len(services) > 1 and is_store(services[service]) else ()
+    if was := entry_of(analysis.before, "containers", analysis.names[service]):
+        name, old = analysis.names[service], was.get("hostname")
         known = [old] if old and analysis.hosts.get(old, name) == name else []
     if known:
-        into["hostname"] = known[0]
+        container["hostname"] = known[0]
 
 
-def _hostname(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
+def _put_hostname(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
     if not _HOSTNAME.fullmatch(value.text):
         raise UnsupportedValueError(
             "not a valid lower-case host name, so the container's name is used instead"
         )
-    into["hostname"] = value.text
+    container["hostname"] = value.text
     return "`hostname`"
 
 
-def _limit(key: str) -> KeyHandler:
-    def take(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
-        into.setdefault("limits", {})[key] = size(value.text) if key == "memory" else _number(value)
+def _limit_handler(key: str) -> KeyHandler:
+    def take(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+        container.setdefault("limits", {})[key] = (
+            convert_size(value.text) if key == "memory" else _parse_cpus(value)
+        )
         return f"`limits: {{{key}}}`"
 
     return take
 
 
-def _number(value: ComposeValue) -> Json:
+def _parse_cpus(value: ComposeValue) -> Json:
     text = re.sub(r"\.0*$", "", value.text)
     if not re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,3})?", text) or float(text) == 0:
         raise UnsupportedValueError("invalid number")
     return int(text) if text.isdecimal() else text
 
 
-def _shm(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
-    into["shm"] = size(value.text)
+def _put_shm(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    container["shm"] = convert_size(value.text)
     return "`shm`"
 
 
-def _stop_within(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
-    into.setdefault("stop", {})["within"] = f"{seconds(value.text)}s"
+def _put_stop_timeout(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    container.setdefault("stop", {})["within"] = f"{parse_seconds(value.text)}s"
     return "`stop: {within}`"
 
 
-def _stop_signal(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
+def _put_stop_signal(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
     if not re.fullmatch(r"[\w+-]+", value.text):
         raise UnsupportedValueError("invalid signal")
-    into.setdefault("stop", {})["signal"] = value.text.upper()
+    container.setdefault("stop", {})["signal"] = value.text.upper()
     return "`stop: {signal}`"
 
 
-def _deploy(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+def _put_deploy_limits(
+    builder: ModuleBuilder, service: str, value: ComposeValue, container: Container
+) -> str:
     """Import the resource limits under `deploy`, which apply outside a swarm too."""
     for key in ("memory", "cpus"):
         limit = value.get("resources", "limits", key)
         if limit is not None:
-            _limit(key)(builder, part, limit, into)
+            _limit_handler(key)(builder, service, limit, container)
     return "`limits`"
 
 
-def _ulimits(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
+def _put_ulimits(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
     nofile = value.get("nofile")
     rest = sorted(set(value.map) - {"nofile"})
     if nofile is not None:
         hard = nofile.get("hard") or nofile
         if not hard.text.isdecimal():
             raise UnsupportedValueError("`nofile` is not a whole number")
-        into.setdefault("limits", {})["nofile"] = int(hard.text)
+        container.setdefault("limits", {})["nofile"] = int(hard.text)
     if rest:
-        raise UnsupportedValueError(f"a module cannot limit {', '.join(map(quotable, rest))}")
+        raise UnsupportedValueError(f"a module cannot limit {', '.join(map(redact_key, rest))}")
     if nofile is not None and nofile.text_at("soft") != nofile.text_at("hard"):
         raise UnsupportedValueError(
             "`nofile.soft` is raised to the hard limit, because a module has one value for both"
@@ -187,50 +191,50 @@ def _ulimits(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Con
     return "`limits: {nofile}`"
 
 
-def _grant(builder: ModuleBuilder, part: str, value: ComposeValue, what: str, *grants: str) -> str:
+def _request_grants(builder: ModuleBuilder, service: str, value: ComposeValue, key: str, *grants: str) -> str:
     """Ask the user for the `grants` that a key needs, and return the ledger message."""
     builder.ledger.ask_for(
         value.at,
-        f"{part}.{what}",
+        f"{service}.{key}",
         "this setting gives access beyond the container, so it needs an explicit grant",
         *(ImportAnswer("grant", each) for each in grants),
     )
     return "; ".join(f"needs the grant `{each}`" for each in grants)
 
 
-def _privileged(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+def _put_privileged(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
     if value.text != "true":
         raise UnsupportedValueError("the value must be true or false")
-    into["privileged"] = True
-    return _grant(builder, part, value, "privileged", "privileged")
+    container["privileged"] = True
+    return _request_grants(builder, service, value, "privileged", "privileged")
 
 
-def _capabilities(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+def _put_capabilities(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
     names = list(dict.fromkeys(each.upper().removeprefix("CAP_") for each in value.map))
     if schema_problem({"capabilities": names}):
         raise UnsupportedValueError("the list contains an invalid capability")
-    into["capabilities"] = names
-    return _grant(builder, part, value, "cap_add", *(f"cap:{each}" for each in names))
+    container["capabilities"] = names
+    return _request_grants(builder, service, value, "cap_add", *(f"cap:{each}" for each in names))
 
 
-def _network_mode(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+def _put_network_mode(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
     if value.text == "host":
-        into["network"] = "host"
-        return _grant(builder, part, value, "network_mode", "host-network")
+        container["network"] = "host"
+        return _request_grants(builder, service, value, "network_mode", "host-network")
     raise UnsupportedValueError(
         "this network mode is not supported, so the container joins the module's network and reaches the "
         "internet directly, without a VPN"
     )
 
 
-def _pid(builder: ModuleBuilder, part: str, value: ComposeValue, into: Container) -> str:
+def _put_pid(builder: ModuleBuilder, service: str, value: ComposeValue, container: Container) -> str:
     if value.text != "host":
         raise UnsupportedValueError("only `pid: host` is supported")
-    into["pid"] = "host"
-    return _grant(builder, part, value, "pid", "host-pid")
+    container["pid"] = "host"
+    return _request_grants(builder, service, value, "pid", "host-pid")
 
 
-def _tmpfs(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Container) -> str:
+def _put_tmpfs(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
     dropped: set[str] = set()
     for each in value.map:
         path, _, options = each.partition(":")
@@ -238,11 +242,11 @@ def _tmpfs(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Conta
             raise UnsupportedValueError(
                 "an entry is not an absolute path; quote each entry, because commas separate entries in `[…]`"
             )
-        into.setdefault("tmpfs", {})[path] = "256m"
+        container.setdefault("tmpfs", {})[path] = "256m"
         for option in options.split(","):
             name, _, amount = option.partition("=")
             if name == "size" and _SIZE.fullmatch(amount.lower()):
-                into["tmpfs"][path] = size(amount)
+                container["tmpfs"][path] = convert_size(amount)
             elif option not in _TMPFS_DEFAULTS:
                 dropped.add(name)
     if dropped & {"uid", "gid", "mode"}:
@@ -252,51 +256,51 @@ def _tmpfs(_builder: ModuleBuilder, _part: str, value: ComposeValue, into: Conta
         )
     if dropped:
         raise UnsupportedValueError(
-            f"the tmpfs is mounted without these options: {', '.join(map(quotable, sorted(dropped)))}"
+            f"the tmpfs is mounted without these options: {', '.join(map(redact_key, sorted(dropped)))}"
         )
-    return f"`tmpfs` of size {', '.join(map(str, into['tmpfs'].values()))}"
+    return f"`tmpfs` of size {', '.join(map(str, container['tmpfs'].values()))}"
 
 
-def _tty(_builder: ModuleBuilder, _part: str, _value: ComposeValue, into: Container) -> str:
-    into["tty"] = True
+def _put_tty(_builder: ModuleBuilder, _part: str, _value: ComposeValue, container: Container) -> str:
+    container["tty"] = True
     return "`tty`"
 
 
-def is_usual(key: str, value: ComposeValue) -> bool:
+def is_default(key: str, value: ComposeValue) -> bool:
     """Return whether setting `key` to `value` has no effect."""
-    return is_off(value) or (key, value.text) in _USUAL
+    return is_off(value) or (key, value.text) in _DEFAULTS
 
 
-_USUAL = frozenset((("scale", "1"), ("network_mode", "bridge"), ("network_mode", "default")))
+_DEFAULTS = frozenset((("scale", "1"), ("network_mode", "bridge"), ("network_mode", "default")))
 
-TAKES: Mapping[str, KeyHandler] = {
-    "command": _command,
-    "entrypoint": _entrypoint,
-    "user": _user,
-    "hostname": _hostname,
-    "mem_limit": _limit("memory"),
-    "cpus": _limit("cpus"),
-    "shm_size": _shm,
-    "stop_grace_period": _stop_within,
-    "stop_signal": _stop_signal,
-    "deploy": _deploy,
-    "ulimits": _ulimits,
-    "privileged": _privileged,
-    "cap_add": _capabilities,
-    "network_mode": _network_mode,
-    "pid": _pid,
-    "tmpfs": _tmpfs,
-    "tty": _tty,
-    "stdin_open": _tty,
+KEY_HANDLERS: Mapping[str, KeyHandler] = {
+    "command": _put_command,
+    "entrypoint": _put_entrypoint,
+    "user": _put_user,
+    "hostname": _put_hostname,
+    "mem_limit": _limit_handler("memory"),
+    "cpus": _limit_handler("cpus"),
+    "shm_size": _put_shm,
+    "stop_grace_period": _put_stop_timeout,
+    "stop_signal": _put_stop_signal,
+    "deploy": _put_deploy_limits,
+    "ulimits": _put_ulimits,
+    "privileged": _put_privileged,
+    "cap_add": _put_capabilities,
+    "network_mode": _put_network_mode,
+    "pid": _put_pid,
+    "tmpfs": _put_tmpfs,
+    "tty": _put_tty,
+    "stdin_open": _put_tty,
 }
 """The keys that map directly to container settings."""
 
-DRAFTED = frozenset(
+HANDLED_ELSEWHERE = frozenset(
     ("image", "environment", "volumes", "ports", "configs", "secrets", "healthcheck", "depends_on", "devices")
 )
 """The keys that have their own emit step."""
 
-NEEDLESS: Mapping[str, str] = {
+UNNEEDED_KEYS: Mapping[str, str] = {
     "expose": "not needed: a module's containers can reach each other",
     "env_file": "merged into the environment variables",
     "restart": "a node keeps its containers running",
@@ -316,7 +320,7 @@ NEEDLESS: Mapping[str, str] = {
 }
 """The keys that do not affect the running service, with the reason."""
 
-REFUSED: Mapping[str, str] = {
+UNSUPPORTED_KEYS: Mapping[str, str] = {
     **dict.fromkeys(("dns", "dns_opt", "dns_search"), "containers use the node's DNS settings"),
     **dict.fromkeys(
         ("ipc", "uts", "userns_mode", "cgroup", "cgroup_parent", "isolation", "runtime"),

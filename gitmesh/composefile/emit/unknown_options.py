@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.value import ComposeValue
-from gitmesh.composefile.read.long_forms import NEAR
+from gitmesh.composefile.read.long_forms import RELATIVE_KEY
 
 KnownOptions = Mapping[str, str]
 """Space-separated option paths by key. `a/b` includes everything below it; `a=x` only that value."""
 
-OF_PARTS: KnownOptions = {
+SERVICE_OPTIONS: KnownOptions = {
     # With one replica, batches and load balancing have no effect.
     "deploy": "replicas=1 mode=replicated endpoint_mode restart_policy/condition=any "
     "*_config/parallelism *_config/delay *_config/order=stop-first "
@@ -29,12 +29,12 @@ OF_PARTS: KnownOptions = {
     "logging": "driver=json-file driver=local driver=journald options/max-* options/compress",
     "networks": "*/aliases */priority",
     "ports": "*/target */published */host_ip */protocol */mode */name */app_protocol",
-    "volumes": f"*/type */source */target */read_only */{NEAR} */consistency */tmpfs/size "
+    "volumes": f"*/type */source */target */read_only */{RELATIVE_KEY} */consistency */tmpfs/size "
     "*/bind/create_host_path=true */bind/selinux */bind/propagation=*private */volume/nocopy=false",
     "configs": "*/source */target",
     "secrets": "*/source */target",
 }
-OF_SECTIONS: KnownOptions = {
+SECTION_OPTIONS: KnownOptions = {
     "networks": "name labels attachable enable_ipv4=true driver=bridge driver=overlay",
     "volumes": "name labels external driver=local",
     "configs": "name labels external file content environment",
@@ -43,10 +43,10 @@ OF_SECTIONS: KnownOptions = {
 _ON_BY_DEFAULT = frozenset(("required", "create_host_path", "enable_ipv4"))
 
 ALWAYS_RESTARTS = "a node restarts a container whenever it exits, even after success"
-_SEVERAL = "a module runs one instance of each container; for more, assign the module to several nodes"
+_REPLICAS = "a module runs one instance of each container; for more, assign the module to several nodes"
 _DRIVER = "volume drivers are not supported; mount the storage on the node and place the directory there"
-_INSTEAD = {
-    "deploy.replicas": _SEVERAL,
+_MESSAGES = {
+    "deploy.replicas": _REPLICAS,
     "deploy.mode": "deployment modes are not supported; to run on every node, add a file to `spreads/`",
     "deploy.resources.reservations": "nothing is reserved; for a device, require `{host: device}`",
     **dict.fromkeys(
@@ -69,28 +69,28 @@ def unknown_options(known: KnownOptions, key: str, value: ComposeValue) -> Itera
     """Yield each option under `key` that is not `known`, with its ledger message."""
     if key not in known:
         return
-    for path, option in _unknown([each.split("/") for each in known[key].split()], value, ()):
+    for path, option in _unmatched_options([each.split("/") for each in known[key].split()], value, ()):
         name = ".".join(path)
-        instead = _INSTEAD.get(f"{key}.{name}") or _INSTEAD.get(key, "modules do not support this option")
-        yield option, f"`{quotable(name)}`: {instead}"
+        instead = _MESSAGES.get(f"{key}.{name}") or _MESSAGES.get(key, "modules do not support this option")
+        yield option, f"`{redact_key(name)}`: {instead}"
 
 
-def _unknown(
-    paths: Sequence[Sequence[str]], value: ComposeValue, way: tuple[str, ...]
+def _unmatched_options(
+    paths: Sequence[Sequence[str]], value: ComposeValue, prefix: tuple[str, ...]
 ) -> Iterator[tuple[tuple[str, ...], ComposeValue]]:
     """Yield the key path and value of each enabled option that matches none of `paths`."""
     for name, option in value.map.items():
-        fitting = [path for path in paths if _fits(path[0], name, option)]
+        fitting = [path for path in paths if _matches_step(path[0], name, option)]
         if (is_off(option) and name not in _ON_BY_DEFAULT) or any(len(path) == 1 for path in fitting):
             continue
         if not fitting:
-            yield (*way, name), option
+            yield (*prefix, name), option
         # Omit the name of a mount or port from the path, since the line number identifies it.
-        further = way if any(path[0] == "*" for path in fitting) else (*way, name)
-        yield from _unknown([path[1:] for path in fitting], option, further) if fitting else ()
+        further = prefix if any(path[0] == "*" for path in fitting) else (*prefix, name)
+        yield from _unmatched_options([path[1:] for path in fitting], option, further) if fitting else ()
 
 
-def _fits(step: str, name: str, option: ComposeValue) -> bool:
+def _matches_step(step: str, name: str, option: ComposeValue) -> bool:
     return fnmatchcase(f"{name}={option.text}" if "=" in step else name, step)
 
 

@@ -15,36 +15,36 @@ from gitmesh.composefile.common.value import ComposeValue, command_line, scalars
 from gitmesh.composefile.common.variable_stems import Stems, stem
 from gitmesh.composefile.common.words import (
     any_of,
-    holds_host,
-    is_first_users,
     is_password,
-    says_host,
+    may_hold_host,
+    names_host,
+    names_initial_user,
     words,
 )
 from gitmesh.composefile.emit.builder import ModuleBuilder
 
 
-def untold_logins(builder: ModuleBuilder) -> dict[str, str]:
+def unshared_logins(builder: ModuleBuilder) -> dict[str, str]:
     """Map each secret to a server that may expect it but does not receive it.
 
     Secrets of a job that can log in to the server are exempt, since the job may create the login.
     """
     analysis = builder.analysis
-    parts = {name: each for name, each in analysis.project.parts.items() if builder.container_of(name)}
+    services = {name: each for name, each in analysis.project.services.items() if builder.container_of(name)}
     found: dict[str, str] = {}
     guessed: dict[str, str] = {}
-    reads = {name: set(requirements_read(repr(builder.container_of(name)))) for name in parts}
+    reads = {name: set(requirements_read(repr(builder.container_of(name)))) for name in services}
     images: dict[str, set[str]] = {}
     job_reads: dict[str, set[str]] = {}
     for name, requirements in reads.items():
         for each in requirements:
-            images.setdefault(each, set()).add(image_of(parts[name]))
+            images.setdefault(each, set()).add(image_of(services[name]))
             if analysis.names[name] in builder.jobs:
                 job_reads.setdefault(each, set()).update(requirements)
-    for server, clients in _possible_logins(analysis, parts).items():
+    for server, clients in _possible_logins(analysis, services).items():
         given = reads[server].union(*(job_reads.get(each, ()) for each in reads[server]))
-        for client in (parts[name] for name in clients if name != server and name in parts):
-            for password, is_sure in _passwords(builder, client, server):
+        for client in (services[name] for name in clients if name != server and name in services):
+            for password, is_sure in _client_passwords(builder, client, server):
                 secret = builder.secrets.by_value.get(password)
                 if secret is None or secret.is_unset or secret.name in given:
                     continue
@@ -56,29 +56,31 @@ def untold_logins(builder: ModuleBuilder) -> dict[str, str]:
     return guessed | found
 
 
-def _possible_logins(analysis: Analysis, parts: Mapping[str, ComposeValue]) -> dict[str, set[str]]:
+def _possible_logins(analysis: Analysis, services: Mapping[str, ComposeValue]) -> dict[str, set[str]]:
     """Map each service to the services that may log in to it: they mention its host name, depend on it, or
     have a password variable that is named after its image."""
-    clients = {server: set(analysis.possible_clients[server]) for server in parts}
+    clients = {server: set(analysis.possible_clients[server]) for server in services}
     by_word: dict[str, set[str]] = {}
-    for name, part in parts.items():
-        for server in part.under("depends_on").keys() & parts.keys():
+    for name, service in services.items():
+        for server in service.under("depends_on").keys() & services.keys():
             clients[server].add(name)
-        for variable in filter(is_password, part.under("environment")):
+        for variable in filter(is_password, service.under("environment")):
             for word in stem(variable):
                 by_word.setdefault(word, set()).add(name)
-    for server, part in parts.items():
-        if is_store(part):
-            clients[server].update(*(by_word.get(each, ()) for each in words(short_image(part))))
+    for server, service in services.items():
+        if is_store(service):
+            clients[server].update(*(by_word.get(each, ()) for each in words(short_image(service))))
     return clients
 
 
-def _passwords(builder: ModuleBuilder, client: ComposeValue, server: str) -> Iterator[tuple[str, bool]]:
+def _client_passwords(
+    builder: ModuleBuilder, client: ComposeValue, server: str
+) -> Iterator[tuple[str, bool]]:
     """Yield the passwords that `client` may send to `server`, with True if a URL or name confirms it.
 
     For a data store that the client uses, any password except the client's own administrator's may apply.
     """
-    service, variables = builder.analysis.project.parts[server], client.under("environment")
+    service, variables = builder.analysis.project.services[server], client.under("environment")
     hosts = any_of(builder.analysis.hosts_of(server))
     for each in (each for each in scalars(client) if "@" in each.text):
         for password in re.findall(rf"://[^:/@\s]*:(\S+?)@{hosts}(?![\w.-])", each.text):
@@ -89,13 +91,13 @@ def _passwords(builder: ModuleBuilder, client: ComposeValue, server: str) -> Ite
             if is_password(builder.secrets.by_value[password].variable):
                 yield password, False
     host = re.compile(rf"(?:\S*(?://|@))?{hosts}(?:[:/]\S*)?")
-    ours = [name for name, each in variables.items() if says_host(name) and host.fullmatch(each.text)]
-    stems = Stems(variables, filter(holds_host, ours))
+    ours = [name for name, each in variables.items() if names_host(name) and host.fullmatch(each.text)]
+    stems = Stems(variables, filter(may_hold_host, ours))
     is_used = bool(stems.ours) or server in client.under("depends_on")
     for name, value in variables.items():
-        if not is_password(name) or stems.is_others(name):
+        if not is_password(name) or stems.is_for_other_server(name):
             continue
-        if stems.is_ours(name) or (is_store(service) and stem(name) & words(short_image(service))):
+        if stems.is_for_server(name) or (is_store(service) and stem(name) & words(short_image(service))):
             yield value.text, True
-        elif is_store(service) and is_used and not is_first_users(name):
+        elif is_store(service) and is_used and not names_initial_user(name):
             yield value.text, False

@@ -11,16 +11,16 @@ from gitmesh.composefile.analyse.analysis import Analysis
 from gitmesh.composefile.analyse.variable_readers import other_reader
 from gitmesh.composefile.common.ledger import DraftedAs, Topic, UnsupportedValueError
 from gitmesh.composefile.common.previous_import import section
-from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.services import short_image
 from gitmesh.composefile.common.texts import (
-    answers_in,
     fields_read,
     format_text,
     join_literals,
+    references_suffix,
     requirements_read,
 )
-from gitmesh.composefile.common.value import MARKED, UNSET, ComposeValue, unset_mark
+from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeValue, unset_mark
 from gitmesh.composefile.common.words import (
     SecretOrigin,
     is_reference,
@@ -32,7 +32,7 @@ from gitmesh.composefile.common.words import (
 )
 from gitmesh.composefile.emit.builder import ModuleBuilder
 from gitmesh.composefile.emit.rewrite import rewrite_value
-from gitmesh.composefile.secrets.file_variables import FILE_AFFIX, FILED
+from gitmesh.composefile.secrets.file_variables import FILE_AFFIX, FILE_VARIABLES_KEY
 from gitmesh.composefile.secrets.patterns import ARGUMENTS, PASSWORD_OPTIONS
 from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.model.file_formats import UnwritableError, write_env, write_environment
@@ -46,13 +46,13 @@ _SHELL_QUESTION = "does the image include `sh`?"
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
 _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*)'[^']*""")
 """A script prefix that ends inside single quotes, where variables are not expanded."""
-COPIED = "copied from the image; `gitmesh image update` reports if a newer image differs"
-_LONGEST = 200
+COPIED_FROM_IMAGE = "copied from the image; `gitmesh image update` reports if a newer image differs"
+_MAX_QUOTED = 200
 _DOCKERS_DNS = "127.0.0.11"
 _NAME_SERVER = 'sed -n "/^nameserver/{s/.* //p;q;}" /etc/resolv.conf'
 USER_IDS = (("PUID", "PGID"), ("USER_UID", "USER_GID"), ("USERMAP_UID", "USERMAP_GID"), ("UID", "GID"))
 """The variables that select an image's user and group IDs."""
-_THERE = ("/run/secrets", "/dev")
+_RUNTIME_PATHS = ("/run/secrets", "/dev")
 
 
 def holds_secret(builder: ModuleBuilder, text: Text) -> bool:
@@ -64,33 +64,37 @@ def _is_secret(builder: ModuleBuilder, ref: Ref) -> bool:
     return ref.requirement in builder.secrets.names or ref.field == "password"
 
 
-def put_variables(builder: ModuleBuilder, part: str, into: dict[str, Json]) -> None:
+def put_variables(builder: ModuleBuilder, service: str, container: dict[str, Json]) -> None:
     """Add a service's variables. Secrets use a file if the image supports that, otherwise `env-file`."""
     analysis = builder.analysis
-    value = analysis.project.parts[part]
+    value = analysis.project.services[service]
     environment = value.under("environment")
-    more = {name: value.of("") for name in analysis.wired.get(part, {}) if name not in environment}
+    more = {
+        name: value.with_content("") for name in analysis.wired.get(service, {}) if name not in environment
+    }
     for name, setting in {**environment, **more}.items():
-        about = f"{part}.environment.{quotable(value.text_at(FILED, name, default=name))}"
+        about = f"{service}.environment.{redact_key(value.text_at(FILE_VARIABLES_KEY, name, default=name))}"
         if not _NAME.fullmatch(name):
-            builder.ledger.leave(
+            builder.ledger.left_out(
                 setting.at, about, "the environment variable name is invalid; write `NAME=value`"
             )
             continue
-        if _stays_unset(builder, part, name, setting):
+        if _stays_unset(builder, service, name, setting):
             how = "if your shell set it, add it to `.env` and import again with --yes"
-            builder.ledger.take(setting.at, about, "unset, as in Compose")
+            builder.ledger.imported(setting.at, about, "unset, as in Compose")
             builder.ledger.ask(setting.at, name, f"no file sets this variable, so it stays unset; {how}")
             continue
-        text = _text(builder, part, name, setting)
+        text = _rewrite_variable(builder, service, name, setting)
         try:
-            taken = _put(builder, part, name, text, into)
-        except UnwritableError as wrong:
-            builder.ledger.leave(setting.at, about, f"{wrong} (use `files` in the module)")
+            taken = _put_variable(builder, service, name, text, container)
+        except UnwritableError as error:
+            builder.ledger.left_out(setting.at, about, f"{error} (use `files` in the module)")
             continue
         if text != join_literals([setting.text]):
             taken += f"; it {'is new:' if name in more else 'becomes'} {_abridged(format_text(text))}"
-        builder.ledger.take(setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text))))
+        builder.ledger.imported(
+            setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text)))
+        )
         zone = setting.text.removeprefix("Etc/") if name == "TZ" and UNSET not in setting.text else ""
         if zone not in ("", analysis.timezone):
             why = (
@@ -105,40 +109,42 @@ def put_variables(builder: ModuleBuilder, part: str, into: dict[str, Json]) -> N
             )
             builder.ledger.ask(setting.at, about, why)
         # The module replaces all of `TZ`, so check the original value for text that ran on.
-        if not analysis.project.runs and (doubt := _doubt(name, (zone,) if zone else text)):
-            builder.ledger.ask(setting.at, about, doubt)
+        if not analysis.project.is_running and (warning := _value_warning(name, (zone,) if zone else text)):
+            builder.ledger.ask(setting.at, about, warning)
 
 
-def _stays_unset(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> bool:
+def _stays_unset(builder: ModuleBuilder, service: str, name: str, value: ComposeValue) -> bool:
     """Return whether a variable is a plain pass-through setting without a value, which Compose omits.
 
     An empty value would override the image's default. Values required by the previous import are kept.
     """
     analysis = builder.analysis
     mark = unset_mark(name)
-    if value.text != mark or value.variables or name in ("TZ", *analysis.wired.get(part, ())):
+    if value.text != mark or value.variables or name in ("TZ", *analysis.wired.get(service, ())):
         return False
     if mark in builder.secrets.by_value or may_hold_login(name) or is_secret(name, "x"):
         return False
-    is_address = analysis.main_route is not None and analysis.main_route.renamed(name, (mark,)) != (mark,)
+    is_address = analysis.main_route is not None and analysis.main_route.rewrite_addresses(name, (mark,)) != (
+        mark,
+    )
     return not is_address and to_module_name(name) not in section(analysis.before, "requires")
 
 
 def _abridged(written: str) -> str:
     """Quote a value for the ledger, or list only its references if it is long."""
-    if len(written) > _LONGEST or "\n" in written:
-        return f"a rewritten value{answers_in(written)}"
+    if len(written) > _MAX_QUOTED or "\n" in written:
+        return f"a rewritten value{references_suffix(written)}"
     return f"`{written}`"
 
 
-def command_becomes(value: ComposeValue, written: Json) -> str:
+def rewritten_command_suffix(value: ComposeValue, written: Json) -> str:
     """Return a message suffix that shows the `written` command, or "" if it is unchanged."""
     if not written or written == [format_text((each.text,)) for each in value.items]:
         return ""
     return f"; it becomes {_abridged(shlex.join(written))}"
 
 
-def _doubt(name: str, value: Text) -> str:
+def _value_warning(name: str, value: Text) -> str:
     """Return a warning if a variable's value looks mistaken or unsafe, otherwise an empty string."""
     text = with_placeholders(value)
     if not text and needs_value(name):
@@ -156,53 +162,59 @@ def _doubt(name: str, value: Text) -> str:
     return ""
 
 
-def _text(builder: ModuleBuilder, part: str, name: str, value: ComposeValue) -> Text:
+def _rewrite_variable(builder: ModuleBuilder, service: str, name: str, value: ComposeValue) -> Text:
     """Return a variable's value for the module, with references in place of secrets and addresses."""
-    wired = builder.analysis.wired.get(part, {}).get(name)
+    wired = builder.analysis.wired.get(service, {}).get(name)
     if wired is not None:
         return wired
-    if (number := user_id(builder.analysis, name, value)) != value.text:
+    if (number := with_default_id(builder.analysis, name, value)) != value.text:
         return (number,)
     if name == "TZ":
         builder.requires.setdefault("mesh", {"mesh": "facts"})
         return (Ref("mesh", "timezone"),)
-    secret = builder.secrets.apart(name, value.text) or builder.secrets.by_value.get(value.text)
+    secret = builder.secrets.get_separate(name, value.text) or builder.secrets.by_value.get(value.text)
     if secret is not None and (is_secret(name, value.text) or looks_generated(value.text)):
-        return builder.secrets.read(secret)
+        return builder.secrets.reference(secret)
     return rewrite_value(builder, value, name)
 
 
-def user_id(analysis: Analysis, name: str, value: ComposeValue) -> str:
+def with_default_id(analysis: Analysis, name: str, value: ComposeValue) -> str:
     """Return a variable's text, or 1000 for an unset user or group ID that no earlier import required."""
-    if not any(name in pair for pair in USER_IDS) or not value.variables or not MARKED.fullmatch(value.text):
+    if (
+        not any(name in pair for pair in USER_IDS)
+        or not value.variables
+        or not UNSET_PATTERN.fullmatch(value.text)
+    ):
         return value.text
     was_asked = to_module_name(value.variables[-1]) in section(analysis.before, "requires")
     return value.text if was_asked else "1000"
 
 
-def _put(builder: ModuleBuilder, part: str, name: str, text: Text, into: dict[str, Json]) -> str:
+def _put_variable(
+    builder: ModuleBuilder, service: str, name: str, text: Text, container: dict[str, Json]
+) -> str:
     """Add one variable to the container, and return the ledger message. Raises UnwritableError."""
     analysis = builder.analysis
     if not holds_secret(builder, text):
         write_environment({name: with_placeholders(text)})
-        into.setdefault("env", {})[name] = format_text(text)
+        container.setdefault("env", {})[name] = format_text(text)
         return "`env`"
-    value = analysis.project.parts[part]
+    value = analysis.project.services[service]
     facts = analysis.facts(value)
-    filed = value.get(FILED, name)
+    filed = value.get(FILE_VARIABLES_KEY, name)
     file = filed.text if filed is not None else None if facts is None else facts.file_for(name)
-    reader = other_reader(analysis, part, name) if file is not None and filed is None else ""
+    reader = other_reader(analysis, service, name) if file is not None and filed is None else ""
     if reader:
         file = None
     if file is None and name.isidentifier() and not _fits_env_file(builder, name, text):
         file = f"{name}_FILE"
         if file in value.under("environment"):
             raise UnwritableError(f"an `env-file` cannot hold this value, and `{file}` is already in use")
-        builder.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
-    optional = _optional(builder, text)
-    there = into if optional is None else into.setdefault("when", {}).setdefault(optional, {})
+        builder.exported.setdefault(service, {})[name] = (value.get("environment", name) or value).at
+    optional = _optional_secret(builder, text)
+    settings = container if optional is None else container.setdefault("when", {}).setdefault(optional, {})
     if file is not None:
-        there.setdefault("env", {})[file] = {"file": format_text(text)}
+        settings.setdefault("env", {})[file] = {"file": format_text(text)}
         where = "" if optional is None else f", if the assignment uses `{optional}`"
         return f"a secret, in the file named by `{file}`{where}"
     write_env({name: with_placeholders(text)})
@@ -210,7 +222,7 @@ def _put(builder: ModuleBuilder, part: str, name: str, text: Text, into: dict[st
         reason = f"{reader.capitalize()} may read `{name}` only from the environment."
     else:
         reason = f"{short_image(value) or 'The image'} is not known to read this secret from a file."
-    _put_in_environment(there, name, format_text(text), reason)
+    _put_in_env_file(settings, name, format_text(text), reason)
     return (
         "a secret, in the environment"
         if optional is None
@@ -218,9 +230,9 @@ def _put(builder: ModuleBuilder, part: str, name: str, text: Text, into: dict[st
     )
 
 
-def _put_in_environment(into: dict[str, Json], name: str, text: str, reason: str) -> None:
+def _put_in_env_file(container: dict[str, Json], name: str, text: str, reason: str) -> None:
     """Add a secret variable to `env-file`. A `reason` that names it silences the advice to use a file."""
-    env_file = into.setdefault("env-file", {"reason": reason, "env": {}})
+    env_file = container.setdefault("env-file", {"reason": reason, "env": {}})
     env_file["env"][name] = text
     if reason not in env_file["reason"]:
         env_file["reason"] += f" {reason}"
@@ -232,7 +244,7 @@ def _fits_env_file(builder: ModuleBuilder, name: str, text: Text) -> bool:
     handed = {
         each.name: each.value
         for each in secrets
-        if each.kind is SecretOrigin.HANDED or each.name in builder.secrets.handed_since
+        if each.kind is SecretOrigin.HANDED or each.name in builder.secrets.now_supplied
         if UNSET not in each.value
     }
     pieces = (each if isinstance(each, str) else handed.get(each.requirement, "x") for each in text)
@@ -243,12 +255,12 @@ def _fits_env_file(builder: ModuleBuilder, name: str, text: Text) -> bool:
     return True
 
 
-def _started_by(builder: ModuleBuilder, part: str) -> tuple[list[str], list[str]] | None:
+def _effective_command(builder: ModuleBuilder, service: str) -> tuple[list[str], list[str]] | None:
     """Return a container's entrypoint and command, defaulting to its image's, or None if unknown."""
     analysis = builder.analysis
     container, config = (
-        builder.containers[analysis.names[part]],
-        analysis.config(analysis.project.parts[part]),
+        builder.containers[analysis.names[service]],
+        analysis.image_config(analysis.project.services[service]),
     )
     if "entrypoint" in container:
         return container["entrypoint"], container.get("command", [])
@@ -260,23 +272,23 @@ def _started_by(builder: ModuleBuilder, part: str) -> tuple[list[str], list[str]
     return entrypoint, container.get("command", command)
 
 
-def image_variables(analysis: Analysis, part: str) -> dict[str, str]:
+def image_variables(analysis: Analysis, service: str) -> dict[str, str]:
     """Return the image's environment variables that the service does not override."""
-    value = analysis.project.parts[part]
+    value = analysis.project.services[service]
     own = value.under("environment")
     return {name: text for name, text in analysis.image_env(value).items() if name not in own}
 
 
-def put_exports(builder: ModuleBuilder, part: str) -> None:
+def put_exports(builder: ModuleBuilder, service: str) -> None:
     """Wrap the entrypoint in a shell that exports the variables that cannot be set directly.
 
     These are values that an `env-file` cannot hold, and Docker's DNS address, as Podman's differs by network.
     """
     analysis = builder.analysis
-    names, start = builder.exported.get(part, {}), _started_by(builder, part)
-    into, line = builder.containers[analysis.names[part]], analysis.project.parts[part].at
+    names, start = builder.exported.get(service, {}), _effective_command(builder, service)
+    container, line = builder.containers[analysis.names[service]], analysis.project.services[service].at
     script = "".join(f'{each}=$(cat "${each}_FILE"); export {each}; unset {each}_FILE; ' for each in names)
-    for name, text in {**image_variables(analysis, part), **into.get("env", {})}.items():
+    for name, text in {**image_variables(analysis, service), **container.get("env", {})}.items():
         if text == _DOCKERS_DNS and name.isidentifier() and start is not None:
             script += f"{name}=$({_NAME_SERVER}); export {name}; "
             why = (
@@ -284,16 +296,16 @@ def put_exports(builder: ModuleBuilder, part: str) -> None:
                 "the entrypoint"
             )
             builder.ledger.ask(
-                line, f"{part}.environment.{name}", f"{why}: {_SHELL_QUESTION}", topic=Topic.NEEDS_SHELL
+                line, f"{service}.environment.{name}", f"{why}: {_SHELL_QUESTION}", topic=Topic.NEEDS_SHELL
             )
     for name, at in names.items():
         about, why = (
-            f"{part}.environment.{name}",
+            f"{service}.environment.{name}",
             f"an `env-file` cannot hold this value, so it is passed through `{name}_FILE`",
         )
         if start is None:
             how = "set the image's `entrypoint` and `command` in the Compose file and import again"
-            builder.ledger.leave(at, about, f"{why}; if the image does not read that variable, {how}")
+            builder.ledger.left_out(at, about, f"{why}; if the image does not read that variable, {how}")
         else:
             builder.ledger.ask(
                 at,
@@ -302,18 +314,18 @@ def put_exports(builder: ModuleBuilder, part: str) -> None:
                 topic=Topic.NEEDS_SHELL,
             )
     if script and start is not None:
-        if "entrypoint" not in into:
-            builder.ledger.take(line, f"{part}.entrypoint", COPIED)
-        into["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
+        if "entrypoint" not in container:
+            builder.ledger.imported(line, f"{service}.entrypoint", COPIED_FROM_IMAGE)
+        container["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
         if start[1]:
-            into["command"] = start[1]
+            container["command"] = start[1]
         # A health check does not inherit the entrypoint's exports.
-        health = into.get("health")
+        health = container.get("health")
         if isinstance(health, dict) and "command" in health:
             health["command"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *health["command"]]
 
 
-def _optional(builder: ModuleBuilder, text: Text) -> str | None:
+def _optional_secret(builder: ModuleBuilder, text: Text) -> str | None:
     """Return the secret's name if `text` is exactly one optional secret, otherwise None."""
     if len(text) != 1 or not isinstance(text[0], Ref):
         return None
@@ -321,35 +333,40 @@ def _optional(builder: ModuleBuilder, text: Text) -> str | None:
     return secret.name if secret is not None and secret.optional else None
 
 
-def own_paths(container: dict[str, Json]) -> list[str]:
+def mounted_paths(container: dict[str, Json]) -> list[str]:
     """Return the container paths of all mounts, files and tmpfs entries."""
     return [path for key in ("mounts", "files", "tmpfs") for path in container.get(key, ())]
 
 
-def put_image_paths(into: dict[str, Json]) -> None:
+def put_image_paths(container: dict[str, Json]) -> None:
     """Set `image-paths` to the paths in variables that the module does not mount."""
-    own = [*own_paths(into), *_THERE]
-    texts = [each for each in into.get("env", {}).values() if isinstance(each, str)]
-    texts += into.get("env-file", {}).get("env", {}).values()
+    own = [*mounted_paths(container), *_RUNTIME_PATHS]
+    texts = [each for each in container.get("env", {}).values() if isinstance(each, str)]
+    texts += container.get("env-file", {}).get("env", {}).values()
     found = [path for text in texts for path in named_paths((re.sub(r"\$\{[^}]*\}", "x", text),))]
     paths = [each for each in dict.fromkeys(found) if not any(is_at_or_below(each, side) for side in own)]
-    sayable = [each for each in paths if not re.search(r"(?:^|/)\.\.?(?:/|$)|\$\{", each)]
-    if sayable:
-        into["image-paths"] = sayable
+    valid = [each for each in paths if not re.search(r"(?:^|/)\.\.?(?:/|$)|\$\{", each)]
+    if valid:
+        container["image-paths"] = valid
 
 
 # --- commands --------------------------------------------------------------------------------------------
 
 
 def command_without_secrets(
-    builder: ModuleBuilder, part: str, value: ComposeValue, into: dict[str, Json], *, literal: bool = False
+    builder: ModuleBuilder,
+    service: str,
+    value: ComposeValue,
+    container: dict[str, Json],
+    *,
+    literal: bool = False,
 ) -> list[str]:
     """Return a command's arguments, with secrets read from the environment by a shell.
 
     Anyone who inspects a container sees its command. With `literal`, all references are moved to the
     environment. Raises UnsupportedValueError.
     """
-    texts = _words(builder, part, value)
+    texts = _rewrite_arguments(builder, service, value)
     read = {each for text in texts for each in references(text) if literal or _is_secret(builder, each)}
     if not read:
         return [format_text(each) for each in texts]
@@ -358,13 +375,13 @@ def command_without_secrets(
         raise UnsupportedValueError(
             "the entrypoint's arguments contain a secret; pass it as an environment variable or a file"
         )
-    known = {each: _variable(builder, part, each, into) for each in sorted(read, key=str)}
-    is_script = not literal and into.get("entrypoint", [])[-1:] == ["-c"]
-    if _is_script(value) or is_script:
-        return [format_text(_by_variables(text, known, quoted=False)) for text in texts]
+    known = {each: _variable_for(builder, service, each, container) for each in sorted(read, key=str)}
+    is_script = not literal and container.get("entrypoint", [])[-1:] == ["-c"]
+    if _is_shell_script(value) or is_script:
+        return [format_text(_with_shell_variables(text, known, quoted=False)) for text in texts]
     if first not in _SHELLS and not first.endswith(".sh"):
         how = "If not, pass the value as an environment variable or a file"
-        about = f"{part}.{'healthcheck' if literal else 'command'}"
+        about = f"{service}.{'healthcheck' if literal else 'command'}"
         builder.ledger.ask(
             value.at,
             about,
@@ -373,44 +390,46 @@ def command_without_secrets(
         )
     line: list[str | Ref] = ["exec"]
     for text in texts:
-        line += [" ", *(_by_variables(text, known, quoted=True) if any(text) else ("''",))]
+        line += [" ", *(_with_shell_variables(text, known, quoted=True) if any(text) else ("''",))]
     return ["sh", "-c", format_text(join_literals(line))]
 
 
-def needs_shell(builder: ModuleBuilder, part: str, value: ComposeValue) -> bool:
+def needs_shell(builder: ModuleBuilder, service: str, value: ComposeValue) -> bool:
     """Return whether a command contains a secret and is not already a shell script."""
-    return not _is_script(value) and any(holds_secret(builder, each) for each in _words(builder, part, value))
+    return not _is_shell_script(value) and any(
+        holds_secret(builder, each) for each in _rewrite_arguments(builder, service, value)
+    )
 
 
-def _is_script(command: ComposeValue) -> bool:
+def _is_shell_script(command: ComposeValue) -> bool:
     first, *rest = (each.text for each in command.items)
     return first in _SHELLS and any(re.fullmatch("-[a-z]*c[a-z]*", each) for each in rest)
 
 
-def _words(builder: ModuleBuilder, part: str, command: ComposeValue) -> list[Text]:
+def _rewrite_arguments(builder: ModuleBuilder, service: str, command: ComposeValue) -> list[Text]:
     short = {PASSWORD_OPTIONS.get(each.text.rpartition("/")[2]) for each in command.items[:1]}
     for before, each in pairwise(command.items):
         if before.text in short and not is_reference(each.text):
             builder.secrets.add("password", each.text, each.at, SecretOrigin.HANDED)
             break
     return [
-        _of_place(builder, command.items[: index + 1])
-        or _of_option(builder, before, each)
-        or _reached(builder, part, each)
+        _positional_password(builder, command.items[: index + 1])
+        or _option_password(builder, before, each)
+        or _rewrite_argument(builder, service, each)
         for index, (before, each) in enumerate(pairwise((*command.items[:1], *command.items)))
     ]
 
 
-def _of_place(builder: ModuleBuilder, words: Sequence[ComposeValue]) -> Text | None:
+def _positional_password(builder: ModuleBuilder, words: Sequence[ComposeValue]) -> Text | None:
     """Return a reference if the last of `words` is a positional password argument, otherwise None."""
     line, last = " ".join(each.text for each in words), words[-1]
     for found in (found for pattern in ARGUMENTS for found in pattern.finditer(line)):
         if line[found.start("value") :] == last.text and not is_reference(last.text):
-            return builder.secrets.read(builder.secrets.known_or_added("password", last.text, last.at))
+            return builder.secrets.reference(builder.secrets.get_or_add("password", last.text, last.at))
     return None
 
 
-def _of_option(builder: ModuleBuilder, before: ComposeValue, value: ComposeValue) -> Text | None:
+def _option_password(builder: ModuleBuilder, before: ComposeValue, value: ComposeValue) -> Text | None:
     """Return a reference if `value` is the secret for the option `before` (`--requirepass x`), else None."""
     option, text = before.text, value.text
     is_value = not text.startswith("-") and not is_reference(text)
@@ -419,22 +438,25 @@ def _of_option(builder: ModuleBuilder, before: ComposeValue, value: ComposeValue
         named or (option in ("-a", "-p", "-P", "-pw") and text in builder.secrets.by_value)
     ):
         return None
-    return builder.secrets.read(
+    return builder.secrets.reference(
         builder.secrets.add(option, text, value.at) if named else builder.secrets.by_value[text]
     )
 
 
-def _reached(builder: ModuleBuilder, part: str, value: ComposeValue) -> Text:
+def _rewrite_argument(builder: ModuleBuilder, service: str, value: ComposeValue) -> Text:
     """Rewrite one argument. Servers go first, since their logins are recognised by the password."""
     text: Text = (value.text,)
     for server in builder.analysis.servers.values():
-        if part in server.users:
-            text = server.rewritten(text)
-    rest = ((each,) if isinstance(each, Ref) else rewrite_value(builder, value.of(each)) for each in text)
-    return builder.secrets.without_words(join_literals([piece for each in rest for piece in each]), 6)
+        if service in server.clients:
+            text = server.rewrite_addresses(text)
+    rest = (
+        (each,) if isinstance(each, Ref) else rewrite_value(builder, value.with_content(each))
+        for each in text
+    )
+    return builder.secrets.replace_words(join_literals([piece for each in rest for piece in each]), 6)
 
 
-def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text:
+def _with_shell_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text:
     """Replace the `known` references with shell variables. `quoted` makes the result one shell word."""
     pieces: list[str | Ref] = []
     for each in text:
@@ -448,14 +470,14 @@ def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text
     return join_literals(pieces)
 
 
-def _variable(builder: ModuleBuilder, part: str, ref: Ref, into: dict[str, Json]) -> str:
+def _variable_for(builder: ModuleBuilder, service: str, ref: Ref, container: dict[str, Json]) -> str:
     """Return the container's variable that holds `ref`, adding one if needed."""
     analysis = builder.analysis
-    secret, plain = into.get("env-file", {}).get("env", {}), into.get("env", {})
-    exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in builder.exported.get(part, ())}
-    value = analysis.project.parts[part]
+    secret, plain = container.get("env-file", {}).get("env", {}), container.get("env", {})
+    exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in builder.exported.get(service, ())}
+    value = analysis.project.services[service]
     # An unknown entrypoint cannot be wrapped, so the command would read an empty password.
-    can_export = "entrypoint" in value.map or bool(analysis.config(value))
+    can_export = "entrypoint" in value.map or bool(analysis.image_config(value))
     for name, text in {**secret, **plain, **(exported if can_export else {})}.items():
         if text == str(ref):
             return str(name)
@@ -465,14 +487,16 @@ def _variable(builder: ModuleBuilder, part: str, ref: Ref, into: dict[str, Json]
     while name in {*plain, *secret, *filed}:
         name += "_"
     if not _is_secret(builder, ref):
-        into.setdefault("env", {})[name] = str(ref)
+        container.setdefault("env", {})[name] = str(ref)
         return name
     # The vault may hold such a value from the previous import, regardless of the current files.
-    was_exported = f"export {name};" in str(section(analysis.before, "containers").get(analysis.names[part]))
+    was_exported = f"export {name};" in str(
+        section(analysis.before, "containers").get(analysis.names[service])
+    )
     if can_export and (was_exported or not _fits_env_file(builder, name, (ref,))):
-        into.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}
-        builder.exported.setdefault(part, {})[name] = value.at
+        container.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}
+        builder.exported.setdefault(service, {})[name] = value.at
         return name
     reason = f"A command reads `{name}` from the environment, because its arguments are not private."
-    _put_in_environment(into, name, str(ref), reason)
+    _put_in_env_file(container, name, str(ref), reason)
     return name

@@ -32,7 +32,7 @@ def read_variables(
     """
     text = text.removeprefix("\ufeff")
     if raw:
-        return _raw(text, file)
+        return _parse_raw(text, file)
     found: dict[str, ComposeValue] = {}
     bad: list[ComposeProblem] = []
     start, position, line = 0, 0, 1
@@ -50,24 +50,24 @@ def read_variables(
             continue
         head = _LINE.match(text, start)
         if head is None or _NAME.fullmatch(head[1]) is None:
-            bad.append(ComposeProblem(at, OPEN_MERGE) if CONFLICT.match(stripped) else _no_variable(at))
+            bad.append(ComposeProblem(at, OPEN_MERGE) if CONFLICT.match(stripped) else _not_an_assignment(at))
             continue
         if head[2] is None:
             if head[1] in known:
                 found[head[1]] = ComposeValue(known[head[1]], at)
             continue
-        value, position = _value(text, head.end(), end)
+        value, position = _parse_value(text, head.end(), end)
         if value is None:
             bad.append(ComposeProblem(at, "a quote is never closed"))
             continue
         try:
             if not text.startswith("'", head.end()):
-                value = _expanded(value, at, known, found, problems)
+                value = _interpolate_value(value, at, known, found, problems)
             found[head[1]] = ComposeValue(value, at)
-        except ComposeSyntaxError as wrong:
-            bad.append(wrong.problem)
+        except ComposeSyntaxError as error:
+            bad.append(error.problem)
     if bad:
-        bad += [_no_variable(found.pop(name).at) for name in _key_ends(found)]
+        bad += [_not_an_assignment(found.pop(name).at) for name in _base64_fragments(found)]
         problems += (replace(each, hides_value=True) for each in bad)
     return found
 
@@ -77,11 +77,11 @@ def _line_end(text: str, position: int) -> int:
     return len(text) if end < 0 else end
 
 
-def _no_variable(at: ComposeLine) -> ComposeProblem:
+def _not_an_assignment(at: ComposeLine) -> ComposeProblem:
     return ComposeProblem(at, "this line is not a variable assignment", "write `NAME=value`")
 
 
-def _key_ends(found: Mapping[str, ComposeValue]) -> list[str]:
+def _base64_fragments(found: Mapping[str, ComposeValue]) -> list[str]:
     """Return the names that may be the last line of a pasted key, whose padding parses as `NAME=`."""
     return [
         name
@@ -90,7 +90,7 @@ def _key_ends(found: Mapping[str, ComposeValue]) -> list[str]:
     ]
 
 
-def _value(text: str, start: int, end: int) -> tuple[str | None, int]:
+def _parse_value(text: str, start: int, end: int) -> tuple[str | None, int]:
     """Return the value at `start` (None if its quote is unclosed) and the offset of the next line."""
     quote = text[start : start + 1]
     if quote not in ("'", '"') or start >= end:
@@ -109,17 +109,17 @@ def _value(text: str, start: int, end: int) -> tuple[str | None, int]:
         return None, end + 1
     content = "".join(inside)
     if quote == '"':
-        content = _ESCAPE.sub(_escaped, content)
+        content = _ESCAPE.sub(_decode_escape, content)
     return content, _line_end(text, position) + 1
 
 
-def _escaped(found: re.Match[str]) -> str:
+def _decode_escape(found: re.Match[str]) -> str:
     if found[1]:
         return _ESCAPED.get(found[1], found[1])
     return chr(int(found[2] or "0", 8) & 0xFF)
 
 
-def _expanded(
+def _interpolate_value(
     text: str,
     at: ComposeLine,
     known: Variables,
@@ -137,7 +137,7 @@ def _expanded(
         raise ComposeSyntaxError(at, "invalid `${` interpolation", answer) from None
 
 
-def _raw(text: str, file: str) -> dict[str, ComposeValue]:
+def _parse_raw(text: str, file: str) -> dict[str, ComposeValue]:
     found = {}
     for number, line in enumerate(text.splitlines(), 1):
         name, equals, value = line.partition("=")

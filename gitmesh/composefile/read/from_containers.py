@@ -17,10 +17,10 @@ from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.database_images import finds_data_by_hostname
 from gitmesh.core.model.mesh import Json
 
-_OF_ENGINE = frozenset(("HOME", "HOSTNAME", "TERM", "container"))
+_ENGINE_VARIABLES = frozenset(("HOME", "HOSTNAME", "TERM", "container"))
 _ID = re.compile("[0-9a-f]{12}")
-_USUAL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_HOST = {
+_DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_HOST_CONFIG_KEYS = {
     "CapAdd": "cap_add",
     "DeviceRequests": "gpus",
     "Dns": "dns",
@@ -33,29 +33,33 @@ _HOST = {
     "Sysctls": "sysctls",
 }
 """Docker's HostConfig keys and their Compose equivalents."""
-_USUAL_SHM = 64 << 20
+_DEFAULT_SHM = 64 << 20
 """Bytes of /dev/shm that docker gives a container by default."""
 _TIMES = {"Interval": "interval", "Timeout": "timeout", "StartPeriod": "start_period"}
 
 
-def project_of(name: str, running: Sequence[tuple[RunningContainer, Mapping[str, Json]]]) -> Project:
+def project_from_containers(
+    name: str, running: Sequence[tuple[RunningContainer, Mapping[str, Json]]]
+) -> Project:
     """Build a project from pairs of a container and its image's configuration."""
-    parts = {}
+    services = {}
     problems: list[ComposeProblem] = []
     for container, image in running:
-        settings = {key: each for key, each in _keys(container, image).items() if each}
+        settings = {key: each for key, each in _service_settings(container, image).items() if each}
         # The first replica by name represents the service, as it does in the comparison with the module.
-        first = min(each.name for each, _ in running if each.part == container.part)
-        part = container.part if container.name == first else container.name
-        parts[part] = long_form(_value(settings, ComposeLine(container.name, 1)), Path(), problems)
-    return Project(name, Path(), parts, problems=tuple(problems), runs=True)
+        first = min(each.name for each, _ in running if each.service_name == container.service_name)
+        service = container.service_name if container.name == first else container.name
+        services[service] = long_form(
+            _to_compose_value(settings, ComposeLine(container.name, 1)), Path(), problems
+        )
+    return Project(name, Path(), services, problems=tuple(problems), is_running=True)
 
 
-def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, Json]:
+def _service_settings(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, Json]:
     """Return the Compose settings that reproduce `container`, without its image's defaults."""
-    config, brought = container.config, {*(image.get("Env") or ()), f"PATH={_USUAL_PATH}"}
+    config, defaults = container.config, {*(image.get("Env") or ()), f"PATH={_DEFAULT_PATH}"}
     folder = config.get("WorkingDir") or "/"
-    own = (container.name, container.part, config.get("Hostname"))
+    own = (container.name, container.service_name, config.get("Hostname"))
     aliases = [each for each in container.aliases if each not in own and not _ID.fullmatch(each)]
     return {
         "image": container.image,
@@ -67,10 +71,10 @@ def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, J
         "environment": {
             name: value
             for name, value in sorted(container.env.items())
-            if name not in _OF_ENGINE and f"{name}={value}" not in brought
+            if name not in _ENGINE_VARIABLES and f"{name}={value}" not in defaults
         },
         "tty": container.has_terminal,
-        "healthcheck": _health(config.get("Healthcheck") or {}),
+        "healthcheck": _convert_healthcheck(config.get("Healthcheck") or {}),
         "volumes": [
             {
                 "type": "volume" if each.volume else "bind",
@@ -84,8 +88,8 @@ def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, J
             {"target": number, "protocol": protocol, "published": first.port, "host_ip": first.address}
             for (number, protocol), (first, *_) in container.ports.items()
         ],
-        **_program(config, image),
-        **_of_host(container.host_config),
+        **_command_overrides(config, image),
+        **_convert_host_config(container.host_config),
     }
 
 
@@ -97,39 +101,41 @@ def _hostname(container: RunningContainer) -> str:
     return "" if is_shared or is_needless else name
 
 
-def _program(config: Mapping[str, Json], image: Mapping[str, Json]) -> dict[str, Json]:
+def _command_overrides(config: Mapping[str, Json], image: Mapping[str, Json]) -> dict[str, Json]:
     """Return `entrypoint` and `command` if they differ from the image's."""
     entrypoint, command = config.get("Entrypoint") or [], config.get("Cmd") or []
-    brought = image.get("Entrypoint") or []
+    defaults = image.get("Entrypoint") or []
     if isinstance(entrypoint, str):
         # Podman 4 prints the entrypoint as one string.
-        entrypoint = brought if entrypoint == " ".join(brought) else entrypoint.split()
-    if entrypoint != brought:
+        entrypoint = defaults if entrypoint == " ".join(defaults) else entrypoint.split()
+    if entrypoint != defaults:
         return {"entrypoint": entrypoint, "command": command} if entrypoint else {"entrypoint": command}
     return {} if command == (image.get("Cmd") or []) else {"command": command}
 
 
-def _health(check: Mapping[str, Json]) -> dict[str, Json]:
+def _convert_healthcheck(check: Mapping[str, Json]) -> dict[str, Json]:
     if not check.get("Test"):
         return {}
     times = {ours: f"{check[key] // 10**9}s" for key, ours in _TIMES.items() if check.get(key)}
     return {"test": check["Test"], "retries": check.get("Retries") or 3, **times}
 
 
-def _of_host(host: Mapping[str, Json]) -> dict[str, Json]:
+def _convert_host_config(host: Mapping[str, Json]) -> dict[str, Json]:
     network, shm = str(host.get("NetworkMode")), host.get("ShmSize") or 0
     return {
-        **{ours: host.get(key) for key, ours in _HOST.items()},
+        **{ours: host.get(key) for key, ours in _HOST_CONFIG_KEYS.items()},
         "network_mode": network if network.partition(":")[0] in ("host", "none", "container") else None,
         "pid": "host" if host.get("PidMode") == "host" else None,
-        "shm_size": shm if shm > _USUAL_SHM else None,
+        "shm_size": shm if shm > _DEFAULT_SHM else None,
         "cpus": (host.get("NanoCpus") or 0) / 10**9,
         "tmpfs": [f"{path}:{options}" for path, options in (host.get("Tmpfs") or {}).items()],
         "devices": [f"{each['PathOnHost']}:{each['PathInContainer']}" for each in host.get("Devices") or ()],
     }
 
 
-def _value(value: Json, at: ComposeLine) -> ComposeValue:
+def _to_compose_value(value: Json, at: ComposeLine) -> ComposeValue:
     if isinstance(value, dict):
-        return ComposeValue({key: _value(each, at) for key, each in value.items()}, at)
-    return ComposeValue([_value(each, at) for each in value] if isinstance(value, list) else value, at)
+        return ComposeValue({key: _to_compose_value(each, at) for key, each in value.items()}, at)
+    return ComposeValue(
+        [_to_compose_value(each, at) for each in value] if isinstance(value, list) else value, at
+    )

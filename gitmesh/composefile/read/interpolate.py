@@ -20,7 +20,7 @@ from gitmesh.composefile.common.words import is_secret, is_variable_name
 
 _START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_INSISTS = re.compile(r"\$\{\w+:?\?")
+_REQUIRED = re.compile(r"\$\{\w+:?\?")
 _OPERATOR = re.compile(r":?[-?+]")
 _BEFORE_DOLLAR = re.compile(
     r"://[^:/@\s]*:(?=[^\s/@]*\$\S*@)|(?<![\w.-])(?=[\w.-]+=|--)([\w.-]+)[= ](?=\S*\$)"
@@ -37,31 +37,35 @@ def interpolate(value: ComposeValue, variables: Variables, problems: list[Compos
     match value.content:
         case dict():
             entries = {
-                key: _read(f"{key}={each.text}", each, variables, problems) for key, each in value.map.items()
+                key: _interpolate_entry(f"{key}={each.text}", each, variables, problems)
+                for key, each in value.map.items()
             }
-            return value.of({key: each for key, each in entries.items() if each is not None})
+            return value.with_content({key: each for key, each in entries.items() if each is not None})
         case list():
             pairs = pairwise((value, *value.items))
-            items = [_read(_option(before) + each.text, each, variables, problems) for before, each in pairs]
-            return value.of([each for each in items if each is not None])
+            items = [
+                _interpolate_entry(_option_prefix(before) + each.text, each, variables, problems)
+                for before, each in pairs
+            ]
+            return value.with_content([each for each in items if each is not None])
         case _:
             return value
 
 
-def _option(word: ComposeValue) -> str:
+def _option_prefix(word: ComposeValue) -> str:
     """Return `word` and a space if it is a long option, otherwise an empty string."""
     return f"{word.text} " if re.fullmatch(r"--[\w-]+", word.text) else ""
 
 
-def _read(
-    said: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
+def _interpolate_entry(
+    labelled: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
 ) -> ComposeValue | None:
     """Interpolate one entry, or return None if invalid. `labelled` is its text after its key or option."""
     if not isinstance(value.content, str) or "$" not in value.content:
         return interpolate(value, variables, problems)
     used: list[str] = []
     text = value.content
-    if any(not name or is_secret(name, "$") for name in _BEFORE_DOLLAR.findall(said)):
+    if any(not name or is_secret(name, "$") for name in _BEFORE_DOLLAR.findall(labelled)):
         text = without_stray_dollars(text, variables, value.at, "write `$$`", problems)
     try:
         text = substitute(text, variables, used)
@@ -69,9 +73,11 @@ def _read(
         answer = "write `${NAME}`, or `$$` for a literal dollar sign"
         problems.append(ComposeProblem(value.at, "invalid `${` interpolation", answer))
         return None
-    apart = tuple((each, variables[each]) for each in used if each in variables)
-    insists = _INSISTS.search(value.content) is not None
-    return replace(value, content=text, variables=tuple(used), apart=apart, insists=insists)
+    from_env_files = tuple((each, variables[each]) for each in used if each in variables)
+    required = _REQUIRED.search(value.content) is not None
+    return replace(
+        value, content=text, variables=tuple(used), from_env_files=from_env_files, required=required
+    )
 
 
 def without_stray_dollars(
@@ -105,20 +111,20 @@ def substitute(text: str, variables: Variables, used: list[str]) -> str:
         if found[1]:
             out.append("$")
         elif found[2]:
-            out.append(_value(found[2], variables, used))
+            out.append(_look_up_variable(found[2], variables, used))
         else:
-            end = _end(text, position)
-            out.append(_braced(text[position:end], variables, used))
+            end = _closing_brace(text, position)
+            out.append(_expand_braced(text[position:end], variables, used))
             position = end + 1
     return "".join((*out, text[position:]))
 
 
-def _value(name: str, variables: Variables, used: list[str]) -> str:
+def _look_up_variable(name: str, variables: Variables, used: list[str]) -> str:
     used.append(name)
     return variables.get(name, unset_mark(name))
 
 
-def _end(text: str, position: int) -> int:
+def _closing_brace(text: str, position: int) -> int:
     """Return the index of the brace that closes the one opened before `position`."""
     depth = 1
     for index in range(position, len(text)):
@@ -131,23 +137,23 @@ def _end(text: str, position: int) -> int:
     raise InterpolationError
 
 
-def _braced(inside: str, variables: Variables, used: list[str]) -> str:
+def _expand_braced(inside: str, variables: Variables, used: list[str]) -> str:
     """Evaluate the expression inside `${...}`."""
     name = _NAME.match(inside)
     if name is None:
         raise InterpolationError
     rest = inside[name.end() :]
     if not rest:
-        return _value(name[0], variables, used)
+        return _look_up_variable(name[0], variables, used)
     operator = _OPERATOR.match(rest)
     if operator is None:
         raise InterpolationError
     other = rest[operator.end() :]
     value = variables.get(name[0])
-    there = value is not None and (":" not in operator[0] or blank_unset(value) != "")
+    is_set = value is not None and (":" not in operator[0] or blank_unset(value) != "")
     if operator[0].endswith("+"):
-        return substitute(other, variables, used) if there else value or ""
-    if there or operator[0].endswith("?"):
-        return _value(name[0], variables if there else {}, used)
+        return substitute(other, variables, used) if is_set else value or ""
+    if is_set or operator[0].endswith("?"):
+        return _look_up_variable(name[0], variables if is_set else {}, used)
     used.append(name[0])
     return substitute(other, variables, used)

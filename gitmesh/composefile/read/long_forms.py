@@ -40,40 +40,40 @@ _NO_PAIRS = frozenset((
 _QUOTED = r"""\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"|`[^`]*`|\$\([^)]*\)"""
 _WORD = re.compile(rf"""\s*(?![0-9]+>)((?:{_QUOTED}|[^\s'"\\;&|<>])+)""")
 _ESCAPED = {"n": "\n", "t": "\t"}
-_MOST_PORTS = 1000
-_AS_VOLUME = "write `name:/path` or `./folder:/path`"
-NEAR = "x-near"
+_MAX_PORT_RANGE = 1000
+_VOLUME_HINT = "write `name:/path` or `./folder:/path`"
+RELATIVE_KEY = "x-near"
 """The key that records whether a bind mount's path was relative."""
 
 
-def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+def long_form(service: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
     """Return a service with every key in its long form and relative paths resolved against `base`."""
     entries = {}
-    for key, value in part.map.items():
-        form = _FORMS.get(key)
-        value = _without_slips(key, value, problems) if key in _NO_PAIRS else value
+    for key, value in service.map.items():
+        form = _EXPANDERS.get(key)
+        value = _without_stray_items(key, value, problems) if key in _NO_PAIRS else value
         if value.tag == "reset" or form is None:
             entries[key] = value
         elif value.content is not None:
             entries[key] = form(value, base, problems)
-        if key in _COMMANDS and key in entries and _is_typeset(entries[key], f"`{key}`", problems):
+        if key in _COMMANDS and key in entries and _report_typography(entries[key], f"`{key}`", problems):
             del entries[key]
-    return part.of(entries)
+    return service.with_content(entries)
 
 
-def _without_slips(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
+def _without_stray_items(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
     """Drop and report misplaced `NAME=value` items, which may be secret, and items in curly quotes."""
     rest = []
     for each in value.items:
         if found := _VARIABLE.match(each.text):
             message = f"`{found[0]}…` under `{key}` looks like an environment variable"
             problems.append(ComposeProblem(each.at, message, "put it under `environment`"))
-        elif not _is_typeset(each, f"an entry under `{key}`", problems):
+        elif not _report_typography(each, f"an entry under `{key}`", problems):
             rest.append(each)
-    return value if len(rest) == len(value.items) else value.of(rest)
+    return value if len(rest) == len(value.items) else value.with_content(rest)
 
 
-def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
+def _report_typography(value: ComposeValue, what: str, problems: Problems) -> bool:
     """Report curly quotes or long dashes in `value`, and return whether there are any."""
     found = next((each for each in scalars(value) if _TYPESET.search(each.text)), None)
     if found is not None:
@@ -85,18 +85,18 @@ def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
 # --- lists and maps --------------------------------------------------------------------------------------
 
 
-def _pairs(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+def _expand_pairs(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
     """Convert `NAME=value` items to a mapping. A bare name maps to None."""
     if isinstance(value.content, dict):
         return value
     found: dict[str, ComposeValue] = {}
     for each in value.items or ([value] if value.text else []):
         name, equals, rest = each.text.partition("=")
-        found[name] = each.of(rest if equals else None)
-    return value.of(found)
+        found[name] = each.with_content(rest if equals else None)
+    return value.with_content(found)
 
 
-def _environment(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+def _expand_environment(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
     """Convert variables to a mapping. Items with a mistyped `=` are dropped, as their value would leak."""
     rest = []
     for each in value.items:
@@ -104,46 +104,46 @@ def _environment(value: ComposeValue, base: Path, problems: Problems) -> Compose
             problems.append(ComposeProblem(each.at, "a variable has no `=`", "write `NAME=value`"))
         else:
             rest.append(each)
-    return _pairs(value if len(rest) == len(value.items) else value.of(rest), base, problems)
+    return _expand_pairs(value if len(rest) == len(value.items) else value.with_content(rest), base, problems)
 
 
-def _hosts(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+def _expand_hosts(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
     """Convert `NAME=address` and `NAME:address` items to a mapping."""
     if isinstance(value.content, dict):
         return value
-    items = [each.of(re.sub(r"^([^=:]+):", r"\1=", each.text)) for each in value.items]
-    return _pairs(value.of(items), base, problems)
+    items = [each.with_content(re.sub(r"^([^=:]+):", r"\1=", each.text)) for each in value.items]
+    return _expand_pairs(value.with_content(items), base, problems)
 
 
-def _names(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+def _expand_names(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
     """Convert a list or a single string to a mapping without values."""
     if isinstance(value.content, dict):
         return value
     items = value.items if isinstance(value.content, list) else [value]
-    return value.of({each.text: each.of(None) for each in items})
+    return value.with_content({each.text: each.with_content(None) for each in items})
 
 
-def _words(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
+def _split_command(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
     """Split a command string into words. Like Compose, stop at the first shell operator."""
     if not isinstance(value.content, str):
         return value
     found, end = [], 0
     while word := _WORD.match(value.content, end):
-        found.append(value.of(re.sub(_QUOTED, _unquoted, word[1])))
+        found.append(value.with_content(re.sub(_QUOTED, _unquote, word[1])))
         end = word.end()
     rest = value.content[end:].strip()
     if rest.startswith(("'", '"', "\\")):
         problems.append(ComposeProblem(value.at, "a quote in this command is never closed"))
-        return value.of(None)
+        return value.with_content(None)
     if rest:
         message = "Compose truncates this command at the first unquoted `;`, `&`, `|`, `<` or `>`"
         problems.append(
             ComposeProblem(value.at, message, "to run the whole command, quote it and pass it to `sh -c`")
         )
-    return value.of(found)
+    return value.with_content(found)
 
 
-def _unquoted(found: re.Match[str]) -> str:
+def _unquote(found: re.Match[str]) -> str:
     """Remove quotes and escapes. Unlike in a shell, a backslash in double quotes escapes any character."""
     text = found[0]
     if text[0] == "'":
@@ -152,38 +152,40 @@ def _unquoted(found: re.Match[str]) -> str:
     return re.sub(r"(?s)\\(.)", lambda each: _ESCAPED.get(each[1], each[1]), bare)
 
 
-def _test(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+def _expand_healthcheck(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
     test = value.get("test")
     if test is None or not isinstance(test.content, str):
         return value
-    return value.of({**value.map, "test": test.of([test.of("CMD-SHELL"), test])})
+    return value.with_content(
+        {**value.map, "test": test.with_content([test.with_content("CMD-SHELL"), test])}
+    )
 
 
-def _extends(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
-    return value if value.map else value.of({"service": value})
+def _expand_extends(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+    return value if value.map else value.with_content({"service": value})
 
 
 # --- ports -----------------------------------------------------------------------------------------------
 
 
-def _ports(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
+def _expand_ports(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
     found: dict[str, ComposeValue] = {}
     for each in value.items:
-        ports = [each] if "target" in each.map else list(_port(each, problems))
+        ports = [each] if "target" in each.map else list(_parse_port(each, problems))
         for port in ports:
             fields = {key: port.map[key].text for key in port.map}
             if fields.get("published") == "0":  # asks for any free port, as omitting it does
-                port = port.of({key: port.map[key] for key in fields if key != "published"})
+                port = port.with_content({key: port.map[key] for key in fields if key != "published"})
             numbers = (port.text_at(key) for key in ("target", "published"))
             if any(number.isdecimal() and not is_port(number) for number in numbers):
                 problems.append(ComposeProblem(port.at, "a port number must be between 1 and 65535"))
                 continue
             outside = f"{fields.get('host_ip', '')}:{fields.get('published', '')}"
             found[f"{outside}:{fields.get('target')}/{fields.get('protocol', 'tcp')}"] = port
-    return value.of(found)
+    return value.with_content(found)
 
 
-def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
+def _parse_port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
     """Parse `[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`, and yield one entry per port of a range."""
     text = value.text
     found = _PORT.fullmatch(text)
@@ -191,26 +193,26 @@ def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
         answer = "set the container port, such as `target: 80`" if value.map else "write `8080:80`"
         problems.append(ComposeProblem(value.at, "invalid port", answer))
         return
-    targets, published = _numbers(found["target"]), _numbers(found["published"] or "")
+    targets, published = _expand_port_range(found["target"]), _expand_port_range(found["published"] or "")
     if len(published) > 1 and len(targets) == 1:
         published = [found["published"]]
     if len(published) > 1 and len(published) != len(targets):
         problems.append(ComposeProblem(value.at, "the host and container port ranges differ in length"))
         return
     for index, target in enumerate(targets):
-        entry = {"target": value.of(int(target) if target.isdecimal() else target)}
+        entry = {"target": value.with_content(int(target) if target.isdecimal() else target)}
         if published:
-            entry["published"] = value.of(published[min(index, len(published) - 1)])
+            entry["published"] = value.with_content(published[min(index, len(published) - 1)])
         if found["ip"]:
-            entry["host_ip"] = value.of(found["ip"].strip("[]"))
+            entry["host_ip"] = value.with_content(found["ip"].strip("[]"))
         if found["protocol"]:
-            entry["protocol"] = value.of(found["protocol"].lower())
-        yield value.of(entry)
+            entry["protocol"] = value.with_content(found["protocol"].lower())
+        yield value.with_content(entry)
 
 
-def _numbers(text: str) -> list[str]:
+def _expand_port_range(text: str) -> list[str]:
     found = _RANGE.fullmatch(text)
-    if found is None or not 0 <= int(found[2]) - int(found[1]) < _MOST_PORTS:
+    if found is None or not 0 <= int(found[2]) - int(found[1]) < _MAX_PORT_RANGE:
         return [text] if text else []
     return [str(each) for each in range(int(found[1]), int(found[2]) + 1)]
 
@@ -218,18 +220,18 @@ def _numbers(text: str) -> list[str]:
 # --- mounts ----------------------------------------------------------------------------------------------
 
 
-def is_near(volume: ComposeValue) -> bool:
+def was_relative(volume: ComposeValue) -> bool:
     """Return whether a bind mount's path was relative in the Compose file."""
-    return NEAR in volume.map and volume.map[NEAR].content is True
+    return RELATIVE_KEY in volume.map and volume.map[RELATIVE_KEY].content is True
 
 
-def _volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+def _expand_volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
     found: dict[str, ComposeValue] = {}
     for each in value.items:
         try:
-            volume = each if each.map else _volume(each)
-        except ComposeSyntaxError as wrong:
-            problems.append(wrong.problem)
+            volume = each if each.map else _parse_volume(each)
+        except ComposeSyntaxError as error:
+            problems.append(error.problem)
             continue
         source, target = volume.get("source"), volume.get("target")
         if target is None:
@@ -238,25 +240,31 @@ def _volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValu
             )
             continue
         if source is not None and volume.map["type"].text == "bind":
-            near = source.of(not blank_unset(source.text).startswith(("/", "~")))
-            volume = volume.of({**volume.map, "source": source.of(_below(base, source.text)), NEAR: near})
+            near = source.with_content(not blank_unset(source.text).startswith(("/", "~")))
+            volume = volume.with_content(
+                {
+                    **volume.map,
+                    "source": source.with_content(_resolve_path(base, source.text)),
+                    RELATIVE_KEY: near,
+                }
+            )
         found[target.text] = volume
-    return value.of(found)
+    return value.with_content(found)
 
 
-def _volume(value: ComposeValue) -> ComposeValue:
+def _parse_volume(value: ComposeValue) -> ComposeValue:
     """Parse `[SOURCE:]TARGET[:MODE]`. Raises ComposeSyntaxError."""
     if re.match(r"[A-Za-z]:(?:\\|/[^:]*:/)", value.text):
-        raise ComposeSyntaxError(value.at, "Windows paths are not supported", _AS_VOLUME)
+        raise ComposeSyntaxError(value.at, "Windows paths are not supported", _VOLUME_HINT)
     parts = value.text.split(":")
     source, target, *mode = parts if len(parts) > 1 else ("", parts[0])
     if source and _MODE.fullmatch(target.split(",")[0]) and source.startswith("/"):
         source, target, mode = "", source, [target]
     if len(mode) > 1 or not target or (not source and target.startswith((".", "~"))):
-        raise ComposeSyntaxError(value.at, "invalid volume", _AS_VOLUME)
+        raise ComposeSyntaxError(value.at, "invalid volume", _VOLUME_HINT)
     if source and not target.startswith(("/", UNSET)):
         why = "the container path must come second and start with `/`"
-        raise ComposeSyntaxError(value.at, why, _AS_VOLUME)
+        raise ComposeSyntaxError(value.at, why, _VOLUME_HINT)
     if _RUN_ON.search(target) or any(re.search(r"[/\s;#]|read-?only", each) for each in mode):
         why = (
             "extra text follows the container path, so the service's data would not be stored in this volume"
@@ -267,51 +275,51 @@ def _volume(value: ComposeValue) -> ComposeValue:
     # Volume names cannot contain `/`, so `data/files` is a path without its `./`.
     is_path = source.startswith((UNSET, ".", "~")) or "/" in source
     entry = {
-        "type": value.of("bind" if is_path else "volume"),
-        "target": value.of(posixpath.normpath(target)),
+        "type": value.with_content("bind" if is_path else "volume"),
+        "target": value.with_content(posixpath.normpath(target)),
     }
     if source:
-        entry["source"] = value.of(source)
+        entry["source"] = value.with_content(source)
     if mode and "ro" in mode[0].split(","):
-        entry["read_only"] = value.of(True)
+        entry["read_only"] = value.with_content(True)
     if mode and (shared := re.search("r?(?:shared|slave)", mode[0])):
-        entry["bind"] = value.of({"propagation": value.of(shared[0])})
+        entry["bind"] = value.with_content({"propagation": value.with_content(shared[0])})
     if mode and "nocopy" in mode[0].split(","):
-        entry["volume"] = value.of({"nocopy": value.of(True)})
-    return value.of(entry)
+        entry["volume"] = value.with_content({"nocopy": value.with_content(True)})
+    return value.with_content(entry)
 
 
-def _below(base: Path, path: str) -> str:
+def _resolve_path(base: Path, path: str) -> str:
     """Join `path` to `base`, unless it starts with `/`, `~` or an unset variable."""
     if path.startswith(("/", "~", UNSET)):
         return path
     return str(base / path)
 
 
-def _granted(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
+def _expand_grants(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
     """Convert a service's `configs` or `secrets` to a mapping by container path."""
     found = {}
     for each in value.items:
-        grant = each if each.map else each.of({"source": each})
+        grant = each if each.map else each.with_content({"source": each})
         if not grant.text_at("source"):
             problems.append(ComposeProblem(each.at, "the entry has no `source`", "name a config or secret"))
             continue
         found[grant.text_at("target", default=grant.text_at("source"))] = grant
-    return value.of(found)
+    return value.with_content(found)
 
 
-def _env_files(value: ComposeValue, base: Path, _problems: Problems) -> ComposeValue:
+def _expand_env_files(value: ComposeValue, base: Path, _problems: Problems) -> ComposeValue:
     found = {}
     for each in value.items or [value]:
-        entry = each if each.map else each.of({"path": each})
+        entry = each if each.map else each.with_content({"path": each})
         path = entry.get("path")
         if path is not None and path.text:
-            absolute = _below(base, path.text)
-            found[absolute] = entry.of({**entry.map, "path": path.of(absolute)})
-    return value.of(found)
+            absolute = _resolve_path(base, path.text)
+            found[absolute] = entry.with_content({**entry.map, "path": path.with_content(absolute)})
+    return value.with_content(found)
 
 
-def _devices(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+def _expand_devices(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
     found = {}
     for each in value.items:
         source, *rest = each.text.split(":")
@@ -319,14 +327,18 @@ def _devices(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeVa
         if rest and re.fullmatch("[rwm]+", rest[-1]):
             fields["permissions"] = rest.pop()
         fields["target"] = ":".join(rest) or source
-        entry = each if each.map else each.of({key: each.of(text) for key, text in fields.items()})
+        entry = (
+            each
+            if each.map
+            else each.with_content({key: each.with_content(text) for key, text in fields.items()})
+        )
         found[entry.text_at("target") or entry.text_at("source")] = entry
-    return value.of(found)
+    return value.with_content(found)
 
 
-_FORMS: dict[str, Callable[[ComposeValue, Path, Problems], ComposeValue]] = {
-    "environment": _environment,
-    **dict.fromkeys(("labels", "annotations", "sysctls"), _pairs),
+_EXPANDERS: dict[str, Callable[[ComposeValue, Path, Problems], ComposeValue]] = {
+    "environment": _expand_environment,
+    **dict.fromkeys(("labels", "annotations", "sysctls"), _expand_pairs),
     **dict.fromkeys(
         (
             "depends_on",
@@ -344,15 +356,15 @@ _FORMS: dict[str, Callable[[ComposeValue, Path, Problems], ComposeValue]] = {
             "group_add",
             "security_opt",
         ),
-        _names,
+        _expand_names,
     ),
-    **dict.fromkeys(("command", "entrypoint"), _words),
-    **dict.fromkeys(("configs", "secrets"), _granted),
-    "extra_hosts": _hosts,
-    "healthcheck": _test,
-    "extends": _extends,
-    "ports": _ports,
-    "volumes": _volumes,
-    "env_file": _env_files,
-    "devices": _devices,
+    **dict.fromkeys(("command", "entrypoint"), _split_command),
+    **dict.fromkeys(("configs", "secrets"), _expand_grants),
+    "extra_hosts": _expand_hosts,
+    "healthcheck": _expand_healthcheck,
+    "extends": _expand_extends,
+    "ports": _expand_ports,
+    "volumes": _expand_volumes,
+    "env_file": _expand_env_files,
+    "devices": _expand_devices,
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gitmesh.composefile.common.value import ComposeValue
 
-_WHOLE = frozenset(("command", "entrypoint", "test"))
+_REPLACED_LISTS = frozenset(("command", "entrypoint", "test"))
 """The lists that an override replaces. All other lists are appended to."""
 
 
@@ -21,16 +21,16 @@ def merge_values(below: ComposeValue, above: ComposeValue, key: str = "") -> Com
                 continue
             else:
                 merged[name] = merge_values(merged[name], value, name) if name in merged else value
-        return above.of(merged)
-    if isinstance(below.content, list) and isinstance(above.content, list) and key not in _WHOLE:
-        return above.of([*below.content, *above.content])
+        return above.with_content(merged)
+    if isinstance(below.content, list) and isinstance(above.content, list) and key not in _REPLACED_LISTS:
+        return above.with_content([*below.content, *above.content])
     return above
 
 
 def without_resets(value: ComposeValue) -> ComposeValue:
     """Return `value` without the entries tagged `!reset`."""
     if isinstance(value.content, dict):
-        return value.of(
+        return value.with_content(
             {key: without_resets(each) for key, each in value.content.items() if each.tag != "reset"}
         )
     return value

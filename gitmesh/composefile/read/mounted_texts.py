@@ -9,13 +9,15 @@ from pathlib import Path
 
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.mount_index import ServiceMount
-from gitmesh.composefile.read.mount_kinds import text_of
+from gitmesh.composefile.read.mount_kinds import read_small_text
 
-_MOST_FILES = 300
+_MAX_FILES = 300
 """The number of files read from a mounted folder, top down. It may hold a million pictures."""
 
 
-def mounted_texts(project: Project, part: str, mounts: Iterable[ServiceMount]) -> Iterator[tuple[str, str]]:
+def mounted_texts(
+    project: Project, service: str, mounts: Iterable[ServiceMount]
+) -> Iterator[tuple[str, str]]:
     """Yield the container path and the text of each small file in a service's `mounts` and configs."""
     paths = [
         (each.target, each.source.path)
@@ -23,7 +25,7 @@ def mounted_texts(project: Project, part: str, mounts: Iterable[ServiceMount]) -
         if each.source.path and each.source.kind != "device"
         if each.source.kind != "access" or os.path.isfile(each.source.path)  # noqa: PTH113 - never raises
     ]
-    for target, grant in project.parts[part].under("configs").items():
+    for target, grant in project.services[service].under("configs").items():
         config = project.sections.get("configs", {}).get(grant.text_at("source") or target)
         if config is not None and "content" in config.map:
             yield target, config.map["content"].text
@@ -31,6 +33,6 @@ def mounted_texts(project: Project, part: str, mounts: Iterable[ServiceMount]) -
             paths.append((target, config.map["file"].text))
     for target, path in paths:
         inside = (Path(folder, name) for folder, _, names in os.walk(path) for name in names)
-        for file in (Path(path), *islice(inside, _MOST_FILES)):
-            if os.path.isfile(file) and (text := text_of(file)):  # noqa: PTH113 - never raises
+        for file in (Path(path), *islice(inside, _MAX_FILES)):
+            if os.path.isfile(file) and (text := read_small_text(file)):  # noqa: PTH113 - never raises
                 yield str(target / file.relative_to(path)), text

@@ -19,7 +19,7 @@ from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
 from ruamel.yaml.reader import ReaderError
 from ruamel.yaml.scanner import Scanner
 
-from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.quoting import redact_key
 from gitmesh.composefile.common.value import (
     ComposeLine,
     ComposeProblem,
@@ -29,33 +29,33 @@ from gitmesh.composefile.common.value import (
 )
 from gitmesh.repo.yaml.strict import PASTED
 
-_MOST = 100_000
+_MAX_VALUES = 100_000
 """The limit on values after alias expansion, as in Compose."""
-_DEPTH = 100
+_MAX_DEPTH = 100
 _TAG = "tag:yaml.org,2002:"
 _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _MERGE = "<<"
 _SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|version|x-[\w.-]*):")
-_PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
+_SERVICE = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
 _KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
 _IMAGE = re.compile(r""" +image: +(["']?)\w[\w./:@-]*\w\1(?:\s+#.*)?\s*""")
 _NEXT_ITEM = re.compile(r"\n\s*[-\u2013\u2014\u2022][ \t]")
 _FALSE_SPACES = "".join(each for each, meant in PASTED.items() if meant == " ")
 _FALSE_SPACE = re.compile(rf"""(?: *-)? *(?:["']?[\w.-]+["']?:)?([{_FALSE_SPACES}])""")
 """A character that only looks like a space, used as indentation or after a `-` or a key."""
-_TOO_DEEP = f"the file is nested more than {_DEPTH} levels deep"
+_TOO_DEEP = f"the file is nested more than {_MAX_DEPTH} levels deep"
 CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
 OPEN_MERGE = "unresolved git merge conflict; finish the merge"
 
 
-def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[ComposeValue]:
+def parse_documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[ComposeValue]:
     """Yield each YAML document in `text`. Raises ComposeSyntaxError."""
     try:
-        for node in _nodes(text, file, problems):
+        for node in _parse_with_recovery(text, file, problems):
             if node is not None:
-                yield _Reader(file, problems).value(node, _line(node), 0)
+                yield _NodeConverter(file, problems).convert(node, _node_line(node), 0)
     except MarkedYAMLError as error:
-        raise ComposeSyntaxError(*_fault(error, text.split("\n"), file)) from None
+        raise ComposeSyntaxError(*_diagnose(error, text.split("\n"), file)) from None
     except RecursionError:
         raise ComposeSyntaxError(ComposeLine(file, 1), _TOO_DEEP) from None
     except ReaderError as error:
@@ -77,7 +77,7 @@ def false_space_problem(line: str) -> str:
     )
 
 
-class _WithTabs(Scanner):
+class _TabScanner(Scanner):
     """A scanner that accepts tabs outside indentation, as YAML and Compose do but ruamel does not."""
 
     def scan_to_next_token(self) -> None:
@@ -102,54 +102,56 @@ class _WithTabs(Scanner):
 
 def _parser() -> YAML:
     parser = YAML(typ="safe", pure=True)
-    parser.Scanner = _WithTabs
+    parser.Scanner = _TabScanner
     return parser
 
 
-def _composed(text: str) -> list[Any]:
+def _parse_nodes(text: str) -> list[Any]:
     with catch_warnings():
         simplefilter("ignore")  # anchors may be redefined, and the warning would quote the file
         return list(_parser().compose_all(text))
 
 
-def _nodes(text: str, file: str, problems: list[ComposeProblem]) -> list[Any]:
+def _parse_with_recovery(text: str, file: str, problems: list[ComposeProblem]) -> list[Any]:
     """Parse the documents, dropping and reporting each service key or section with invalid YAML.
 
     The whole key is dropped because the lines around an error are ambiguous. Raises MarkedYAMLError if no
     service remains.
     """
     try:
-        return _composed(text)
+        return _parse_nodes(text)
     except MarkedYAMLError:
         # Markdown code fences are often pasted along with the file.
         lines = ["" if each.startswith("```") else each for each in text.removeprefix("\ufeff").split("\n")]
         anchors: set[str] = set()
-        has_part = False
-        for (start, name), (end, _) in pairwise((*_heads(lines), (len(lines), ""))):
-            is_part = lines[start].startswith(" ")
+        has_service = False
+        for (start, name), (end, _) in pairwise((*_block_starts(lines), (len(lines), ""))):
+            is_service = lines[start].startswith(" ")
             try:
-                anchors |= _anchors("\n".join(lines[start:end]).rstrip(), anchors)
+                anchors |= _collect_anchors("\n".join(lines[start:end]).rstrip(), anchors)
             except MarkedYAMLError as error:
                 if name == "services":
-                    has_part = False
+                    has_service = False
                     break
                 broken = lines[start:end]
-                mended = _by_keys(broken, name, anchors) if is_part else None
-                lines[start:end], faults = mended or (
+                repaired = _drop_broken_keys(broken, name, anchors) if is_service else None
+                lines[start:end], faults = repaired or (
                     [""] * (end - start),
-                    {f"all of `{quotable(name)}`": error},
+                    {f"all of `{redact_key(name)}`": error},
                 )
                 problems += [
-                    ComposeProblem(*_fault(each, broken, file, start), f"{what} is left out", is_syntax=True)
+                    ComposeProblem(
+                        *_diagnose(each, broken, file, start), f"{what} is left out", is_syntax=True
+                    )
                     for what, each in faults.items()
                 ]
-            has_part |= is_part and bool(lines[start])
-        if not has_part:
+            has_service |= is_service and bool(lines[start])
+        if not has_service:
             raise
-    return _composed("\n".join(lines))
+    return _parse_nodes("\n".join(lines))
 
 
-def _by_keys(
+def _drop_broken_keys(
     lines: list[str], name: str, anchors: set[str]
 ) -> tuple[list[str], dict[str, MarkedYAMLError]] | None:
     """Return a service's lines without its invalid keys, and their errors. Valid anchors join `anchors`.
@@ -166,7 +168,7 @@ def _by_keys(
     kept, faults, known = lines[:1], {}, anchors
     for (start, key), (end, _) in pairwise(((1, ""), *heads, (len(lines), ""))):
         try:
-            known = _anchors("\n".join((*kept, *lines[start:end])).rstrip(), anchors)
+            known = _collect_anchors("\n".join((*kept, *lines[start:end])).rstrip(), anchors)
             kept += lines[start:end]
         except MarkedYAMLError as error:
             # An image is one word, so the text below it is the next key, indented too far.
@@ -176,27 +178,27 @@ def _by_keys(
             faults[
                 f"the text nested under `{name}.image`"
                 if stays
-                else f"all of `{quotable(name)}.{quotable(key)}`"
+                else f"all of `{redact_key(name)}.{redact_key(key)}`"
             ] = error
             kept += stays + [""] * (end - start - len(stays))
     anchors |= known
     return (kept, faults) if any(each.strip() for each in kept[1:]) else None
 
 
-def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:
+def _block_starts(lines: list[str]) -> Iterator[tuple[int, str]]:
     """Yield the index and name of each line that starts a section or a service."""
     section = indent = ""
     for index, line in enumerate(lines):
         if found := _SECTION.match(line):
             section = found[1]
             yield index, section
-        elif section == "services" and (found := _PART.match(line)):
+        elif section == "services" and (found := _SERVICE.match(line)):
             indent = indent or found[1]
             if found[1] == indent:
                 yield index, found[2]
 
 
-def _anchors(text: str, known: set[str]) -> set[str]:
+def _collect_anchors(text: str, known: set[str]) -> set[str]:
     """Parse `text`, and return its anchors together with the `known` ones. Raises MarkedYAMLError."""
     found = set(known)
     for event in _parser().parse(text):
@@ -207,7 +209,9 @@ def _anchors(text: str, known: set[str]) -> set[str]:
     return found
 
 
-def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0) -> tuple[ComposeLine, str]:
+def _diagnose(
+    error: MarkedYAMLError, lines: list[str], file: str, before: int = 0
+) -> tuple[ComposeLine, str]:
     """Return the location and cause of an error in `lines`, which start after line `before`."""
     for number, line in enumerate(lines, before + 1):
         if CONFLICT.match(line):
@@ -216,10 +220,10 @@ def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0)
             return ComposeLine(file, number), problem
         if re.match(r" *[\u2013\u2014\u2022] ", line):
             return ComposeLine(file, number), "a list item must start with `-`, not a long dash or a bullet"
-    return ComposeLine(file, before + _line_of(error)), _error_message(error)
+    return ComposeLine(file, before + _error_line(error)), _error_message(error)
 
 
-def _line_of(error: MarkedYAMLError) -> int:
+def _error_line(error: MarkedYAMLError) -> int:
     mark = error.context_mark if "quoted" in str(error.context) else error.problem_mark or error.context_mark
     return mark.line + 1 if mark else 1
 
@@ -241,69 +245,69 @@ def _error_message(error: MarkedYAMLError) -> str:
     return "invalid YAML on this line or the line above"
 
 
-class _Reader(Struct):
+class _NodeConverter(Struct):
     """A converter from YAML nodes to values. It counts them, since aliases can expand to millions."""
 
     file: str
     problems: list[ComposeProblem]
     count: int = 0
 
-    def value(self, node: Any, line: int, depth: int) -> ComposeValue:
+    def convert(self, node: Any, line: int, depth: int) -> ComposeValue:
         """Convert `node`, which is defined or referenced by an alias on `line`."""
         self.count += 1
         at = ComposeLine(self.file, line)
-        if depth > _DEPTH:
+        if depth > _MAX_DEPTH:
             raise ComposeSyntaxError(at, _TOO_DEEP)
-        if self.count > _MOST:
+        if self.count > _MAX_VALUES:
             raise ComposeSyntaxError(
-                at, f"the file has more than {_MOST:,} values once its aliases are expanded"
+                at, f"the file has more than {_MAX_VALUES:,} values once its aliases are expanded"
             )
         tag = node.tag[1:] if node.tag in ("!reset", "!override") else ""
         if isinstance(node, ScalarNode):
-            return ComposeValue(None if tag == "reset" else _scalar(node), at, tag)
+            return ComposeValue(None if tag == "reset" else _convert_scalar(node), at, tag)
         if isinstance(node, SequenceNode):
-            items = (each for each in node.value if not self._swallows_the_next(each))
-            return ComposeValue([self.value(each, _line(each), depth + 1) for each in items], at, tag)
+            items = (each for each in node.value if not self._report_joined_item(each))
+            return ComposeValue([self.convert(each, _node_line(each), depth + 1) for each in items], at, tag)
         assert isinstance(node, MappingNode)
-        return ComposeValue(self._map(node, depth), at, tag)
+        return ComposeValue(self._convert_mapping(node, depth), at, tag)
 
-    def _swallows_the_next(self, item: Any) -> bool:
+    def _report_joined_item(self, item: Any) -> bool:
         """Report an item that absorbed the next, over-indented item, and return whether it did."""
         if not isinstance(item, ScalarNode) or item.style:
             return False
         written = item.start_mark.buffer[item.start_mark.pointer : item.end_mark.pointer]
         found = _NEXT_ITEM.search(written)
         if found:
-            at = ComposeLine(self.file, _line(item) + written.count("\n", 0, found.end()))
+            at = ComposeLine(self.file, _node_line(item) + written.count("\n", 0, found.end()))
             why = (
-                f"this item is indented further than line {_line(item)}, so YAML joins the two and both are "
-                "left out"
+                f"this item is indented further than line {_node_line(item)}, "
+                "so YAML joins the two and both are left out"
             )
             how = "align the `-` with the item above"
             self.problems.append(ComposeProblem(at, why, how, hides_settings="=" in written))
         return found is not None
 
-    def _map(self, node: Any, depth: int) -> dict[str, ComposeValue]:
+    def _convert_mapping(self, node: Any, depth: int) -> dict[str, ComposeValue]:
         own: dict[str, ComposeValue] = {}
         merged: dict[str, ComposeValue] = {}
         for key, value in node.value:
-            line = _line(key)
+            line = _node_line(key)
             name = key.value if isinstance(key, ScalarNode) else None
             if name is None:
                 raise ComposeSyntaxError(ComposeLine(self.file, line), "a key must be a string")
             if name == _MERGE and not key.style:
-                self._merge(merged, self.value(value, line, depth + 1))
+                self._apply_merge_key(merged, self.convert(value, line, depth + 1))
             elif name in own:
-                message = f"duplicate key `{quotable(name)}`, so the value on line "
+                message = f"duplicate key `{redact_key(name)}`, so the value on line "
                 message += f"{own[name].at.line} is used"
                 self.problems.append(
                     ComposeProblem(ComposeLine(self.file, line), message, "merge the two keys or rename one")
                 )
             else:
-                own[name] = self.value(value, line, depth + 1)
+                own[name] = self.convert(value, line, depth + 1)
         return {**merged, **own}
 
-    def _merge(self, into: dict[str, ComposeValue], value: ComposeValue) -> None:
+    def _apply_merge_key(self, into: dict[str, ComposeValue], value: ComposeValue) -> None:
         for each in value.items or [value]:
             if not isinstance(each.content, dict):
                 raise ComposeSyntaxError(value.at, "`<<` must be a mapping or a list of mappings")
@@ -311,12 +315,12 @@ class _Reader(Struct):
                 into.setdefault(key, inner)
 
 
-def _line(node: Any) -> int:
+def _node_line(node: Any) -> int:
     line: int = node.start_mark.line + 1
     return line
 
 
-def _scalar(node: Any) -> Scalar:
+def _convert_scalar(node: Any) -> Scalar:
     text: str = node.value
     match node.tag.removeprefix(_TAG):
         case "null":
@@ -324,12 +328,12 @@ def _scalar(node: Any) -> Scalar:
         case "bool":
             return text.lower() == "true"
         case "int" | "float":
-            return _number(text)
+            return _parse_number(text)
         case _:
             return text
 
 
-def _number(text: str) -> Scalar:
+def _parse_number(text: str) -> Scalar:
     """Parse a number as Compose does: `010` is octal, `08` is 8.0, and anything invalid stays a string."""
     plain = text.replace("_", "")
     with suppress(ValueError):

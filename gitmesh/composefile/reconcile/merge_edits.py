@@ -14,14 +14,14 @@ from msgspec import Struct
 
 from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, FOLDERS, section
 from gitmesh.composefile.emit.module import ModuleDraft
-from gitmesh.composefile.emit.module_yaml import BLOCKS, format_document, put_laid_out
+from gitmesh.composefile.emit.module_yaml import BLOCKS, format_document, put_formatted
 from gitmesh.composefile.read.load import Project
-from gitmesh.composefile.reconcile.carry_over import likeness, mounts_file
+from gitmesh.composefile.reconcile.carry_over import mounts_file, similarity
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, drop
 
-KEPT = "imported.yaml"
+IMPORT_RECORD = "imported.yaml"
 _HEAD = (
     b"# What `gitmesh import` wrote last. By it your own edits of the module are known; leave it as it is.\n"
 )
@@ -59,10 +59,10 @@ class ComposeChange(Struct, frozen=True):
         return f"is new: {self.new}" if self.new else "has new content"
 
 
-def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
+def format_record(draft: ModuleDraft, retained: Mapping[str, str] | None = None) -> bytes:
     """Serialise the import record: the draft and its files' digests, plus `retained` earlier digests."""
     files = {name: sha256(blob).hexdigest() for name, blob in draft.files.items()}
-    files = dict(sorted({**(staying or {}), **files}.items()))
+    files = dict(sorted({**(retained or {}), **files}.items()))
     folders = {FOLDERS: dict(draft.folders)} if draft.folders else {}
     sources = {_ENV_FILES: list(draft.env_files)} if draft.env_files else {}
     sources |= {EMPTY_PASSWORDS: list(draft.empty_passwords)} if draft.empty_passwords else {}
@@ -73,12 +73,12 @@ def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
 
 def previous_draft(blob: bytes) -> Json:
     """Return the draft stored in an import record, or None if the record is unreadable."""
-    whole = read(KEPT, blob)[0]
-    drafted, folders = _at(whole, ("drafted",)), _at(whole, (FOLDERS,))
+    whole = read(IMPORT_RECORD, blob)[0]
+    drafted, folders = _value_at(whole, ("drafted",)), _value_at(whole, (FOLDERS,))
     if not isinstance(drafted, dict) or not isinstance(drafted.get("containers"), dict):
         return None
     known = folders.items() if isinstance(folders, dict) else ()
-    empty = _at(whole, (EMPTY_PASSWORDS,))
+    empty = _value_at(whole, (EMPTY_PASSWORDS,))
     return {
         **drafted,
         FOLDERS: {name: str(each) for name, each in known},
@@ -93,12 +93,12 @@ def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes
     """
     if previous_draft(blob) is None:
         return blob
-    whole = read(KEPT, blob)[0]
+    whole = read(IMPORT_RECORD, blob)[0]
     for heading in ("containers", "jobs"):
         had, has = section(whole["drafted"], heading), section(current, heading)
         names: dict[str, str] = {}
         pairs = product(had.keys() - {*has, *services}, has.keys() & {*services} - had.keys())
-        for alike, old, new in sorted(((likeness(had[a], has[b]), a, b) for a, b in pairs), reverse=True):
+        for alike, old, new in sorted(((similarity(had[a], has[b]), a, b) for a, b in pairs), reverse=True):
             if alike and old not in names and new not in names.values():
                 names[old] = new
         if names:
@@ -107,22 +107,22 @@ def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes
     return blob
 
 
-def _remembered(blob: bytes, key: str) -> object:
-    return _at(read(KEPT, blob)[0], (key,))
+def _record_field(blob: bytes, key: str) -> object:
+    return _value_at(read(IMPORT_RECORD, blob)[0], (key,))
 
 
 def previous_project(blob: bytes) -> str:
     """Return the project name stored in an import record, or an empty string."""
-    name = _remembered(blob, "project")
+    name = _record_field(blob, "project")
     return name if isinstance(name, str) else ""
 
 
-def why_unread(project: Project, blob: bytes) -> str:
+def missing_env_file(project: Project, blob: bytes) -> str:
     """Describe an environment file in the import record `blob` that no longer exists, or return "".
 
     Without that file, settings would silently revert to their defaults.
     """
-    had = _remembered(blob, _ENV_FILES)
+    had = _record_field(blob, _ENV_FILES)
     for name in had if isinstance(had, list) else ():
         if project.env_files.get(str(name)) is False:
             how = (
@@ -133,58 +133,62 @@ def why_unread(project: Project, blob: bytes) -> str:
     return ""
 
 
-def why_damaged(there: Mapping[str, bytes]) -> str:
+def why_damaged(existing: Mapping[str, bytes]) -> str:
     """Describe a missing or damaged module.yaml or import record, or return an empty string."""
-    if KEPT not in there:
+    if IMPORT_RECORD not in existing:
         return ""
     back = (
         "restore the file from git (either side of a merge conflict works), or remove the module's "
         "directory if it was never committed"
     )
-    if not isinstance(_remembered(there[KEPT], "drafted"), dict):
-        return f"{KEPT} is damaged; {back}"
-    current, refusals = read("module.yaml", there.get("module.yaml", b""))
-    is_module = "module.yaml" in there and (refusals or (current and isinstance(current, dict)))
+    if not isinstance(_record_field(existing[IMPORT_RECORD], "drafted"), dict):
+        return f"{IMPORT_RECORD} is damaged; {back}"
+    current, refusals = read("module.yaml", existing.get("module.yaml", b""))
+    is_module = "module.yaml" in existing and (refusals or (current and isinstance(current, dict)))
     return "" if is_module else f"module.yaml is missing or defines no module; {back}"
 
 
 def initial_files(draft: ModuleDraft) -> dict[str, bytes]:
     """Return the files of a newly imported module, by name."""
-    return {"module.yaml": format_document(draft.module), **draft.files, KEPT: kept(draft)}
+    return {"module.yaml": format_document(draft.module), **draft.files, IMPORT_RECORD: format_record(draft)}
 
 
 def reimport_files(
-    draft: ModuleDraft, there: Mapping[str, bytes]
+    draft: ModuleDraft, existing: Mapping[str, bytes]
 ) -> tuple[dict[str, bytes | None], list[ComposeChange]]:
     """Merge `draft` into the `existing` files, and return the new contents and the list of changes.
 
     None as content deletes a file. Raises UneditableError.
     """
-    before, _ = read(KEPT, there[KEPT])
-    blob = there["module.yaml"]
+    before, _ = read(IMPORT_RECORD, existing[IMPORT_RECORD])
+    blob = existing["module.yaml"]
     current, refusals = read("module.yaml", blob)
     if refusals:  # Otherwise everything would count as edited, and the changes would be recorded as reported.
         raise UneditableError(f"the file is invalid: {refusals[0].message}", refusals)
     changes: list[ComposeChange] = []
     for keys, old, new in _differences(before["drafted"], draft.module):
-        has = _at(current, keys)
+        has = _value_at(current, keys)
         if has == new:
             continue
-        by_hand = has != old or _is_taken_out(current, keys)
+        by_hand = has != old or _is_parent_removed(current, keys)
         # A variable leaves `env` when it turns out to be a secret.
         was = (
-            "plain text" if keys[2:3] == ("env",) and new is _ABSENT and "${" not in str(old) else _shown(old)
+            "plain text"
+            if keys[2:3] == ("env",) and new is _ABSENT and "${" not in str(old)
+            else _format_value(old)
         )
         changes.append(
-            ComposeChange(".".join(keys), by_hand=by_hand, removed=new is _ABSENT, old=was, new=_shown(new))
+            ComposeChange(
+                ".".join(keys), by_hand=by_hand, removed=new is _ABSENT, old=was, new=_format_value(new)
+            )
         )
         if not by_hand:
-            blob = drop(blob, keys) if new is _ABSENT else put_laid_out(blob, keys, new)
+            blob = drop(blob, keys) if new is _ABSENT else put_formatted(blob, keys, new)
     files: dict[str, bytes | None] = {"module.yaml": blob}
     beside = before.get("beside") or {}
-    staying = {name: beside[name] for name in beside.keys() - draft.files if mounts_file(draft.module, name)}
-    for name in sorted({*beside, *draft.files} - staying.keys()):
-        new_file, mine = draft.files.get(name), there.get(name)
+    retained = {name: beside[name] for name in beside.keys() - draft.files if mounts_file(draft.module, name)}
+    for name in sorted({*beside, *draft.files} - retained.keys()):
+        new_file, mine = draft.files.get(name), existing.get(name)
         is_known = new_file is not None and beside.get(name) == sha256(new_file).hexdigest()
         if new_file == mine or (is_known and (mine is not None or not mounts_file(current, name))):
             continue
@@ -192,10 +196,10 @@ def reimport_files(
         changes.append(ComposeChange(name, by_hand=edited, removed=new_file is None))
         if not edited:
             files[name] = new_file
-    return {**files, KEPT: kept(draft, staying)}, changes
+    return {**files, IMPORT_RECORD: format_record(draft, retained)}, changes
 
 
-def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> dict[str, str]:
+def remaining_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> dict[str, str]:
     """Describe each key or file in which the `written` module differs from `draft`.
 
     A partial revert or merge also causes such differences, so every import lists them.
@@ -204,7 +208,7 @@ def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> d
     found = {}
     for keys, drafted, has in _differences(draft.module, module):
         # A value that the user replaced with a reference may be an unrecognised secret.
-        shown = "plain text" if "${" in str(has) and "${" not in str(drafted) else _shown(drafted)
+        shown = "plain text" if "${" in str(has) and "${" not in str(drafted) else _format_value(drafted)
         if drafted is not _ABSENT:
             how = "stays removed" if has is _ABSENT else f"keeps your edit; the imported value is {shown}"
             found[".".join(keys)] = how
@@ -212,17 +216,18 @@ def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> d
     return found | {name: how for name, blob in draft.files.items() if written.get(name) not in (blob, None)}
 
 
-def _is_taken_out(current: Json, keys: Keys) -> bool:
+def _is_parent_removed(current: Json, keys: Keys) -> bool:
     """Return whether the user removed the container, requirement or setting that contains `keys`.
 
     Blocks such as `env` do not count, because they disappear with their last entry.
     """
     return any(
-        keys[end - 1] not in BLOCKS and _at(current, keys[:end]) is _ABSENT for end in range(1, len(keys))
+        keys[end - 1] not in BLOCKS and _value_at(current, keys[:end]) is _ABSENT
+        for end in range(1, len(keys))
     )
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     return "" if value is _ABSENT else json.dumps(value, ensure_ascii=False)
 
 
@@ -236,7 +241,7 @@ def _differences(old: Json, new: Json, keys: Keys = ()) -> Iterator[tuple[Keys, 
             yield (*keys, key), one, other
 
 
-def _at(value: Json, keys: Keys) -> object:
+def _value_at(value: Json, keys: Keys) -> object:
     for key in keys:
         if not isinstance(value, dict) or key not in value:
             return _ABSENT

@@ -19,8 +19,8 @@ from gitmesh.core.model.reference import Ref
 
 _PREFIX = "base64:"
 _PADDING = re.compile(r"={1,2}(?![\w=\0])")
-_ANSWER = "\0"
-_TELLING = 4
+_PLACEHOLDER = "\0"
+_MIN_AFFIX_LENGTH = 4
 """Shorter affixes, as in `${user}:${password}`, occur in passwords by chance."""
 
 
@@ -36,22 +36,22 @@ class SecretAffixes(Struct, frozen=True):
     before: str
     after: str
 
-    def cut(self, value: str) -> str:
+    def strip_from(self, value: str) -> str:
         """Remove the prefix and padding that the module adds from `value`. Raises AmbiguousAffixError."""
         if self.before.endswith(_PREFIX):
             value = value.removeprefix(_PREFIX)
         padding = _PADDING.match(self.after)
         if padding and value.endswith("="):
             if not value.endswith(padding[0]):
-                raise self.twice()
+                raise self.duplicate_error()
             value = value.removesuffix(padding[0])
-        line = f"{self.before}{_ANSWER}{self.after}".strip()
-        is_telling = len("".join(line.replace(_ANSWER, "").split())) >= _TELLING
-        if is_telling and fnmatchcase(value.strip(), glob.escape(line).replace(_ANSWER, "*")):
-            raise self.twice()
+        line = f"{self.before}{_PLACEHOLDER}{self.after}".strip()
+        is_telling = len("".join(line.replace(_PLACEHOLDER, "").split())) >= _MIN_AFFIX_LENGTH
+        if is_telling and fnmatchcase(value.strip(), glob.escape(line).replace(_PLACEHOLDER, "*")):
+            raise self.duplicate_error()
         return value
 
-    def twice(self) -> AmbiguousAffixError:
+    def duplicate_error(self) -> AmbiguousAffixError:
         """Return the error for a value that repeats these affixes."""
         return AmbiguousAffixError(
             f"the value includes the text that {self.file} puts around `{self.read}`, so that text would "
@@ -59,11 +59,11 @@ class SecretAffixes(Struct, frozen=True):
         )
 
 
-def texts_of(mesh: Mesh, secret: str) -> Iterator[SecretAffixes]:
+def find_affixes(mesh: Mesh, secret: str) -> Iterator[SecretAffixes]:
     """Yield the affixes at each use of `module@node.requirement`, even if the module is not assigned yet."""
     module, read = mesh.modules.get(module_of(secret)), Ref(secret.rpartition(".")[2], "value")
     for spot in module.texts if module is not None else ():
-        pieces = [each if isinstance(each, str) else _ANSWER for each in spot.text]
+        pieces = [each if isinstance(each, str) else _PLACEHOLDER for each in spot.text]
         for index in (index for index, each in enumerate(spot.text) if each == read):
             before, after = "".join(pieces[:index]), "".join(pieces[index + 1 :])
             yield SecretAffixes(spot.at.file, read, before.rpartition("\n")[2], after.partition("\n")[0])
@@ -72,7 +72,7 @@ def texts_of(mesh: Mesh, secret: str) -> Iterator[SecretAffixes]:
 def strip_affixes(value: bytes, places: Sequence[SecretAffixes]) -> bytes:
     """Return `value` without the affixes. Raises AmbiguousAffixError if the `places` disagree."""
     text = value.decode("utf-8", "surrogateescape")
-    left = {each.cut(text): each for each in places}
+    left = {each.strip_from(text): each for each in places}
     if len(left) > 1:
-        raise left[min(left, key=len)].twice()
+        raise left[min(left, key=len)].duplicate_error()
     return next(iter(left), text).encode("utf-8", "surrogateescape")

@@ -17,7 +17,7 @@ from gitmesh.composefile.secrets.database_passwords import (
     separate_superuser_passwords,
     with_required_passwords,
 )
-from gitmesh.composefile.secrets.file_variables import with_secrets_named
+from gitmesh.composefile.secrets.file_variables import normalise_file_variables
 from gitmesh.core.model.mesh import Json
 
 
@@ -28,32 +28,35 @@ def classify_secrets(
 
     `before` is the previous import's module, and `handed` names the secrets that an operator now supplies.
     """
-    project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
+    project = replace(
+        project,
+        services={service: normalise_file_variables(each) for service, each in project.services.items()},
+    )
     superusers: set[tuple[str, str]] = set()
     empty_passwords: tuple[str, ...] = ()
-    if not project.runs:
+    if not project.is_running:
         project, empty_passwords = with_required_passwords(project, before)
         superusers = separate_superuser_passwords(project, before, ledger)
-    names = container_names(project.parts)
-    hosts = host_names(project.parts, names)
-    plain = {*hosts, *names.values(), *_plain(project)}
+    names = container_names(project.services)
+    hosts = host_names(project.services, names)
+    plain = {*hosts, *names.values(), *_plain_values(project)}
     secrets = collect_secrets(project, plain, naming, superusers)
     for secret in secrets.by_value.values():
         # A secret that is in use must not become optional because the files no longer set it.
         was = ((before or {}).get("requires") or {}).get(secret.name) or {}
         secret.optional &= was.get("module") != "secret" or bool(was.get("optional"))
-    secrets.made_before = {
+    secrets.generated_before = {
         name
         for name, was in section(before, "requires").items()
         if was.get("module") == "secret" and "source" not in was
     }
-    secrets.handed_since = handed
-    secrets.doubts = find_suspected_secrets(project, plain)
+    secrets.now_supplied = handed
+    secrets.suspects = find_suspected_secrets(project, plain)
     secrets.empty_passwords = empty_passwords
     return project, secrets
 
 
-def _plain(project: Project) -> Iterable[str]:
+def _plain_values(project: Project) -> Iterable[str]:
     """Yield user, database and host names, which also occur in places that are not secret."""
     for variable, setting in project.settings:
         if variable.upper().endswith(("USER", "USERNAME", "DB", "DATABASE", "_NAME", "TYPE", "HOST")):

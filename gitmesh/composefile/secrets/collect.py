@@ -15,40 +15,40 @@ from gitmesh.composefile.common.substrings import SubstringDict
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import (
     END,
-    MARKED,
     UNSET,
+    UNSET_PATTERN,
     ComposeLine,
     ComposeValue,
     Variables,
-    commands,
+    command_words,
     scalars,
     unset_mark,
 )
 from gitmesh.composefile.common.words import (
-    IN_ADDRESS,
     PUBLIC_KEY,
+    URL_CREDENTIAL,
     SecretOrigin,
-    drawn_words,
-    is_others_key,
+    is_common_word,
+    is_external_key,
     is_password,
     is_reference,
     is_scrambled,
     is_secret,
-    is_usual,
     looks_generated,
     may_hold_login,
+    random_words,
     secret_origin,
     words,
 )
-from gitmesh.composefile.read.load import Project, given_value
-from gitmesh.composefile.read.mount_kinds import text_of
+from gitmesh.composefile.read.load import Project, secret_env_value
+from gitmesh.composefile.read.mount_kinds import read_small_text
 from gitmesh.composefile.secrets import patterns
-from gitmesh.composefile.secrets.reused_values import reused_by_others
+from gitmesh.composefile.secrets.reused_values import reused_external_secrets
 from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
 from gitmesh.composefile.secrets.suspected import suspected_secrets
 from gitmesh.core.model.reference import Text, references
 
-_ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
+_ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{URL_CREDENTIAL})(?=@)")
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
 _FIELD = re.compile(r"(?<=[=:|,;])[^\s\"'=:|,;&@]{4,}")
 """A field of a connection string, in any syntax."""
@@ -73,9 +73,9 @@ _WITH_UID = re.compile(
 )
 """An account of that format that is recognisable regardless of its variable."""
 _OUTSIDE = re.compile(r"@(?!127\.)(?P<host>[\w-]+(?:\.[\w-]+)+)")
-_CALLED = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
+_OPTION_NAME = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
 _OPTION = re.compile(
-    rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_CALLED})[= ])[\"']?)"
+    rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_OPTION_NAME})[= ])[\"']?)"
     r"(?P<value>(?!-|:'|=>?\s)[^\s\"'|;&)]+)"
 )
 """The value of a command option or inline variable that is named like a secret."""
@@ -114,262 +114,266 @@ class Secrets:
     used: set[str] = field(default_factory=set)
     in_use: bool = False
     """Whether existing data may depend on the secrets, so that all must keep their values."""
-    doubts: SubstringDict[tuple[str, ComposeLine]] = field(default_factory=SubstringDict)
+    suspects: SubstringDict[tuple[str, ComposeLine]] = field(default_factory=SubstringDict)
     """The values that may be secret, each with its variable and location."""
-    called: str = ""
+    project_names: str = ""
     """The names of the project, its images and its variables, in lower case."""
     variables: Collection[str] = ()
     """The names of all services' environment variables."""
-    made_before: Collection[str] = ()
+    generated_before: Collection[str] = ()
     """The requirements that the previous import let the vault generate."""
-    handed_since: Collection[str] = ()
+    now_supplied: Collection[str] = ()
     """The requirements that the module now takes from an operator, for example after adoption."""
     empty_passwords: tuple[str, ...] = ()
     """The variables whose empty password is replaced by a generated one."""
 
-    def hand_over(self, secret: ComposeSecret, why: str, *, in_doubt: bool = False) -> None:
+    def mark_supplied(self, secret: ComposeSecret, why: str, *, is_suspected: bool = False) -> None:
         """Make a secret operator-supplied so that it keeps its value.
 
         Secrets generated since the previous import are exempt, because a server may have stored them.
         """
-        if secret.kind is SecretOrigin.MADE and secret.name not in self.made_before:
-            secret.kind, secret.why_handed, secret.in_doubt = SecretOrigin.HANDED, why, in_doubt
+        if secret.kind is SecretOrigin.MADE and secret.name not in self.generated_before:
+            secret.kind, secret.why_supplied, secret.is_suspected = SecretOrigin.HANDED, why, is_suspected
 
     def add(
-        self, variable: str, value: str, at: ComposeLine, who: SecretOrigin | None = None
+        self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin | None = None
     ) -> ComposeSecret:
         """Register `value` under `variable` and return its secret.
 
         If variables with the same value disagree on its origin, it is generated: a key that the project holds
         on both sides is not external.
         """
-        is_given = self.in_use or patterns.cannot_be_drawn(value)
-        maker = who or secret_origin(variable)
-        who = SecretOrigin.HANDED if is_given else maker
+        is_given = self.in_use or patterns.cannot_be_generated(value)
+        issuer = origin or secret_origin(variable)
+        origin = SecretOrigin.HANDED if is_given else issuer
         found = self.by_value.get(value)
         if found is None:
-            name = self.naming.new(unset_variable(value) or variable)
+            name = self.naming.allocate(unset_variable(value) or variable)
             self.names.add(name)
-            found = self.by_value[value] = self.by_name[name] = ComposeSecret(name, variable, value, who, at)
-        elif who is SecretOrigin.MADE:
-            found.kind = who
+            found = self.by_value[value] = self.by_name[name] = ComposeSecret(
+                name, variable, value, origin, at
+            )
+        elif origin is SecretOrigin.MADE:
+            found.kind = origin
         found.aliases.add(variable)
-        found.is_own |= maker is SecretOrigin.MADE
+        found.is_own |= issuer is SecretOrigin.MADE
         return found
 
-    def known_or_added(
-        self, variable: str, value: str, at: ComposeLine, who: SecretOrigin | None = None
+    def get_or_add(
+        self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin | None = None
     ) -> ComposeSecret:
         """Return the existing secret for `value` unchanged, or add one."""
-        return self.by_value.get(value) or self.add(variable, value, at, who)
+        return self.by_value.get(value) or self.add(variable, value, at, origin)
 
-    def apart(self, variable: str, value: str) -> ComposeSecret | None:
+    def get_separate(self, variable: str, value: str) -> ComposeSecret | None:
         """Return the variable's own secret, if it was separated from another secret with the same value."""
         return self.by_value.get(f"{END}{variable}{END}{value}")
 
-    def add_apart(self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin) -> None:
+    def add_separate(self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin) -> None:
         """Register a secret that belongs only to `variable`. Other texts are not searched for it."""
-        if self.apart(variable, value) is None:
-            name = self.naming.new(variable)
+        if self.get_separate(variable, value) is None:
+            name = self.naming.allocate(variable)
             self.names.add(name)
             secret = ComposeSecret(name, variable, value, origin, at, aliases={variable})
             secret.is_own = origin is SecretOrigin.MADE
             self.by_value[f"{END}{variable}{END}{value}"] = self.by_name[name] = secret
 
-    def read(self, secret: ComposeSecret) -> Text:
+    def reference(self, secret: ComposeSecret) -> Text:
         """Mark `secret` as used, and return the text that replaces its value."""
         self.used.add(secret.name)
         return secret.text
 
-    def refers(self, value: str, text: str) -> bool:
+    def is_variable(self, value: str, text: str) -> bool:
         """Return whether `value`, found in a password position of `text`, is a variable reference."""
         return is_reference(value, text, self.variables)
 
-    def maker(self, login: re.Match[str]) -> SecretOrigin | None:
+    def login_origin(self, login: re.Match[str]) -> SecretOrigin | None:
         """Return HANDED if a login is for an external host, which cannot learn a new password, else None."""
         outside = _OUTSIDE.match(login.string, login.end())
         return SecretOrigin.HANDED if outside and outside["host"] not in self.plain else None
 
-    def keep(self, text: str) -> None:
+    def keep_values_in(self, text: str) -> None:
         """Make the secrets that occur in `text` operator-supplied, because `text` is not rewritten."""
         for value in self.by_value.keys_in(text):
             if re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
                 self.by_value[value].kind = SecretOrigin.HANDED
 
-    def without_words(self, text: Text, shortest: int) -> Text:
+    def replace_words(self, text: Text, shortest: int) -> Text:
         """Replace standalone alphabetic passwords of at least `shortest` letters.
 
         Words with another meaning in the project are kept; they are only recognised by position.
         """
-        for known in self._known_in(text):
-            if known.isalpha() and len(known) >= shortest and self._means_nothing_else(known):
-                text = self._without(text, known, r"[^\s\"';]")
+        for known in self._known_values_in(text):
+            if known.isalpha() and len(known) >= shortest and self._is_unambiguous(known):
+                text = self._replace_known(text, known, r"[^\s\"';]")
         return text
 
-    def _known_in(self, text: Text) -> list[str]:
+    def _known_values_in(self, text: Text) -> list[str]:
         return self.by_value.keys_in("\0".join(each for each in text if isinstance(each, str)))
 
-    def _means_nothing_else(self, known: str) -> bool:
+    def _is_unambiguous(self, known: str) -> bool:
         """Return whether a secret value is neither a common word nor a name in the project."""
-        return known not in self.plain and not is_usual(known) and known.lower() not in self.called
+        return (
+            known not in self.plain and not is_common_word(known) and known.lower() not in self.project_names
+        )
 
-    def _in_login(self, found: re.Match[str]) -> Text | None:
+    def _replace_login_field(self, found: re.Match[str]) -> Text | None:
         secret = self.by_value.get(found[0])
-        return self.read(secret) if secret and self._means_nothing_else(found[0]) else None
+        return self.reference(secret) if secret and self._is_unambiguous(found[0]) else None
 
-    def hidden(self, value: ComposeValue, variables: Variables = _NONE, variable: str = "") -> Text:
+    def replace_all(self, value: ComposeValue, variables: Variables = _NONE, variable: str = "") -> Text:
         """Return the text of `value` with references for all known secrets and all that patterns find."""
         at = value.at
         own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
         text: Text = (value.text,)
-        for known in sorted(self._known_in(text), key=len, reverse=True):
+        for known in sorted(self._known_values_in(text), key=len, reverse=True):
             # The patterns below would split this value and leave part of it in plain text.
             if _DELIMITER.search(known) and (known in own or self._is_distinctive(known)):
-                text = self._without(text, known)
+                text = self._replace_known(text, known)
         for name, pattern in patterns.ISSUED:
-            text = replace_matches(text, pattern, partial(self._issued, name, at))
+            text = replace_matches(text, pattern, partial(self._replace_issued, name, at))
         for pattern in (_ADDRESS, *patterns.LOGINS):
-            text = replace_matches(text, pattern, lambda found: self._behind(found, "password", at))
+            text = replace_matches(text, pattern, lambda found: self._replace_match(found, "password", at))
         if words(variable) & _LOGINS:
-            text = replace_matches(text, _LOGIN, lambda found: self._behind(found, variable, at))
+            text = replace_matches(text, _LOGIN, lambda found: self._replace_match(found, variable, at))
         if words(variable) & {"USER", "USERS"} or _WITH_UID.fullmatch(value.text):
-            text = replace_matches(text, _ACCOUNT, partial(self._issued, "password", at))
+            text = replace_matches(text, _ACCOUNT, partial(self._replace_issued, "password", at))
         if variable:
-            text = replace_matches(text, _MEMBER, lambda found: self._member(found, variable, at))
-        for pattern in patterns.SEVERAL:
-            text = replace_matches(text, pattern, partial(self._several, at))
-        for pattern in patterns.WHOLE:
-            text = replace_matches(text, pattern, partial(self._setting, variable, at))
-        text = replace_matches(text, _OPTION, lambda found: self._option(found, at))
-        for known in sorted(self._known_in(text), key=len, reverse=True):
+            text = replace_matches(text, _MEMBER, lambda found: self._replace_member(found, variable, at))
+        for pattern in patterns.BLOCK_SETTINGS:
+            text = replace_matches(text, pattern, partial(self._replace_block, at))
+        for pattern in patterns.DELIMITED_SETTINGS:
+            text = replace_matches(text, pattern, partial(self._replace_setting, variable, at))
+        text = replace_matches(text, _OPTION, lambda found: self._replace_option(found, at))
+        for known in sorted(self._known_values_in(text), key=len, reverse=True):
             if known in own or self._is_distinctive(known):
-                text = self._without(text, known)
+                text = self._replace_known(text, known)
         if variable and any(each in self.plain for each in re.findall(r"[\w.-]+", value.text)):
             # Next to a host or user, even a short match is the password, whatever its field's name.
-            text = replace_matches(text, _FIELD, self._in_login)
-        for pattern in patterns.WORDS:
-            text = replace_matches(text, pattern, partial(self._setting, variable, at))
-        for doubted in sorted(self.doubts.keys_in(value.text), key=len, reverse=True):
+            text = replace_matches(text, _FIELD, self._replace_login_field)
+        for pattern in patterns.WORD_SETTINGS:
+            text = replace_matches(text, pattern, partial(self._replace_setting, variable, at))
+        for doubted in sorted(self.suspects.keys_in(value.text), key=len, reverse=True):
             # Replace the whole value first, or only its random-looking part would be removed.
-            if _has_drawn_stretch(doubted):
-                text = replace_matches(text, re.compile(re.escape(doubted)), self._in_doubt)
-        text = self._without_drawn(text, _SCRAMBLED, variable, at)
-        return self.without_sure(text, at)
+            if _has_random_part(doubted):
+                text = replace_matches(text, re.compile(re.escape(doubted)), self._replace_suspect)
+        text = self._replace_random(text, _SCRAMBLED, variable, at)
+        return self.replace_certain(text, at)
 
-    def is_sure(self, value: str) -> bool:
+    def is_certain(self, value: str) -> bool:
         """Return whether `value` is secret in any context, because it is known or has a secret's format."""
         if value in self.by_value and self._is_distinctive(value):
             return True
         forms = (
-            MARKED,
+            UNSET_PATTERN,
             *(each for name, each in patterns.ISSUED if name in ("password-hash", "token")),
         )
-        is_drawn = _SCRAMBLED.fullmatch(value) and _has_drawn_stretch(value)
-        return bool(is_drawn) or looks_generated(value) or any(each.fullmatch(value) for each in forms)
+        is_random = _SCRAMBLED.fullmatch(value) and _has_random_part(value)
+        return bool(is_random) or looks_generated(value) or any(each.fullmatch(value) for each in forms)
 
-    def without_sure(self, text: Text, at: ComposeLine) -> Text:
+    def replace_certain(self, text: Text, at: ComposeLine) -> Text:
         """Replace the known and the clearly random values in `text`."""
-        for known in sorted(filter(self._is_distinctive, self._known_in(text)), key=len, reverse=True):
-            text = self._without(text, known)
-        return self._without_drawn(self.without_words(text, 8), _TOKEN, "", at)
+        for known in sorted(filter(self._is_distinctive, self._known_values_in(text)), key=len, reverse=True):
+            text = self._replace_known(text, known)
+        return self._replace_random(self.replace_words(text, 8), _TOKEN, "", at)
 
-    def without_doubts(self, text: Text, of: ComposeValue) -> Text:
+    def replace_suspects(self, text: Text, original: ComposeValue) -> Text:
         """Replace suspected secrets in `text`, which is the partly rewritten `original`.
 
         This runs late, because a value in which something else was replaced cannot be supplied unchanged.
         """
-        for value in sorted(self.doubts.keys_in(of.text), key=len, reverse=True):
-            is_own = value == of.text or any(value in each for _, each in of.apart)
+        for value in sorted(self.suspects.keys_in(original.text), key=len, reverse=True):
+            is_own = value == original.text or any(value in each for _, each in original.from_env_files)
             if is_own or self._is_distinctive(value):
-                text = replace_matches(text, re.compile(re.escape(value)), self._in_doubt)
+                text = replace_matches(text, re.compile(re.escape(value)), self._replace_suspect)
         return text
 
-    def without_drawn(self, text: Text, variable: str, at: ComposeLine) -> Text:
+    def replace_random_words(self, text: Text, variable: str, at: ComposeLine) -> Text:
         """Replace every remaining word that may be random with a suspected secret, as a last resort."""
-        for word in drawn_words(" ".join(each for each in text if isinstance(each, str))):
-            self.doubts.setdefault(word, (variable or "token", at))
-            text = replace_matches(text, re.compile(re.escape(word)), self._in_doubt)
+        for word in random_words(" ".join(each for each in text if isinstance(each, str))):
+            self.suspects.setdefault(word, (variable or "token", at))
+            text = replace_matches(text, re.compile(re.escape(word)), self._replace_suspect)
         return text
 
-    def _in_doubt(self, found: re.Match[str]) -> Text:
+    def _replace_suspect(self, found: re.Match[str]) -> Text:
         if (value := found[0]) not in self.by_value:
-            variable, at = self.doubts[value]
-            self.add(variable, value, at, SecretOrigin.HANDED).in_doubt = True
-        return self.read(self.by_value[value])
+            variable, at = self.suspects[value]
+            self.add(variable, value, at, SecretOrigin.HANDED).is_suspected = True
+        return self.reference(self.by_value[value])
 
-    def _without(self, text: Text, known: str, joins: str = "[A-Za-z0-9]") -> Text:
+    def _replace_known(self, text: Text, known: str, joins: str = "[A-Za-z0-9]") -> Text:
         """Replace the secret `known`, except next to a character that matches `joins`."""
         pattern = re.compile(rf"(?<!{joins}){re.escape(known)}(?!{joins})")
-        return replace_matches(text, pattern, lambda _: self.read(self.by_value[known]))
+        return replace_matches(text, pattern, lambda _: self.reference(self.by_value[known]))
 
-    def _behind(self, found: re.Match[str], name: str, at: ComposeLine) -> Text | None:
+    def _replace_match(self, found: re.Match[str], name: str, at: ComposeLine) -> Text | None:
         """Return the match with its value replaced by a secret called `name`, or None for a variable."""
-        if self.refers(found["value"], found.string):
+        if self.is_variable(found["value"], found.string):
             return None
-        secret = self.known_or_added(name, found["value"], at, self.maker(found))
+        secret = self.get_or_add(name, found["value"], at, self.login_origin(found))
         secret.is_login |= is_password(name) or found.re is _LOGIN
-        return (found["head"], *self.read(secret))
+        return (found["head"], *self.reference(secret))
 
-    def _member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:
+    def _replace_member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:
         """Replace a secret in a key-value match. An operator supplies new ones, as most are external."""
         name, value = found["name"], found["value"]
         if name == "key" or not is_secret(name, value):
             return None
-        secret = self.known_or_added(f"{variable}_{name}".lstrip("_"), value, at, SecretOrigin.HANDED)
-        return (found["head"], *self.read(secret))
+        secret = self.get_or_add(f"{variable}_{name}".lstrip("_"), value, at, SecretOrigin.HANDED)
+        return (found["head"], *self.reference(secret))
 
-    def _issued(self, name: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
+    def _replace_issued(self, name: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
         """Return the match with an operator-supplied secret as its value, or None for a variable."""
-        refers = any(self.refers(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
+        refers = any(self.is_variable(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
         if UNSET in found["value"] or (found["head"] and refers):
             return None
-        return (found["head"], *self.read(self.add(name, found["value"], at, SecretOrigin.HANDED)))
+        return (found["head"], *self.reference(self.add(name, found["value"], at, SecretOrigin.HANDED)))
 
-    def _is_written_out(self, name: str, value: str, text: str) -> bool:
+    def _is_literal_secret(self, name: str, value: str, text: str) -> bool:
         """Return whether a setting's `value` in `text` is a secret rather than a placeholder."""
-        is_variable = UNSET in value or self.refers(value, text)
+        is_variable = UNSET in value or self.is_variable(value, text)
         return not is_variable and patterns.is_setting_secret(name, value)
 
-    def _setting(self, variable: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
+    def _replace_setting(self, variable: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
         name, value = found["name"], found["value"]
-        if not self._is_written_out(name, value, found.string):
+        if not self._is_literal_secret(name, value, found.string):
             return None
         if variable or looks_generated(value):
-            return self._member(found, variable, at)
-        return self._behind(found, name, at)
+            return self._replace_member(found, variable, at)
+        return self._replace_match(found, name, at)
 
-    def _several(self, at: ComposeLine, found: re.Match[str]) -> Text | None:
+    def _replace_block(self, at: ComposeLine, found: re.Match[str]) -> Text | None:
         """Replace each item of a matched list, or a whole text block or byte array, with a secret."""
         name, value = found["name"], found["value"]
 
         def handed(text: str) -> Text | None:
             single = re.sub("(?<!s)s$", "", name)
-            if not self._is_written_out(single, text, found.string):
+            if not self._is_literal_secret(single, text, found.string):
                 return None
             if text not in self.by_value:
                 # A list could also hold the names of secrets.
-                self.add(name, text, at, SecretOrigin.HANDED).in_doubt = True
-            return self.read(self.by_value[text])
+                self.add(name, text, at, SecretOrigin.HANDED).is_suspected = True
+            return self.reference(self.by_value[text])
 
         is_list = "[" in found["head"] or value.startswith(("- ", '"', "'"))
         if is_list and not patterns.BYTES.fullmatch(value):
             return found["head"], *replace_matches((value,), patterns.ITEM, lambda item: handed(item[0]))
         return found["head"], *(handed(value) or (value,))
 
-    def _option(self, found: re.Match[str], at: ComposeLine) -> Text | None:
+    def _replace_option(self, found: re.Match[str], at: ComposeLine) -> Text | None:
         """Replace an option's secret value. After `-p`, which may take a port, only known secrets count."""
         known = found["value"] in self.by_value
         is_named = found["name"] and not patterns.SQL_WORD.fullmatch(found["value"])
-        return self._behind(found, found["name"] or "password", at) if known or is_named else None
+        return self._replace_match(found, found["name"] or "password", at) if known or is_named else None
 
-    def _without_drawn(self, text: Text, word: re.Pattern[str], variable: str, at: ComposeLine) -> Text:
+    def _replace_random(self, text: Text, word: re.Pattern[str], variable: str, at: ComposeLine) -> Text:
         """Replace random-looking matches of `word` with supplied secrets, as their origin is
         unknown."""
 
         def handed(found: re.Match[str]) -> Text | None:
-            if found["public"] or not _has_drawn_stretch(found[0]):
+            if found["public"] or not _has_random_part(found[0]):
                 return None
-            return self.read(self.add(variable or "token", found[0], at, SecretOrigin.HANDED))
+            return self.reference(self.add(variable or "token", found[0], at, SecretOrigin.HANDED))
 
         return replace_matches(text, re.compile(f"(?P<public>{PUBLIC_KEY})|{word.pattern}"), handed)
 
@@ -378,14 +382,14 @@ class Secrets:
         distinct = len(value) >= 12 or (len(value) >= 6 and not value.isalpha() and not value.isdigit())
         return distinct and value not in self.plain
 
-    def written_in(self, blob: bytes) -> str:
+    def find_leak(self, blob: bytes) -> str:
         """Return the source location of a secret whose value occurs in `blob`, or an empty string."""
         secrets = self.by_value.values()
         present = set(
             SubstringDict((each.value, None) for each in secrets).keys_in(blob.decode(errors="replace"))
         )
         for each in (each for each in secrets if each.value in present):
-            is_sure = not each.in_doubt and self._is_distinctive(each.value) and UNSET not in each.value
+            is_sure = not each.is_suspected and self._is_distinctive(each.value) and UNSET not in each.value
             whole = rb"(?<![A-Za-z0-9])%s(?![A-Za-z0-9])" % re.escape(each.value.encode())
             if is_sure and re.search(whole, blob):
                 return str(each.at)
@@ -399,7 +403,7 @@ class Secrets:
         return text
 
 
-def _has_drawn_stretch(text: str) -> bool:
+def _has_random_part(text: str) -> bool:
     return is_scrambled(text) or any(map(looks_generated, _TOKEN.findall(text)))
 
 
@@ -411,7 +415,7 @@ def _is_unset_address(variable: str, value: str) -> bool:
 
 def holds_password(text: str) -> bool:
     """Return whether an import would recognise part of `text` as a secret by its format."""
-    return any(references(Secrets().hidden(ComposeValue(text, ComposeLine("", 1)), variable="value")))
+    return any(references(Secrets().replace_all(ComposeValue(text, ComposeLine("", 1)), variable="value")))
 
 
 def collect_secrets(
@@ -424,24 +428,26 @@ def collect_secrets(
 
     Each (variable, value) in `separate` gets its own generated secret.
     """
-    parts, variables = project.parts, project.variables
-    found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
+    services, variables = project.services, project.variables
+    found = Secrets(
+        plain, naming, in_use=project.is_running, project_names=" ".join(_project_names(project)).lower()
+    )
     found.variables = {name for name, _ in project.settings}
-    reused = set() if project.runs else reused_by_others(project)
-    for part in parts.values():
-        for variable, value in part.under("environment").items():
+    reused = set() if project.is_running else reused_external_secrets(project)
+    for service in services.values():
+        for variable, value in service.under("environment").items():
             if (variable, value.text) in separate:
-                found.add_apart(variable, value.text, value.at, SecretOrigin.MADE)
+                found.add_separate(variable, value.text, value.at, SecretOrigin.MADE)
             elif (variable, value.text) in reused and UNSET not in value.text:
-                found.add_apart(variable, value.text, value.at, SecretOrigin.HANDED)
+                found.add_separate(variable, value.text, value.at, SecretOrigin.HANDED)
             elif _is_unset_address(variable, value.text):
                 found.add(variable, value.text, value.at, SecretOrigin.HANDED)
             elif "://" not in value.text and (is_secret(variable, value.text) or looks_generated(value.text)):
                 found.add(variable, value.text, value.at)
             for inner in _ADDRESS.finditer(value.text):
-                if not found.refers(inner["value"], value.text):
+                if not found.is_variable(inner["value"], value.text):
                     found.add(unset_variable(inner["value"]) or variable, inner["value"], value.at)
-        for value in (*part.under("environment").values(), *commands(part, "healthcheck")):
+        for value in (*service.under("environment").values(), *command_words(service, "healthcheck")):
             for each in value.variables:
                 text = variables.get(each, "")
                 if text != value.text and (is_secret(each, text) or looks_generated(text)):
@@ -449,19 +455,19 @@ def collect_secrets(
     for name, text in variables.items():
         if is_secret(name, text) and text in found.by_value and (name, text) not in separate:
             found.by_value[text].variable = name
-    everywhere = "\n".join(each.text for part in parts.values() for each in scalars(part))
+    everywhere = "\n".join(each.text for service in services.values() for each in scalars(service))
     settings = project.settings
-    needed = {value.text for name, value in settings if value.insists or _STARTS_SERVER.fullmatch(name)}
+    needed = {value.text for name, value in settings if value.required or _STARTS_SERVER.fullmatch(name)}
     needed |= {unset_mark(name) for name in project.sections.get("secrets", {})}
     receivers, embedded = _receivers(found, project), _embedded_values(found, project)
     ours = project.own_names
-    outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
+    outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.login_origin(each)}
     # A module cannot percent-encode a secret, so both forms keep their values.
     encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
     for secret in found.by_value.values():
         secret.has_two_forms = secret.value in (*encoded, *map(unquote, encoded))
         secret.images = set(receivers.get(secret.value, {}).values())
-        is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
+        is_issued = UNSET not in secret.value and all(is_external_key(each, ours) for each in secret.aliases)
         is_reused = any((each, secret.value) in reused for each in secret.aliases)
         halves = {each.replace("SECRET_KEY", "PUBLIC_KEY") for each in secret.aliases} - secret.aliases
         is_address = any(_is_unset_address(each, secret.value) for each in secret.aliases)
@@ -471,7 +477,7 @@ def collect_secrets(
             secret.kind = SecretOrigin.HANDED
         may_lack = secret.is_unset and secret.value not in needed
         secret.optional = may_lack and secret.value not in embedded
-    _join_files(found, project)
+    _add_secret_files(found, project)
     return found
 
 
@@ -479,16 +485,16 @@ def _receivers(secrets: Secrets, project: Project) -> dict[str, dict[ComposeLine
     """Map each secret to the lines that contain it, each with the first image that receives the line. A line
     shared through an `env_file` or an anchor does not show that several images read the secret."""
     found: dict[str, dict[ComposeLine, str]] = {}
-    for part in project.parts.values():
-        for each in scalars(part) if "image" in part.map else ():
+    for service in project.services.values():
+        for each in scalars(service) if "image" in service.map else ():
             for value in secrets.by_value.keys_in(each.text):
-                found.setdefault(value, {}).setdefault(each.at, part.text_at("image"))
+                found.setdefault(value, {}).setdefault(each.at, service.text_at("image"))
     return found
 
 
 def _embedded_values(secrets: Secrets, project: Project) -> set[str]:
     """Return the secrets that occur other than as the whole value of an environment variable."""
-    texts = Counter(each.text for part in project.parts.values() for each in scalars(part))
+    texts = Counter(each.text for service in project.services.values() for each in scalars(service))
     variables = Counter(value.text for _, value in project.settings)
     return {
         value
@@ -498,14 +504,14 @@ def _embedded_values(secrets: Secrets, project: Project) -> set[str]:
     }
 
 
-def _names(project: Project) -> Iterator[str]:
+def _project_names(project: Project) -> Iterator[str]:
     yield project.name
-    for part in project.parts.values():
-        yield from part.under("environment")
-        yield part.text_at("image")
+    for service in project.services.values():
+        yield from service.under("environment")
+        yield service.text_at("image")
 
 
-def _join_files(found: Secrets, project: Project) -> None:
+def _add_secret_files(found: Secrets, project: Project) -> None:
     """Link each Compose secret to the other occurrences of its content.
 
     A secret used as a user name or other setting is operator-supplied, since nothing would know a new value.
@@ -513,13 +519,13 @@ def _join_files(found: Secrets, project: Project) -> None:
     read = {each.text for _, each in project.settings}
     for name, entry in project.sections.get("secrets", {}).items():
         file, mark = Path(entry.text_at("file")), unset_mark(name)
-        value = (text_of(file) or "").strip() if file.is_file() else given_value(project, entry)
+        value = (read_small_text(file) or "").strip() if file.is_file() else secret_env_value(project, entry)
         if mark in read and mark not in found.by_value:
             found.add(name, mark, entry.at, None if is_secret(name, "x") else SecretOrigin.HANDED)
         if value and value not in found.plain:
-            secret = found.by_value.get(value) or found.known_or_added(name, mark, entry.at)
+            secret = found.by_value.get(value) or found.get_or_add(name, mark, entry.at)
             secret.optional, secret.content = False, value
-            if patterns.cannot_be_drawn(value):
+            if patterns.cannot_be_generated(value):
                 secret.kind = SecretOrigin.HANDED
             found.by_value[value] = found.by_value[mark] = secret
 
@@ -528,15 +534,17 @@ def find_suspected_secrets(
     project: Project, plain: Collection[str]
 ) -> SubstringDict[tuple[str, ComposeLine]]:
     """Return the values that may be secret, each with its variable and location."""
-    parts = project.parts.values()
-    images = (part.map["image"] for part in parts if "image" in part.map)
-    plain = {*plain, project.name, *(text for image in images for _, text in image.apart)}
-    settings = project.settings + [("", each) for part in parts for each in commands(part, "healthcheck")]
+    services = project.services.values()
+    images = (service.map["image"] for service in services if "image" in service.map)
+    plain = {*plain, project.name, *(text for image in images for _, text in image.from_env_files)}
+    settings = project.settings + [
+        ("", each) for service in services for each in command_words(service, "healthcheck")
+    ]
     configs = project.sections.get("configs", {}).values()
     settings += [("", each.map["content"]) for each in configs if "content" in each.map]
     found: SubstringDict[tuple[str, ComposeLine]] = SubstringDict()
     for variable, value in settings:
-        for name, text in value.apart or ([(variable, value.text)] if variable else []):
-            for each in suspected_secrets(name, text, plain, is_apart=bool(value.apart)):
+        for name, text in value.from_env_files or ([(variable, value.text)] if variable else []):
+            for each in suspected_secrets(name, text, plain, from_env_file=bool(value.from_env_files)):
                 found.setdefault(each, (name, value.at))
     return found

@@ -15,17 +15,17 @@ from gitmesh.composefile.common.value import UNSET, ComposeValue, scalars, unset
 from gitmesh.composefile.common.variable_stems import Stems, stem
 from gitmesh.composefile.common.words import (
     any_of,
-    holds_host,
     holds_user,
     is_password,
     is_secret,
+    may_hold_host,
     to_module_name,
     words,
 )
 from gitmesh.composefile.read.load import Project
-from gitmesh.composefile.read.mount_index import mounts_of
+from gitmesh.composefile.read.mount_index import index_mounts
 from gitmesh.composefile.read.mounted_texts import mounted_texts
-from gitmesh.composefile.secrets.reused_values import OF_SERVER
+from gitmesh.composefile.secrets.reused_values import DATABASE_WORD
 from gitmesh.core.model.mesh import Json
 
 _SUPERUSERS = {
@@ -36,16 +36,16 @@ _SUPERUSERS = {
 """The variables that set a superuser's password, each with the default name of that user."""
 _ACCOUNTS = ("MYSQL_PASSWORD", "MARIADB_PASSWORD", *_SUPERUSERS)
 _PASSWORDLESS = re.compile(r"\w+_HOST_AUTH_METHOD=trust|\w*ALLOW_EMPTY\w*=.+")
-_OF_CLIENT = ("PGPASSWORD", "MYSQL_PWD")
+_CLIENT_PASSWORDS = ("PGPASSWORD", "MYSQL_PWD")
 """Client programs in the server's container read these, so they do not define an account."""
 
 
 def with_required_passwords(project: Project, before: Json) -> tuple[Project, tuple[str, ...]]:
     """Mark the empty passwords that a database cannot be initialised with as unset, in the server and in its
     clients, so that the vault generates them. Also return the names of those variables."""
-    parts, marks = dict(project.parts), set()
+    services, marks = dict(project.services), set()
     generated: set[str] = set()
-    for server, service in project.parts.items():
+    for server, service in project.services.items():
         passwords = {}
         for variable in _empty_passwords(service):
             if _was_erased(before, server, variable):
@@ -55,12 +55,12 @@ def with_required_passwords(project: Project, before: Json) -> tuple[Project, tu
             marks.add(mark)
             passwords[variable] = mark
         if passwords:
-            parts[server] = _with_variables(parts[server], passwords)
+            services[server] = _with_variables(services[server], passwords)
             hosts = _hosts_pattern(project, server)
-            for name in parts.keys() - {server}:
-                filled = _client_passwords(parts[name], server, service, hosts, passwords)
-                parts[name] = _with_variables(parts[name], dict(filled))
-    return replace(project, parts=parts), tuple(sorted(generated))
+            for name in services.keys() - {server}:
+                filled = _client_passwords(services[name], server, service, hosts, passwords)
+                services[name] = _with_variables(services[name], dict(filled))
+    return replace(project, services=services), tuple(sorted(generated))
 
 
 def _was_erased(before: Json, server: str, variable: str) -> bool:
@@ -98,8 +98,8 @@ def _user_of(server: ComposeValue, password: str) -> str:
 
 def _hosts_pattern(project: Project, server: str) -> str:
     """Return a regular expression for any host name of `server`."""
-    names = container_names(project.parts)
-    hosts = (host for host, name in host_names(project.parts, names).items() if name == names[server])
+    names = container_names(project.services)
+    hosts = (host for host, name in host_names(project.services, names).items() if name == names[server])
     return rf"(?<![\w.-]){any_of(hosts)}(?![\w.-]|://)"
 
 
@@ -109,15 +109,17 @@ def _client_passwords(
     """Yield the variables in which `client` has an empty password for the server `name`, with new values."""
     variables = client.under("environment")
     by_user = {_user_of(server, variable): mark for variable, mark in passwords.items()}
-    addresses = [key for key, each in variables.items() if holds_host(key) and re.search(hosts, each.text)]
+    addresses = [key for key, each in variables.items() if may_hold_host(key) and re.search(hosts, each.text)]
     stems = Stems(variables, addresses)
     is_client = addresses or name in client.under("depends_on")
     login = re.compile(rf"(?:^|(?<=://))({any_of(by_user)}):?(?=@(?:tcp\()?{hosts})")
     for key, value in variables.items():
         if login.search(value.text):
             yield key, login.sub(lambda found: f"{found[1]}:{by_user[found[1]]}", value.text)
-        elif is_client and not value.text and is_password(key) and not stems.is_others(key):
-            if not stems.is_ours(key) and (not OF_SERVER.search(key) or words(key) & {"REDIS", "VALKEY"}):
+        elif is_client and not value.text and is_password(key) and not stems.is_for_other_server(key):
+            if not stems.is_for_server(key) and (
+                not DATABASE_WORD.search(key) or words(key) & {"REDIS", "VALKEY"}
+            ):
                 continue
             user = next(
                 (
@@ -135,28 +137,31 @@ def _with_variables(service: ComposeValue, texts: Mapping[str, str]) -> ComposeV
     if not texts:
         return service
     environment = service.map["environment"]
-    changed = {name: environment.map[name].of(text) for name, text in texts.items()}
-    return service.of({**service.map, "environment": environment.of({**environment.map, **changed})})
+    changed = {name: environment.map[name].with_content(text) for name, text in texts.items()}
+    return service.with_content(
+        {**service.map, "environment": environment.with_content({**environment.map, **changed})}
+    )
 
 
 def separate_superuser_passwords(project: Project, before: Json, ledger: Ledger) -> set[tuple[str, str]]:
     """Return the variables, with their values, that set a superuser's password and need their own secret
     because an unrelated password has the same value. Ask instead if separating them could break a login."""
     holders: dict[str, list[tuple[str, str, ComposeValue]]] = {}
-    for part, service in project.parts.items():
+    for service_name, service in project.services.items():
         for name, value in service.under("environment").items():
             if UNSET not in value.text and is_secret(name, value.text):
-                holders.setdefault(value.text, []).append((part, name, value))
+                holders.setdefault(value.text, []).append((service_name, name, value))
     separate, shared = set(), set()
     for text, places in holders.items():
         for server, variable, value in places:
-            if variable not in _SUPERUSERS or not is_store(project.parts[server]):
+            if variable not in _SUPERUSERS or not is_store(project.services[server]):
                 continue
             unrelated = [
                 name
-                for part, name, each in places
-                if name not in (*_SUPERUSERS, *_OF_CLIENT) and not _has_same_source(each, value)
-                if part == server or not OF_SERVER.search(name)
+                for service_name, name, each in places
+                if name not in (*_SUPERUSERS, *_CLIENT_PASSWORDS)
+                and not _share_interpolated_variable(each, value)
+                if service_name == server or not DATABASE_WORD.search(name)
             ]
             if not unrelated:
                 shared.add((variable, text))
@@ -172,7 +177,7 @@ def separate_superuser_passwords(project: Project, before: Json, ledger: Ledger)
     return separate - shared
 
 
-def _has_same_source(one: ComposeValue, other: ComposeValue) -> bool:
+def _share_interpolated_variable(one: ComposeValue, other: ComposeValue) -> bool:
     return not set(one.variables).isdisjoint(other.variables)
 
 
@@ -188,17 +193,17 @@ def _was_shared(before: Json, variable: str) -> bool:
 
 def _may_need_superuser(project: Project, server: str, variable: str) -> bool:
     """Return whether any other occurrence of the value of `variable` may be a login as the superuser."""
-    service, mounts = project.parts[server], mounts_of(project)
+    service, mounts = project.services[server], index_mounts(project)
     own = service.under("environment")
     password, superuser, hosts = own[variable], _user_of(service, variable), _hosts_pattern(project, server)
     accounts = [name for name, each in own.items() if each.text == password.text and name != variable]
     users = {
         each.text for name, each in own.items() if holds_user(name) and stem(name) in map(stem, accounts)
     }
-    if superuser in users or any(each in (*_OF_CLIENT, *_SUPERUSERS) for each in accounts):
+    if superuser in users or any(each in (*_CLIENT_PASSWORDS, *_SUPERUSERS) for each in accounts):
         return True
     other_login = re.compile(rf"://{any_of(users)}:{re.escape(password.text)}@")
-    for part, client in project.parts.items():
+    for service_name, client in project.services.items():
         variables = client.under("environment")
         whole = {
             name: each
@@ -212,7 +217,9 @@ def _may_need_superuser(project: Project, server: str, variable: str) -> bool:
             for each in scalars(setting)
         ]
         texts += (each.text for name, each in variables.items() if name not in whole)
-        texts += (text for _, text in mounted_texts(project, part, mounts.by_service.get(part, ())))
+        texts += (
+            text for _, text in mounted_texts(project, service_name, mounts.by_service.get(service_name, ()))
+        )
         if any(password.text in other_login.sub("", each) for each in texts):
             return True
         logins = {each.text for name, each in variables.items() if holds_user(name)}
@@ -220,11 +227,13 @@ def _may_need_superuser(project: Project, server: str, variable: str) -> bool:
         for name, each in whole.items():
             if name == variable:
                 # It gets the superuser's secret, which is wrong if it belongs to another account.
-                is_unclear = part != server and each.at != password.at and bool(logins & users)
+                is_unclear = service_name != server and each.at != password.at and bool(logins & users)
             else:
-                may_log_in = part != server and (is_client or OF_SERVER.search(name) is not None)
+                may_log_in = service_name != server and (is_client or DATABASE_WORD.search(name) is not None)
                 is_other_user = bool(logins & users) and superuser not in logins and "ROOT" not in words(name)
-                is_unclear = _has_same_source(each, password) or (may_log_in and not is_other_user)
+                is_unclear = _share_interpolated_variable(each, password) or (
+                    may_log_in and not is_other_user
+                )
             if is_unclear:
                 return True
     return False

@@ -17,7 +17,7 @@ _HINT = r"(?=[\w.-]*(?i:pass|pw|secret|token|key|salt|pepper|psk|credential))"
 """A lookahead that prevents a harmless setting from matching and hiding a secret inside its value."""
 _REST = r"""(?P<value>[^\s"']*[^\s"',;])"""
 
-WHOLE = tuple(
+DELIMITED_SETTINGS = tuple(
     re.compile(each, re.MULTILINE)
     for each in (
         rf"""(?P<head>\b{_HINT}{_NAME} *= *(?P<quote>"{{3}}|'{{3}})\s*)"""
@@ -36,7 +36,7 @@ WHOLE = tuple(
 _KEY = rf"^(?P<indent> *)(?P<dash>- )?{_HINT}{_NAME}:"
 _BELOW = r"\r?\n(?P=indent)(?(dash)  )"
 _NO_MAP = r"(?!#|(?:- )?\S+:(?:\s|$))\S[^\r\n]*"
-SEVERAL = tuple(
+BLOCK_SETTINGS = tuple(
     re.compile(each, re.MULTILINE)
     for each in (
         rf"(?P<head>{_KEY} +[|>][+-]? *{_BELOW} +)(?P<value>\S[^\r\n]*(?:{_BELOW} [^\r\n]*)*)",
@@ -56,7 +56,7 @@ PASSWORD_OPTIONS = {
 }
 """Each program's short option for a password."""
 _WORD = r"""(?:\\?["'])?)(?P<value>(?![-<>])[^\s"'`;|&)\\]+)"""
-WORDS = (
+WORD_SETTINGS = (
     re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
     re.compile(
         r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|masterauth|auth_pass|rootpw|bindpw|\w*passw(?:or)?d)"
@@ -113,20 +113,20 @@ ARGUMENTS = tuple(
     )
 )
 """Passwords passed as positional arguments."""
-_OF_ROLE = r"\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{0,200}?\sPASSWORD"
-_OF_USER = r"\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*"
+_ROLE_STATEMENT = r"\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{0,200}?\sPASSWORD"
+_SET_STATEMENT = r"\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*"
 _PSQL_VARIABLE = r"\\set[ \t]+\w*(?:pass|pw|secret)\w*[ \t]+"
 SQL_LOGIN = re.compile(
-    rf"(?i)(?:\bIDENTIFIED\s+(?:(?:WITH|VIA)\s+\w+\s+)?(?:BY|AS|USING)\s+|{_OF_ROLE}\s+|{_PSQL_VARIABLE}"
-    rf"|{_OF_USER})(?:PASSWORD\s*\(?\s*)?(?P<value>[^\s;]+)"
+    rf"(?i)(?:\bIDENTIFIED\s+(?:(?:WITH|VIA)\s+\w+\s+)?(?:BY|AS|USING)\s+|{_ROLE_STATEMENT}\s+|{_PSQL_VARIABLE}"
+    rf"|{_SET_STATEMENT})(?:PASSWORD\s*\(?\s*)?(?P<value>[^\s;]+)"
 )
 """Any expression in the position of a password in SQL."""
 LOGINS = ARGUMENTS + tuple(
     re.compile(each)
     for each in (
         rf"(?i)(?P<head>\bIDENTIFIED\s+(?:WITH\s+\w+\s+)?BY\s+{_QUOTE}){_QUOTED}",
-        rf"(?i)(?P<head>{_OF_ROLE}\s+E?(?P<quote>'|\$\w*\$)){_QUOTED}",
-        rf"(?i)(?P<head>{_OF_USER}{_QUOTE}){_QUOTED}",
+        rf"(?i)(?P<head>{_ROLE_STATEMENT}\s+E?(?P<quote>'|\$\w*\$)){_QUOTED}",
+        rf"(?i)(?P<head>{_SET_STATEMENT}{_QUOTE}){_QUOTED}",
         rf"(?i)(?P<head>\b(?:PASSWORD|crypt)\s*\(\s*(?P<quote>')){_QUOTED}",
         rf"""(?i)(?P<head>(?:=|\bUSING)\s*PASSWORD\s*\(\s*(?P<quote>")){_QUOTED}""",
         rf"(?i)(?P<head>{_PSQL_VARIABLE}(?P<quote>')){_QUOTED}",
@@ -157,7 +157,7 @@ SQL_WORD = re.compile(
 """Words that follow `PASSWORD` in SQL but are not passwords, including in scripts and commands."""
 
 
-def cannot_be_drawn(value: str) -> bool:
+def cannot_be_generated(value: str) -> bool:
     """Return whether a secret has a validated format that the vault cannot produce."""
     return any(each.fullmatch(value) for each in (STRUCTURED, *(pattern for _, pattern in ISSUED)))
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from gitmesh.composefile.common.value import MARKED, UNSET, ComposeLine
+from gitmesh.composefile.common.value import UNSET, UNSET_PATTERN, ComposeLine
 from gitmesh.composefile.common.words import SecretOrigin, is_secret, rotation_mode_of
-from gitmesh.core.contract.values import MADE_LENGTH
+from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.reference import Ref, Text
 
@@ -17,7 +17,7 @@ _BASE64 = re.compile(
 )
 _LENGTHS = (16, 24, 32)
 """Key lengths that ciphers require."""
-_LONGEST = 4096
+_MAX_LENGTH = 4096
 """The maximum length that the vault generates."""
 
 
@@ -42,13 +42,13 @@ class ComposeSecret:
     """Whether the value is in a secret file, in which case `value` is only a marker."""
     content: str = ""
     """The contents of that secret file."""
-    in_doubt: bool = False
+    is_suspected: bool = False
     """Whether the value could also be a plain setting."""
     has_two_forms: bool = False
     """Whether the value occurs both plain and percent-encoded."""
     is_login: bool = False
     """Whether the value is in a password position, such as in a URL, regardless of its variable's name."""
-    why_handed: str = ""
+    why_supplied: str = ""
     """The reason why the vault does not generate the secret, unless its name explains that."""
     is_own: bool = False
     """Whether the project's data may depend on this exact value, even if an operator supplies it. An external
@@ -82,32 +82,32 @@ class ComposeSecret:
         old = self.content or self.value
         if _HEX.fullmatch(old):
             entry |= {"form": "hex", "length": len(old)}
-        elif padded := _BASE64.fullmatch(self._bare):
+        elif padded := _BASE64.fullmatch(self._without_prefix):
             entry |= {
                 "form": "base64url" if re.search("[-_]", padded[1]) else "base64",
                 "length": len(padded[1]),
             }
         elif UNSET not in old and (
             # An application may reject a shorter value, and may use anything but a password as a key.
-            len(old) > MADE_LENGTH or (len(old) in _LENGTHS and self.takes != "first-start")
+            len(old) > DEFAULT_SECRET_LENGTH or (len(old) in _LENGTHS and self.takes != "first-start")
         ):
-            entry["length"] = min(len(old), _LONGEST)
+            entry["length"] = min(len(old), _MAX_LENGTH)
         return entry | takes
 
     @property
-    def _bare(self) -> str:
+    def _without_prefix(self) -> str:
         return (self.content or self.value).removeprefix("base64:")
 
     @property
     def text(self) -> Text:
         """The text that replaces the value: a reference, with any base64 prefix and padding."""
-        if self.kind is SecretOrigin.MADE and (padded := _BASE64.fullmatch(self._bare)):
-            head = ("base64:",) if self._bare != (self.content or self.value) else ()
+        if self.kind is SecretOrigin.MADE and (padded := _BASE64.fullmatch(self._without_prefix)):
+            head = ("base64:",) if self._without_prefix != (self.content or self.value) else ()
             return (*head, Ref(self.name, "value"), padded[2])
         return (Ref(self.name, "value"),)
 
 
 def unset_variable(value: str) -> str:
     """Return the variable's name if `value` is exactly one unset variable, otherwise an empty string."""
-    found = MARKED.fullmatch(value)
+    found = UNSET_PATTERN.fullmatch(value)
     return found[1] if found else ""

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Iterator
 
 from gitmesh.composefile.common.value import UNSET
-from gitmesh.composefile.common.words import KEY_FILE, LISTS, is_secret, last_word, words
+from gitmesh.composefile.common.words import KEY_FILE, WORD_LISTS, is_secret, last_word, words
 
 _SHORTEST = 4
 _SETTING = re.compile(
@@ -26,29 +26,29 @@ _SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")
 _BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
 _PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
 _PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w[\w!#&%@$*+?^~-]{7,}")
-_SAYS_SO = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
+_EXAMPLE_PASSWORD = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
 """An unchanged example password, such as `my-password123`."""
 _OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
 _NUMBERED = re.compile(r"[^\W\d_]{6,}[0-9]+!?")
 """A long word followed by a number, a common form of password."""
 
 
-def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart: bool) -> Iterator[str]:
+def suspected_secrets(name: str, value: str, plain: Collection[str], *, from_env_file: bool) -> Iterator[str]:
     """Yield the parts of a variable's value that may be secret. `plain` lists known public words."""
     if len(value) < _SHORTEST or UNSET in value or value in plain:
         return
     if "://" in value:
         # The rest of a URL must stay, because its host may change in the mesh.
         steps = (step for path in _PATH.findall(value) for step in re.findall(r"[\w-]+", path))
-        yield from filter(_OPAQUE.fullmatch, steps if is_apart else ())
+        yield from filter(_OPAQUE.fullmatch, steps if from_env_file else ())
         return
-    is_code = last_word(name) in LISTS["codes"] and value.isdecimal()
-    may_be = is_apart or _PASSWORD.fullmatch(value) or _ends_as_secret(name, value)
-    if is_code or _SAYS_SO.fullmatch(value) or (may_be and not _is_setting(name, value, plain)):
+    is_code = last_word(name) in WORD_LISTS["codes"] and value.isdecimal()
+    may_be = from_env_file or _PASSWORD.fullmatch(value) or _has_secret_suffix(name, value)
+    if is_code or _EXAMPLE_PASSWORD.fullmatch(value) or (may_be and not _is_setting(name, value, plain)):
         yield value
 
 
-def _ends_as_secret(name: str, value: str) -> bool:
+def _has_secret_suffix(name: str, value: str) -> bool:
     """Return whether the last word of `name` suggests a secret that `is_secret` rejects.
 
     `KEY` often names a field and `AUTH` a method, so these need further evidence.
@@ -56,19 +56,19 @@ def _ends_as_secret(name: str, value: str) -> bool:
     last, terms = last_word(name), words(name)
     if terms & {"PUBLIC", "PUB"} or is_secret(name, value):
         return False
-    if last.endswith(("KEY", "KEYS", "AUTH")) and last not in LISTS["secret"] - {"KEY", "KEYS"}:
-        is_kept = last != "AUTH" and terms & LISTS["keeps"]
+    if last.endswith(("KEY", "KEYS", "AUTH")) and last not in WORD_LISTS["secret"] - {"KEY", "KEYS"}:
+        is_kept = last != "AUTH" and terms & WORD_LISTS["keeps"]
         return bool(is_kept or _OPAQUE.fullmatch(value) or _NUMBERED.fullmatch(value))
-    return last in LISTS["secret"]
+    return last in WORD_LISTS["secret"]
 
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
     """Return whether the format or the name's last word shows a setting. `USER_CODE` is not a user."""
-    if (value.isdecimal() and words(name) & LISTS["amounts"]) or _SENDER.fullmatch(value):
+    if (value.isdecimal() and words(name) & WORD_LISTS["amounts"]) or _SENDER.fullmatch(value):
         return True
-    if last_word(name) == "ROOT" and words(name) & LISTS["folders"]:
+    if last_word(name) == "ROOT" and words(name) & WORD_LISTS["folders"]:
         return True
-    return last_word(name) in LISTS["plain"] | LISTS["settings"] or all(
-        each in plain or each.upper() in LISTS["choices"] or _SETTING.fullmatch(each)
+    return last_word(name) in WORD_LISTS["plain"] | WORD_LISTS["settings"] or all(
+        each in plain or each.upper() in WORD_LISTS["choices"] or _SETTING.fullmatch(each)
         for each in filter(None, _BETWEEN.split(value))
     )

@@ -20,21 +20,21 @@ Hole = TypeVar("Hole", Ref, FieldName)
 InferredValues = dict[tuple[str, str], set[str]]
 """The values found for each (requirement, field); several if the variables disagree."""
 
-_FILE = re.compile("_+FILE$|^FILE_+")
+_FILE_AFFIX = re.compile("_+FILE$|^FILE_+")
 _PATH = re.compile(r"/[\w./-]+")
-_FIRST = 0xE000
+_FIRST_PLACEHOLDER = 0xE000
 """The first private-use code point. Such characters represent holes during matching."""
 
 
-def infer_values(mesh: Mesh, module: Module, there: Mapping[str, RunningContainer]) -> InferredValues:
+def infer_values(mesh: Mesh, module: Module, containers: Mapping[str, RunningContainer]) -> InferredValues:
     """Infer non-secret field values from running containers, keyed by their names in the module."""
-    learnt: InferredValues = {}
-    for name, running in there.items():
+    inferred: InferredValues = {}
+    for name, running in containers.items():
         for text, variable in _env_texts(module.containers[name], running):
             for ref, found in match_holes(text, running.env[variable]):
-                for key, each in _fields(mesh, module.requires.get(ref.requirement), ref.field, found):
-                    learnt.setdefault(key, set()).add(each)
-    return learnt
+                for key, each in _infer_fields(mesh, module.requires.get(ref.requirement), ref.field, found):
+                    inferred.setdefault(key, set()).add(each)
+    return inferred
 
 
 def print_secret_command(container: Container, running: RunningContainer, secret: str) -> str | None:
@@ -50,20 +50,20 @@ def print_secret_command(container: Container, running: RunningContainer, secret
             continue
         cut = " | sed 's/^base64://'" * bool(match[1]) + " | sed 's/=*$//'" * bool(match[2])
         if not isinstance(container.env.get(variable), EnvFile):
-            return _print_variable(running, variable) + cut
+            return _print_variable_command(running, variable) + cut
         # The variable should name a file, but only a mounted path is certain not to be a secret.
         path = running.env[variable]
         if _PATH.fullmatch(path) and any(is_at_or_below(path, each) for each in running.mounts):
             return f"{running.engine} cp {running.name}:{path} - | tar -xOf -{cut}"
-        if not _FILE.search(variable) and not path.startswith(("/", "file:")):
-            return _print_variable(running, variable) + cut
+        if not _FILE_AFFIX.search(variable) and not path.startswith(("/", "file:")):
+            return _print_variable_command(running, variable) + cut
     return None
 
 
-def _print_variable(running: RunningContainer, variable: str) -> str:
+def _print_variable_command(running: RunningContainer, variable: str) -> str:
     length = len(variable) + 1
-    is_it = rf"if eq (printf \"%.{length}s\" .) \"{variable}=\""
-    actions = ("range .Config.Env", is_it, f"slice . {length}", "end", "end")
+    condition = rf"if eq (printf \"%.{length}s\" .) \"{variable}=\""
+    actions = ("range .Config.Env", condition, f"slice . {length}", "end", "end")
     template = "".join("{{" + each + "}}" for each in actions)
     return f"""'{running.engine} inspect -f "{template}" {running.name}'"""
 
@@ -78,12 +78,12 @@ def _env_texts(container: Container, running: RunningContainer) -> Iterator[tupl
     for name, value in {**container.env, **container.env_file}.items():
         text = value.text if isinstance(value, EnvFile) else value
         # Most Compose files set the value directly, under the name without `_FILE`.
-        for each in dict.fromkeys((name, _FILE.sub("", name))):
+        for each in dict.fromkeys((name, _FILE_AFFIX.sub("", name))):
             if each in running.env:
                 yield text, each
 
 
-def _fields(
+def _infer_fields(
     mesh: Mesh, requirement: Requirement | None, name: str, found: str
 ) -> Iterator[tuple[tuple[str, str], str]]:
     """Yield ((requirement, field), value) for the non-secret fields that make up field `name`."""
@@ -96,7 +96,7 @@ def _fields(
         field = contract.fields[name]
         if field.derived is not None:
             for inner, each in match_holes(field.derived, found):
-                yield from _fields(mesh, requirement, inner.name, each)
+                yield from _infer_fields(mesh, requirement, inner.name, each)
         elif not field.secret:
             yield (requirement.name, name), found
 
@@ -106,19 +106,21 @@ def match_holes(pattern: Sequence[str | Hole], value: str) -> Iterator[tuple[Hol
 
     A URL's host and path are matched separately, because the rest is often spelled differently.
     """
-    holes = {chr(_FIRST + n): each for n, each in enumerate(pattern) if not isinstance(each, str)}
-    text = "".join(each if isinstance(each, str) else chr(_FIRST + n) for n, each in enumerate(pattern))
+    holes = {chr(_FIRST_PLACEHOLDER + n): each for n, each in enumerate(pattern) if not isinstance(each, str)}
+    text = "".join(
+        each if isinstance(each, str) else chr(_FIRST_PLACEHOLDER + n) for n, each in enumerate(pattern)
+    )
     parts = [(text, value)]
     if "://" in text:
-        parts = list(zip(_parts(text), _parts(value), strict=False))
-    for wanted, there in parts:
+        parts = list(zip(_host_and_path(text), _host_and_path(value), strict=False))
+    for wanted, actual in parts:
         groups = "".join("(.+?)" if each in holes else re.escape(each) for each in wanted)
-        match = re.fullmatch(groups, there)
+        match = re.fullmatch(groups, actual)
         if match is not None:
             yield from zip((holes[each] for each in wanted if each in holes), match.groups(), strict=True)
 
 
-def _parts(url: str) -> tuple[str, ...]:
+def _host_and_path(url: str) -> tuple[str, ...]:
     """Return a URL's (host with port, path), or an empty tuple if it is malformed."""
     try:
         split = urlsplit(url)

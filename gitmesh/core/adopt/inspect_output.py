@@ -10,9 +10,9 @@ from msgspec import Struct, field
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
 
-_ENGINES_OWN = {"bridge", "host", "none", "podman"}
+_BUILTIN_NETWORKS = {"bridge", "host", "none", "podman"}
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
-_OF_USER = re.compile("/run/user/|/home/|.*/.local/share/")
+_ROOTLESS_PATH = re.compile("/run/user/|/home/|.*/.local/share/")
 """The paths under which a rootless engine stores a container's files."""
 
 
@@ -65,7 +65,7 @@ class RunningContainer(PartialStruct, frozen=True):
     labels: Mapping[str, str] = field(default_factory=dict)
     is_rootless: bool = False
     """Whether an unprivileged user's engine runs the container, so root's engine cannot see it."""
-    goes_with_volumes: bool = False
+    auto_remove: bool = False
     """Whether anonymous volumes are removed when the container exits (`--rm`)."""
     config: Mapping[str, Json] = field(default_factory=dict)
     host_config: Mapping[str, Json] = field(default_factory=dict)
@@ -79,12 +79,12 @@ class RunningContainer(PartialStruct, frozen=True):
     @property
     def project(self) -> str:
         """The name of the Compose project, or an empty string."""
-        return self._of_compose("project")
+        return self._compose_label("project")
 
     @property
-    def part(self) -> str:
+    def service_name(self) -> str:
         """The Compose service name, or the container name if there is none."""
-        return self._of_compose("service") or self.name
+        return self._compose_label("service") or self.name
 
     @property
     def has_terminal(self) -> bool:
@@ -94,23 +94,23 @@ class RunningContainer(PartialStruct, frozen=True):
     @property
     def is_one_off(self) -> bool:
         """Whether `compose run` started the container, which then only borrows a service's name."""
-        return self._of_compose("oneoff") == "True"
+        return self._compose_label("oneoff") == "True"
 
     @property
     def depends_on(self) -> list[str]:
         """The Compose services that must run alongside this container."""
-        entries = (each.split(":") for each in self._of_compose("depends_on").split(",") if each)
+        entries = (each.split(":") for each in self._compose_label("depends_on").split(",") if each)
         return [name for name, *how in entries if "service_completed_successfully" not in how]
 
     def belongs_with(self, other: RunningContainer) -> bool:
         """Return whether the containers share a Compose project or, without one, a network."""
         return self.project == other.project and bool(self.project or self.networks & other.networks)
 
-    def _of_compose(self, key: str) -> str:
+    def _compose_label(self, key: str) -> str:
         return self.labels.get(f"com.docker.compose.{key}") or self.labels.get(f"io.podman.compose.{key}", "")
 
     @property
-    def is_of_gitmesh(self) -> bool:
+    def is_managed(self) -> bool:
         """Whether gitmesh started the container."""
         return "gitmesh.mesh" in self.labels
 
@@ -124,30 +124,30 @@ def parse_inspect_output(output: Json, *, stopped: bool = False) -> tuple[Runnin
         raise InspectOutputError("expected a list, as printed by `podman inspect` or `docker inspect`")
     if any("Config" not in each or "State" not in each for each in output):
         raise InspectOutputError("expected containers, as printed by `podman inspect` or `docker inspect`")
-    running = [each for each in output if stopped or _map(each, "State").get("Running")]
+    running = [each for each in output if stopped or _mapping_at(each, "State").get("Running")]
     links = [link for each in running for link in _links(each)]
-    return tuple(_inspected(each, links) for each in running)
+    return tuple(_parse_container(each, links) for each in running)
 
 
-def _networks(entry: Mapping[str, Json]) -> list[Mapping[str, Json]]:
-    return [_map(each) for each in _map(entry, "NetworkSettings", "Networks").values()]
+def _network_settings(entry: Mapping[str, Json]) -> list[Mapping[str, Json]]:
+    return [_mapping_at(each) for each in _mapping_at(entry, "NetworkSettings", "Networks").values()]
 
 
 def _links(entry: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
     """Yield (container, alias) for each link: `db:sql`, or `/db:/app/sql` on Docker's bridge."""
-    for each in (_map(entry, "HostConfig"), *_networks(entry)):
-        for link in _texts(each.get("Links")):
+    for each in (_mapping_at(entry, "HostConfig"), *_network_settings(entry)):
+        for link in _string_items(each.get("Links")):
             other, _, alias = link.partition(":")
             yield other.removeprefix("/"), alias.rpartition("/")[2]
 
 
-def _inspected(entry: Mapping[str, Json], links: Sequence[tuple[str, str]]) -> RunningContainer:
-    config, host = _map(entry, "Config"), _map(entry, "HostConfig")
-    env = (each.partition("=") for each in _texts(config.get("Env")))
+def _parse_container(entry: Mapping[str, Json], links: Sequence[tuple[str, str]]) -> RunningContainer:
+    config, host = _mapping_at(entry, "Config"), _mapping_at(entry, "HostConfig")
+    env = (each.partition("=") for each in _string_items(config.get("Env")))
     called = str(entry.get("Name", "")).removeprefix("/")
     names = [
         config.get("Hostname"),
-        *(name for each in _networks(entry) for name in _texts(each.get("Aliases"))),
+        *(name for each in _network_settings(entry) for name in _string_items(each.get("Aliases"))),
         *(alias for other, alias in links if other == called),
     ]
     return RunningContainer(
@@ -156,51 +156,53 @@ def _inspected(entry: Mapping[str, Json], links: Sequence[tuple[str, str]]) -> R
         image=str(entry.get("ImageName") or config.get("Image") or ""),
         user=str(config.get("User") or ""),
         id=str(entry.get("Id") or ""),
-        command=(str(entry.get("Path") or ""), *_texts(entry.get("Args"))),
+        command=(str(entry.get("Path") or ""), *_string_items(entry.get("Args"))),
         env={name: value for name, _, value in env},
-        mounts=dict(_mounts(entry.get("Mounts"))),
-        ports=dict(_ports(_map(entry, "NetworkSettings", "Ports"))),
-        labels={name: str(value) for name, value in _map(config, "Labels").items()},
-        is_rootless=_OF_USER.match(str(entry.get("ResolvConfPath") or "")) is not None,
-        goes_with_volumes=bool(host.get("AutoRemove")),
+        mounts=dict(_parse_mounts(entry.get("Mounts"))),
+        ports=dict(_parse_ports(_mapping_at(entry, "NetworkSettings", "Ports"))),
+        labels={name: str(value) for name, value in _mapping_at(config, "Labels").items()},
+        is_rootless=_ROOTLESS_PATH.match(str(entry.get("ResolvConfPath") or "")) is not None,
+        auto_remove=bool(host.get("AutoRemove")),
         config=config,
         host_config=host,
-        networks=frozenset(_map(entry, "NetworkSettings", "Networks")) - _ENGINES_OWN,
-        runs=bool(_map(entry, "State").get("Running")),
-        aliases=tuple(filter(None, _texts(names))),
+        networks=frozenset(_mapping_at(entry, "NetworkSettings", "Networks")) - _BUILTIN_NETWORKS,
+        runs=bool(_mapping_at(entry, "State").get("Running")),
+        aliases=tuple(filter(None, _string_items(names))),
     )
 
 
-def _mounts(value: Json) -> Iterator[tuple[str, MountPoint]]:
+def _parse_mounts(value: Json) -> Iterator[tuple[str, MountPoint]]:
     for each in value if isinstance(value, list) else ():
-        if _map(each).get("Source") and each.get("Type") in ("bind", "volume"):
+        if _mapping_at(each).get("Source") and each.get("Type") in ("bind", "volume"):
             mounted = MountPoint(each["Source"], each.get("Name") or "", bool(each.get("RW")))
-            yield _plain(str(each["Destination"])), mounted
+            yield _strip_trailing_slash(str(each["Destination"])), mounted
 
 
-def _ports(bindings: Mapping[str, Json]) -> Iterator[tuple[tuple[int, str], tuple[PublishedPort, ...]]]:
+def _parse_ports(bindings: Mapping[str, Json]) -> Iterator[tuple[tuple[int, str], tuple[PublishedPort, ...]]]:
     for name, where in bindings.items():
         number, _, protocol = name.partition("/")
         found = [(str(each.get("HostIp") or ""), str(each.get("HostPort") or "")) for each in where or ()]
-        published = tuple(PublishedPort(_wild(ip), int(port)) for ip, port in found if port.isdecimal())
+        published = tuple(
+            PublishedPort(_empty_if_wildcard(ip), int(port)) for ip, port in found if port.isdecimal()
+        )
         if number.isdecimal() and published:
             yield (int(number), protocol), published
 
 
-def _wild(address: str) -> str:
+def _empty_if_wildcard(address: str) -> str:
     return "" if address in ("0.0.0.0", "::") else address  # noqa: S104 - compared, not bound
 
 
-def _plain(path: str) -> str:
+def _strip_trailing_slash(path: str) -> str:
     return path.rstrip("/") or "/"
 
 
-def _map(value: Json, *keys: str) -> Mapping[str, Json]:
+def _mapping_at(value: Json, *keys: str) -> Mapping[str, Json]:
     """Return the mapping nested under `keys`, or an empty mapping."""
     for key in keys:
-        value = _map(value).get(key)
+        value = _mapping_at(value).get(key)
     return value if isinstance(value, dict) else {}
 
 
-def _texts(value: Json) -> Iterable[str]:
+def _string_items(value: Json) -> Iterable[str]:
     return [each for each in value if isinstance(each, str)] if isinstance(value, list) else ()

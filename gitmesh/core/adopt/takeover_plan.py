@@ -7,28 +7,33 @@ from collections.abc import Iterator, Mapping
 
 from gitmesh.core.adopt.inspect_output import PublishedPort, RunningContainer
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, PublishSpec, qualify_image
-from gitmesh.core.model.paths import holds_any
+from gitmesh.core.model.paths import contains_any_path
 
-_OF_ANY_IMAGE = {"PATH", "HOME", "HOSTNAME", "TERM", "LANG", "container"}
+_STANDARD_VARIABLES = {"PATH", "HOME", "HOSTNAME", "TERM", "LANG", "container"}
 _OPTION = re.compile(r"--[^=\s]+|-[A-Za-z]")
 """An option without its value, which may be a password: `--name` of `--name=value`, `-p` of `-pvalue`."""
 _SETTING = re.compile(r"[A-Za-z0-9_.-]+(?==)")
 """The setting named after `-c`, as in PostgreSQL's `-c max_connections=200`."""
 
 
-def takeover_changes(spec: AssignmentSpec, there: Mapping[str, RunningContainer]) -> Iterator[str]:
+def takeover_changes(spec: AssignmentSpec, containers: Mapping[str, RunningContainer]) -> Iterator[str]:
     """Yield one line per difference between `spec` and the running containers of the same names."""
     for name, container in spec.containers.items():
-        if name not in there:
+        if name not in containers:
             yield f"`{name}` is new"
             continue
-        running = there[name]
+        running = containers[name]
         whose = f"`{name}`: " if len(spec.containers) > 1 else ""
-        for compared in (_program, _mounts, _ports, _environment):
+        for compared in (
+            _process_changes,
+            _describe_mount_changes,
+            _describe_port_changes,
+            _describe_env_changes,
+        ):
             yield from (f"{whose}{each}" for each in compared(container, running))
 
 
-def _program(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
+def _process_changes(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
     """Describe changes to the container's image, user, terminal and command."""
     image, was = (qualify_image(each.partition("@")[0]) for each in (container.image, running.image))
     if image not in (was, f"{was}:latest"):
@@ -41,13 +46,13 @@ def _program(container: ContainerSpec, running: RunningContainer) -> Iterator[st
     command = (*container.entrypoint, *container.command)
     if command and running.command[-len(command) :] != command:
         yield "the module's command replaces the current command"
-    options = () if command else dict.fromkeys(_options(running.command))
+    options = () if command else dict.fromkeys(_option_names(running.command))
     if options:
         # The user's options cannot be distinguished from the image's own.
         yield f"the options {', '.join(options)} are dropped unless they are the image's defaults"
 
 
-def _options(command: tuple[str, ...]) -> Iterator[str]:
+def _option_names(command: tuple[str, ...]) -> Iterator[str]:
     for word, following in zip(command, (*command[1:], ""), strict=True):
         option = _OPTION.match(word)
         setting = _SETTING.match(following) if word == "-c" else None
@@ -55,7 +60,7 @@ def _options(command: tuple[str, ...]) -> Iterator[str]:
             yield option[0] if setting is None else f"{option[0]} {setting[0]}"
 
 
-def _mounts(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
+def _describe_mount_changes(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
     for path, mount in container.mounts.items():
         was = running.mounts.get(path)
         if was is None:
@@ -70,22 +75,24 @@ def _mounts(container: ContainerSpec, running: RunningContainer) -> Iterator[str
         elif was.writable is mount.read_only:
             yield f"{path} becomes {'read-only' if mount.read_only else 'writable'}"
     for path, each in sorted(running.mounts.items()):
-        if path in container.folders or (path not in container.mounts and holds_any(path, container.files)):
+        if path in container.folders or (
+            path not in container.mounts and contains_any_path(path, container.files)
+        ):
             yield f"{path} now comes from the module, so {each.source} is no longer used"
         elif path not in container.mounts:
             yield f"the module does not mount {each.source} at {path}"
 
 
-def _ports(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
+def _describe_port_changes(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
     left = dict(running.ports)
     for port in container.publish:
         for protocol in port.protocol.split("+"):
-            yield from _port(port, left.pop((port.listens, protocol), ()))
+            yield from _describe_port_change(port, left.pop((port.listens, protocol), ()))
     for number, protocol in sorted(left):
         yield f"container port {number}/{protocol} is no longer published"
 
 
-def _port(port: PublishSpec, published: tuple[PublishedPort, ...]) -> Iterator[str]:
+def _describe_port_change(port: PublishSpec, published: tuple[PublishedPort, ...]) -> Iterator[str]:
     if not published:
         yield f"port {port.port} is opened (`reach: {port.reach}`)"
         return
@@ -98,7 +105,7 @@ def _port(port: PublishSpec, published: tuple[PublishedPort, ...]) -> Iterator[s
         yield f"port {port.port} is bound to {port.address} instead of {was.address}"
 
 
-def _environment(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
+def _describe_env_changes(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
     more, from_mesh = [], []
     for name, value in container.env.items():
         if not isinstance(value, str) or value.startswith("/run/secrets/"):
@@ -114,6 +121,6 @@ def _environment(container: ContainerSpec, running: RunningContainer) -> Iterato
         yield f"the mesh provides {', '.join(from_mesh)}"
     known = {*container.env, *container.env_file}
     known |= {each.removesuffix("FILE").rstrip("_") for each in known if each.endswith("_FILE")}
-    gone = sorted(running.env.keys() - known - _OF_ANY_IMAGE)
+    gone = sorted(running.env.keys() - known - _STANDARD_VARIABLES)
     if gone:
         yield f"the module does not set {', '.join(gone)}; the image may provide defaults"

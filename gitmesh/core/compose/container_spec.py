@@ -21,15 +21,25 @@ from gitmesh.core.model.declaration import (
     TextWithHoles,
     holes,
 )
-from gitmesh.core.model.mesh import ANYBODY, Assignment, Container, Content, EnvFile, Json, Mesh, Mount, Tree
+from gitmesh.core.model.mesh import (
+    ANYBODY,
+    Assignment,
+    Container,
+    EnvFile,
+    FileContent,
+    Json,
+    Mesh,
+    Mount,
+    Tree,
+)
 from gitmesh.core.model.reference import Text
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, as_text
 
-_BIND = {"public": "0.0.0.0", "local": "127.0.0.1"}  # noqa: S104 - required by `reach: public`
+_BIND_ADDRESSES = {"public": "0.0.0.0", "local": "127.0.0.1"}  # noqa: S104 - required by `reach: public`
 
 
-class Composer(Struct, frozen=True):
+class ContainerSpecBuilder(Struct, frozen=True):
     """A builder of one assignment's container specs. `clients` is keyed by (provider, contract)."""
 
     mesh: Mesh
@@ -51,36 +61,38 @@ class Composer(Struct, frozen=True):
                 files |= when.files
                 mounts |= when.mounts
                 publish += when.publish
-        owner = _owner(container)
-        composed_env, composed_files = self._env(container, env, owner)
+        owner = _secret_owner(container)
+        composed_env, composed_files = self._build_env(container, env, owner)
         for path, content in files.items():
-            composed_files |= self._files(path, content, owner)
+            composed_files |= self._build_files(path, content, owner)
         if container.reads_as == ANYBODY:
-            composed_files = {path: _for_anybody(each) for path, each in composed_files.items()}
+            composed_files = {path: _make_world_readable(each) for path, each in composed_files.items()}
         return ContainerSpec(
             image=container.image,
             user=container.user,
             reads_as=owner,
-            entrypoint=self._texts(container.entrypoint),
-            command=self._texts(container.command),
+            entrypoint=self._fill_texts(container.entrypoint),
+            command=self._fill_texts(container.command),
             env=composed_env,
-            env_file={name: self._text(text) for name, text in env_file.items()},
+            env_file={name: self._fill_text(text) for name, text in env_file.items()},
             files=composed_files,
-            folders=tuple(sorted({_folder(path) for path, content in files.items() if content.each} - {""})),
-            mounts={path: self._mount(mount) for path, mount in mounts.items()},
-            publish=tuple(self._publish(each) for each in publish),
-            hostname=None if container.hostname is None else self._text(container.hostname),
-            health=self._health(container.health),
+            folders=tuple(
+                sorted({_consumer_folder(path) for path, content in files.items() if content.each} - {""})
+            ),
+            mounts={path: self._build_mount(mount) for path, mount in mounts.items()},
+            publish=tuple(self._build_published_port(each) for each in publish),
+            hostname=None if container.hostname is None else self._fill_text(container.hostname),
+            health=self._build_health(container.health),
             plain=container.plain,
         )
 
-    def _text(self, text: Text) -> FillableText:
+    def _fill_text(self, text: Text) -> FillableText:
         return self.reader.text(text, self.assignment.id)
 
-    def _texts(self, texts: Sequence[Text]) -> tuple[FillableText, ...]:
-        return tuple(self._text(each) for each in texts)
+    def _fill_texts(self, texts: Sequence[Text]) -> tuple[FillableText, ...]:
+        return tuple(self._fill_text(each) for each in texts)
 
-    def _env(
+    def _build_env(
         self, container: Container, env: Mapping[str, Text | EnvFile], owner: str
     ) -> tuple[dict[str, FillableText], dict[str, FileSpec]]:
         """Return the environment variables, and the files that hold their secret values (A5)."""
@@ -92,26 +104,28 @@ class Composer(Struct, frozen=True):
         for name, value in env.items():
             if isinstance(value, EnvFile):
                 path = f"/run/secrets/{name.lower()}"
-                files[path] = _text_file(self._text(value.text), owner, None, None)
+                files[path] = _build_text_file(self._fill_text(value.text), owner, None, None)
                 composed[name] = value.prefix + path
             else:
-                composed[name] = self._text(value)
+                composed[name] = self._fill_text(value)
         return composed, files
 
-    def _files(self, path: Text, content: Content, owner: str) -> dict[str, FileSpec]:
+    def _build_files(self, path: Text, content: FileContent, owner: str) -> dict[str, FileSpec]:
         """Return the specs of one `files` entry by path: one per consumer if the entry has `each`."""
         if content.each is None:
-            return {_path(self._text(path)): self._file(content, owner, None)}
+            return {_require_literal_path(self._fill_text(path)): self._build_file(content, owner, None)}
         clients = self.clients.get((self.assignment.id, content.each), [])
         return {
-            _path(self.reader.text(path, self.assignment.id, client)): self._file(content, owner, client)
+            _require_literal_path(self.reader.text(path, self.assignment.id, client)): self._build_file(
+                content, owner, client
+            )
             for client in clients
         }
 
-    def _file(self, content: Content, owner: str, client: Binding | None) -> FileSpec:
+    def _build_file(self, content: FileContent, owner: str, client: Binding | None) -> FileSpec:
         if content.format == "text":
             text = self.reader.text(content.text, self.assignment.id, client)
-            return _text_file(text, owner, content.owner, content.mode)
+            return _build_text_file(text, owner, content.owner, content.mode)
         if content.format == "from":
             source = self.mesh.modules[self.assignment.module].sources[content.source]
             return FileSpec(
@@ -121,7 +135,7 @@ class Composer(Struct, frozen=True):
                 content=base64.b64encode(source).decode("ascii"),
             )
         found: dict[str, FillableText] = {}
-        tree = self._tree(content.tree, client, "", found)
+        tree = self._fill_tree(content.tree, client, "", found)
         secret = any(isinstance(hole, SecretHole) for text in found.values() for hole in holes(text))
         return FileSpec(
             content.format,
@@ -132,7 +146,9 @@ class Composer(Struct, frozen=True):
             secret=secret,
         )
 
-    def _tree(self, tree: Tree, client: Binding | None, pointer: str, found: dict[str, FillableText]) -> Json:
+    def _fill_tree(
+        self, tree: Tree, client: Binding | None, pointer: str, found: dict[str, FillableText]
+    ) -> Json:
         """Return the filled tree as JSON. Text with holes becomes null and goes into `found` by pointer."""
         if isinstance(tree, tuple):
             value = self.reader.value(tree, self.assignment.id, client)
@@ -141,15 +157,15 @@ class Composer(Struct, frozen=True):
                 return None
             return value
         if isinstance(tree, list):
-            return [self._tree(each, client, f"{pointer}/{n}", found) for n, each in enumerate(tree)]
+            return [self._fill_tree(each, client, f"{pointer}/{n}", found) for n, each in enumerate(tree)]
         if isinstance(tree, Mapping):
             return {
-                key: self._tree(each, client, f"{pointer}/{_escaped(key)}", found)
+                key: self._fill_tree(each, client, f"{pointer}/{_escape_json_pointer(key)}", found)
                 for key, each in tree.items()
             }
         return tree
 
-    def _mount(self, mount: Mount) -> MountSpec:
+    def _build_mount(self, mount: Mount) -> MountSpec:
         binding = self.reader.bindings[self.assignment.id, mount.requirement]
         location = str(binding.fields["location"])
         if mount.sub:
@@ -157,37 +173,37 @@ class Composer(Struct, frozen=True):
         read_only = mount.read_only or binding.requirement.asks.get("allow") == "read"
         return MountSpec(location, read_only, binding.requirement.contract)
 
-    def _publish(self, requirement: str) -> PublishSpec:
+    def _build_published_port(self, requirement: str) -> PublishSpec:
         binding = self.reader.bindings[self.assignment.id, requirement]
         asks = binding.requirement.asks
         reach = str(asks.get("reach", "mesh"))
         node = self.mesh.nodes[self.assignment.node]
         return PublishSpec(
-            _BIND.get(reach, node.address),
+            _BIND_ADDRESSES.get(reach, node.address),
             binding.fields["port"],
             binding.fields["listens"],
             str(asks.get("protocol", "tcp")),
             reach,
         )
 
-    def _health(self, health: Json) -> Json:
+    def _build_health(self, health: Json) -> Json:
         """Replace port names in a health check with container ports, which probes connect to directly."""
         if not isinstance(health, Mapping):
             return health
         composed = dict(health)
         if isinstance(health.get("http"), Mapping):
-            composed["http"] = {**health["http"], "port": self._listens(health["http"].get("port"))}
+            composed["http"] = {**health["http"], "port": self._container_port(health["http"].get("port"))}
         if "tcp" in health:
-            composed["tcp"] = self._listens(health["tcp"])
+            composed["tcp"] = self._container_port(health["tcp"])
         return composed
 
-    def _listens(self, port: Json) -> Json:
+    def _container_port(self, port: Json) -> Json:
         """Return the container port of the requirement named `port`, or `port` unchanged."""
         binding = self.reader.bindings.get((self.assignment.id, port)) if isinstance(port, str) else None
         return port if binding is None else binding.fields["listens"]
 
 
-def _owner(container: Container) -> str:
+def _secret_owner(container: Container) -> str:
     """Return the owner of secret files: `reads-as`, or the container's numeric user, or root."""
     if container.reads_as is not None and container.reads_as != ANYBODY:
         return container.reads_as
@@ -195,32 +211,34 @@ def _owner(container: Container) -> str:
     return f"{user}:{group or user}" if user.isdigit() and (not group or group.isdigit()) else "0:0"
 
 
-def _for_anybody(file: FileSpec) -> FileSpec:
+def _make_world_readable(file: FileSpec) -> FileSpec:
     """Make a secret file world-readable in its container. The node's secrets directory stays private."""
     return replace(file, mode=f"{int(file.mode, 8) | 0o444:04o}") if file.secret else file
 
 
-def _text_file(text: FillableText, owner: str, own_owner: str | None, mode: str | None) -> FileSpec:
+def _build_text_file(
+    text: FillableText, owner: str, explicit_owner: str | None, mode: str | None
+) -> FileSpec:
     secret = any(isinstance(hole, SecretHole) for hole in holes(text))
     return FileSpec(
         "text",
-        own_owner or (owner if secret else "0:0"),
+        explicit_owner or (owner if secret else "0:0"),
         mode or ("0400" if secret else "0444"),
         text=text,
         secret=secret,
     )
 
 
-def _folder(path: Text) -> str:
+def _consumer_folder(path: Text) -> str:
     """Return the directory to mount for per-consumer files, or "" for a top-level one like `/etc`."""
     folder = str(path[0]).rpartition("/")[0]
     return folder if folder.count("/") > 1 else ""
 
 
-def _path(text: FillableText) -> str:
+def _require_literal_path(text: FillableText) -> str:
     assert isinstance(text, str)
     return text
 
 
-def _escaped(key: str) -> str:
+def _escape_json_pointer(key: str) -> str:
     return key.replace("~", "~0").replace("/", "~1")

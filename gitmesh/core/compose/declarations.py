@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.compose.container_spec import Composer
+from gitmesh.core.compose.container_spec import ContainerSpecBuilder
 from gitmesh.core.contract.values import narrow
 from gitmesh.core.model.data_copy import COPIED, copy_commands, import_command, stamp_of
 from gitmesh.core.model.declaration import (
@@ -70,18 +70,21 @@ from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
 
 
-def compose(resolution: Resolution) -> dict[str, Declaration]:
+def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
     """Return every node's declaration, by node name. `resolution` must have no refusals."""
     mesh = resolution.mesh
     hosts = {private_name(mesh, name): node.address for name, node in sorted(mesh.nodes.items())}
     renamed = {node.was: name for name, node in sorted(mesh.nodes.items()) if node.was is not None}
-    clients = _clients(resolution)
-    specs = {id_: _assignment(resolution, each, clients) for id_, each in sorted(mesh.assignments.items())}
-    revoked = _revoked(mesh)
+    clients = _consumers_by_provision(resolution)
+    specs = {
+        id_: _build_assignment_spec(resolution, each, clients)
+        for id_, each in sorted(mesh.assignments.items())
+    }
+    revoked = _revoked_nodes(mesh)
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
     for id_, spec in specs.items():
-        stamps = _stamps(resolution, specs, id_)
-        if bring := _bring(resolution, specs, id_, revoked, stamps):
+        stamps = _build_stamps(resolution, specs, id_)
+        if bring := _build_copy_commands(resolution, specs, id_, revoked, stamps):
             spec = replace(spec, bring=bring, stamps={name: stamps[name] for name in bring if name in stamps})
         for name, source in mesh.assignments[id_].awaited.items():
             command = (
@@ -89,8 +92,8 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
                 if source.node in revoked
                 else import_command(mesh.name, specs, f"{id_}.{name}", source, resolution.formats)
             )
-            there = {each: how for each, how in {**spec.bring, name: command}.items() if how is not None}
-            spec = replace(spec, moving={**spec.moving, name: source.where}, bring=there)
+            commands = {each: how for each, how in {**spec.bring, name: command}.items() if how is not None}
+            spec = replace(spec, moving={**spec.moving, name: source.where}, bring=commands)
         at = mesh.assignments[id_].node
         on_node.setdefault(at, {})[id_] = _with_guards(spec, at) if spec.bring else spec
     declarations, peers = {}, _wireguard_peers(mesh)
@@ -104,13 +107,13 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
             root=node.root,
             hosts=hosts,
             assignments=assignments,
-            wireguard=_wireguard(node, peers),
+            wireguard=_build_wireguard_spec(node, peers),
             renamed=renamed if can_read(resolution.formats, V0_2) else {},
             registries=registries_of(mesh, name, assignments),
-            purging=_purging(resolution, name),
+            purging=_orphans_to_purge(resolution, name),
             gitmesh=mesh.gitmesh,
         )
-        declarations[name] = _with_holes(resolution, bare)
+        declarations[name] = _with_hole_specs(resolution, bare)
     return declarations
 
 
@@ -123,7 +126,7 @@ def _wireguard_peers(mesh: Mesh) -> dict[str, PeerSpec]:
     }
 
 
-def _wireguard(node: Node, peers: Mapping[str, PeerSpec]) -> WireGuardSpec | None:
+def _build_wireguard_spec(node: Node, peers: Mapping[str, PeerSpec]) -> WireGuardSpec | None:
     if not node.wireguard:
         return None
     others = dict(peers)
@@ -142,7 +145,9 @@ def _with_guards(spec: AssignmentSpec, node: str) -> AssignmentSpec:
     )
 
 
-def _stamps(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str) -> dict[str, StampSpec]:
+def _build_stamps(
+    resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str
+) -> dict[str, StampSpec]:
     """Return, by moved requirement, the stamp that distinguishes its data from an older copy."""
     entry = resolution.record.of(id_)
     found = {
@@ -153,7 +158,7 @@ def _stamps(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: st
     return {name: each for name, each in found.items() if each is not None}
 
 
-def _bring(
+def _build_copy_commands(
     resolution: Resolution,
     specs: Mapping[str, AssignmentSpec],
     id_: str,
@@ -186,10 +191,14 @@ def _bring(
         for name, source in assignment.from_.items()
         if assignment.was_copied(name) and name not in (*entry.leaving, *entry.had)
     }
-    return outside | dict.fromkeys(sources, "") | copy_commands(mesh, specs, id_, origins, stamps, formats)
+    return (
+        outside
+        | dict.fromkeys(sources, "")
+        | copy_commands(mesh, specs, id_, origins=origins, stamps=stamps, formats=formats)
+    )
 
 
-def _moving(entry: AssignmentRecord) -> dict[str, str]:
+def _last_data_providers(entry: AssignmentRecord) -> dict[str, str]:
     """Map moving requirements to their data's last provider: the current one if it may not have left."""
     return {
         name: entry.providers[name] if may_never_have_left(entry, name) else at
@@ -197,7 +206,7 @@ def _moving(entry: AssignmentRecord) -> dict[str, str]:
     }
 
 
-def _purging(resolution: Resolution, node: str) -> dict[str, Orphan]:
+def _orphans_to_purge(resolution: Resolution, node: str) -> dict[str, Orphan]:
     """Return the orphans that `node` must purge, by ID.
 
     A directory's former location names its current assignment, whose report the node waits for.
@@ -209,7 +218,7 @@ def _purging(resolution: Resolution, node: str) -> dict[str, Orphan]:
     return without_versions(found)
 
 
-def _clients(resolution: Resolution) -> dict[tuple[str, str], list[Binding]]:
+def _consumers_by_provision(resolution: Resolution) -> dict[tuple[str, str], list[Binding]]:
     """Return the consumers' bindings, sorted and grouped by (provider, contract)."""
     clients: dict[tuple[str, str], list[Binding]] = {}
     for _, binding in sorted(resolution.bindings.items(), key=lambda item: item[0]):
@@ -218,23 +227,23 @@ def _clients(resolution: Resolution) -> dict[tuple[str, str], list[Binding]]:
     return clients
 
 
-def _assignment(
+def _build_assignment_spec(
     resolution: Resolution, assignment: Assignment, clients: Mapping[tuple[str, str], list[Binding]]
 ) -> AssignmentSpec:
     mesh, module = resolution.mesh, resolution.mesh.modules[assignment.module]
-    composer = Composer(mesh, resolution.reader, assignment, clients)
-    containers = {name: composer.container(each) for name, each in module.containers.items()}
+    builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
+    containers = {name: builder.container(each) for name, each in module.containers.items()}
     jobs = {
         name: JobSpec(
             in_zone(each.schedule, mesh.timezone) if can_read(resolution.formats, V0_2) else each.schedule,
             each.where,
             each.container,
-            composer.container(each.spec),
+            builder.container(each.spec),
         )
         for name, each in module.jobs.items()
     }
-    containers, jobs = _with_jobs_in(containers, jobs)
-    mine = [
+    containers, jobs = _merge_job_mounts(containers, jobs)
+    own_bindings = [
         resolution.bindings[assignment.id, each.name]
         for each in used_requirements(mesh, assignment)
         if (assignment.id, each.name) in resolution.bindings
@@ -242,35 +251,37 @@ def _assignment(
     entry = resolution.record.of(assignment.id)
     return AssignmentSpec(
         as_=identity_of(assignment, None),
-        directories=_directories(
-            mine,
+        directories=_build_directory_specs(
+            own_bindings,
             module,
             resolution.record,
             assignment.id,
-            _revoked(mesh) if can_read(resolution.formats, V0_2) else frozenset(),
+            _revoked_nodes(mesh) if can_read(resolution.formats, V0_2) else frozenset(),
         ),
         containers=containers,
         jobs=jobs,
         provides={
-            contract: _provision(
+            contract: _build_provision_spec(
                 resolution, assignment, provision, clients.get((assignment.id, contract), [])
             )
             for contract, provision in module.provides.items()
         },
-        needs=tuple(sorted({each.by for each in mine if waits_on_provider(mesh, each)} - {assignment.id})),
-        checks=_checks(resolution, mine),
-        moving=_moving(entry),
+        needs=tuple(
+            sorted({each.by for each in own_bindings if waits_on_provider(mesh, each)} - {assignment.id})
+        ),
+        checks=_build_credential_checks(resolution, own_bindings),
+        moving=_last_data_providers(entry),
         ran_as=entry.ran_as,
         upgrade_images=upgrade_images(entry, abandoned=False),
         abandoned_images=upgrade_images(entry, abandoned=True),
     )
 
 
-def _revoked(mesh: Mesh) -> frozenset[str]:
+def _revoked_nodes(mesh: Mesh) -> frozenset[str]:
     return frozenset(name for name, node in mesh.nodes.items() if node.state == "revoked")
 
 
-def _with_jobs_in(
+def _merge_job_mounts(
     containers: Mapping[str, ContainerSpec], jobs: Mapping[str, JobSpec]
 ) -> tuple[dict[str, ContainerSpec], dict[str, JobSpec]]:
     """Return (containers, jobs) with each `in` job's files and mounts moved to its container."""
@@ -284,20 +295,20 @@ def _with_jobs_in(
     return hosts, guests
 
 
-def _last_node(entry: AssignmentRecord, name: str) -> str | None:
+def _last_source_node(entry: AssignmentRecord, name: str) -> str | None:
     """Return the source node of a directory's pending or latest move, or None."""
     last = entry.moving.get(name) or entry.came.get(name)
     return None if last is None else last.node
 
 
-def _before_last(entry: AssignmentRecord, name: str, revoked: Collection[str]) -> tuple[DataOrigin, ...]:
+def _earlier_origins(entry: AssignmentRecord, name: str, revoked: Collection[str]) -> tuple[DataOrigin, ...]:
     """Return where else a directory's data may be, besides its latest source, newest first."""
     places = entry.unconfirmed.get(name, ())
     last = entry.moving.get(name, places[-1] if places else None)
     return tuple(each for each in reversed(places) if each != last and each.node not in revoked)
 
 
-def _left_here(entry: AssignmentRecord, name: str, id_: str) -> str | None:
+def _vacated_local_path(entry: AssignmentRecord, name: str, id_: str) -> str | None:
     """Return the path on the same node that a directory left according to `moved`, or None.
 
     Nodes remember paths by assignment ID, so they know none after a rename.
@@ -306,8 +317,8 @@ def _left_here(entry: AssignmentRecord, name: str, id_: str) -> str | None:
     return places[-1].location if places and places[-1].node == node_of(id_) else None
 
 
-def _directories(
-    mine: Iterable[Binding], module: Module, record: Record, id_: str, revoked: Collection[str]
+def _build_directory_specs(
+    own_bindings: Iterable[Binding], module: Module, record: Record, id_: str, revoked: Collection[str]
 ) -> dict[str, DirectorySpec]:
     subs: dict[str, set[str]] = {}
     entry = record.of(id_)
@@ -318,7 +329,7 @@ def _directories(
                 subs.setdefault(mount.requirement, set()).add(mount.sub)
     directories = {
         each.requirement.name: each
-        for each in mine
+        for each in own_bindings
         if each.requirement.kind is ProviderKind.HOST and each.requirement.contract == "directory"
     }
     return {
@@ -330,25 +341,25 @@ def _directories(
             moving=entry.moving.get(name),
             was=each.requirement.was,
             begun=entry.begun.get(name, 0),
-            lost=_last_node(entry, name) in revoked,
+            lost=_last_source_node(entry, name) in revoked,
             moved=has_moved_in(entry, name),
             earlier=earlier.get(name),
             came=entry.came.get(name),
-            unconfirmed=_before_last(entry, name, revoked),
-            left=_left_here(entry, name, id_),
+            unconfirmed=_earlier_origins(entry, name, revoked),
+            left=_vacated_local_path(entry, name, id_),
         )
         for name, each in directories.items()
     }
 
 
-def _provision(
+def _build_provision_spec(
     resolution: Resolution, assignment: Assignment, provision: Provision, clients: list[Binding]
 ) -> ProvisionSpec:
     provisioner = provision.provisioner
     consumers = (
         ()
         if provision.contract == "secret"
-        else tuple(_consumer(resolution, provision, each) for each in clients)
+        else tuple(_build_consumer_spec(resolution, provision, each) for each in clients)
     )
     if provisioner is None:
         return ProvisionSpec(consumers=consumers)
@@ -365,8 +376,8 @@ def _provision(
         admin=None if provisioner.admin is None else f"{assignment.id}.{provisioner.admin}",
         options=provisioner.options,
         consumers=consumers,
-        accounts=_accounts_of(resolution, assignment, provisioner),
-        left=_left(resolution, assignment, provision.contract),
+        accounts=_build_git_accounts(resolution, assignment, provisioner),
+        left=_orphaned_logins(resolution, assignment, provision.contract),
         purged={
             each.as_: each.to
             for each in resolution.record.purged.get(resolution.record.of(assignment.id).as_, ())
@@ -375,7 +386,7 @@ def _provision(
     )
 
 
-def _left(resolution: Resolution, provider: Assignment, contract: str) -> dict[str, str]:
+def _orphaned_logins(resolution: Resolution, provider: Assignment, contract: str) -> dict[str, str]:
     """Map the identities of orphaned logins at `provider` to their former requirement IDs."""
     if not can_read(resolution.formats, V0_2) or resolution.mesh.contracts[contract].credential is None:
         return {}
@@ -386,56 +397,56 @@ def _left(resolution: Resolution, provider: Assignment, contract: str) -> dict[s
     }
 
 
-def _consumer(resolution: Resolution, provision: Provision, client: Binding) -> ConsumerSpec:
+def _build_consumer_spec(resolution: Resolution, provision: Provision, client: Binding) -> ConsumerSpec:
     """Build the provider's entry for one consumer, with served values as the consumer sees them (B20)."""
     reader = resolution.reader
     consumer, requirement = client.consumer, client.requirement
-    id_, kept = f"{consumer.id}.{requirement.name}", resolution.record.of(consumer.id)
+    id_, entry = f"{consumer.id}.{requirement.name}", resolution.record.of(consumer.id)
     return ConsumerSpec(
         to=id_,
         as_=consumer_identity(client),
         node=consumer.node,
         address=resolution.mesh.nodes[consumer.node].address,
-        asks={name: _json(reader.ask(client, name)) for name in client.contract.asks},
+        asks={name: _encode_holes(reader.ask(client, name)) for name in client.contract.asks},
         serves={
             name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves
         },
         secret=id_ if id_ in resolution.secrets else None,
         login=reader.login(client) or None,
         answers=provision.answers,
-        begun=kept.begun.get(requirement.name, 0),
+        begun=entry.begun.get(requirement.name, 0),
         moved=client.contract.keeps_content
         and can_read(resolution.formats, V0_2)
-        and (has_arrived(kept, requirement.name) or consumer.was_copied(requirement.name)),
-        awaits=requirement.name in (*kept.data_at, *consumer.awaited) and _adapter(provision) in COPIED,
+        and (has_arrived(entry, requirement.name) or consumer.was_copied(requirement.name)),
+        awaits=requirement.name in (*entry.data_at, *consumer.awaited) and _adapter_name(provision) in COPIED,
         # Until the move is confirmed, the provider may never have had the data; `moved` already prevents an
         # empty start.
-        had=None if has_arrived(kept, requirement.name) else kept.had.get(requirement.name),
+        had=None if has_arrived(entry, requirement.name) else entry.had.get(requirement.name),
     )
 
 
-def _adapter(provision: Provision) -> str | None:
+def _adapter_name(provision: Provision) -> str | None:
     return None if provision.provisioner is None else provision.provisioner.adapter
 
 
-def _json(value: Json) -> Json:
+def _encode_holes(value: Json) -> Json:
     return value.encode_json() if isinstance(value, TextWithHoles) else value
 
 
-def _checks(resolution: Resolution, mine: Iterable[Binding]) -> dict[str, CheckSpec]:
+def _build_credential_checks(resolution: Resolution, own_bindings: Iterable[Binding]) -> dict[str, CheckSpec]:
     """Return, by requirement, how to test each credential that a provider must first apply (D2)."""
     checks = {}
-    for each in mine:
+    for each in own_bindings:
         id_ = f"{each.consumer.id}.{each.requirement.name}"
         secret = resolution.secrets.get(id_)
         credential = each.contract.credential
         if secret is not None and credential is not None and secret.applier is not None:
-            fields = _open_fields(resolution.reader, each)
+            fields = _non_secret_fields(resolution.reader, each)
             checks[each.requirement.name] = CheckSpec(credential.check, id_, fields)
     return checks
 
 
-def _open_fields(reader: FieldReader, binding: Binding) -> dict[str, FillableText]:
+def _non_secret_fields(reader: FieldReader, binding: Binding) -> dict[str, FillableText]:
     return {
         name: as_text(reader.field(binding.consumer.id, binding.requirement.name, name))
         for name, declared in binding.contract.fields.items()
@@ -446,7 +457,7 @@ def _open_fields(reader: FieldReader, binding: Binding) -> dict[str, FillableTex
 # --- secrets and answers ----------------------------------------------------------------------------
 
 
-def _with_holes(resolution: Resolution, bare: Declaration) -> Declaration:
+def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
     """Return the declaration with specs for the secrets and answers that it uses."""
     own = [each.credential for each in bare.registries.values() if each.credential is not None]
     found = (
@@ -463,21 +474,21 @@ def _with_holes(resolution: Resolution, bare: Declaration) -> Declaration:
         if consumer.secret is not None
     }
     admins = {each.admin for each in provisions if each.admin is not None}
-    mine = sorted((presents | applies | admins) & resolution.secrets.keys())
-    lent = _lent(resolution, bare)
+    secret_ids = sorted((presents | applies | admins) & resolution.secrets.keys())
+    lent = _lent_secrets(resolution, bare)
     return replace(
         bare,
         secrets={
             each: _secret_spec(
                 resolution.secrets[each], bare.node, each in presents, each in applies, each in lent
             )
-            for each in mine
+            for each in secret_ids
         },
-        answers=_answers(resolution, found),
+        answers=_build_answer_specs(resolution, found),
     )
 
 
-def _lent(resolution: Resolution, bare: Declaration) -> set[str]:
+def _lent_secrets(resolution: Resolution, bare: Declaration) -> set[str]:
     """Return the IDs of providers' own secrets that other assignments on this node present."""
     return {
         hole.secret
@@ -510,7 +521,7 @@ def _secret_spec(secret: ResolvedSecret, node: str, presents: bool, applies: boo
     )
 
 
-def _answers(resolution: Resolution, found: Iterable[Hole]) -> dict[str, AnswersSpec]:
+def _build_answer_specs(resolution: Resolution, found: Iterable[Hole]) -> dict[str, AnswersSpec]:
     answers = {}
     for to in sorted({hole.to for hole in found if isinstance(hole, AnswerHole)}):
         assignment, _, requirement = to.partition(".")
@@ -524,7 +535,7 @@ def _answers(resolution: Resolution, found: Iterable[Hole]) -> dict[str, Answers
     return answers
 
 
-def _accounts_of(
+def _build_git_accounts(
     resolution: Resolution, assignment: Assignment, provisioner: Provisioner
 ) -> AccountsSpec | None:
     """Return the node accounts that the provisioner must grant (C6); None unless it holds `mesh-git`.

@@ -23,7 +23,7 @@ _OWNER: Schema = {"type": "string", "pattern": "(?:0|[1-9][0-9]{0,9}):(?:0|[1-9]
 _MODE: Schema = {"type": "string", "pattern": "0[0-7]{3}"}
 _LOCATION: Mapping[str, Field] = {"location": Field(_TEXT)}
 
-HOST: Mapping[str, Contract] = {
+HOST_CONTRACTS: Mapping[str, Contract] = {
     "directory": Contract(
         "directory",
         _LOCATION,
@@ -68,12 +68,12 @@ HOST: Mapping[str, Contract] = {
     "machines": Contract("machines", {"names": Field({"type": "array", "items": _TEXT})}),
 }
 
-MESH: Mapping[str, Contract] = {
+MESH_CONTRACTS: Mapping[str, Contract] = {
     "identity": Contract("identity", {"as": Field(_TEXT), "dns": Field(_TEXT), "module": Field(_TEXT)}),
     "facts": Contract("facts", {"name": Field(_TEXT), "domain": Field(_TEXT), "timezone": Field(_TEXT)}),
 }
 
-SECRET = Contract(
+SECRET_CONTRACT = Contract(
     "secret",
     {"value": Field(_TEXT, secret=True)},
     {
@@ -95,8 +95,8 @@ def contract_of(requirement: Requirement, contracts: Mapping[str, Contract]) -> 
         case ProviderKind.MODULE:
             return contracts.get(requirement.contract)
         case ProviderKind.HOST:
-            return HOST[requirement.contract]
+            return HOST_CONTRACTS[requirement.contract]
         case ProviderKind.MESH:
-            return MESH[requirement.contract]
+            return MESH_CONTRACTS[requirement.contract]
         case ProviderKind.OPERATOR:
             return Contract("value", {"value": Field(requirement.schema or {})})

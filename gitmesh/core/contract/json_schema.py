@@ -41,7 +41,7 @@ def contract_schema(contract: Contract) -> dict[str, Json]:
         for name, ask in contract.asks.items()
     }
     needed = [name for name, ask in contract.asks.items() if not ask.has_default]
-    fields = {name: _described(field) for name, field in contract.fields.items()}
+    fields = {name: _annotated_schema(field) for name, field in contract.fields.items()}
     return {
         "$schema": DIALECT,
         "title": f"contract {contract.name}",
@@ -57,7 +57,7 @@ def contract_schema(contract: Contract) -> dict[str, Json]:
     }
 
 
-def _described(field: Field) -> Schema:
+def _annotated_schema(field: Field) -> Schema:
     """Return the field's schema, annotated as write-only if the field is secret."""
     if not field.secret:
         return field.schema

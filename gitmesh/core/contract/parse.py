@@ -10,14 +10,14 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.contract.hashes import EXAMPLES, hash_fits, hash_input_schema
+from gitmesh.core.contract.hashes import EXAMPLE_HASHES, hash_fits, hash_input_schema
 from gitmesh.core.contract.schema_subset import check_schema
 from gitmesh.core.contract.values import can_be_generated, check_value
 from gitmesh.core.model.cycles import find_cycle
 from gitmesh.core.model.mesh import Contract, ContractCredential, ContractParameter, Field, FieldName, Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 
-OPTIONS = frozenset((
+REQUIREMENT_KEYS = frozenset((
     "module", "host", "mesh", "operator", "narrow", "takes", "optional", "as", "was", "seat", "max-age",
     "default",
 ))  # fmt: skip
@@ -31,10 +31,10 @@ def parse_contract(file: str, value: Mapping[str, Json]) -> tuple[Contract | Non
 
     `value` must satisfy `schemas/contract.json`. This function checks the remaining rules.
     """
-    reading = _ContractParser(file, value)
-    contract = reading.contract()
-    reading.check(contract)
-    return (None if reading.refusals else contract), reading.refusals
+    parser = _ContractParser(file, value)
+    contract = parser.contract()
+    parser.check(contract)
+    return (None if parser.refusals else contract), parser.refusals
 
 
 class _ContractParser:
@@ -46,7 +46,7 @@ class _ContractParser:
         self.name: str = value["contract"]
         self.refusals: list[Refusal] = []
 
-    def refuse(self, keys: tuple[str | int, ...], message: str, answer: str, lacks: str = "") -> None:
+    def refuse(self, keys: tuple[str | int, ...], message: str, fix: str, missing_name: str = "") -> None:
         """Add a refusal at `keys`. `missing_name` is the undefined field or ask that caused it, if any."""
         self.refusals.append(
             Refusal(
@@ -54,33 +54,33 @@ class _ContractParser:
                 f"contract {self.name}",
                 message,
                 self.at.child(*keys),
-                answers=(Fix(answer),),
-                root=f"{self.at.file} {lacks}" if lacks else "",
+                answers=(Fix(fix),),
+                root=f"{self.at.file} {missing_name}" if missing_name else "",
             )
         )
 
     def contract(self) -> Contract:
         """Build the `Contract`, even if parts of it are invalid."""
         section = self.value.get("credential")
-        fields = {name: self._field(name, each) for name, each in self.value["fields"].items()}
+        fields = {name: self._parse_field(name, each) for name, each in self.value["fields"].items()}
         return Contract(
             name=self.name,
-            fields=_hashable(fields),
-            asks={name: self._ask(name, each) for name, each in self.value.get("asks", {}).items()},
+            fields=_limit_hash_inputs(fields),
+            asks={name: self._parse_ask(name, each) for name, each in self.value.get("asks", {}).items()},
             unique=tuple(self.value.get("unique", ())),
-            credential=None if section is None else _credential(section),
+            credential=None if section is None else _parse_credential(section),
             tls=self.value.get("tls", False),
             at=self.at,
         )
 
-    def _ask(self, name: str, entry: Mapping[str, Json]) -> ContractParameter:
+    def _parse_ask(self, name: str, entry: Mapping[str, Json]) -> ContractParameter:
         schema = {key: each for key, each in entry.items() if key not in ("default", "from")}
         self._check_schema(("asks", name), schema)
         return ContractParameter(
             schema, "default" in entry, entry.get("default"), entry.get("from") == "operator"
         )
 
-    def _field(self, name: str, entry: Mapping[str, Json]) -> Field:
+    def _parse_field(self, name: str, entry: Mapping[str, Json]) -> Field:
         schema = {key: each for key, each in entry.items() if key not in _NOT_SCHEMA}
         self._check_schema(("fields", name), schema)
         hashed = entry.get("hashed")
@@ -89,7 +89,7 @@ class _ContractParser:
             # A hash allows offline guessing, so it is treated as a secret.
             secret=entry.get("secret", False) or hashed is not None,
             form=entry.get("form"),
-            derived=self._pattern(name, entry["derived"]) if "derived" in entry else None,
+            derived=self._parse_template(name, entry["derived"]) if "derived" in entry else None,
             hashed=None if hashed is None else (hashed["of"], hashed["with"]),
         )
 
@@ -101,7 +101,7 @@ class _ContractParser:
                 "correct the type: see docs/reference/configuration.md#value-type",
             )
 
-    def _pattern(self, name: str, text: str) -> tuple[str | FieldName, ...]:
+    def _parse_template(self, name: str, text: str) -> tuple[str | FieldName, ...]:
         """Split a template such as `postgresql://{user}@{host}` into literals and field names."""
         pieces: list[str | FieldName] = []
         position = 0
@@ -124,7 +124,7 @@ class _ContractParser:
         self._check_names(contract)
         self._check_defaults(contract)
         self._check_derived(contract)
-        self._check_hashed(contract)
+        self._check_hashed_fields(contract)
         self._check_credential(contract)
         if self.name == "secret" and not self.refusals:
             self._check_secret(contract)
@@ -132,7 +132,7 @@ class _ContractParser:
     def _check_names(self, contract: Contract) -> None:
         """Refuse asks with reserved or duplicate names, and unknown names in `unique`."""
         for name in contract.asks:
-            if name in OPTIONS:
+            if name in REQUIREMENT_KEYS:
                 self.refuse(
                     ("asks", name), f"`{name}` is reserved for a requirement option", "rename the ask"
                 )
@@ -152,7 +152,7 @@ class _ContractParser:
 
     def _check_defaults(self, contract: Contract) -> None:
         for name, ask in contract.asks.items():
-            if ask.has_default and not self._faulty("asks", name):
+            if ask.has_default and not self._has_refusal_under("asks", name):
                 wrong = check_value(ask.schema, ask.default)
                 if wrong is not None:
                     self.refuse(
@@ -161,7 +161,7 @@ class _ContractParser:
                         "set a valid default, or remove `default`",
                     )
 
-    def _faulty(self, *keys: str) -> bool:
+    def _has_refusal_under(self, *keys: str) -> bool:
         return any(each.at.keys[: len(keys)] == keys for each in self.refusals)
 
     def _check_derived(self, contract: Contract) -> None:
@@ -177,7 +177,7 @@ class _ContractParser:
                 continue
             names = {each.name for each in field.derived if isinstance(each, FieldName)}
             graph[name] = names
-            self._check_reads(contract, name, names)
+            self._check_derived_inputs(contract, name, names)
         if path := find_cycle(graph):
             self.refuse(
                 ("fields", path[0], "derived"),
@@ -185,7 +185,7 @@ class _ContractParser:
                 "derive one of these fields from a value outside the cycle",
             )
 
-    def _check_reads(self, contract: Contract, name: str, names: set[str]) -> None:
+    def _check_derived_inputs(self, contract: Contract, name: str, names: set[str]) -> None:
         """Refuse inputs of a derived field that are unknown, are not scalar or would leak a secret."""
         keys = ("fields", name, "derived")
         for read in sorted(names):
@@ -212,16 +212,17 @@ class _ContractParser:
                     f"set `secret: true` for `{name}`",
                 )
 
-    def _check_hashed(self, contract: Contract) -> None:
+    def _check_hashed_fields(self, contract: Contract) -> None:
         for name, field in contract.fields.items():
             if field.hashed is None:
                 continue
             self._check_hash_of(contract, name, field.hashed[0])
-            if not self._faulty("fields", name) and not hash_fits(field.schema, field.hashed[1]):
+            if not self._has_refusal_under("fields", name) and not hash_fits(field.schema, field.hashed[1]):
                 self.refuse(
                     ("fields", name),
                     f"the schema of `{name}` does not allow {field.hashed[1]} hashes",
-                    f"set `type: string`; the vault generates hashes such as {EXAMPLES[field.hashed[1]]}",
+                    "set `type: string`; "
+                    f"the vault generates hashes such as {EXAMPLE_HASHES[field.hashed[1]]}",
                 )
             if field.form is not None:
                 self.refuse(
@@ -285,7 +286,7 @@ class _ContractParser:
             )
 
 
-def _hashable(fields: Mapping[str, Field]) -> dict[str, Field]:
+def _limit_hash_inputs(fields: Mapping[str, Field]) -> dict[str, Field]:
     found = dict(fields)
     for each in fields.values():
         if each.hashed is not None and each.hashed[0] in found:
@@ -308,7 +309,7 @@ def _credential_fault(contract: Contract, part: str, name: str) -> str | None:
     return None
 
 
-def _credential(entry: Mapping[str, Json]) -> ContractCredential:
+def _parse_credential(entry: Mapping[str, Json]) -> ContractCredential:
     return ContractCredential(
         secret=entry["secret"],
         by=entry["by"],

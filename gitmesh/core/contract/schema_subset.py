@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from gitmesh.core.contract.patterns import pattern_problem
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 
 Keys = tuple[str | int, ...]
 
@@ -24,8 +24,8 @@ TYPES = {
     "object": "a map",
     "null": "nothing",
 }
-NOTES = ("title", "description", "examples", "default")
-SPEAKS_OF = {
+ANNOTATION_KEYWORDS = ("title", "description", "examples", "default")
+KEYWORD_TYPES = {
     "pattern": "string",
     "minLength": "string",
     "maxLength": "string",
@@ -43,15 +43,15 @@ SPEAKS_OF = {
     "minProperties": "object",
     "maxProperties": "object",
 }
-LEAST = {
+MIN_TO_MAX_KEYWORD = {
     "minLength": "maxLength",
     "minimum": "maximum",
     "minItems": "maxItems",
     "minProperties": "maxProperties",
 }
 _COUNTS = {"minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"}
-KEYWORDS = ("type", "enum", "const", *SPEAKS_OF, *NOTES)
-SHOWN = re.compile(r"[A-Za-z0-9_.-]{1,60}", re.ASCII)
+KEYWORDS = ("type", "enum", "const", *KEYWORD_TYPES, *ANNOTATION_KEYWORDS)
+PRINTABLE_KEY = re.compile(r"[A-Za-z0-9_.-]{1,60}", re.ASCII)
 
 
 def check_schema(schema: Json) -> list[tuple[Keys, str]]:
@@ -66,23 +66,23 @@ def _schema_faults(schema: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
     for keyword, value in schema.items():
         here = (*at, keyword)
         if keyword not in KEYWORDS:
-            yield here, _unknown(keyword)
-        elif keyword not in NOTES:
+            yield here, _unknown_keyword_message(keyword)
+        elif keyword not in ANNOTATION_KEYWORDS:
             yield from _keyword_faults(keyword, value, here)
-            yield from _misplaced(schema, keyword, here)
+            yield from _inapplicable_keyword_faults(schema, keyword, here)
         elif _has_float(value):
             yield here, "decimal numbers must be written as quoted text"
-    for least, most in LEAST.items():
-        if _is_count(schema.get(least)) and _is_count(schema.get(most)) and schema[least] > schema[most]:
+    for least, most in MIN_TO_MAX_KEYWORD.items():
+        if _is_integer(schema.get(least)) and _is_integer(schema.get(most)) and schema[least] > schema[most]:
             yield (*at, least), f"`{least}` is greater than `{most}`"
 
 
-def _unknown(keyword: str) -> str:
+def _unknown_keyword_message(keyword: str) -> str:
     if keyword in ("$ref", "$dynamicRef"):
         return "references to other schemas are not supported"
-    near = nearest(keyword, KEYWORDS)
+    near = closest_match(keyword, KEYWORDS)
     meant = f"; did you mean `{near}`?" if near else f"; supported keywords: {', '.join(KEYWORDS)}"
-    name = f"`{keyword}`" if SHOWN.fullmatch(keyword) else "this"
+    name = f"`{keyword}`" if PRINTABLE_KEY.fullmatch(keyword) else "this"
     return f"{name} is not a supported schema keyword{meant}"
 
 
@@ -92,7 +92,7 @@ def _keyword_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys,
         if not all(isinstance(each, str) and each in TYPES for each in types):
             yield at, f"expected one of {', '.join(TYPES)}"
     elif keyword in ("enum", "const"):
-        yield from _value_faults(keyword, value, at)
+        yield from _enum_or_const_faults(keyword, value, at)
     elif keyword == "pattern":
         wrong = pattern_problem(value) if isinstance(value, str) else "is not text"
         if wrong is not None:
@@ -113,11 +113,11 @@ def _keyword_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys,
     elif keyword == "uniqueItems":
         if not isinstance(value, bool):
             yield at, "expected true or false"
-    elif not _is_count(value) or (keyword in _COUNTS and value < 0):
+    elif not _is_integer(value) or (keyword in _COUNTS and value < 0):
         yield at, "expected an integer" + (", 0 or more" if keyword in _COUNTS else "")
 
 
-def _value_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
+def _enum_or_const_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
     if keyword == "enum" and (not isinstance(value, list) or not value):
         yield at, "expected a list of at least one value"
     elif _has_float(value):
@@ -132,13 +132,15 @@ def _properties_faults(value: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
         yield from _schema_faults(schema, (*at, name))
 
 
-def _misplaced(schema: Mapping[str, Json], keyword: str, at: Keys) -> Iterator[tuple[Keys, str]]:
-    kind, meant = schema.get("type"), SPEAKS_OF.get(keyword)
+def _inapplicable_keyword_faults(
+    schema: Mapping[str, Json], keyword: str, at: Keys
+) -> Iterator[tuple[Keys, str]]:
+    kind, meant = schema.get("type"), KEYWORD_TYPES.get(keyword)
     if isinstance(kind, str) and kind in TYPES and meant is not None and kind != meant:
         yield at, f"`{keyword}` does not apply to `type: {kind}`"
 
 
-def _is_count(value: Json) -> bool:
+def _is_integer(value: Json) -> bool:
     return type(value) is int
 
 

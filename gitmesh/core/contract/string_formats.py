@@ -15,7 +15,7 @@ _URI = r"(?i)[a-z][a-z0-9+.-]*:(?://(?:[^\s/?#]+|(?=/))|(?!//))[^\s<>\"\\^`{|}]*
 _DATE = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])", re.ASCII)
 
 
-def _hostname(value: str) -> bool:
+def _is_hostname(value: str) -> bool:
     """Return whether `value` is a DNS name. Unicode and a trailing dot are allowed."""
     if has_invalid_character(value):
         return False
@@ -27,24 +27,24 @@ def _hostname(value: str) -> bool:
     return len(plain) <= 253 and _HOSTNAME.fullmatch(plain) is not None
 
 
-def _email(value: str) -> bool:
+def _is_email(value: str) -> bool:
     local, at, host = value.rpartition("@")
-    return bool(at) and len(local) <= 64 and bool(_LOCAL.fullmatch(local)) and _hostname(host)
+    return bool(at) and len(local) <= 64 and bool(_LOCAL.fullmatch(local)) and _is_hostname(host)
 
 
-def _uri(value: str) -> bool:
+def _is_uri(value: str) -> bool:
     return re.fullmatch(_URI, value) is not None and not value.endswith(":")
 
 
-def _ipv4(value: str) -> bool:
-    return _is(IPv4Address, value)
+def _is_ipv4(value: str) -> bool:
+    return _parses_as(IPv4Address, value)
 
 
-def _ipv6(value: str) -> bool:
-    return "%" not in value and _is(IPv6Address, value)
+def _is_ipv6(value: str) -> bool:
+    return "%" not in value and _parses_as(IPv6Address, value)
 
 
-def _is(kind: Callable[[str], object], value: str) -> bool:
+def _parses_as(kind: Callable[[str], object], value: str) -> bool:
     try:
         kind(value)
     except ValueError:
@@ -53,11 +53,11 @@ def _is(kind: Callable[[str], object], value: str) -> bool:
 
 
 FORMATS: dict[str, tuple[str, Callable[[str], bool]]] = {
-    "hostname": ("a host name such as git.example.org", _hostname),
-    "uri": ("a URL such as https://git.example.org/", _uri),
-    "email": ("an e-mail address", _email),
-    "ipv4": ("an IPv4 address", _ipv4),
-    "ipv6": ("an IPv6 address", _ipv6),
+    "hostname": ("a host name such as git.example.org", _is_hostname),
+    "uri": ("a URL such as https://git.example.org/", _is_uri),
+    "email": ("an e-mail address", _is_email),
+    "ipv4": ("an IPv4 address", _is_ipv4),
+    "ipv6": ("an IPv6 address", _is_ipv6),
     "date": ("a date such as 2027-01-31", lambda value: _DATE.fullmatch(value) is not None),
 }
 """Each format's description and validator, by name."""

@@ -13,10 +13,17 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
-from gitmesh.core.contract.patterns import LONGEST_MATCHED, compile_pattern, intersect_patterns
-from gitmesh.core.contract.schema_subset import LEAST, NOTES, SHOWN, SPEAKS_OF, TYPES, check_schema
+from gitmesh.core.contract.patterns import MAX_MATCHED_LENGTH, compile_pattern, intersect_patterns
+from gitmesh.core.contract.schema_subset import (
+    ANNOTATION_KEYWORDS,
+    KEYWORD_TYPES,
+    MIN_TO_MAX_KEYWORD,
+    PRINTABLE_KEY,
+    TYPES,
+    check_schema,
+)
 from gitmesh.core.contract.string_formats import FORMATS
-from gitmesh.core.model.hostname import STRAY, has_invalid_character
+from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.mesh import Json, Schema
 
 ALPHABETS: Mapping[str, str] = {
@@ -27,7 +34,7 @@ ALPHABETS: Mapping[str, str] = {
     "mixed": "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.!",
 }
 """The characters of generated secrets, by `form`."""
-MADE_LENGTH = 43
+DEFAULT_SECRET_LENGTH = 43
 """43 letters and digits hold 256 bits."""
 
 _CONTROL = "[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]"
@@ -40,29 +47,29 @@ _CONTROL_BUT_LINES = "[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]"
 def check_value(schema: Schema, value: Json) -> str | None:
     """Return why `value` violates `schema`, without quoting the value, or None if it is valid."""
     types = schema.get("type")
-    if types is not None and _type_of(value) not in ([types] if isinstance(types, str) else types):
+    if types is not None and _json_type(value) not in ([types] if isinstance(types, str) else types):
         names = [types] if isinstance(types, str) else types
         return f"expected {' or '.join(TYPES[each] for each in names)}"
-    if "enum" in schema and not any(_equal(value, each) for each in schema["enum"]):
-        return f"expected one of {', '.join(map(_shown, schema['enum']))}"
-    if "const" in schema and not _equal(value, schema["const"]):
-        return f"expected {_shown(schema['const'])}"
+    if "enum" in schema and not any(_json_equal(value, each) for each in schema["enum"]):
+        return f"expected one of {', '.join(map(_format_value, schema['enum']))}"
+    if "const" in schema and not _json_equal(value, schema["const"]):
+        return f"expected {_format_value(schema['const'])}"
     match value:
         case str():
-            return _wrong_text(schema, value)
+            return _string_problem(schema, value)
         case bool() | None:
             return None
         case int():
-            return _wrong_number(schema, value)
+            return _integer_problem(schema, value)
         case list():
-            return _wrong_list(schema, value)
+            return _list_problem(schema, value)
         case Mapping():
-            return _wrong_map(schema, value)
+            return _map_problem(schema, value)
         case _:
             return "decimal numbers must be written as quoted text"
 
 
-def _type_of(value: Json) -> str:
+def _json_type(value: Json) -> str:
     match value:
         case None:
             return "null"
@@ -80,26 +87,28 @@ def _type_of(value: Json) -> str:
             return "number"
 
 
-def _equal(one: Json, other: Json) -> bool:
+def _json_equal(one: Json, other: Json) -> bool:
     """Return whether two values are deeply equal as JSON, in which `true` differs from 1."""
-    if _type_of(one) != _type_of(other):
+    if _json_type(one) != _json_type(other):
         return False
     match one:
         case list():
-            return len(one) == len(other) and all(map(_equal, one, other))
+            return len(one) == len(other) and all(map(_json_equal, one, other))
         case Mapping():
-            return one.keys() == other.keys() and all(_equal(each, other[key]) for key, each in one.items())
+            return one.keys() == other.keys() and all(
+                _json_equal(each, other[key]) for key, each in one.items()
+            )
         case _:
             return bool(one == other)
 
 
-def _shown(value: Json) -> str:
+def _format_value(value: Json) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     return "nothing" if value is None else str(value)
 
 
-def _wrong_text(schema: Schema, value: str) -> str | None:
+def _string_problem(schema: Schema, value: str) -> str | None:
     many = schema.get("lines") == "many"
     if not value.isprintable() and re.search(_CONTROL_BUT_LINES if many else _CONTROL, value):
         return "contains a control character" + ("" if many else " or more than one line")
@@ -111,16 +120,18 @@ def _wrong_text(schema: Schema, value: str) -> str | None:
         wanted, fits = FORMATS[schema["format"]]
         if not fits(value):
             stray = schema["format"] == "hostname" and has_invalid_character(value)
-            return f"expected {wanted}; {STRAY}" if stray else f"expected {wanted}"
+            return f"expected {wanted}; {INVALID_CHARACTER_HINT}" if stray else f"expected {wanted}"
     if "pattern" in schema:
-        if len(value) > LONGEST_MATCHED:
-            return f"longer than {LONGEST_MATCHED} characters, the limit for values that must match a pattern"
+        if len(value) > MAX_MATCHED_LENGTH:
+            return (
+                f"longer than {MAX_MATCHED_LENGTH} characters, the limit for values that must match a pattern"
+            )
         if not compile_pattern(schema["pattern"]).fullmatch(value):
             return f"does not match the pattern {schema['pattern']}"
     return None
 
 
-def _wrong_number(schema: Schema, value: int) -> str | None:
+def _integer_problem(schema: Schema, value: int) -> str | None:
     if "minimum" in schema and value < schema["minimum"]:
         return f"less than {schema['minimum']}"
     if "maximum" in schema and value > schema["maximum"]:
@@ -128,17 +139,17 @@ def _wrong_number(schema: Schema, value: int) -> str | None:
     return None
 
 
-def _wrong_count(schema: Schema, least: str, most: str, count: int, what: str) -> str | None:
+def _count_problem(schema: Schema, min_keyword: str, max_keyword: str, count: int, noun: str) -> str | None:
     """Return a message if `count` violates the schema's minimum or maximum keyword, or None."""
-    if count < schema.get(least, 0):
-        return f"fewer than {schema[least]} {what}"
-    if most in schema and count > schema[most]:
-        return f"more than {schema[most]} {what}"
+    if count < schema.get(min_keyword, 0):
+        return f"fewer than {schema[min_keyword]} {noun}"
+    if max_keyword in schema and count > schema[max_keyword]:
+        return f"more than {schema[max_keyword]} {noun}"
     return None
 
 
-def _wrong_list(schema: Schema, value: Sequence[Json]) -> str | None:
-    wrong = _wrong_count(schema, "minItems", "maxItems", len(value), "items")
+def _list_problem(schema: Schema, value: Sequence[Json]) -> str | None:
+    wrong = _count_problem(schema, "minItems", "maxItems", len(value), "items")
     if wrong is not None:
         return wrong
     items = schema.get("items", {})
@@ -146,13 +157,13 @@ def _wrong_list(schema: Schema, value: Sequence[Json]) -> str | None:
         wrong = check_value(items, each)
         if wrong is not None:
             return f"item {number}: {wrong}"
-        if schema.get("uniqueItems") and any(_equal(each, other) for other in value[: number - 1]):
+        if schema.get("uniqueItems") and any(_json_equal(each, other) for other in value[: number - 1]):
             return f"item {number} is a duplicate"
     return None
 
 
-def _wrong_map(schema: Schema, value: Mapping[str, Json]) -> str | None:
-    wrong = _wrong_count(schema, "minProperties", "maxProperties", len(value), "entries")
+def _map_problem(schema: Schema, value: Mapping[str, Json]) -> str | None:
+    wrong = _count_problem(schema, "minProperties", "maxProperties", len(value), "entries")
     if wrong is not None:
         return wrong
     for name in schema.get("required", ()):
@@ -160,7 +171,7 @@ def _wrong_map(schema: Schema, value: Mapping[str, Json]) -> str | None:
             return f"the key `{name}` is missing"
     properties, others = schema.get("properties", {}), schema.get("additionalProperties", True)
     for name, each in value.items():
-        shown = f"`{name}`" if SHOWN.fullmatch(name) else "a key"
+        shown = f"`{name}`" if PRINTABLE_KEY.fullmatch(name) else "a key"
         wrong = check_value(schema.get("propertyNames", {}), name)
         if wrong is not None:
             return f"invalid key {shown}: {wrong}" if shown.startswith("`") else f"invalid key: {wrong}"
@@ -189,88 +200,89 @@ def narrow(base: Schema, narrowing: Schema) -> tuple[Schema, str | None]:
         keys, message = faults[0]
         return base, f"{'.'.join(map(str, keys))}: {message}" if keys else message
     try:
-        return _narrowed(base, narrowing), None
+        return _intersect_schemas(base, narrowing), None
     except _WideningError as loosens:
         return base, str(loosens)
 
 
-def _narrowed(base: Schema, narrowing: Schema) -> Schema:
+def _intersect_schemas(base: Schema, narrowing: Schema) -> Schema:
     result = dict(base)
     for keyword, value in narrowing.items():
-        if keyword in base and keyword not in (*NOTES, "properties"):
-            result[keyword] = _both(keyword, base[keyword], value)
+        if keyword in base and keyword not in (*ANNOTATION_KEYWORDS, "properties"):
+            result[keyword] = _intersect_keyword(keyword, base[keyword], value)
         else:
             result[keyword] = value
     _refuse_new_properties(base, narrowing)
     if "properties" in result:
-        result["properties"] = _both_properties(base, narrowing)
-    _refuse_misplaced(result, narrowing)
-    _refuse_empty(result)
+        result["properties"] = _intersect_properties(base, narrowing)
+    _refuse_inapplicable_keywords(result, narrowing)
+    _refuse_unsatisfiable(result)
     return result
 
 
-def _narrowed_part(name: str, base: Schema, narrowing: Schema) -> Schema:
+def _intersect_subschemas(name: str, base: Schema, narrowing: Schema) -> Schema:
     """Intersect two subschemas, prefixing any `_WideningError` with `name`."""
     try:
-        return _narrowed(base, narrowing)
+        return _intersect_schemas(base, narrowing)
     except _WideningError as loosens:
         raise _WideningError(f"`{name}`: {loosens}") from None
 
 
-def _both(keyword: str, base: Json, value: Json) -> Json:
+def _intersect_keyword(keyword: str, base: Json, value: Json) -> Json:
     """Return one keyword's value in the intersection, or raise `_WideningError`."""
-    if keyword in LEAST or keyword in LEAST.values():
-        return _bound(keyword, base, value)
+    if keyword in MIN_TO_MAX_KEYWORD or keyword in MIN_TO_MAX_KEYWORD.values():
+        return _tighten_bound(keyword, base, value)
     combine: Mapping[str, Callable[[Json, Json], Json]] = {
-        "type": _both_types,
-        "enum": _both_enums,
+        "type": _intersect_types,
+        "enum": _intersect_enums,
         "pattern": intersect_patterns,
-        "items": partial(_narrowed_part, "items"),
-        "propertyNames": partial(_narrowed_part, "propertyNames"),
+        "items": partial(_intersect_subschemas, "items"),
+        "propertyNames": partial(_intersect_subschemas, "propertyNames"),
         "required": lambda one, other: list(dict.fromkeys([*one, *other])),
-        "additionalProperties": _both_others,
+        "additionalProperties": _intersect_additional_properties,
     }
     if keyword in combine:
         return combine[keyword](base, value)
-    if not _equal(base, value) and not (keyword == "uniqueItems" and value is True):
-        raise _WideningError(f"the contract sets a different `{keyword}`: {_shown(base)}")
+    if not _json_equal(base, value) and not (keyword == "uniqueItems" and value is True):
+        raise _WideningError(f"the contract sets a different `{keyword}`: {_format_value(base)}")
     return value
 
 
-def _bound(keyword: str, base: int, value: int) -> int:
-    loosens = value < base if keyword in LEAST else value > base
+def _tighten_bound(keyword: str, base: int, value: int) -> int:
+    loosens = value < base if keyword in MIN_TO_MAX_KEYWORD else value > base
     if loosens:
         raise _WideningError(f"`{keyword}: {value}` is less strict than the contract's limit of {base}")
     return value
 
 
-def _both_types(base: Json, value: Json) -> Json:
+def _intersect_types(base: Json, value: Json) -> Json:
     allowed = [base] if isinstance(base, str) else base
     if not set([value] if isinstance(value, str) else value) <= set(allowed):
         raise _WideningError(f"the contract's type is {' or '.join(allowed)}")
     return value
 
 
-def _both_enums(base: list[Json], value: list[Json]) -> list[Json]:
-    if not all(any(_equal(each, one) for one in base) for each in value):
+def _intersect_enums(base: list[Json], value: list[Json]) -> list[Json]:
+    if not all(any(_json_equal(each, one) for one in base) for each in value):
         raise _WideningError(
-            f"`enum` lists a value that the contract does not allow (allowed: {', '.join(map(_shown, base))})"
+            "`enum` lists a value that the contract does not allow (allowed: "
+            f"{', '.join(map(_format_value, base))})"
         )
     return value
 
 
-def _both_properties(base: Schema, narrowing: Schema) -> dict[str, Schema]:
+def _intersect_properties(base: Schema, narrowing: Schema) -> dict[str, Schema]:
     """Return the intersected schema of each named property, except those that `narrowing` forbids."""
     names = dict.fromkeys([*base.get("properties", {}), *narrowing.get("properties", {})])
-    wanted = {name: _property(narrowing, name) for name in names}
+    wanted = {name: _property_schema(narrowing, name) for name in names}
     return {
-        name: _narrowed_part(name, _property(base, name) or {}, schema)
+        name: _intersect_subschemas(name, _property_schema(base, name) or {}, schema)
         for name, schema in wanted.items()
         if schema is not None
     }
 
 
-def _property(schema: Schema, name: str) -> Schema | None:
+def _property_schema(schema: Schema, name: str) -> Schema | None:
     """Return a property's schema, falling back to `additionalProperties`; None if it is forbidden."""
     rule = schema.get("properties", {}).get(name, schema.get("additionalProperties", True))
     if isinstance(rule, bool):
@@ -278,12 +290,12 @@ def _property(schema: Schema, name: str) -> Schema | None:
     return dict(rule)
 
 
-def _both_others(base: Json, value: Json) -> Json:
+def _intersect_additional_properties(base: Json, value: Json) -> Json:
     if base is True or value is False:
         return value
     if base is False or value is True:
         raise _WideningError("`additionalProperties` is less strict than the contract")
-    return _narrowed_part("additionalProperties", base, value)
+    return _intersect_subschemas("additionalProperties", base, value)
 
 
 def _refuse_new_properties(base: Schema, narrowing: Schema) -> None:
@@ -293,31 +305,31 @@ def _refuse_new_properties(base: Schema, narrowing: Schema) -> None:
                 raise _WideningError(f"`{name}` is not one of the contract's properties")
 
 
-def _refuse_misplaced(result: Schema, narrowing: Schema) -> None:
+def _refuse_inapplicable_keywords(result: Schema, narrowing: Schema) -> None:
     kind = result.get("type")
     for keyword in narrowing:
-        if isinstance(kind, str) and SPEAKS_OF.get(keyword, kind) != kind:
+        if isinstance(kind, str) and KEYWORD_TYPES.get(keyword, kind) != kind:
             raise _WideningError(f"`{keyword}` does not apply to the contract's `type: {kind}`")
 
 
-def _refuse_empty(result: Schema) -> None:
+def _refuse_unsatisfiable(result: Schema) -> None:
     """Raise `_WideningError` if no value can satisfy the schema. Patterns are not compared."""
-    for least, most in LEAST.items():
-        if least in result and most in result and result[least] > result[most]:
+    for min_keyword, max_keyword in MIN_TO_MAX_KEYWORD.items():
+        if min_keyword in result and max_keyword in result and result[min_keyword] > result[max_keyword]:
             raise _WideningError(
-                f"no value satisfies both schemas: `{least}` would be {result[least]} and `{most}` would be "
-                f"{result[most]}"
+                f"no value satisfies both schemas: `{min_keyword}` would be {result[min_keyword]} and "
+                f"`{max_keyword}` would be {result[max_keyword]}"
             )
     rest = {keyword: value for keyword, value in result.items() if keyword not in ("enum", "const")}
     if "const" in result and check_value(result, result["const"]) is not None:
         raise _WideningError("no value satisfies both schemas: the value of `const` is not allowed")
     if "enum" in result and all(check_value(rest, each) is not None for each in result["enum"]):
         raise _WideningError("no value satisfies both schemas: every value of `enum` is excluded")
-    _refuse_empty_map(result)
-    _refuse_empty_list(result)
+    _refuse_unsatisfiable_map(result)
+    _refuse_unsatisfiable_list(result)
 
 
-def _refuse_empty_map(result: Schema) -> None:
+def _refuse_unsatisfiable_map(result: Schema) -> None:
     required, names = result.get("required", ()), result.get("properties", {})
     closed = result.get("additionalProperties") is False
     for name in required:
@@ -333,7 +345,7 @@ def _refuse_empty_map(result: Schema) -> None:
         )
 
 
-def _refuse_empty_list(result: Schema) -> None:
+def _refuse_unsatisfiable_list(result: Schema) -> None:
     choices = result.get("items", {}).get("enum")
     if result.get("uniqueItems") and choices is not None and result.get("minItems", 0) > len(choices):
         raise _WideningError(
@@ -344,22 +356,22 @@ def _refuse_empty_list(result: Schema) -> None:
 # --- generated values -------------------------------------------------------------------------------
 
 
-def generated_length(schema: Schema, length: int = MADE_LENGTH) -> int:
+def generated_length(schema: Schema, length: int = DEFAULT_SECRET_LENGTH) -> int:
     """Return `length` clamped to the schema's `minLength` and `maxLength`."""
     wanted: int = max(length, schema.get("minLength", 0))
     longest: int = schema.get("maxLength", wanted)
     return min(wanted, longest)
 
 
-def can_be_generated(schema: Schema, form: str, length: int = MADE_LENGTH) -> bool:
+def can_be_generated(schema: Schema, form: str, length: int = DEFAULT_SECRET_LENGTH) -> bool:
     """Return whether any sample secret of the given `form` satisfies `schema`.
 
     The samples are deterministic so that refusals are reproducible.
     """
-    return any(check_value(schema, each) is None for each in _tries(schema, form, length))
+    return any(check_value(schema, each) is None for each in _sample_secrets(schema, form, length))
 
 
-def _tries(schema: Schema, form: str, length: int) -> Iterator[str]:
+def _sample_secrets(schema: Schema, form: str, length: int) -> Iterator[str]:
     alphabet = ALPHABETS[form]
     for number in range(64 if "pattern" in schema or "format" in schema or "enum" in schema else 1):
         stream = hashlib.shake_256(f"{form}:{number}".encode()).digest(generated_length(schema, length))

@@ -8,9 +8,9 @@ from gitmesh.core.contract.schema_subset import check_schema
 from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import ModuleChecker, suggest
 from gitmesh.core.definition.containers import check_containers
-from gitmesh.core.definition.generated_secrets import can_be_met
+from gitmesh.core.definition.generated_secrets import vault_can_satisfy
 from gitmesh.core.definition.provides import check_provides
-from gitmesh.core.definition.reads import check_reads, plain, tree_references
+from gitmesh.core.definition.reads import check_reads, literal_value, tree_references
 from gitmesh.core.model.cycles import find_cycle
 from gitmesh.core.model.mesh import (
     Contract,
@@ -23,7 +23,7 @@ from gitmesh.core.model.mesh import (
     RotationMode,
 )
 from gitmesh.core.model.refusal import Code, Fix, Put, Refusal, RelatedPlace, Respell, drop_fix, fill_fix
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 
 VAULT = "mesh-vault"
 
@@ -42,9 +42,9 @@ def check_module(
     _check_seats(checker)
     for requirement in module.requires.values():
         _check_requirement(checker, requirement)
-    _check_words(checker)
+    _check_distinct_identities(checker)
     _check_earlier_names(checker)
-    _check_circles(checker)
+    _check_ask_cycles(checker)
     _check_unused(checker)
     check_containers(checker)
     check_provides(checker)
@@ -67,7 +67,7 @@ def _check_seats(checker: ModuleChecker) -> None:
                 f"the mesh has no seat `{seat}`",
                 at,
                 suggest(seat, checker.seats, "seat"),
-                root=f"{module.name} holds {nearest(seat, checker.seats) or seat}",
+                root=f"{module.name} holds {closest_match(seat, checker.seats) or seat}",
             )
             continue
         delivers = checker.seats[seat]
@@ -88,7 +88,7 @@ def _check_seat(checker: ModuleChecker, requirement: Requirement) -> None:
     if seat is None:
         return
     delivering = [name for name, contract in checker.seats.items() if contract == requirement.contract]
-    answer = drop_fix(
+    fix = drop_fix(
         f"remove `seat`, or use one of: {', '.join(delivering)}" if delivering else "remove `seat`"
     )
     if requirement.contract == "secret" and seat != VAULT:
@@ -96,13 +96,13 @@ def _check_seat(checker: ModuleChecker, requirement: Requirement) -> None:
         checker.refuse(Code.SECRET_RESERVED, requirement.name, message, at, drop_fix("remove `seat`"))
     elif seat not in checker.seats:
         message = f"the mesh has no seat `{seat}`"
-        checker.refuse(Code.SEAT_UNKNOWN, requirement.name, message, at, answer)
+        checker.refuse(Code.SEAT_UNKNOWN, requirement.name, message, at, fix)
     elif checker.seats[seat] is None:
         message = f"`{seat}` is a foundation seat, which delivers no contract"
-        checker.refuse(Code.SEAT_FOUNDATION, requirement.name, message, at, answer)
+        checker.refuse(Code.SEAT_FOUNDATION, requirement.name, message, at, fix)
     elif checker.seats[seat] != requirement.contract:
         message = f"`{seat}` delivers `{checker.seats[seat]}`, not `{requirement.contract}`"
-        checker.refuse(Code.SEAT_UNKNOWN, requirement.name, message, at, answer)
+        checker.refuse(Code.SEAT_UNKNOWN, requirement.name, message, at, fix)
 
 
 # --- requirements --------------------------------------------------------------------------------------
@@ -119,12 +119,12 @@ def _check_requirement(checker: ModuleChecker, requirement: Requirement) -> None
                 _check_narrow(checker, requirement, contract)
                 _check_options(checker, requirement, contract)
             elif requirement.contract not in checker.broken:
-                _contract_unknown(checker, requirement)
+                _refuse_unknown_contract(checker, requirement)
         case ProviderKind.HOST | ProviderKind.MESH:
             pass
 
 
-def _contract_unknown(checker: ModuleChecker, requirement: Requirement) -> None:
+def _refuse_unknown_contract(checker: ModuleChecker, requirement: Requirement) -> None:
     checker.refuse(
         Code.CONTRACT_UNKNOWN,
         requirement.name,
@@ -160,7 +160,7 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
 
 
 def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
-    may = [name for name, ask in contract.asks.items() if not ask.from_operator]
+    allowed = [name for name, ask in contract.asks.items() if not ask.from_operator]
     for name, tree in requirement.asks.items():
         ask = contract.asks.get(name)
         if ask is None or ask.from_operator:
@@ -176,15 +176,15 @@ def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Cont
                 requirement.at.child(name),
                 f"remove it, and set `values: {{{requirement.name}.{name}: …}}` in the assignment"
                 if ask
-                else _nearest_option(name, may) or suggest(name, may, "ask"),
+                else _misspelt_option_fix(name, allowed) or suggest(name, allowed, "ask"),
                 related=(
                     RelatedPlace(contract.at.child("asks", name) if ask else contract.at, "the contract"),
                 ),
-                root=_unasked(checker, requirement, contract, name),
+                root=_unknown_ask_cause(checker, requirement, contract, name),
             )
         elif not tree_references(tree):
-            _check_ask(checker, requirement, contract, name, ask, plain(tree))
-    misspelt = {nearest(each, may) for each in requirement.asks if each not in contract.asks}
+            _check_ask_value(checker, requirement, contract, name=name, ask=ask, value=literal_value(tree))
+    misspelt = {closest_match(each, allowed) for each in requirement.asks if each not in contract.asks}
     for name, ask in contract.asks.items():
         given = name in requirement.asks or name in misspelt
         if not given and not ask.has_default and not ask.from_operator:
@@ -203,30 +203,33 @@ def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Cont
 _OPTIONS = ("narrow", "takes", "optional", "as", "was", "seat", "max-age")
 
 
-def _nearest_option(name: str, asks: list[str]) -> Fix | None:
-    near = nearest(name, [*asks, *_OPTIONS])
+def _misspelt_option_fix(name: str, asks: list[str]) -> Fix | None:
+    near = closest_match(name, [*asks, *_OPTIONS])
     if near is None or near not in _OPTIONS:
         return None
     return Fix(f"did you mean the option `{near}`?", edits=(Respell(name, near),))
 
 
-def _unasked(checker: ModuleChecker, requirement: Requirement, contract: Contract, name: str) -> str:
-    if nearest(name, [*contract.asks, *_OPTIONS]) == "optional":
+def _unknown_ask_cause(
+    checker: ModuleChecker, requirement: Requirement, contract: Contract, name: str
+) -> str:
+    if closest_match(name, [*contract.asks, *_OPTIONS]) == "optional":
         return f"{checker.module.name} has {requirement.name} optional"
     return "" if name in contract.asks else f"{contract.name} is asked {name}"
 
 
-def _check_ask(
+def _check_ask_value(
     checker: ModuleChecker,
     requirement: Requirement,
     contract: Contract,
+    *,
     name: str,
     ask: ContractParameter,
     value: Json,
 ) -> None:
     wrong = check_value(ask.schema, value)
     if wrong is None and contract.name == "secret" and (name, value) == ("form", "text"):
-        handed = plain(requirement.asks.get("source", ())) == "operator"
+        handed = literal_value(requirement.asks.get("source", ())) == "operator"
         wrong = None if handed else "`form: text` is only allowed for secrets that an operator supplies"
     if wrong is not None:
         checker.refuse(
@@ -255,7 +258,7 @@ def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Co
             )
             continue
         schema, wrong = narrow(field.schema, narrowing)
-        if wrong is None and not can_be_met(requirement, contract, name, schema):
+        if wrong is None and not vault_can_satisfy(requirement, contract, name, schema):
             wrong = "the vault cannot generate a matching value with this secret's `form`"
         if wrong is not None:
             checker.refuse(
@@ -270,7 +273,7 @@ def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Co
 
 def _check_options(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
     _check_seat(checker, requirement)
-    _check_applied(checker, requirement)
+    _check_takes_apply(checker, requirement)
     secret = any(field.secret for field in contract.fields.values())
     for option, value in (("takes", requirement.takes), ("max-age", requirement.max_age)):
         if value is not None and not secret:
@@ -283,12 +286,12 @@ def _check_options(checker: ModuleChecker, requirement: Requirement, contract: C
             )
 
 
-def _check_applied(checker: ModuleChecker, requirement: Requirement) -> None:
+def _check_takes_apply(checker: ModuleChecker, requirement: Requirement) -> None:
     """Refuse `takes: apply` except on a provisioner's `admin` secret: nothing else is applied (D7)."""
     provisions = checker.module.provides.values()
     admins = {each.provisioner.admin for each in provisions if each.provisioner is not None}
-    unsaid = any(each.answers and each.provisioner is None for each in provisions)
-    if unsaid or admins - {None} - checker.module.requires.keys():
+    lacks_provisioner = any(each.answers and each.provisioner is None for each in provisions)
+    if lacks_provisioner or admins - {None} - checker.module.requires.keys():
         return  # the provisioner has its own refusal
     if requirement.takes is RotationMode.APPLY and requirement.name not in admins:
         checker.refuse(
@@ -305,7 +308,7 @@ def _check_applied(checker: ModuleChecker, requirement: Requirement) -> None:
         )
 
 
-def _check_words(checker: ModuleChecker) -> None:
+def _check_distinct_identities(checker: ModuleChecker) -> None:
     """Refuse two requirements of the same contract that do not differ in `as` (B14)."""
     seen: dict[tuple[str, str | None], Requirement] = {}
     for requirement in checker.module.requires.values():
@@ -353,13 +356,13 @@ def _check_earlier_names(checker: ModuleChecker) -> None:
             )
 
 
-def _check_circles(checker: ModuleChecker) -> None:
+def _check_ask_cycles(checker: ModuleChecker) -> None:
     graph: dict[str, set[str]] = {}
     for requirement in checker.module.requires.values():
         for ask, tree in requirement.asks.items() if requirement.kind is ProviderKind.MODULE else ():
             reads = graph.setdefault(f"{requirement.name}:{ask}", set())
             for ref in tree_references(tree):
-                reads |= _asks_behind(checker, ref.requirement, ref.field)
+                reads |= _ask_dependencies(checker, ref.requirement, ref.field)
     if path := find_cycle(graph):
         name = path[0].partition(":")[0]
         checker.refuse(
@@ -371,7 +374,7 @@ def _check_circles(checker: ModuleChecker) -> None:
         )
 
 
-def _asks_behind(checker: ModuleChecker, name: str, field: str) -> set[str]:
+def _ask_dependencies(checker: ModuleChecker, name: str, field: str) -> set[str]:
     """Return the asks that `field` of requirement `name` depends on, as `requirement:ask`."""
     requirement = checker.module.requires.get(name)
     contract = None if requirement is None else checker.contract(requirement)
@@ -381,7 +384,7 @@ def _asks_behind(checker: ModuleChecker, name: str, field: str) -> set[str]:
         return {f"{name}:{field}"}
     derived = contract.fields[field].derived if field in contract.fields else None
     pieces = [each.name for each in derived or () if isinstance(each, FieldName)]
-    return set().union(*(_asks_behind(checker, name, each) for each in pieces))
+    return set().union(*(_ask_dependencies(checker, name, each) for each in pieces))
 
 
 def _check_unused(checker: ModuleChecker) -> None:
@@ -396,7 +399,7 @@ def _check_unused(checker: ModuleChecker) -> None:
                 f"`unused` lists `{name}`, which is not a requirement",
                 module.at.child("unused", name),
                 suggest(name, module.requires, "requirement"),
-                root=checker.lacks(name),
+                root=checker.missing_requirement_cause(name),
             )
             continue
         contract = checker.contract(requirement)

@@ -9,7 +9,7 @@ from msgspec import Struct, field
 from gitmesh.core.contract.builtin import contract_of
 from gitmesh.core.model.mesh import Assignment, Contract, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.model.refusal import At, Code, Fix, Put, Refusal, RelatedPlace, Respell, as_fixes
-from gitmesh.core.model.wording import first_and_more, nearest
+from gitmesh.core.model.wording import closest_match, first_and_more
 
 
 class ModuleChecker(Struct, frozen=True):
@@ -52,7 +52,7 @@ class ModuleChecker(Struct, frozen=True):
         fixes = as_fixes(answers)
         self.refusals.append(Refusal(code, subject, message, at, related=related, answers=fixes, root=root))
 
-    def lacks(self, requirement: str) -> str:
+    def missing_requirement_cause(self, requirement: str) -> str:
         """Return the root-cause key for a missing requirement, or an empty string if it exists."""
         return "" if requirement in self.module.requires else f"{self.module.name} requires {requirement}"
 
@@ -86,15 +86,15 @@ def address_fix(node: Node, text: str) -> Fix:
     return Fix(text, edits=(Put(node.at.child("address"), "<ADDRESS>"),), types=types)
 
 
-def suggest(name: str, known: Iterable[str], what: str, within: tuple[str, str] = ("", "")) -> Fix:
+def suggest(name: str, known: Iterable[str], noun: str, within: tuple[str, str] = ("", "")) -> Fix:
     """Return a fix for an unknown name that offers the closest match and lists the known names.
 
     `within` is the (prefix, suffix) around the name in a reference.
     """
     names = list(known)
     if not names:
-        return Fix(f"no {what} is available here")
-    near = nearest(name, names)
+        return Fix(f"no {noun} is available here")
+    near = closest_match(name, names)
     meant = f"did you mean `{near}`? " if near else ""
     shown = first_and_more([f"`{each}`" for each in names], 40)
     edits = (Respell(name.join(within), near.join(within)),) if near else ()

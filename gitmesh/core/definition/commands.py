@@ -8,34 +8,34 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import module_refusal
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.controller_job import is_controller, is_deploy
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.reference import with_placeholders
 from gitmesh.core.model.refusal import At, Code, Fix, Flaw
 
 _SHELL = re.compile(r"(?:\S*/)?(?:a|ba|da|k|z)?sh")
-_RUNS_TEXT = re.compile(r"-[a-z]*c[a-z]*")
+_SHELL_COMMAND_FLAG = re.compile(r"-[a-z]*c[a-z]*")
 _NEEDS_NO_QUOTES = re.compile(r"[\w./-]+")
 
 
 def command_flaws(module: Module) -> Iterator[Flaw]:
     """Yield flaws for ignored arguments, deploy jobs without a sandbox, and CRLF scripts."""
-    yield from _without_sandbox(module)
+    yield from _unsandboxed_deploy_flaws(module)
     for container in module.runs:
-        yield from _ignored_words(module, container)
-        for part in parts(container):
+        yield from _ignored_argument_flaws(module, container)
+        for part in container_parts(container):
             for path, content in part.of.files.items():
-                yield from _crlf(module, content.source, with_placeholders(path))
+                yield from _crlf_flaws(module, content.source, with_placeholders(path))
 
 
-def _words(container: Container) -> list[str]:
+def _command_line(container: Container) -> list[str]:
     return [with_placeholders(each) for each in (*container.entrypoint, *container.command)]
 
 
-def _without_sandbox(module: Module) -> Iterator[Flaw]:
+def _unsandboxed_deploy_flaws(module: Module) -> Iterator[Flaw]:
     for job in module.jobs.values():
-        words = _words(job.spec)
+        words = _command_line(job.spec)
         if job.where == "host" and is_deploy(words) and not is_controller(words):
             refusal = module_refusal(
                 module,
@@ -49,13 +49,13 @@ def _without_sandbox(module: Module) -> Iterator[Flaw]:
             yield Flaw(refusal, False)
 
 
-def _ignored_words(module: Module, container: Container) -> Iterator[Flaw]:
+def _ignored_argument_flaws(module: Module, container: Container) -> Iterator[Flaw]:
     """Yield a flaw if `sh -c` is given extra arguments that its script never reads.
 
     If the script is only the name of another shell, nothing runs and the exit code is 0.
     """
-    words = _words(container)
-    if len(words) < 4 or not (_SHELL.fullmatch(words[0]) and _RUNS_TEXT.fullmatch(words[1])):
+    words = _command_line(container)
+    if len(words) < 4 or not (_SHELL.fullmatch(words[0]) and _SHELL_COMMAND_FLAG.fullmatch(words[1])):
         return
     script = words[2]
     if script.startswith("-") or re.search(r"\$\{?[0-9@*]", script):
@@ -72,7 +72,7 @@ def _ignored_words(module: Module, container: Container) -> Iterator[Flaw]:
     yield Flaw(refusal, empty)
 
 
-def _crlf(module: Module, source: str, path: str) -> Iterator[Flaw]:
+def _crlf_flaws(module: Module, source: str, path: str) -> Iterator[Flaw]:
     """Yield a flaw if the script `source`, mounted at `path`, has CRLF line endings.
 
     The kernel and shells treat a carriage return as part of the last word. Other interpreters do not, so
@@ -88,13 +88,13 @@ def _crlf(module: Module, source: str, path: str) -> Iterator[Flaw]:
         module, Code.SCRIPT_CRLF, f"the script `{source}` has CRLF line endings", At(file)
     )
     command = rf"perl -pi -e 's/\r$//' {file}" if _NEEDS_NO_QUOTES.fullmatch(file) else None
-    answer = Fix("convert the line endings to LF", command)
-    started = any(path in (words[:2] if of_shell else words[:1]) for words in _commands(module))
-    yield Flaw(replace(refusal, answers=(answer,)), started)
+    fix = Fix("convert the line endings to LF", command)
+    started = any(path in (words[:2] if of_shell else words[:1]) for words in _all_command_lines(module))
+    yield Flaw(replace(refusal, answers=(fix,)), started)
 
 
-def _commands(module: Module) -> Iterator[list[str]]:
-    yield from map(_words, module.runs)
+def _all_command_lines(module: Module) -> Iterator[list[str]]:
+    yield from map(_command_line, module.runs)
     for each in module.provides.values():
         if each.provisioner is not None:
             yield each.provisioner.options.get("command", [])

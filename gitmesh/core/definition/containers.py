@@ -12,9 +12,9 @@ from gitmesh.core.definition.files import check_files, mount_targets
 from gitmesh.core.definition.variables import (
     EnvironmentPart,
     check_variables,
-    parts,
+    container_parts,
+    inline_variables,
     secret_files,
-    variables,
 )
 from gitmesh.core.model import schedule
 from gitmesh.core.model.cycles import find_cycle
@@ -32,11 +32,11 @@ from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Text, references, with_placeholders
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace, drop_fix, fill_fix
 
-_PLACES = ("directory", "volume", "access", "device")
+_MOUNTABLE_CONTRACTS = ("directory", "volume", "access", "device")
 _PATH = re.compile(r"""(?:^|[:,;=\s"'\[]|(?:file|unix)://|sqlite[a-z0-9+]*:///)(/(?!/)[^:,;=\s"'\]?#]+)""")
 """An absolute path in an environment value: at its start, in a list or quotes, after `=`, in the URL of a
 file, a socket or SQLite (whose three slashes come before the path)."""
-_ALWAYS_THERE = ("/run/secrets", "/dev/null", "/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/shm")  # noqa: S108 - no file is created
+_STANDARD_PATHS = ("/run/secrets", "/dev/null", "/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/shm")  # noqa: S108 - no file is created
 
 
 def check_containers(checker: ModuleChecker) -> None:
@@ -61,20 +61,22 @@ def check_containers(checker: ModuleChecker) -> None:
 def _check_schedule(checker: ModuleChecker, job: Job) -> None:
     wrong = schedule.schedule_problem(job.schedule)
     if wrong is not None:
-        answer = fill_fix(schedule.ANSWER, {"type": "string", "examples": ["daily", "Mon..Fri *-*-* 02:30"]})
-        checker.refuse(Code.SCHEMA, f"jobs.{job.name}", wrong, job.at.child("at").of_value(), answer)
+        fix = fill_fix(
+            schedule.SCHEDULE_HINT, {"type": "string", "examples": ["daily", "Mon..Fri *-*-* 02:30"]}
+        )
+        checker.refuse(Code.SCHEMA, f"jobs.{job.name}", wrong, job.at.child("at").of_value(), fix)
 
 
 def _check_container(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
     """Check one container or job. `inside` is the container whose file system it uses."""
     place = container.place
-    _check_part(checker, name, container, place, None)
+    _check_mounts_and_ports(checker, name, container, place, None)
     _check_hostname(checker, container, name)
-    _check_health(checker, container, name)
+    _check_health_port(checker, container, name)
     _check_env_from(checker, container, name)
     for used, when in container.when.items():
         _check_when(checker, name, used, place("when", used))
-        _check_part(checker, name, when, partial(place, "when", used), used)
+        _check_mounts_and_ports(checker, name, when, partial(place, "when", used), used)
     _check_paths(checker, container, name, inside)
     check_files(checker, container, name)
     check_variables(checker, container, name)
@@ -96,7 +98,7 @@ def refuse_unknown_container(checker: ModuleChecker, name: str, container: str, 
 # --- names ------------------------------------------------------------------------------------------
 
 
-def _check_part(
+def _check_mounts_and_ports(
     checker: ModuleChecker,
     name: str,
     part: Container | ConditionalPart,
@@ -106,7 +108,9 @@ def _check_part(
     """Refuse mounts without a valid location (A2) and `publish` entries that are not ports."""
     for path, mount in part.mounts.items():
         here = place("mounts", path).of_value()
-        requirement = _named(checker, name, mount.requirement, here, used, _PLACES)
+        requirement = _check_host_requirement(
+            checker, name, mount.requirement, at=here, used=used, contracts=_MOUNTABLE_CONTRACTS
+        )
         if requirement is None or not mount.sub:
             continue
         parts = mount.sub.split("/")
@@ -119,11 +123,19 @@ def _check_part(
                 f"write `{mount.requirement}/folder` or just `{mount.requirement}`",
             )
     for number, each in enumerate(part.publish):
-        _named(checker, name, each, place("publish", number), used, ("port",))
+        _check_host_requirement(
+            checker, name, each, at=place("publish", number), used=used, contracts=("port",)
+        )
 
 
-def _named(
-    checker: ModuleChecker, name: str, requirement: str, at: At, used: str | None, contracts: tuple[str, ...]
+def _check_host_requirement(
+    checker: ModuleChecker,
+    name: str,
+    requirement: str,
+    *,
+    at: At,
+    used: str | None,
+    contracts: tuple[str, ...],
 ) -> Requirement | None:
     """Return the named host requirement, or refuse and return None if it uses none of `contracts`.
 
@@ -138,7 +150,7 @@ def _named(
             f"the module has no {what} requirement `{requirement}`",
             at,
             suggest(requirement, checker.host_requirements(contracts), f"{what} requirement"),
-            root=checker.lacks(requirement),
+            root=checker.missing_requirement_cause(requirement),
         )
         return None
     if found.optional and found.name != used:
@@ -167,7 +179,7 @@ def _check_when(checker: ModuleChecker, name: str, used: str, at: At) -> None:
             f"the module has no requirement `{used}`",
             at,
             suggest(used, optional, "optional requirement"),
-            root=checker.lacks(used),
+            root=checker.missing_requirement_cause(used),
         )
     elif not requirement.optional:
         checker.refuse(
@@ -198,22 +210,29 @@ def _check_hostname(checker: ModuleChecker, container: Container, name: str) -> 
         )
 
 
-def _check_health(checker: ModuleChecker, container: Container, name: str) -> None:
+def _check_health_port(checker: ModuleChecker, container: Container, name: str) -> None:
     health = container.health
     if not isinstance(health, Mapping):
         return
     http = health.get("http")
     if isinstance(http, Mapping) and isinstance(http.get("port"), str):
-        _named(
+        _check_host_requirement(
             checker,
             name,
             http["port"],
-            container.place("health", "http", "port").of_value(),
-            None,
-            ("port",),
+            at=container.place("health", "http", "port").of_value(),
+            used=None,
+            contracts=("port",),
         )
     if isinstance(health.get("tcp"), str):
-        _named(checker, name, health["tcp"], container.place("health", "tcp").of_value(), None, ("port",))
+        _check_host_requirement(
+            checker,
+            name,
+            health["tcp"],
+            at=container.place("health", "tcp").of_value(),
+            used=None,
+            contracts=("port",),
+        )
 
 
 def _check_env_from(checker: ModuleChecker, container: Container, name: str) -> None:
@@ -224,12 +243,12 @@ def _check_env_from(checker: ModuleChecker, container: Container, name: str) -> 
     if (
         requirement is None
         or requirement.kind is not ProviderKind.OPERATOR
-        or not _of_texts(requirement.schema or {})
+        or not _is_scalar_map_schema(requirement.schema or {})
     ):
         operators = [
             each.name
             for each in checker.module.requires.values()
-            if each.kind is ProviderKind.OPERATOR and _of_texts(each.schema or {})
+            if each.kind is ProviderKind.OPERATOR and _is_scalar_map_schema(each.schema or {})
         ]
         checker.refuse(
             Code.REFERENCE_UNKNOWN,
@@ -238,21 +257,21 @@ def _check_env_from(checker: ModuleChecker, container: Container, name: str) -> 
             container.place("env-from").of_value(),
             suggest(container.env_from, operators, "operator requirement"),
             "give the requirement the type `{type: object, additionalProperties: {type: string}}`",
-            root=checker.lacks(container.env_from),
+            root=checker.missing_requirement_cause(container.env_from),
         )
 
 
-def _of_texts(schema: Mapping[str, Json]) -> bool:
+def _is_scalar_map_schema(schema: Mapping[str, Json]) -> bool:
     parts = [*schema.get("properties", {}).values(), schema.get("additionalProperties", True)]
     plain = ("string", "integer", "boolean")
     return schema.get("type") == "object" and all(
         part is False
-        or (isinstance(part, Mapping) and (part.get("type") in plain or _scalars(part.get("enum"))))
+        or (isinstance(part, Mapping) and (part.get("type") in plain or _is_scalar_list(part.get("enum"))))
         for part in parts
     )
 
 
-def _scalars(values: Json) -> bool:
+def _is_scalar_list(values: Json) -> bool:
     return isinstance(values, list) and all(isinstance(each, str | int) for each in values)
 
 
@@ -287,13 +306,20 @@ def _check_after(checker: ModuleChecker) -> None:
 
 def _check_paths(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
     """Refuse absolute paths in environment variables that are outside the container's known paths (A3)."""
-    always = [*_always(container), *_always(inside)]
-    for part in parts(container):
-        beside = (other for each in (container, inside) for other in parts(each) if other.used == part.used)
-        there = [*always, *(side for other in beside if part.used for side in mount_targets(other))]
-        for variable, text, keys in variables(part):
+    always = [*_unconditional_paths(container), *_unconditional_paths(inside)]
+    for part in container_parts(container):
+        beside = (
+            other
+            for each in (container, inside)
+            for other in container_parts(each)
+            if other.used == part.used
+        )
+        known_paths = [*always, *(side for other in beside if part.used for side in mount_targets(other))]
+        for variable, text, keys in inline_variables(part):
             if paths := [
-                path for path in named_paths(text) if not any(is_at_or_below(path, each) for each in there)
+                path
+                for path in named_paths(text)
+                if not any(is_at_or_below(path, each) for each in known_paths)
             ]:
                 listed = Put(container.at.child("image-paths"), [*container.image_paths, *paths])
                 checker.refuse(
@@ -318,15 +344,15 @@ def named_paths(text: Text) -> list[str]:
     return _PATH.findall(plain) if "/" in plain else []
 
 
-def _always(container: Container) -> list[str]:
+def _unconditional_paths(container: Container) -> list[str]:
     own = EnvironmentPart(None, container, container.place)
-    return [*mount_targets(own), *container.image_paths, *container.plain.get("tmpfs", {}), *_ALWAYS_THERE]
+    return [*mount_targets(own), *container.image_paths, *container.plain.get("tmpfs", {}), *_STANDARD_PATHS]
 
 
 def _check_restart_on(checker: ModuleChecker) -> None:
     """Refuse `restart-on` paths that are not a container's file, secret or mounted file (A14)."""
     containers = checker.module.containers.values()
-    known = [side for each in containers for part in parts(each) for side in mount_targets(part)]
+    known = [side for each in containers for part in container_parts(each) for side in mount_targets(part)]
     known += [path for each in containers for _, path, _ in secret_files(each)]
     for number, path in enumerate(checker.module.restart_on):
         if not any(is_at_or_below(path, each) for each in known):
@@ -358,7 +384,7 @@ def check_upgrade(checker: ModuleChecker, container: Container) -> None:
             container.place("upgrade"),
             "use a tag that begins with a version, or specify the version, such as `version: '17'`",
         )
-    elif upgrade.version is not None and not _tells(tag, upgrade.version):
+    elif upgrade.version is not None and not _tag_allows_version(tag, upgrade.version):
         checker.refuse(
             Code.SCHEMA,
             container.name,
@@ -368,7 +394,7 @@ def check_upgrade(checker: ModuleChecker, container: Container) -> None:
         )
 
 
-def _tells(tag: str, version: str) -> bool:
+def _tag_allows_version(tag: str, version: str) -> bool:
     """Return whether `tag` contains `version` or has no numbers that could contradict it."""
     found = _NUMBERS.findall(tag)
     return not found or any(f"{each}.".startswith(f"{version}.") for each in found)
@@ -379,16 +405,16 @@ def unpublished_upstreams(module: Module) -> Iterator[Refusal]:
 
     This is not an error because a program on the host network may listen on the port directly.
     """
-    published = {name for each in module.runs for part in parts(each) for name in part.of.publish}
+    published = {name for each in module.runs for part in container_parts(each) for name in part.of.publish}
     routes = [each.at.keys for each in module.requires.values() if each.contract == "route"]
-    led_to = {
+    upstreams = {
         ref.requirement
         for each in module.texts
         if each.at.keys[:2] in routes
         for ref in references(each.text)
     }
-    for port in (module.requires[name] for name in sorted(led_to & module.requires.keys() - published)):
+    for port in (module.requires[name] for name in sorted(upstreams & module.requires.keys() - published)):
         if port.contract == "port" and "listens" in port.asks:
             message = f"a route forwards to the port `{port.name}`, but no container publishes it"
-            answer = f"set `publish: [{port.name}]` for the container that listens on the port"
-            yield module_refusal(module, Code.CONTAINER_UNKNOWN, message, port.at, answer)
+            fix = f"set `publish: [{port.name}]` for the container that listens on the port"
+            yield module_refusal(module, Code.CONTAINER_UNKNOWN, message, port.at, fix)

@@ -37,17 +37,17 @@ class Fallback(Struct, frozen=True):
     at: At
 
 
-def fallbacks(module: Module) -> tuple[Fallback, ...]:
+def find_fallback_paths(module: Module) -> tuple[Fallback, ...]:
     """Return the fallback paths in the module's source files, ordered by file and position."""
     folder = module.at.file.rpartition("/")[0]
     return tuple(
         found
         for name, blob in sorted(module.sources.items())
-        for found in _in_code(f"{folder}/{name}", blob.decode("utf-8", "replace"))
+        for found in _fallbacks_in_file(f"{folder}/{name}", blob.decode("utf-8", "replace"))
     )
 
 
-def _in_code(file: str, code: str) -> Iterator[Fallback]:
+def _fallbacks_in_file(file: str, code: str) -> Iterator[Fallback]:
     forms = (re.escape(word) + rest for word, rest in _FORMS if word in code)
     matches = [match for form in forms for match in re.finditer(form, code, re.ASCII)]
     for match in sorted(matches, key=re.Match.start):

@@ -5,35 +5,35 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from gitmesh.core.definition.checker import ModuleChecker, suggest
-from gitmesh.core.definition.variables import EnvironmentPart, parts
+from gitmesh.core.definition.variables import EnvironmentPart, container_parts
 from gitmesh.core.model.file_formats import UnwritableError, render
-from gitmesh.core.model.mesh import Container, Content, Json, ProviderKind, Tree
+from gitmesh.core.model.mesh import Container, FileContent, Json, ProviderKind, Tree
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Ref, Text, with_placeholders
 from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
 
 _STRUCTURED = ("ini", "env", "properties", "yaml", "json", "toml")
-_STANDS_IN: Mapping[str, Json] = {"integer": 1, "boolean": True, "array": ["x"], "object": {}}
+_SAMPLE_VALUES: Mapping[str, Json] = {"integer": 1, "boolean": True, "array": ["x"], "object": {}}
 """Placeholders for unresolved references, by type."""
 
 
 def check_files(checker: ModuleChecker, container: Container, name: str) -> None:
     """Refuse files inside mounts, content that its format cannot express, and an invalid `each`."""
-    _check_once(checker, container, name)
-    mounts = [path for part in parts(container) for path in part.of.mounts]
-    for part in parts(container):
+    _check_duplicate_paths(checker, container, name)
+    mounts = [path for part in container_parts(container) for path in part.of.mounts]
+    for part in container_parts(container):
         for path, content in part.of.files.items():
-            _check_place(checker, name, path, content, mounts)
+            _check_outside_mounts(checker, name, path, content, mounts)
             _check_format(checker, name, content)
             _check_each(checker, name, path, content)
 
 
-def _check_once(checker: ModuleChecker, container: Container, name: str) -> None:
+def _check_duplicate_paths(checker: ModuleChecker, container: Container, name: str) -> None:
     """Refuse a path that two `when` sections define. A section may override the container's path."""
     first: dict[tuple[str, str], tuple[EnvironmentPart, At]] = {}
-    for part in parts(container):
+    for part in container_parts(container):
         for key, path, at in _paths_of(part):
-            other, there = first.setdefault((key, path), (part, at))
+            other, other_at = first.setdefault((key, path), (part, at))
             if other is not part and other.used is not None:
                 checker.refuse(
                     Code.SCHEMA,
@@ -41,7 +41,7 @@ def _check_once(checker: ModuleChecker, container: Container, name: str) -> None
                     f"`{path}` is defined under two `when` conditions that can both be true",
                     at,
                     drop_fix("remove one definition, or change its path"),
-                    related=(RelatedPlace(there, "the other definition"),),
+                    related=(RelatedPlace(other_at, "the other definition"),),
                 )
 
 
@@ -53,7 +53,7 @@ def _paths_of(part: EnvironmentPart) -> Iterator[tuple[str, str, At]]:
         yield "files", with_placeholders(text), content.at
 
 
-def fixed(path: Text) -> str:
+def literal_path(path: Text) -> str:
     """Return a file's path, or only its literal directory if the path contains references."""
     if all(isinstance(each, str) for each in path):
         return with_placeholders(path)
@@ -63,11 +63,13 @@ def fixed(path: Text) -> str:
 def mount_targets(part: EnvironmentPart) -> Iterator[str]:
     """Yield the container paths of the part's mounts and files."""
     yield from part.of.mounts
-    yield from map(fixed, part.of.files)
+    yield from map(literal_path, part.of.files)
 
 
-def _check_place(checker: ModuleChecker, name: str, path: Text, content: Content, mounts: list[str]) -> None:
-    inside = next((each for each in mounts if is_at_or_below(fixed(path), each)), None)
+def _check_outside_mounts(
+    checker: ModuleChecker, name: str, path: Text, content: FileContent, mounts: list[str]
+) -> None:
+    inside = next((each for each in mounts if is_at_or_below(literal_path(path), each)), None)
     if inside is not None:
         checker.refuse(
             Code.SCHEMA,
@@ -81,14 +83,14 @@ def _check_place(checker: ModuleChecker, name: str, path: Text, content: Content
 # --- formats ----------------------------------------------------------------------------------------
 
 
-def _check_format(checker: ModuleChecker, name: str, content: Content) -> None:
+def _check_format(checker: ModuleChecker, name: str, content: FileContent) -> None:
     """Refuse literal content that the file's format cannot express. References are checked when filled."""
     if content.format not in _STRUCTURED:
         return
-    tree = _filled(checker, content.tree)
-    fault = _unwritable(content.format, tree)
+    tree = _fill_with_samples(checker, content.tree)
+    fault = _render_error(content.format, tree)
     if fault is not None:
-        keys = _place_of_fault(content.format, tree)
+        keys = _unwritable_key_path(content.format, tree)
         checker.refuse(
             Code.SCHEMA,
             name,
@@ -98,7 +100,7 @@ def _check_format(checker: ModuleChecker, name: str, content: Content) -> None:
         )
 
 
-def _unwritable(format_: str, tree: Json) -> str | None:
+def _render_error(format_: str, tree: Json) -> str | None:
     try:
         render(format_, tree)
     except UnwritableError as fault:
@@ -106,12 +108,14 @@ def _unwritable(format_: str, tree: Json) -> str | None:
     return None
 
 
-def _place_of_fault(format_: str, tree: Json) -> tuple[str, ...]:
+def _unwritable_key_path(format_: str, tree: Json) -> tuple[str, ...]:
     """Return the key path of the innermost value that cannot be rendered even on its own."""
     keys: tuple[str, ...] = ()
-    while isinstance(tree, Mapping) and (not keys or _unwritable(format_, _nested(keys, {})) is None):
+    while isinstance(tree, Mapping) and (
+        not keys or _render_error(format_, _nest_under_keys(keys, {})) is None
+    ):
         for key, each in tree.items():
-            if _unwritable(format_, _nested((*keys, key), each)) is not None:
+            if _render_error(format_, _nest_under_keys((*keys, key), each)) is not None:
                 keys, tree = (*keys, key), each
                 break
         else:
@@ -119,24 +123,24 @@ def _place_of_fault(format_: str, tree: Json) -> tuple[str, ...]:
     return keys
 
 
-def _nested(keys: tuple[str, ...], value: Json) -> Json:
+def _nest_under_keys(keys: tuple[str, ...], value: Json) -> Json:
     for key in reversed(keys):
         value = {key: value}
     return value
 
 
-def _filled(checker: ModuleChecker, tree: Tree) -> Json:
+def _fill_with_samples(checker: ModuleChecker, tree: Tree) -> Json:
     if isinstance(tree, tuple):
         lone = tree[0] if len(tree) == 1 else None
-        return _stands_in(checker, lone) if isinstance(lone, Ref) else with_placeholders(tree)
+        return _sample_value(checker, lone) if isinstance(lone, Ref) else with_placeholders(tree)
     if isinstance(tree, Mapping):
-        return {key: _filled(checker, each) for key, each in tree.items()}
+        return {key: _fill_with_samples(checker, each) for key, each in tree.items()}
     if isinstance(tree, list):
-        return [_filled(checker, each) for each in tree]
+        return [_fill_with_samples(checker, each) for each in tree]
     return tree
 
 
-def _stands_in(checker: ModuleChecker, ref: Ref) -> Json:
+def _sample_value(checker: ModuleChecker, ref: Ref) -> Json:
     requirement = checker.module.requires.get(ref.requirement)
     contract = None if requirement is None else checker.contract(requirement)
     if requirement is None or contract is None:
@@ -148,13 +152,13 @@ def _stands_in(checker: ModuleChecker, ref: Ref) -> Json:
     else:
         return "x"
     type_ = schema.get("type")
-    return _STANDS_IN.get(type_, "x") if isinstance(type_, str) else "x"
+    return _SAMPLE_VALUES.get(type_, "x") if isinstance(type_, str) else "x"
 
 
 # --- per-consumer files -----------------------------------------------------------------------------
 
 
-def _check_each(checker: ModuleChecker, name: str, path: Text, content: Content) -> None:
+def _check_each(checker: ModuleChecker, name: str, path: Text, content: FileContent) -> None:
     """Refuse an `each` file unless it names a provision and yields distinct names in one directory."""
     if content.each is None:
         return
@@ -174,7 +178,7 @@ def _check_each(checker: ModuleChecker, name: str, path: Text, content: Content)
             content.at,
             "include `${consumer:as}` or `${consumer:as:dns}` in the path",
         )
-    elif "/" in with_placeholders(path).removeprefix(fixed(path)).removeprefix("/"):
+    elif "/" in with_placeholders(path).removeprefix(literal_path(path)).removeprefix("/"):
         checker.refuse(
             Code.SERVES_PLACEHOLDER,
             name,

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 
 from gitmesh.core.definition.checker import module_refusal
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.database_images import RABBITMQ
 from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.core.model.mesh import Container, Module
@@ -17,21 +17,21 @@ from gitmesh.core.model.reference import with_placeholders
 from gitmesh.core.model.refusal import Code, Fix, Flaw
 
 _SSL = ("CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY")
-_DEAD = (
+_REMOVED_VARIABLES = (
     "RABBITMQ_DEFAULT_PASS_FILE",
     "RABBITMQ_DEFAULT_USER_FILE",
     "RABBITMQ_VM_MEMORY_HIGH_WATERMARK",
     *(f"RABBITMQ_{part}SSL_{each}" for part in ("", "MANAGEMENT_") for each in _SSL),
 )
-_DEAD_SINCE = (3, 9)
+_REMOVED_SINCE = (3, 9)
 """The first RabbitMQ image version that refuses to start if these variables are set."""
 
-_SHORT_ID = 7
+_MIN_DIGEST_LENGTH = 7
 """Shorter digests are treated as placeholders in examples."""
 
 _POSTGRES = "docker.io/library/postgres"
 _OLD_DATA = "/var/lib/postgresql/data"
-_MOVED = 18
+_DATA_MOVED_SINCE = 18
 """The first PostgreSQL image version that stores data in a version-specific directory."""
 
 
@@ -43,45 +43,45 @@ def image_flaws(module: Module) -> Iterator[Flaw]:
     """
     for container in module.runs:
         image = repository(container.image)
-        yield from _wrong_digest(module, container)
+        yield from _malformed_digest_flaws(module, container)
         if image == RABBITMQ:
-            yield from _dead_variables(module, container)
+            yield from _removed_rabbitmq_variable_flaws(module, container)
         elif image == _POSTGRES:
-            yield from _moved_cluster(module, container)
+            yield from _postgres_data_path_flaws(module, container)
 
 
-def _wrong_digest(module: Module, container: Container) -> Iterator[Flaw]:
+def _malformed_digest_flaws(module: Module, container: Container) -> Iterator[Flaw]:
     digest = container.image.partition("@sha256:")[2]
-    if len(digest) >= _SHORT_ID and not re.fullmatch("[0-9a-f]{64}", digest):
+    if len(digest) >= _MIN_DIGEST_LENGTH and not re.fullmatch("[0-9a-f]{64}", digest):
         message = "the image digest must be `sha256:` followed by 64 characters from 0-9 and a-f"
-        answer = Fix("fetch the digest from the registry", "gitmesh image pin")
+        fix = Fix("fetch the digest from the registry", "gitmesh image pin")
         at = container.place("image")
-        yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, answer), sure=True)
+        yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, fix), sure=True)
 
 
-def _dead_variables(module: Module, container: Container) -> Iterator[Flaw]:
-    version = _version(container.image)
-    if version < _DEAD_SINCE[: len(version)]:
+def _removed_rabbitmq_variable_flaws(module: Module, container: Container) -> Iterator[Flaw]:
+    version = _tag_version(container.image)
+    if version < _REMOVED_SINCE[: len(version)]:
         return
-    sure = version >= _DEAD_SINCE and not container.entrypoint and container in module.containers.values()
-    answer = "move the setting to the software's configuration file, under `files`"
+    sure = version >= _REMOVED_SINCE and not container.entrypoint and container in module.containers.values()
+    fix = "move the setting to the software's configuration file, under `files`"
     for name, value in {**container.env, **container.env_file}.items():
-        if name in _DEAD and value:
+        if name in _REMOVED_VARIABLES and value:
             at = container.place(*(("env",) if name in container.env else ("env-file", "env")), name)
             message = f"{RABBITMQ} no longer supports `{name}` and does not start if it is set"
-            yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, answer), sure)
+            yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, fix), sure)
 
 
-def _moved_cluster(module: Module, container: Container) -> Iterator[Flaw]:
-    version = _version(container.image)
-    has_pgdata = any("PGDATA" in (*part.of.env, *part.of.env_file) for part in parts(container))
-    if _OLD_DATA not in container.mounts or has_pgdata or (version and version[0] < _MOVED):
+def _postgres_data_path_flaws(module: Module, container: Container) -> Iterator[Flaw]:
+    version = _tag_version(container.image)
+    has_pgdata = any("PGDATA" in (*part.of.env, *part.of.env_file) for part in container_parts(container))
+    if _OLD_DATA not in container.mounts or has_pgdata or (version and version[0] < _DATA_MOVED_SINCE):
         return
     refusal = module_refusal(
         module,
         Code.IMAGE_DIFFERS,
-        f"the PostgreSQL image stores its data in {_OLD_DATA} only up to version {_MOVED - 1}, and "
-        f"{f'this is version {version[0]}' if version else 'this tag has no version'}",
+        f"the PostgreSQL image stores its data in {_OLD_DATA} only up to version {_DATA_MOVED_SINCE - 1}, "
+        f"and {f'this is version {version[0]}' if version else 'this tag has no version'}",
         container.place("mounts", _OLD_DATA),
         f"set `PGDATA: {_OLD_DATA}` in `env`; data from another major version must be upgraded first",
     )
@@ -89,6 +89,6 @@ def _moved_cluster(module: Module, container: Container) -> Iterator[Flaw]:
     yield Flaw(refusal, bool(version) and serves and not (container.entrypoint or container.env_from))
 
 
-def _version(image: str) -> tuple[int, ...]:
+def _tag_version(image: str) -> tuple[int, ...]:
     tag = re.match(r"[0-9]{1,9}(?:\.[0-9]{1,9})*", tag_of(image))
     return () if tag is None else tuple(map(int, tag[0].split(".")))

@@ -18,10 +18,10 @@ from gitmesh.core.model.refusal import At
 _LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = rf"(?:{_LABEL}\.)+[a-z](?:[a-z0-9-]{{0,61}}[a-z0-9])"
 _IN_URL = re.compile(rf"[a-z][a-z0-9+.-]*://(?:[^\s/@]*@)?({_DOMAIN})(?![\w.-])", re.ASCII | re.IGNORECASE)
-_ALONE = re.compile(rf"(?:[a-z0-9._%+-]+@)?({_DOMAIN})(?::[0-9]+)?", re.ASCII | re.IGNORECASE)
+_BARE_DOMAIN = re.compile(rf"(?:[a-z0-9._%+-]+@)?({_DOMAIN})(?::[0-9]+)?", re.ASCII | re.IGNORECASE)
 _TOKENS = re.compile(r"[^\s,;=\"'()\[\]]+")
 
-ENDINGS = frozenset([
+DOMAIN_SUFFIXES = frozenset([
     "arpa", "biz", "ca", "ch", "cloud", "com", "de", "dev", "edu", "eu", "example", "fr", "gov",
     "home", "info", "internal", "invalid", "io", "lan", "local", "localdomain", "net",
     "network", "nl", "onion", "org", "se", "test", "uk", "us",
@@ -29,22 +29,22 @@ ENDINGS = frozenset([
 """Top-level labels that mark a word as a domain name. None is a common file extension."""
 
 
-class Literal(Struct, frozen=True):
+class HardcodedName(Struct, frozen=True):
     """A hard-coded name and its source location."""
 
     name: str
     at: At
 
 
-def literals(module: Module, names: Collection[str] = ()) -> list[Literal]:
+def find_hardcoded_names(module: Module, names: Collection[str] = ()) -> list[HardcodedName]:
     """Return the domain names and `names` that the module hard-codes, except its `exceptions`.
 
     `image`, `about`, reasons and the module's source files are not searched.
     """
     return [
-        Literal(name, at)
-        for text, at in _texts(module)
-        for name in dict.fromkeys(_names(text, names))
+        HardcodedName(name, at)
+        for text, at in _searchable_texts(module)
+        for name in dict.fromkeys(_find_names(text, names))
         if name not in module.exceptions
     ]
 
@@ -54,31 +54,31 @@ def literal_text(text: Text) -> str:
     return with_placeholders(text, "$")
 
 
-def _texts(module: Module) -> Iterator[tuple[str, At]]:
-    for spot in module.texts:
-        yield literal_text(spot.text), spot.at
+def _searchable_texts(module: Module) -> Iterator[tuple[str, At]]:
+    for usage in module.texts:
+        yield literal_text(usage.text), usage.at
     for requirement in module.requires.values():
-        for text in _strings(requirement.default):
+        for text in _nested_strings(requirement.default):
             yield text, requirement.at.child("default")
 
 
-def _strings(value: Json) -> Iterator[str]:
+def _nested_strings(value: Json) -> Iterator[str]:
     if isinstance(value, str):
         yield value
     elif isinstance(value, Mapping):
         for each in value.values():
-            yield from _strings(each)
+            yield from _nested_strings(each)
     elif isinstance(value, list):
         for each in value:
-            yield from _strings(each)
+            yield from _nested_strings(each)
 
 
-def _names(text: str, names: Collection[str]) -> Iterator[str]:
+def _find_names(text: str, names: Collection[str]) -> Iterator[str]:
     for match in _IN_URL.finditer(text) if "://" in text else ():
         yield match.group(1).lower()
     for token in _TOKENS.findall(text):
         if token in names:
             yield token
-        alone = _ALONE.fullmatch(token) if "." in token else None
-        if alone is not None and alone.group(1).lower().rpartition(".")[2] in ENDINGS:
+        alone = _BARE_DOMAIN.fullmatch(token) if "." in token else None
+        if alone is not None and alone.group(1).lower().rpartition(".")[2] in DOMAIN_SUFFIXES:
             yield alone.group(1).lower()

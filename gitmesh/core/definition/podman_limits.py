@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from gitmesh.core.definition.checker import module_refusal
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.declaration import qualify_image
 from gitmesh.core.model.mesh import Container, Module
 from gitmesh.core.model.reference import with_placeholders
 from gitmesh.core.model.refusal import At, Code, Refusal
 from gitmesh.core.model.schedule import seconds
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 
 SIGNALS = (
     "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL", "PIPE",
@@ -58,7 +58,14 @@ class _Problem(NamedTuple):
 
 def podman_warnings(module: Module) -> list[Refusal]:
     """Return one warning per unusable value, even if several containers inherit it through `like`."""
-    checks = (_check_image, _check_user, _check_names, _check_limits, _check_overflows, _check_mount_points)
+    checks = (
+        _check_image,
+        _check_user,
+        _check_signals_and_capabilities,
+        _check_limits,
+        _check_overflows,
+        _check_mount_points,
+    )
     problems = dict.fromkeys(problem for each in module.runs for check in checks for problem in check(each))
     return [module_refusal(module, Code.SCHEMA, each.message, each.at, each.fix) for each in problems]
 
@@ -80,7 +87,7 @@ def _check_user(container: Container) -> Iterator[_Problem]:
         yield _Problem(container.place("user"), "the user or group ID is too large", f"use at most {_MAX_ID}")
 
 
-def _check_names(container: Container) -> Iterator[_Problem]:
+def _check_signals_and_capabilities(container: Container) -> Iterator[_Problem]:
     for key in ("stop", "reload"):
         name = container.plain.get(key, {}).get("signal")
         if name and name.removeprefix("SIG") not in SIGNALS:
@@ -91,7 +98,7 @@ def _check_names(container: Container) -> Iterator[_Problem]:
 
 
 def _unknown_name(at: At, kind: str, name: str, known: tuple[str, ...]) -> _Problem:
-    match = nearest(name, known)
+    match = closest_match(name, known)
     fix = f"did you mean `{match}`?" if match else f"use the name of a Linux {kind}"
     return _Problem(at, f"podman does not know the {kind} `{name}`", fix)
 
@@ -142,7 +149,7 @@ def _to_bytes(size: int | str) -> int:
 def _check_mount_points(container: Container) -> Iterator[_Problem]:
     # An entry under `when` replaces the container's entry of the same key and path.
     entries = {("tmpfs", path): container.place("tmpfs", path) for path in container.plain.get("tmpfs", {})}
-    for part in parts(container):
+    for part in container_parts(container):
         entries |= {("mounts", path): part.place("mounts", path) for path in part.of.mounts}
         entries |= {("files", with_placeholders(path)): file.at for path, file in part.of.files.items()}
     taken: set[str] = set()

@@ -8,7 +8,7 @@ from gitmesh.core.contract.values import check_value, narrow
 from gitmesh.core.definition.checker import ModuleChecker, module_refusal, suggest
 from gitmesh.core.definition.containers import refuse_unknown_container
 from gitmesh.core.definition.generated_secrets import always_fits
-from gitmesh.core.definition.reads import plain
+from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.mesh import (
     Contract,
     Field,
@@ -20,16 +20,16 @@ from gitmesh.core.model.mesh import (
 )
 from gitmesh.core.model.reference import Ref, Text, references
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell, drop_fix, fill_fix
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 
 _AS, _LOGIN = Ref("consumer", "as"), Ref("consumer", "login")
 _NAMED_BY_IDENTITY = {"postgres": "database", "mariadb": "database", "rabbitmq": "vhost"}
 """The field that holds the name of a consumer's resource, by adapter."""
-_OWN_LOGIN = {"type": "string", "pattern": r"\$\{consumer:login\}", "examples": [str(_LOGIN)]}
-_ONE_LOGIN = {"type": "string", "not": {"pattern": r"\$\{consumer:"}}
-_OWN = {"vault": "secret", "git": "git-account"}
+_PER_CONSUMER_LOGIN = {"type": "string", "pattern": r"\$\{consumer:login\}", "examples": [str(_LOGIN)]}
+_SHARED_LOGIN = {"type": "string", "not": {"pattern": r"\$\{consumer:"}}
+_INTERNAL_ADAPTERS = {"vault": "secret", "git": "git-account"}
 """The only contract of each of gitmesh's internal adapters."""
-_REACHED = {"vault": ("directory",), "git": ("access",), "edge": ("directory", "port")}
+_ADAPTER_TARGETS = {"vault": ("directory",), "git": ("access",), "edge": ("directory", "port")}
 """The host contracts that `provisioner.at` may name, by adapter. Other adapters need a port."""
 
 
@@ -57,14 +57,14 @@ def check_provides(checker: ModuleChecker) -> None:
                 provision.at,
                 suggest(provision.contract, checker.contracts, "contract"),
                 f"or add contracts/{provision.contract}.yaml",
-                root=_claim(checker, provision.contract),
+                root=_unknown_contract_cause(checker, provision.contract),
             )
         if provision.provisioner is not None:
             _check_provisioner(checker, provision, provision.provisioner)
 
 
-def _claim(checker: ModuleChecker, contract: str) -> str:
-    near = nearest(contract, checker.contracts)
+def _unknown_contract_cause(checker: ModuleChecker, contract: str) -> str:
+    near = closest_match(contract, checker.contracts)
     return f"contract {contract}" if near is None else f"{checker.module.name} provides {near}"
 
 
@@ -76,19 +76,19 @@ def _check_fields(checker: ModuleChecker, provision: Provision, contract: Contra
     named: list[tuple[str, str | int, str]] = [("serves", name, name) for name in provision.serves]
     named += [("answers", number, name) for number, name in enumerate(provision.answers)]
     for part, key, name in named:
-        fault = _fault(provision, contract, part, name)
+        fault = _field_source_fault(provision, contract, part, name)
         if fault is not None:
             checker.refuse(
                 Code.PROVIDES_MISMATCH,
                 f"provides.{contract.name}.{name}",
                 fault,
                 provision.at.child(part, key),
-                suggest(name, _may_serve(contract), "field to serve or answer"),
+                suggest(name, _servable_fields(contract), "field to serve or answer"),
                 drop_fix("or remove it"),
                 root="" if name in contract.fields else f"{contract.name} has {name}",
                 related=(RelatedPlace(contract.at.child("fields", name), "the contract"),),
             )
-    _check_lacking(checker, provision, contract)
+    _check_missing_fields(checker, provision, contract)
     _check_credential(checker, provision, contract)
     if provision.answers and provision.provisioner is None:
         checker.refuse(
@@ -112,55 +112,67 @@ def _check_credential(checker: ModuleChecker, provision: Provision, contract: Co
     shared, login = credential.secret in provision.serves, credential.login
     with_login = [name for name, text in provision.serves.items() if _LOGIN in references(text)]
     if shared and references(provision.serves[credential.secret]):
-        if not _of_own_secret(checker, provision.serves[credential.secret]):
+        if not _references_secret(checker, provision.serves[credential.secret]):
             fault = (
                 "the credential's secret is served, but does not come from one of the module's own secrets"
             )
-            answer = (
+            fix = (
                 "require `key: {module: secret}` and serve `${key:value}`, or remove the field from `serves`"
             )
-            _mismatch(checker, provision, contract, credential.secret, fault, answer)
-        elif _hashed(contract) and not _alone(checker, provision.serves[credential.secret]):
-            fault = (
-                f"`{_hashed(contract)[0]}` is a hash of this field, but the vault can only hash an "
-                "unmodified secret that it generates"
+            _refuse_credential_field(
+                checker, provision, contract, name=credential.secret, fault=fault, fix=fix
             )
-            answer = "require `key: {module: secret}` and serve exactly `${key:value}`"
-            _mismatch(checker, provision, contract, credential.secret, fault, answer)
-        elif not _fits(checker, provision.serves[credential.secret], contract):
+        elif _hashed_field_names(contract) and not _is_bare_secret(
+            checker, provision.serves[credential.secret]
+        ):
+            fault = (
+                f"`{_hashed_field_names(contract)[0]}` is a hash of this field, "
+                "but the vault can only hash an unmodified secret that it generates"
+            )
+            fix = "require `key: {module: secret}` and serve exactly `${key:value}`"
+            _refuse_credential_field(
+                checker, provision, contract, name=credential.secret, fault=fault, fix=fix
+            )
+        elif not _served_secret_fits(checker, provision.serves[credential.secret], contract):
             fault = (
                 f"the generated secret would not be a valid `{credential.secret}` of the contract "
                 f"`{contract.name}`"
             )
-            answer = "require the secret with a `form` and a `length` that the contract allows"
-            _mismatch(checker, provision, contract, credential.secret, fault, answer)
+            fix = "require the secret with a `form` and a `length` that the contract allows"
+            _refuse_credential_field(
+                checker, provision, contract, name=credential.secret, fault=fault, fix=fix
+            )
         for name in with_login:
             fault = f"`{name}` uses a per-consumer login, but all consumers share one credential"
-            answer = f"use a fixed login, or remove `{credential.secret}` from `serves`"
-            _mismatch(checker, provision, contract, name, fault, fill_fix(answer, _ONE_LOGIN))
+            fix = f"use a fixed login, or remove `{credential.secret}` from `serves`"
+            _refuse_credential_field(
+                checker, provision, contract, name=name, fault=fault, fix=fill_fix(fix, _SHARED_LOGIN)
+            )
     elif login is not None and login in provision.serves and login not in with_login and not shared:
         fault = f"`{login}` is served without `${{consumer:login}}`, but each consumer has its own credential"
-        answer = (
+        fix = (
             f"include `${{consumer:login}}` in the value, or also serve `{credential.secret}` so that all "
             "consumers share one credential"
         )
-        _mismatch(checker, provision, contract, login, fault, fill_fix(answer, _OWN_LOGIN))
+        _refuse_credential_field(
+            checker, provision, contract, name=login, fault=fault, fix=fill_fix(fix, _PER_CONSUMER_LOGIN)
+        )
 
 
-def _mismatch(
-    checker: ModuleChecker, provision: Provision, contract: Contract, name: str, fault: str, answer: str | Fix
+def _refuse_credential_field(
+    checker: ModuleChecker, provision: Provision, contract: Contract, *, name: str, fault: str, fix: str | Fix
 ) -> None:
     checker.refuse(
         Code.PROVIDES_MISMATCH,
         f"provides.{contract.name}.{name}",
         fault,
         provision.at.child("serves", name).of_value(),
-        answer,
+        fix,
         related=(RelatedPlace(contract.at.child("credential"), "the contract's credential"),),
     )
 
 
-def _of_own_secret(checker: ModuleChecker, text: Text) -> bool:
+def _references_secret(checker: ModuleChecker, text: Text) -> bool:
     for ref in references(text):
         requirement = checker.module.requires.get(ref.requirement)
         contract = None if requirement is None else checker.contract(requirement)
@@ -169,13 +181,13 @@ def _of_own_secret(checker: ModuleChecker, text: Text) -> bool:
     return False
 
 
-def _check_lacking(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
+def _check_missing_fields(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
     """Add one refusal for all fields without a source, except those already refused as misspelt."""
-    known = _may_serve(contract)
-    strange = [each for each in (*provision.serves, *provision.answers) if each not in contract.fields]
-    misspelt = {nearest(each, known) for each in strange}
-    lacking = [name for name in _lacking(provision, contract) if name not in misspelt]
-    if not lacking or len(lacking) == len(strange) == 1:
+    known = _servable_fields(contract)
+    unknown = [each for each in (*provision.serves, *provision.answers) if each not in contract.fields]
+    misspelt = {closest_match(each, known) for each in unknown}
+    lacking = [name for name in _fields_without_source(provision, contract) if name not in misspelt]
+    if not lacking or len(lacking) == len(unknown) == 1:
         return
     several = len(lacking) > 1
     them = "them" if several else "it"
@@ -197,17 +209,17 @@ def _check_lacking(checker: ModuleChecker, provision: Provision, contract: Contr
     )
 
 
-def _hashed(contract: Contract) -> list[str]:
+def _hashed_field_names(contract: Contract) -> list[str]:
     return [name for name, field in contract.fields.items() if field.hashed is not None]
 
 
-def _alone(checker: ModuleChecker, text: Text) -> bool:
+def _is_bare_secret(checker: ModuleChecker, text: Text) -> bool:
     """Return whether `text` is exactly one reference to a secret of the module."""
     own = [checker.module.requires.get(each.requirement) for each in references(text)]
     return len(text) == 1 and own[0] is not None and own[0].contract == "secret"
 
 
-def _fits(checker: ModuleChecker, text: Text, contract: Contract) -> bool:
+def _served_secret_fits(checker: ModuleChecker, text: Text, contract: Contract) -> bool:
     """Return False if `text` serves a generated secret unchanged that may violate the contract."""
     ref, credential = text[0], contract.credential
     own = checker.module.requires.get(ref.requirement) if isinstance(ref, Ref) else None
@@ -217,11 +229,11 @@ def _fits(checker: ModuleChecker, text: Text, contract: Contract) -> bool:
     return always_fits(own, secret, contract.fields[credential.secret].schema)
 
 
-def _may_serve(contract: Contract) -> list[str]:
+def _servable_fields(contract: Contract) -> list[str]:
     return [name for name, field in contract.fields.items() if field.derived is None and field.hashed is None]
 
 
-def _fault(provision: Provision, contract: Contract, part: str, name: str) -> str | None:
+def _field_source_fault(provision: Provision, contract: Contract, part: str, name: str) -> str | None:
     """Return why field `name` is invalid under `part` (`serves` or `answers`), or None."""
     field = contract.fields.get(name)
     if field is None:
@@ -243,7 +255,7 @@ def _literal_fault(field: Field, name: str, text: Text) -> str | None:
     """Return why a served literal is invalid for `field`; None if it is valid or has references."""
     if references(text):
         return None
-    literal = plain(text)
+    literal = literal_value(text)
     if field.secret:
         return f"`{name}` is a secret and cannot be a literal value"
     readings = (
@@ -254,7 +266,7 @@ def _literal_fault(field: Field, name: str, text: Text) -> str | None:
     return None if None in wrong else f"the value served for `{name}` is invalid: {wrong[0]}"
 
 
-def _lacking(provision: Provision, contract: Contract) -> list[str]:
+def _fields_without_source(provision: Provision, contract: Contract) -> list[str]:
     credential = contract.credential
     supplied: set[str | None] = set()
     if credential is not None:
@@ -262,7 +274,7 @@ def _lacking(provision: Provision, contract: Contract) -> list[str]:
         supplied = set() if shared else {credential.login}
         supplied |= {credential.secret} if credential.by == "vault" else set()
     with_source = {*provision.serves, *provision.answers, *supplied}
-    return [name for name in _may_serve(contract) if name not in with_source]
+    return [name for name in _servable_fields(contract) if name not in with_source]
 
 
 def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
@@ -294,7 +306,7 @@ def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contr
 # --- the provisioner -----------------------------------------------------------------------------------
 
 
-def edge_apis(module: Module, kind: str) -> Iterator[At]:
+def edge_api_locations(module: Module, kind: str) -> Iterator[At]:
     """Yield the location of each `edge` provisioner's `at` that names a requirement of contract `kind`."""
     for provision in module.provides.values():
         provisioner = provision.provisioner
@@ -325,7 +337,7 @@ def provision_warnings(module: Module) -> Iterator[Refusal]:
                 provision.at.child("serves", name).of_value(),
                 f"serve `{_AS}`; an assignment's `as` chooses the name",
             )
-    for at in edge_apis(module, "port"):
+    for at in edge_api_locations(module, "port"):
         yield module_refusal(
             module,
             Code.PROVIDES_MISMATCH,
@@ -341,7 +353,7 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
     at = provision.at.child("provisioner")
     name = f"provides.{provision.contract}"
     requires = checker.module.requires
-    for adapter, contract in _OWN.items():
+    for adapter, contract in _INTERNAL_ADAPTERS.items():
         if (provisioner.adapter == adapter) != (provision.contract == contract):
             checker.refuse(
                 Code.PROVIDES_MISMATCH,
@@ -352,7 +364,7 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
                 root=f"{checker.module.name} provides {contract}",
             )
     if (provisioner.adapter == "git") != (provisioner.keys is not None):
-        answer = "for `git`, set `keys` to an access requirement; for other adapters, remove `keys`"
+        fix = "for `git`, set `keys` to an access requirement; for other adapters, remove `keys`"
         folders = [
             key for key, each in requires.items() if each.contract == "access" and key != provisioner.at
         ]
@@ -362,14 +374,14 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
             "`keys` (the directory of authorized_keys) is required for the adapter `git` and not allowed "
             "for others",
             at,
-            drop_fix(answer, at.child("keys"))
+            drop_fix(fix, at.child("keys"))
             if provisioner.keys
-            else fill_fix(answer, {"enum": folders}, at.child("keys")),
+            else fill_fix(fix, {"enum": folders}, at.child("keys")),
         )
-    wanted = _REACHED.get(provisioner.adapter, ("port",))
+    wanted = _ADAPTER_TARGETS.get(provisioner.adapter, ("port",))
     for key, named in (("at", provisioner.at), ("keys", provisioner.keys)):
         if named is not None:
-            _check_reached(checker, name, named, wanted, at.child(key).of_value())
+            _check_adapter_target(checker, name, named, wanted, at.child(key).of_value())
     for key, named in (("at", provisioner.at), ("admin", provisioner.admin), ("keys", provisioner.keys)):
         if named is not None and named in requires and requires[named].optional:
             checker.refuse(
@@ -387,19 +399,21 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
         refuse_unknown_container(checker, name, str(inside), at.child("in").of_value())
 
 
-def _check_reached(checker: ModuleChecker, name: str, named: str, kinds: tuple[str, ...], at: At) -> None:
+def _check_adapter_target(
+    checker: ModuleChecker, name: str, named: str, kinds: tuple[str, ...], at: At
+) -> None:
     """Refuse the adapter's target, `named`, unless it is a host requirement of one of `kinds`."""
     fit = checker.host_requirements(kinds)
     if named not in fit:
         wanted = " or ".join(kinds)
-        answer = suggest(named, fit, f"{wanted} requirement")
+        fix = suggest(named, fit, f"{wanted} requirement")
         checker.refuse(
             Code.REFERENCE_UNKNOWN,
             name,
             f"the module has no {wanted} requirement `{named}` for the adapter",
             at,
-            Fix(answer.text, edits=(Respell(named, fit[0]),)) if len(fit) == 1 else answer,
-            root=checker.lacks(named),
+            Fix(fix.text, edits=(Respell(named, fit[0]),)) if len(fit) == 1 else fix,
+            root=checker.missing_requirement_cause(named),
         )
 
 
@@ -422,7 +436,7 @@ def _check_admin(checker: ModuleChecker, name: str, provision: Provision, admin:
             f"the administrator's password must be a secret requirement, and `{admin}` is not one",
             at,
             suggest(admin, secrets, "secret requirement"),
-            root=checker.lacks(admin),
+            root=checker.missing_requirement_cause(admin),
         )
     elif requirement.takes not in (None, RotationMode.START, RotationMode.APPLY):
         checker.refuse(

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from gitmesh.core.model.refusal import Fix, Respell
 
-RETIRED: Mapping[str, str] = {
+RETIRED_PREFIXES: Mapping[str, str] = {
     "bound": "refer to the requirement directly: `${requirement:field}`",
     "port": "require `http: {host: port, listens: 3000}` and read `${http:port}` or `${http:address}`",
     "machine": "require `machine: {host: machine}` and read `${machine:name}`",
@@ -18,7 +18,7 @@ RETIRED: Mapping[str, str] = {
 }
 """Advice on the replacement, by retired prefix."""
 
-HOST_PATH = "require `data: {host: directory, owner: '0:0', mode: '0750'}` and mount `data`"
+HOST_PATH_FIX = "require `data: {host: directory, owner: '0:0', mode: '0750'}` and mount `data`"
 """Advice on replacing a host path in a mount."""
 
 _FIELDS = {"secret": ":value", "setting": ":value", "settings": ":value", "bound": ""}
@@ -29,4 +29,6 @@ def retired_fix(found: str, required: Collection[str]) -> Fix:
     """Return the fix for a retired reference, with an edit if its requirement is in `required`."""
     head, _, rest = found[2:-1].partition(":")
     is_known = head in _FIELDS and rest.partition(":")[0] in required
-    return Fix(RETIRED[head], edits=(Respell(found, f"${{{rest}{_FIELDS[head]}}}"),) if is_known else ())
+    return Fix(
+        RETIRED_PREFIXES[head], edits=(Respell(found, f"${{{rest}{_FIELDS[head]}}}"),) if is_known else ()
+    )

@@ -12,14 +12,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 
 from gitmesh.core.definition.checker import ModuleChecker, module_refusal
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.mesh import Contract, FieldName, Module, ProviderKind, Requirement, RotationMode
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import At, Code, Refusal, RelatedPlace
 
 _ENFORCED = {("redis", "prefix"): "the login can only access keys with this prefix"}
 """Why a consumer must read a field, by (adapter, field)."""
-_OWN_SERVER = "if the software has no such setting, add a dedicated server to the module as a container"
+_DEDICATED_SERVER_FIX = (
+    "if the software has no such setting, add a dedicated server to the module as a container"
+)
 
 
 class ServedField(Struct, frozen=True):
@@ -55,17 +57,17 @@ def check_unread(
     Requirements that are not read at all are skipped. `consumed` covers the whole mesh or catalogue.
     """
     checker = ModuleChecker(module, contracts, {})
-    reads = _reads(module)
+    reads = _fields_read(module)
     for requirement in module.requires.values():
         contract = checker.contract(requirement)
         if requirement.kind is ProviderKind.MODULE and contract is not None:
-            read = _contained(contract, reads.get(requirement.name, set()))
+            read = _with_source_fields(contract, reads.get(requirement.name, set()))
             if read:
-                _check_requirement(checker, requirement, consumed.get(contract.name, {}), read)
+                _refuse_unread_fields(checker, requirement, consumed.get(contract.name, {}), read)
     return checker.refusals
 
 
-def needed_yet_unused(module: Module, consumed: ConsumedFields) -> Iterator[Refusal]:
+def enforced_field_warnings(module: Module, consumed: ConsumedFields) -> Iterator[Refusal]:
     """Yield a warning for each `unused` field that its provider enforces.
 
     This is not an error because a consumer that stores nothing, such as a metrics exporter, works.
@@ -76,7 +78,7 @@ def needed_yet_unused(module: Module, consumed: ConsumedFields) -> Iterator[Refu
                 at = module.at.child("unused", requirement.name, name)
                 message = f"`{name}` is listed as unused, but {served.needed}"
                 read = f"read `${{{requirement.name}:{name}}}`"
-                yield module_refusal(module, Code.FIELD_UNREAD, message, at, read, _OWN_SERVER)
+                yield module_refusal(module, Code.FIELD_UNREAD, message, at, read, _DEDICATED_SERVER_FIX)
 
 
 def unused_requirements(module: Module) -> set[str]:
@@ -84,15 +86,15 @@ def unused_requirements(module: Module) -> set[str]:
 
     Initial passwords are excluded because they may be meant only for people.
     """
-    mounts = (part.of.mounts for each in module.runs for part in parts(each))
+    mounts = (part.of.mounts for each in module.runs for part in container_parts(each))
     mounted = {mount.requirement for each in mounts for mount in each.values()}
     provisioners = (each.provisioner for each in module.provides.values() if each.provisioner)
     named = {name for each in provisioners for name in (each.at, each.admin)}
     names = {name for name, each in module.requires.items() if each.takes in (None, RotationMode.NEVER)}
-    return names - _reads(module).keys() - mounted - named
+    return names - _fields_read(module).keys() - mounted - named
 
 
-def _check_requirement(
+def _refuse_unread_fields(
     checker: ModuleChecker, requirement: Requirement, fields: Mapping[str, ServedField], read: set[str]
 ) -> None:
     listed = checker.module.unused.get(requirement.name, {})
@@ -107,29 +109,29 @@ def _check_requirement(
                 f"`{name}` is different for each consumer, but this module does not read it",
                 requirement.at,
                 f"replace the literal value in the module with `${{{requirement.name}:{name}}}`",
-                f"{served.needed}: {_OWN_SERVER}" if served.needed else unused,
+                f"{served.needed}: {_DEDICATED_SERVER_FIX}" if served.needed else unused,
                 related=(RelatedPlace(served.at, "defined per consumer here"),),
             )
 
 
-def _reads(module: Module) -> dict[str, set[str]]:
+def _fields_read(module: Module) -> dict[str, set[str]]:
     found: dict[str, set[str]] = {}
-    for spot in module.texts:
-        for ref in references(spot.text):
+    for usage in module.texts:
+        for ref in references(usage.text):
             found.setdefault(ref.requirement, set()).add(ref.field)
     return found
 
 
-def _contained(contract: Contract, read: Iterable[str]) -> set[str]:
+def _with_source_fields(contract: Contract, read: Iterable[str]) -> set[str]:
     """Return the contract's fields in `read`, plus the fields that they are derived from."""
-    return {each for name in read for each in _pieces(contract, name)}
+    return {each for name in read for each in _field_and_sources(contract, name)}
 
 
-def _pieces(contract: Contract, name: str) -> Iterator[str]:
+def _field_and_sources(contract: Contract, name: str) -> Iterator[str]:
     field = contract.fields.get(name)
     if field is None:
         return
     yield name
     for piece in field.derived or ():
         if isinstance(piece, FieldName):
-            yield from _pieces(contract, piece.name)
+            yield from _field_and_sources(contract, piece.name)

@@ -22,7 +22,7 @@ class EnvironmentPart(Struct, frozen=True):
     place: Callable[..., At]
 
 
-def parts(container: Container) -> Iterator[EnvironmentPart]:
+def container_parts(container: Container) -> Iterator[EnvironmentPart]:
     """Yield the container's unconditional part, then each of its `when` sections."""
     yield EnvironmentPart(None, container, container.place)
     for used, when in container.when.items():
@@ -31,13 +31,13 @@ def parts(container: Container) -> Iterator[EnvironmentPart]:
 
 def secret_files(container: Container) -> Iterator[tuple[str, str, At]]:
     """Yield (variable, file path, source location) for each variable that is passed as a file."""
-    for part in parts(container):
+    for part in container_parts(container):
         for name, value in part.of.env.items():
             if isinstance(value, EnvFile):
                 yield name, f"/run/secrets/{name.lower()}", part.place("env", name)
 
 
-def variables(part: EnvironmentPart) -> Iterator[tuple[str, Text, tuple[str, ...]]]:
+def inline_variables(part: EnvironmentPart) -> Iterator[tuple[str, Text, tuple[str, ...]]]:
     """Yield (variable, value, keys of its section) for each variable that is not passed as a file."""
     for name, value in part.of.env.items():
         if not isinstance(value, EnvFile):
@@ -48,21 +48,21 @@ def variables(part: EnvironmentPart) -> Iterator[tuple[str, Text, tuple[str, ...
 
 def check_variables(checker: ModuleChecker, container: Container, name: str) -> None:
     """Refuse duplicate variables, values that do not fit an env line, and clashing secret files."""
-    _check_twice(checker, container, name)
-    _check_file_places(checker, container, name)
-    for part in parts(container):
-        for variable, text, keys in variables(part):
+    _check_duplicates(checker, container, name)
+    _check_secret_file_paths(checker, container, name)
+    for part in container_parts(container):
+        for variable, text, keys in inline_variables(part):
             try:
                 env_line(variable, with_placeholders(text), strict="env-file" in keys)
             except UnwritableError as fault:
-                answer = "pass the value as a file, under `files` or as `{file: …}` under `env`"
-                checker.refuse(Code.SCHEMA, name, str(fault), part.place(*keys, variable).of_value(), answer)
+                fix = "pass the value as a file, under `files` or as `{file: …}` under `env`"
+                checker.refuse(Code.SCHEMA, name, str(fault), part.place(*keys, variable).of_value(), fix)
 
 
-def _check_twice(checker: ModuleChecker, container: Container, name: str) -> None:
+def _check_duplicates(checker: ModuleChecker, container: Container, name: str) -> None:
     """Refuse duplicate variables, unless a `when` section overrides the container under the same key."""
     seen: dict[str, list[tuple[EnvironmentPart, tuple[str, ...]]]] = {}
-    for part in parts(container):
+    for part in container_parts(container):
         for keys, names in ((("env",), part.of.env), (("env-file", "env"), part.of.env_file)):
             for variable in names:
                 earlier = seen.setdefault(variable, [])
@@ -78,23 +78,23 @@ def _refuse_duplicate(checker: ModuleChecker, name: str, variable: str, at: At, 
     checker.refuse(
         Code.SCHEMA,
         name,
-        f"`{variable}` is defined twice: {_where(first)} and {_where(at)}",
+        f"`{variable}` is defined twice: {_describe_section(first)} and {_describe_section(at)}",
         at,
         drop_fix("remove one definition"),
         related=(RelatedPlace(first, "the other definition"),),
     )
 
 
-def _where(at: At) -> str:
+def _describe_section(at: At) -> str:
     """Describe the section that defines a variable: `env`, `env-file` or `when: {mail: env}`."""
     keys = [str(each) for each in at.keys]
     key = "env-file" if "env-file" in keys[:-1] else "env"
     return f"in `when: {{{keys[keys.index('when') + 1]}: {key}}}`" if "when" in keys else f"in `{key}`"
 
 
-def _check_file_places(checker: ModuleChecker, container: Container, name: str) -> None:
+def _check_secret_file_paths(checker: ModuleChecker, container: Container, name: str) -> None:
     """Refuse a variable whose file path, derived from its lowercased name, is already taken."""
-    taken = {with_placeholders(path): "" for part in parts(container) for path in part.of.files}
+    taken = {with_placeholders(path): "" for part in container_parts(container) for path in part.of.files}
     for variable, path, at in secret_files(container):
         if taken.setdefault(path, variable) != variable:
             checker.refuse(

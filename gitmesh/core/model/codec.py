@@ -22,8 +22,8 @@ from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
-Noun = TypeVar("Noun")
-_Reader = Callable[[Any, str], Any]
+Model = TypeVar("Model")
+_Decoder = Callable[[Any, str], Any]
 """A function of (JSON value, location for errors) that decodes the value or raises `DecodeError`."""
 
 VERSION = 1
@@ -51,7 +51,7 @@ def encode(value: Any, *, strict: bool = False) -> Any:
     if isinstance(value, Struct):
         return {
             key: encode(getattr(value, name), strict=strict)
-            for key, name, _, omitted in _plan(type(value), strict)
+            for key, name, _, omitted in _field_layout(type(value), strict)
             if omitted is NODEFAULT or getattr(value, name) != omitted
         }
     if isinstance(value, Mapping):
@@ -67,17 +67,17 @@ def encode(value: Any, *, strict: bool = False) -> Any:
     return str(value) if isinstance(value, StrEnum) else value
 
 
-def decode(kind: type[Noun], value: Any, where: str = "", *, strict: bool = False) -> Noun:
+def decode(kind: type[Model], value: Any, where: str = "", *, strict: bool = False) -> Model:
     """Decode `value` as `kind`, or raise a `DecodeError` that starts with `where`."""
-    return cast(Noun, _reader(cast(Any, kind), strict)(value, where))
+    return cast(Model, _decoder_for(cast(Any, kind), strict)(value, where))
 
 
-def encode_document(noun: Any, *, strict: bool = False) -> dict[str, Any]:
+def encode_document(document: Any, *, strict: bool = False) -> dict[str, Any]:
     """Encode a top-level document, adding its format version as `v`."""
-    return {"v": VERSION, **encode(noun, strict=strict)}
+    return {"v": VERSION, **encode(document, strict=strict)}
 
 
-def decode_document(kind: type[Noun], value: Any, where: str, *, strict: bool = False) -> Noun:
+def decode_document(kind: type[Model], value: Any, where: str, *, strict: bool = False) -> Model:
     """Decode the output of `encode_document`, or raise `DecodeError`. `v` is checked first (S65)."""
     if not isinstance(value, dict) or type(value.get("v")) is not int:
         raise DecodeError(f"{where}: v is missing")
@@ -87,7 +87,7 @@ def decode_document(kind: type[Noun], value: Any, where: str, *, strict: bool = 
 
 
 @cache
-def _plan(kind: Any, strict: bool) -> tuple[tuple[str, str, Any, Any], ...]:
+def _field_layout(kind: Any, strict: bool) -> tuple[tuple[str, str, Any, Any], ...]:
     """Return (JSON key, attribute, type, value to omit or `NODEFAULT`) for each field of a struct."""
     plan = []
     for each in fields(kind):
@@ -101,53 +101,56 @@ def _plan(kind: Any, strict: bool) -> tuple[tuple[str, str, Any, Any], ...]:
 
 
 @cache
-def _reader(kind: Any, strict: bool) -> _Reader:
+def _decoder_for(kind: Any, strict: bool) -> _Decoder:
     """Return the decoder for a type. It is cached because inspecting a type costs more than decoding."""
     origin, parts = get_origin(kind), get_args(kind)
     if kind is Any:
         return lambda value, _: value
     if kind in _SCALARS:
-        return partial(_scalar, kind)
+        return partial(_decode_scalar, kind)
     if origin is Annotated:
-        read = _reader(parts[0], strict)
-        return partial(_ruled, read, parts[1].check) if strict else read
-    inner = [_reader(each, strict) for each in parts if each not in (..., NoneType)]
+        read = _decoder_for(parts[0], strict)
+        return partial(_decode_and_validate, read, parts[1].check) if strict else read
+    inner = [_decoder_for(each, strict) for each in parts if each not in (..., NoneType)]
     if origin is Union or origin is UnionType:
-        return partial(_union, inner, NoneType in parts and not strict)
+        return partial(_decode_union, inner, NoneType in parts and not strict)
     if origin is tuple and parts[-1] is not ...:
-        return partial(_tuple, inner)
+        return partial(_decode_tuple, inner)
     if origin is tuple or origin is frozenset:
-        return partial(_list, origin, inner[0])
+        return partial(_decode_list, origin, inner[0])
     if origin is not None:
-        return partial(_mapping, inner[0], inner[1], not strict)
+        return partial(_decode_mapping, inner[0], inner[1], not strict)
     if issubclass(kind, StrEnum):
-        return partial(_member, {str(each): each for each in kind})
+        return partial(_decode_enum, {str(each): each for each in kind})
     if hasattr(kind, "decode_json"):
-        return cast(_Reader, kind.decode_json)
-    keys = {key: (name, _reader(hint, strict), omitted) for key, name, hint, omitted in _plan(kind, strict)}
-    return partial(_noun, kind, keys)
+        return cast(_Decoder, kind.decode_json)
+    keys = {
+        key: (name, _decoder_for(hint, strict), omitted)
+        for key, name, hint, omitted in _field_layout(kind, strict)
+    }
+    return partial(_decode_struct, kind, keys)
 
 
-def _scalar(kind: type, value: Any, where: str) -> Any:
+def _decode_scalar(kind: type, value: Any, where: str) -> Any:
     if type(value) is not kind:  # `isinstance` would accept True as an integer
         raise DecodeError(f"{where}: expected {_SCALARS[kind]}")
     return value
 
 
-def _ruled(read: _Reader, check: Callable[[Any], str | None], value: Any, where: str) -> Any:
+def _decode_and_validate(read: _Decoder, check: Callable[[Any], str | None], value: Any, where: str) -> Any:
     wrong = check(read(value, where))
     if wrong is not None:
         raise DecodeError(f"{where}: expected {wrong}")
     return value
 
 
-def _member(members: Mapping[str, StrEnum], value: Any, where: str) -> StrEnum:
+def _decode_enum(members: Mapping[str, StrEnum], value: Any, where: str) -> StrEnum:
     if not isinstance(value, str) or value not in members:
         raise DecodeError(f"{where}: expected {', '.join(members)}")
     return members[value]
 
 
-def _union(options: list[_Reader], nullable: bool, value: Any, where: str) -> Any:
+def _decode_union(options: list[_Decoder], nullable: bool, value: Any, where: str) -> Any:
     if value is None and nullable:
         return None
     for read in options[:-1]:
@@ -158,30 +161,32 @@ def _union(options: list[_Reader], nullable: bool, value: Any, where: str) -> An
     return options[-1](value, where)
 
 
-def _list(collection: Any, read: _Reader, value: Any, where: str) -> Any:
+def _decode_list(collection: Any, read: _Decoder, value: Any, where: str) -> Any:
     if not isinstance(value, list):
         raise DecodeError(f"{where}: expected a list")
     return collection(read(each, f"{where}[{number}]") for number, each in enumerate(value))
 
 
-def _tuple(items: list[_Reader], value: Any, where: str) -> tuple[Any, ...]:
+def _decode_tuple(items: list[_Decoder], value: Any, where: str) -> tuple[Any, ...]:
     if not isinstance(value, list) or len(value) != len(items):
         raise DecodeError(f"{where}: expected a list of {len(items)} items")
     return tuple(read(value[number], f"{where}[{number}]") for number, read in enumerate(items))
 
 
-def _mapping(read_key: _Reader, read: _Reader, named: bool, value: Any, where: str) -> dict[str, Any]:
+def _decode_mapping(
+    read_key: _Decoder, read: _Decoder, quote_keys: bool, value: Any, where: str
+) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise DecodeError(f"{where}: expected an object")
     return {
         read_key(key, f"{where}: a key"): read(
-            each, f"{where}[{key}]" if named and _NAME.fullmatch(key) else where
+            each, f"{where}[{key}]" if quote_keys and _NAME.fullmatch(key) else where
         )
         for key, each in value.items()
     }
 
 
-def _noun(kind: Any, keys: Mapping[str, tuple[str, _Reader, Any]], value: Any, where: str) -> Any:
+def _decode_struct(kind: Any, keys: Mapping[str, tuple[str, _Decoder, Any]], value: Any, where: str) -> Any:
     if not isinstance(value, dict):
         raise DecodeError(f"{where}: expected an object")
     if not value.keys() <= keys.keys():

@@ -28,7 +28,7 @@ class Severity(StrEnum):
     PAUSED = "paused"
 
     @property
-    def wrong(self) -> bool:
+    def needs_attention(self) -> bool:
         """Whether the condition is unlikely to clear by waiting."""
         return self in (Severity.FAILED, Severity.OVERDUE)
 
@@ -85,33 +85,33 @@ class Reason(StrEnum):
     ROTATING = "rotating"
 
 
-UNDER_WAY = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
+IN_PROGRESS_REASONS = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
 """Reasons for background work or a pending operator action, which are not failures."""
 _DIGITS = re.compile(r"[0-9]+")
-_NEXT_PULL = 30
+_ONE_PULL_SECONDS = 30
 """Longer than a restart but shorter than the pull interval, so failure takes two bad pulls."""
-_SOME_PULLS = 600
+_SEVERAL_PULLS_SECONDS = 600
 """A first login takes four pulls: the vault, the provider, the vault again and the consumer."""
 
-_PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
+_GRACE_PERIODS: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.NODE_PAUSED: (0, Severity.PAUSED),
     Reason.ASSIGNMENT_PAUSED: (0, Severity.PAUSED),
-    Reason.NAMES_UNRESOLVED: (_NEXT_PULL, Severity.FAILED),
-    Reason.ADDRESS_MISSING: (_NEXT_PULL, Severity.FAILED),
+    Reason.NAMES_UNRESOLVED: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.ADDRESS_MISSING: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.TUNNEL_SILENT: (180, Severity.FAILED),  # a new peer must pull and then connect
-    Reason.AWAITS_JOB: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.NODE_UNREPORTED: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.START_FAILED: (_NEXT_PULL, Severity.FAILED),
-    Reason.CONTAINER_ENDED: (_NEXT_PULL, Severity.FAILED),
-    Reason.UNHEALTHY: (_NEXT_PULL, Severity.FAILED),
-    Reason.PORT_BLOCKED: (_NEXT_PULL, Severity.FAILED),
-    Reason.BACKEND_DOWN: (_NEXT_PULL, Severity.FAILED),
-    Reason.NODE_UNREACHABLE: (_NEXT_PULL, Severity.FAILED),
-    Reason.PORT_UNREACHABLE: (_NEXT_PULL, Severity.FAILED),
+    Reason.AWAITS_JOB: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
+    Reason.NODE_UNREPORTED: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
+    Reason.START_FAILED: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.CONTAINER_ENDED: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.UNHEALTHY: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.PORT_BLOCKED: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.BACKEND_DOWN: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.NODE_UNREACHABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
+    Reason.PORT_UNREACHABLE: (_ONE_PULL_SECONDS, Severity.FAILED),
     Reason.AWAITS_CERTIFICATE: (50, Severity.OVERDUE),  # issuing normally takes seconds
-    Reason.AWAITS_BACKEND: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.AWAITS_PROVIDER: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.AWAITS_VAULT: (_SOME_PULLS, Severity.OVERDUE),
+    Reason.AWAITS_BACKEND: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
+    Reason.AWAITS_PROVIDER: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
+    Reason.AWAITS_VAULT: (_SEVERAL_PULLS_SECONDS, Severity.OVERDUE),
     Reason.AWAITS_PULL: (240, Severity.OVERDUE),  # a minute each for the timer, images and starts
     Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a timer or workflow may take five minutes
     Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
@@ -148,11 +148,11 @@ class Condition(Struct, frozen=True):
 
 def escalate_overdue(condition: Condition, now: int) -> Condition:
     """Return the condition with its severity at time `now`. A failed condition stays failed."""
-    patience, then = _PATIENCE.get(condition.reason, (0, Severity.FAILED))
+    grace, escalated = _GRACE_PERIODS.get(condition.reason, (0, Severity.FAILED))
     waited = now - condition.since if condition.since else 0
-    if patience is None or waited < patience or condition.severity is Severity.FAILED:
+    if grace is None or waited < grace or condition.severity is Severity.FAILED:
         return condition
-    return replace(condition, severity=then)
+    return replace(condition, severity=escalated)
 
 
 def with_start_times(
@@ -161,19 +161,20 @@ def with_start_times(
     """Return the `found` conditions with start times carried over from `before`, escalated if due."""
     before = list(before)
     known = {each.key: each for each in before}
-    wrote = {each.subject: each.lines for each in before if each.lines}
+    last_output = {each.subject: each.lines for each in before if each.lines}
     # A rollback removes the failed container, but its last output still explains the failure.
     found = (
-        replace(e, lines=wrote.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e for e in found
+        replace(e, lines=last_output.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e
+        for e in found
     )
     return tuple(
         dict.fromkeys(
-            escalate_overdue(_going_on(each, known.get(each.key, each), now), now) for each in found
+            escalate_overdue(_carry_over(each, known.get(each.key, each), now), now) for each in found
         )
     )
 
 
-def _going_on(condition: Condition, before: Condition, now: int) -> Condition:
+def _carry_over(condition: Condition, before: Condition, now: int) -> Condition:
     """Return `condition` with the start time of `before`, and its output if only digits changed."""
     # A crash loop repeats its output with new times and numbers, which is not worth a push.
     same = [_DIGITS.sub("", each) for each in condition.lines] == [

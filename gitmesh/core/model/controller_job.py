@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-_HARMLESS = re.compile(r"(?: --restored| --wait[ =]\d+| --format[ =]\w+)*")
+_PATHLESS_OPTIONS = re.compile(r"(?: --restored| --wait[ =]\d+| --format[ =]\w+)*")
 """The options of `gitmesh deploy` that take no path."""
 
 
@@ -16,4 +16,4 @@ def is_deploy(command: Sequence[str]) -> bool:
 
 def is_controller(command: Sequence[str]) -> bool:
     """Return whether `command` runs `gitmesh deploy` with its key and files at the default paths."""
-    return is_deploy(command) and _HARMLESS.fullmatch(" ".join(("", *command[2:]))) is not None
+    return is_deploy(command) and _PATHLESS_OPTIONS.fullmatch(" ".join(("", *command[2:]))) is not None

@@ -106,6 +106,7 @@ def copy_commands(
     mesh: str,
     specs: Mapping[str, AssignmentSpec],
     id_: str,
+    *,
     origins: Mapping[str, str],
     stamps: Mapping[str, StampSpec] | None = None,
     formats: str = V0_3,

@@ -14,9 +14,9 @@ from msgspec import Struct
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Upgrade
 
-SNAPSHOT = "dump.rdb"
+REDIS_SNAPSHOT = "dump.rdb"
 """Redis ignores this file at start if the append-only file is enabled."""
-APPEND_ONLY = ("appendonlydir/appendonly.aof.manifest", "appendonly.aof")
+REDIS_APPEND_ONLY_FILES = ("appendonlydir/appendonly.aof.manifest", "appendonly.aof")
 """The files that show that Redis 7 or later, or an older Redis, wrote an append-only file."""
 RABBITMQ = "docker.io/library/rabbitmq"
 _RABBITMQ_DATA = "/var/lib/rabbitmq"
@@ -80,12 +80,12 @@ IMAGES = (
 )
 
 
-def image_of(variables: Mapping[str, str]) -> DatabaseImage | None:
+def database_from_env(variables: Mapping[str, str]) -> DatabaseImage | None:
     """Identify a database server by its image's environment variables, or return None."""
     return next((each for each in IMAGES if each.version in variables), None)
 
 
-def server_in(image: str) -> DatabaseImage | None:
+def database_from_image(image: str) -> DatabaseImage | None:
     """Identify a database server by its image's repository, or return None."""
     name = repository(image)
     return next((each for each in IMAGES if name in each.repositories), None)
@@ -120,4 +120,4 @@ def writes_append_only(command: Sequence[str]) -> bool:
 
 def reads_snapshot(command: Sequence[str]) -> bool:
     """Return whether `command` mentions the Redis snapshot file, and so presumably loads it."""
-    return any(SNAPSHOT in each for each in command)
+    return any(REDIS_SNAPSHOT in each for each in command)

@@ -65,7 +65,9 @@ class TextWithHoles(Struct, frozen=True):
         """Decode a JSON list of pieces, or raise `DecodeError`."""
         if not isinstance(value, list) or not any(isinstance(piece, dict) for piece in value):
             raise DecodeError(f"{where}: expected text with holes")
-        return cls(tuple(piece if isinstance(piece, str) else _hole(piece, where) for piece in value))
+        return cls(
+            tuple(piece if isinstance(piece, str) else _hole_from_json(piece, where) for piece in value)
+        )
 
 
 def _hole_to_json(hole: Hole) -> Json:
@@ -81,7 +83,7 @@ def _hole_to_json(hole: Hole) -> Json:
     return {**value, "encode": "url"} if hole.url else value
 
 
-def _hole(value: Json, where: str) -> Hole:
+def _hole_from_json(value: Json, where: str) -> Hole:
     match value:
         case {"secret": str(secret), **rest}:
             hole: Hole = SecretHole(secret, "encode" in rest)
@@ -166,7 +168,7 @@ class ContainerSpec(Struct, frozen=True):
         return self.plain.get("network") == "host"
 
 
-def in_folder(container: ContainerSpec, path: str) -> bool:
+def in_consumer_folder(container: ContainerSpec, path: str) -> bool:
     """Return whether the file at `path` is in one of the container's per-consumer `folders`."""
     return path.rpartition("/")[0] in container.folders
 
@@ -465,5 +467,5 @@ def has_embedded_secret(spec: AssignmentSpec, secret: str) -> bool:
     return any(isinstance(hole, SecretHole) and hole.secret == secret for hole in found)
 
 
-MESH = "mesh"
+MESH_MODULE = "mesh"
 """The reserved module name for items that belong to no assignment."""

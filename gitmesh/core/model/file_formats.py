@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from gitmesh.core.model.mesh import Json
 
-LONGEST_KEY = 512
+MAX_KEY_LENGTH = 512
 """YAML limits a single-line key to 1024 characters, including quotes and escapes."""
 
 # Characters that JSON leaves unescaped but YAML or TOML parsers reject, skip or read as line breaks.
@@ -24,7 +24,7 @@ _UNSAFE = "[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]"
 _BREAKING = "[\x00-\x1f\x7f-\x9f\u2028\u2029\ufeff]"
 _ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 # `docker --env-file` reads these literally, but Compose reads quotes, expansions or comments.
-_ENV_READ_TWO_WAYS = re.compile(r"""["'`\\$]|(?:^|\s)\#""")
+_ENV_AMBIGUOUS = re.compile(r"""["'`\\$]|(?:^|\s)\#""")
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
 
 
@@ -44,22 +44,22 @@ def render(format_: str, tree: Json) -> str:
 
 def write_json(tree: Json) -> str:
     """Render JSON that is escaped so that it is also valid YAML 1.1 and 1.2."""
-    _check_keys(tree, "")
-    return _safe(json.dumps(tree, ensure_ascii=False, indent=2, allow_nan=False)) + "\n"
+    _check_key_lengths(tree, "")
+    return _escape_unsafe(json.dumps(tree, ensure_ascii=False, indent=2, allow_nan=False)) + "\n"
 
 
 def write_toml(tree: Json) -> str:
     """Render TOML 1.0, with a table for each object outside a list. Null is rejected."""
-    return "".join(_toml_table(_object(tree, "toml"), ()))
+    return "".join(_render_toml_table(_require_mapping(tree, "toml"), ()))
 
 
 def write_ini(tree: Json) -> str:
     """Render INI, with a section for each object and a repeated key for each list."""
-    top = _object(tree, "ini")
+    top = _require_mapping(tree, "ini")
     lines = list(_ini_lines({key: each for key, each in top.items() if not isinstance(each, Mapping)}, ""))
     for section, keys in top.items():
         if isinstance(keys, Mapping):
-            if breaks_a_line(section) or re.search(r"[\[\]]|^\s|\s$|^$", section):
+            if has_line_break_or_control(section) or re.search(r"[\[\]]|^\s|\s$|^$", section):
                 raise UnwritableError(
                     "ini: a section name is empty or contains a bracket, a line break or surrounding "
                     "whitespace"
@@ -73,7 +73,7 @@ def write_env(tree: Json) -> str:
 
     Values must not contain quotes, backslashes, `$`, comments, control characters or outer whitespace.
     """
-    return "".join(env_line(name, each, strict=True) for name, each in _object(tree, "env").items())
+    return "".join(env_line(name, each, strict=True) for name, each in _require_mapping(tree, "env").items())
 
 
 def write_environment(environment: Mapping[str, str]) -> str:
@@ -84,8 +84,9 @@ def write_environment(environment: Mapping[str, str]) -> str:
 def write_properties(tree: Json) -> str:
     """Render Java properties in escaped ASCII, which all Java versions read identically."""
     return "".join(
-        f"{_property(key, key=True)}={_property(_scalar(each, f'properties: /{key}'), key=False)}\n"
-        for key, each in _object(tree, "properties").items()
+        f"{_escape_property(key, is_key=True)}="
+        f"{_escape_property(_render_scalar(each, f'properties: /{key}'), is_key=False)}\n"
+        for key, each in _require_mapping(tree, "properties").items()
     )
 
 
@@ -99,7 +100,7 @@ _WRITERS: Mapping[str, Callable[[Json], str]] = {
 }
 
 
-def breaks_a_line(text: str) -> bool:
+def has_line_break_or_control(text: str) -> bool:
     """Return whether `text` contains a control character or any kind of line break."""
     return not text.isprintable() and re.search(_BREAKING, text) is not None
 
@@ -112,78 +113,83 @@ def as_text(value: Json) -> str:
 # --- helpers ----------------------------------------------------------------------------------------
 
 
-def _object(tree: Json, format_: str) -> Mapping[str, Json]:
+def _require_mapping(tree: Json, format_: str) -> Mapping[str, Json]:
     if not isinstance(tree, Mapping):
         raise UnwritableError(f"{format_}: expected an object of keys and values")
     return tree
 
 
-def _scalar(value: Json, where: str) -> str:
+def _render_scalar(value: Json, where: str) -> str:
     if value is None or isinstance(value, list | Mapping):
         raise UnwritableError(f"{where}: expected text, a number or a boolean")
     return as_text(value)
 
 
-def _check_keys(tree: Json, where: str) -> None:
+def _check_key_lengths(tree: Json, where: str) -> None:
     if isinstance(tree, Mapping):
         for key, each in tree.items():
-            if len(key) > LONGEST_KEY:
-                raise UnwritableError(f"{where}: a key is longer than {LONGEST_KEY} characters")
-            _check_keys(each, f"{where}/{key}")
+            if len(key) > MAX_KEY_LENGTH:
+                raise UnwritableError(f"{where}: a key is longer than {MAX_KEY_LENGTH} characters")
+            _check_key_lengths(each, f"{where}/{key}")
     elif isinstance(tree, list):
         for number, each in enumerate(tree):
-            _check_keys(each, f"{where}/{number}")
+            _check_key_lengths(each, f"{where}/{number}")
 
 
-def _quoted(text: str) -> str:
-    return _safe(json.dumps(text, ensure_ascii=False))
+def _quote_string(text: str) -> str:
+    return _escape_unsafe(json.dumps(text, ensure_ascii=False))
 
 
-def _safe(written: str) -> str:
+def _escape_unsafe(written: str) -> str:
     return re.sub(_UNSAFE, lambda found: f"\\u{ord(found[0]):04x}", written)
 
 
-def _toml_table(table: Mapping[str, Json], path: tuple[str, ...]) -> Iterator[str]:
+def _render_toml_table(table: Mapping[str, Json], path: tuple[str, ...]) -> Iterator[str]:
     plain = {key: each for key, each in table.items() if not isinstance(each, Mapping)}
     if path and (plain or not table):
-        yield f"[{'.'.join(map(_toml_key, path))}]\n"
+        yield f"[{'.'.join(map(_render_toml_key, path))}]\n"
     for key, each in plain.items():
-        yield f"{_toml_key(key)} = {_toml_value(each, '/'.join((*path, key)))}\n"
+        yield f"{_render_toml_key(key)} = {_render_toml_value(each, '/'.join((*path, key)))}\n"
     for key, each in table.items():
         if isinstance(each, Mapping):
-            yield from _toml_table(each, (*path, key))
+            yield from _render_toml_table(each, (*path, key))
 
 
-def _toml_key(key: str) -> str:
-    return key if _BARE_KEY.fullmatch(key) else _quoted(key)
+def _render_toml_key(key: str) -> str:
+    return key if _BARE_KEY.fullmatch(key) else _quote_string(key)
 
 
-def _toml_value(value: Json, where: str) -> str:
+def _render_toml_value(value: Json, where: str) -> str:
     if value is None:
         raise UnwritableError(f"toml: /{where}: TOML has no null")
     if isinstance(value, str):
-        return _quoted(value)
+        return _quote_string(value)
     if isinstance(value, list):
-        return f"[{', '.join(_toml_value(each, where) for each in value)}]"
+        return f"[{', '.join(_render_toml_value(each, where) for each in value)}]"
     if isinstance(value, Mapping):
-        pairs = (f"{_toml_key(key)} = {_toml_value(each, f'{where}/{key}')}" for key, each in value.items())
+        pairs = (
+            f"{_render_toml_key(key)} = {_render_toml_value(each, f'{where}/{key}')}"
+            for key, each in value.items()
+        )
         return f"{{{', '.join(pairs)}}}"
     return json.dumps(value)
 
 
 def _ini_lines(keys: Mapping[str, Json], where: str) -> Iterator[str]:
     for key, value in keys.items():
-        if breaks_a_line(key) or re.search(r"[=:]|^[\[#;\s]|\s$|^$|^rem\b", key, re.IGNORECASE):
+        if has_line_break_or_control(key) or re.search(r"[=:]|^[\[#;\s]|\s$|^$|^rem\b", key, re.IGNORECASE):
             raise UnwritableError(
                 f"ini: {where or '/'}: a key would be parsed as a comment, a section or two keys"
             )
         for each in value if isinstance(value, list) else [value]:
-            yield f"{key} = {_ini_value(_scalar(each, f'ini: {where}/{key}'), f'{where}/{key}')}\n"
+            yield (
+                f"{key} = {_check_ini_value(_render_scalar(each, f'ini: {where}/{key}'), f'{where}/{key}')}\n"
+            )
 
 
-def _ini_value(text: str, where: str) -> str:
+def _check_ini_value(text: str, where: str) -> str:
     # Many parsers start a comment at whitespace before # or ;, and all strip outer whitespace.
-    if breaks_a_line(text) or text != text.strip() or re.search(r"(?:^|\s)[#;]", text):
+    if has_line_break_or_control(text) or text != text.strip() or re.search(r"(?:^|\s)[#;]", text):
         raise UnwritableError(
             f"ini: {where}: the value contains a line break, a control character, surrounding whitespace or "
             "a comment"
@@ -193,14 +199,14 @@ def _ini_value(text: str, where: str) -> str:
 
 def env_line(name: str, value: Json, *, strict: bool) -> str:
     """Return one `NAME=value` line, or raise `UnwritableError`. `strict` adds `write_env`'s rules."""
-    text = _scalar(value, f"env: {name[:64]!r}")
+    text = _render_scalar(value, f"env: {name[:64]!r}")
     if not _ENV_NAME.fullmatch(name):
         raise UnwritableError(f"env: {name[:64]!r} is not a valid environment variable name")
-    if breaks_a_line(text):
+    if has_line_break_or_control(text):
         raise UnwritableError(
             f"env: {name}: the value contains a line break or another control character; pass it as a file"
         )
-    if strict and (text != text.strip() or _ENV_READ_TWO_WAYS.search(text)):
+    if strict and (text != text.strip() or _ENV_AMBIGUOUS.search(text)):
         raise UnwritableError(
             f"env: {name}: docker and compose disagree on how to parse the value's quotes, backslash, "
             "dollar sign, comment or surrounding whitespace; pass it as a file"
@@ -208,14 +214,14 @@ def env_line(name: str, value: Json, *, strict: bool) -> str:
     return f"{name}={text}\n"
 
 
-def _property(text: str, key: bool) -> str:
-    escaped = "".join(_property_character(each, key) for each in text)
+def _escape_property(text: str, is_key: bool) -> str:
+    escaped = "".join(_escape_property_character(each, is_key) for each in text)
     # A value's leading space would be read as part of the separator.
-    return "\\" + escaped if not key and escaped.startswith(" ") else escaped
+    return "\\" + escaped if not is_key and escaped.startswith(" ") else escaped
 
 
-def _property_character(character: str, key: bool) -> str:
-    if character in "\\=:#!" or (key and character == " "):
+def _escape_property_character(character: str, is_key: bool) -> str:
+    if character in "\\=:#!" or (is_key and character == " "):
         return "\\" + character
     if " " <= character <= "~":
         return character

@@ -12,7 +12,7 @@ from functools import lru_cache
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 
-FIRST = "0.1.0"
+FIRST_RELEASE = "0.1.0"
 """A mesh that names no release uses the formats of this release."""
 
 V0_2 = "0.2.0"
@@ -20,12 +20,12 @@ V0_2 = "0.2.0"
 
 V0_3 = "0.3.0"
 
-GROWN = (V0_2, V0_3)
+FORMAT_RELEASES = (V0_2, V0_3)
 """The releases that changed the published documents, in order."""
 
 
 @lru_cache
-def numbers(version: str) -> tuple[int, ...]:
+def release_numbers(version: str) -> tuple[int, ...]:
     """Return a version's leading numbers without trailing zeros: `0.1.0.dev2` gives (0, 1)."""
     found: list[int] = []
     for part in version.split("."):
@@ -39,7 +39,7 @@ def numbers(version: str) -> tuple[int, ...]:
 
 def can_read(release: str, since: str) -> bool:
     """Return whether `release` can read the formats introduced in release `since`."""
-    return numbers(release) >= numbers(since)
+    return release_numbers(release) >= release_numbers(since)
 
 
 def release_to_record(release: str | None) -> str | None:
@@ -53,20 +53,24 @@ def formats_of(named: str | None, record: Record) -> str:
     The first deploy uses `named` directly, because no node needs an update.
     """
     before = named if record == EMPTY else record.gitmesh
-    known = [each for each in GROWN if can_read(named or FIRST, each) and can_read(before or FIRST, each)]
-    return known[-1] if known else FIRST
+    known = [
+        each
+        for each in FORMAT_RELEASES
+        if can_read(named or FIRST_RELEASE, each) and can_read(before or FIRST_RELEASE, each)
+    ]
+    return known[-1] if known else FIRST_RELEASE
 
 
-def raise_release_fix(named: str | None, then: str) -> Fix:
+def raise_release_fix(named: str | None, next_step: str) -> Fix:
     """Return a fix that raises mesh.yaml's release from `named` to 0.2.0 before `next_step`."""
-    alone = (
-        f"deploy a commit that only sets `gitmesh: '{V0_2}'` in mesh.yaml, then {then} "
+    advice = (
+        f"deploy a commit that only sets `gitmesh: '{V0_2}'` in mesh.yaml, then {next_step} "
         "(docs/reference/repository.md)"
     )
-    if can_read(named or FIRST, V0_2):
-        return Fix(alone)
+    if can_read(named or FIRST_RELEASE, V0_2):
+        return Fix(advice)
     edit = f"\\$a gitmesh: '{V0_2}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{V0_2}'/"
-    return Fix(alone, f'sed -i "{edit}" mesh.yaml')
+    return Fix(advice, f'sed -i "{edit}" mesh.yaml')
 
 
 def release_needed(subject: str, message: str, at: At, named: str | None) -> Refusal:

@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec
     from gitmesh.core.model.mesh import Json
 
-WITHIN = 120
+DEFAULT_HEALTH_TIMEOUT = 120
 """Seconds until a container without its own `within` counts as failed."""
 
 
-SETTLED = 10
+SETTLE_SECONDS = 10
 """The uptime after which a container without a health check counts as healthy."""
 
 
@@ -58,7 +58,7 @@ class Health(PartialStruct, frozen=True):
         return self.state in (HealthState.NONE, HealthState.HEALTHY)
 
 
-NOTHING_SAYS = Health(HealthState.NONE)
+NO_HEALTH_CHECK = Health(HealthState.NONE)
 
 
 class HttpCheck(Struct, frozen=True):
@@ -84,7 +84,7 @@ class CommandCheck(Struct, frozen=True):
 Check = HttpCheck | TcpCheck | CommandCheck
 
 
-def check_of(container: ContainerSpec) -> Check | None:
+def health_check_of(container: ContainerSpec) -> Check | None:
     """Return the declared health check, or None if there is none or the image's own check applies."""
     match container.health:
         case {"http": {"port": int(port), "path": str(path), **more}}:
@@ -99,15 +99,15 @@ def check_of(container: ContainerSpec) -> Check | None:
 
 def health_timeout(container: ContainerSpec) -> int:
     """Return the seconds that the container may take to become healthy."""
-    return _length(container, "within", WITHIN)
+    return _health_setting_seconds(container, "within", DEFAULT_HEALTH_TIMEOUT)
 
 
 def health_interval(container: ContainerSpec) -> int:
     """Return the seconds between the health checks that the container engine runs."""
-    return _length(container, "every", 30)
+    return _health_setting_seconds(container, "every", 30)
 
 
-def _length(container: ContainerSpec, key: str, default: int) -> int:
+def _health_setting_seconds(container: ContainerSpec, key: str, default: int) -> int:
     value: Json = container.health.get(key) if isinstance(container.health, Mapping) else None
     return seconds(value) if isinstance(value, str) else default
 
@@ -122,7 +122,7 @@ def health_from_uptime(up: int, restarts: int, within: int) -> Health:
     if restarts and up < within:
         times = "once" if restarts == 1 else f"{restarts} times"
         return Health(HealthState.UNHEALTHY, f"it exited {times} and was restarted")
-    return Health(HealthState.HEALTHY if up >= SETTLED else HealthState.STARTING)
+    return Health(HealthState.HEALTHY if up >= SETTLE_SECONDS else HealthState.STARTING)
 
 
 # --- assessment -------------------------------------------------------------------------------------
@@ -154,7 +154,7 @@ class HealthSample(Struct, frozen=True):
 
 
 def assess_health(
-    before: HealthWatch | None, digest: str, looks: Iterable[HealthSample], now: int
+    before: HealthWatch | None, digest: str, samples: Iterable[HealthSample], now: int
 ) -> HealthWatch:
     """Return an assignment's health from its previous state and new samples. A new `digest` resets it.
 
@@ -162,14 +162,14 @@ def assess_health(
     response is not a failure. A failed assignment recovers as soon as all samples are healthy.
     """
     last = before if before is not None and before.digest == digest else None
-    wrong = [each for each in looks if not each.health.works]
-    if not wrong:
+    unhealthy = [each for each in samples if not each.health.works]
+    if not unhealthy:
         works = last is not None and last.state is AssignmentHealth.WORKS
         return last if last is not None and works else HealthWatch(digest, AssignmentHealth.WORKS, now)
     if last is not None and last.state is AssignmentHealth.FAILED:
         return last
     since = last.since if last is not None and last.state is AssignmentHealth.STARTING else now
-    late = [each for each in wrong if now - since >= each.within]
+    late = [each for each in unhealthy if now - since >= each.within]
     if not late:
         return HealthWatch(digest, AssignmentHealth.STARTING, since)
     why = "; ".join(f"container {each.container}: {each.health.why or each.health.state}" for each in late)
@@ -194,11 +194,11 @@ def rollback_obstacle(ran: AssignmentSpec, failed: AssignmentSpec) -> str | None
             policy is None
             and before is not None
             and before.image != container.image
-            and _keeps_anything(container)
+            and _has_writable_directory(container)
         ):
             return f"container {name} has a new image that may have migrated its data"
     return None
 
 
-def _keeps_anything(container: ContainerSpec) -> bool:
+def _has_writable_directory(container: ContainerSpec) -> bool:
     return any(each.kind == "directory" and not each.read_only for each in container.mounts.values())

@@ -8,21 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-REPORT_EVERY = 3600
+HEARTBEAT_SECONDS = 3600
 """The interval between unchanged reports. Each report is a push, and forges limit pushes."""
-SILENT = REPORT_EVERY + 20 * 60
+SILENT_AFTER_SECONDS = HEARTBEAT_SECONDS + 20 * 60
 """The time after which a node counts as not reporting. A pull may take 15 minutes."""
-_A_MINUTE = 6
+_MAX_PUSHES_PER_MINUTE = 6
 
 
 def is_staggered(nodes: Collection[str]) -> bool:
     """Return whether the mesh has too many nodes to push in the same minute."""
-    return len(nodes) > _A_MINUTE
+    return len(nodes) > _MAX_PUSHES_PER_MINUTE
 
 
 def next_heartbeat(node: str, nodes: Collection[str], last: int) -> int:
     """Return the Unix time of the node's next heartbeat, at most an hour after its `last` report."""
     if not is_staggered(nodes):
-        return last + REPORT_EVERY
+        return last + HEARTBEAT_SECONDS
     minute = sum(each < node for each in nodes) * 60 // len(nodes)
-    return last + 1 + (minute * 60 - last - 1) % REPORT_EVERY
+    return last + 1 + (minute * 60 - last - 1) % HEARTBEAT_SECONDS

@@ -7,16 +7,18 @@ import unicodedata
 
 _DOTS = str.maketrans({"\u3002": ".", "\uff0e": ".", "\uff61": "."})
 """The full stops that IDNA treats as equivalent."""
-_OF_NAMES = frozenset(("Ll", "Lo", "Lm", "Mn", "Mc", "Nd", "So"))
+_ALLOWED_CATEGORIES = frozenset(("Ll", "Lo", "Lm", "Mn", "Mc", "Nd", "So"))
 """Unicode letters, marks and digits (RFC 5892), and emoji, which browsers and some registries accept."""
 _IN_CONTEXT = r"(?<=l)\u00b7(?=l)|(?<=[^\0-\u036f])[\u200c\u200d]|[\u0375\u05f3\u05f4\u0f0b\u3007\u30fb]"
 """Additional characters that some scripts need."""
 _INVISIBLE_MARKS = r"[\u034f\u180b-\u180d\ufe00-\ufe0f]"
 
-STRAY = "the name contains an invalid character, such as a typographic quote or dash or an invisible space"
+INVALID_CHARACTER_HINT = (
+    "the name contains an invalid character, such as a typographic quote or dash or an invisible space"
+)
 
 
-def canonical(name: str) -> str:
+def canonical_hostname(name: str) -> str:
     """Return `name` in lower-case ASCII, without a trailing dot.
 
     Labels are encoded as in browsers (IDNA 2008). Python's codec implements IDNA 2003 and would turn
@@ -24,7 +26,7 @@ def canonical(name: str) -> str:
     """
     if name.isascii():
         return name.lower().removesuffix(".")
-    return ".".join(_label(each) for each in _mapped(name).removesuffix(".").split("."))
+    return ".".join(_encode_label(each) for each in _normalize_unicode(name).removesuffix(".").split("."))
 
 
 def has_invalid_character(name: str) -> bool:
@@ -34,14 +36,14 @@ def has_invalid_character(name: str) -> bool:
     """
     if name.isascii():
         return False
-    rest = "".join(each for each in re.sub(_IN_CONTEXT, "", _mapped(name)) if not each.isascii())
-    has_strangers = not _OF_NAMES.issuperset(map(unicodedata.category, rest))
-    return has_strangers or bool(re.search(_INVISIBLE_MARKS, rest))
+    rest = "".join(each for each in re.sub(_IN_CONTEXT, "", _normalize_unicode(name)) if not each.isascii())
+    has_disallowed = not _ALLOWED_CATEGORIES.issuperset(map(unicodedata.category, rest))
+    return has_disallowed or bool(re.search(_INVISIBLE_MARKS, rest))
 
 
-def _mapped(name: str) -> str:
+def _normalize_unicode(name: str) -> str:
     return unicodedata.normalize("NFC", unicodedata.normalize("NFKC", name.translate(_DOTS)).lower())
 
 
-def _label(label: str) -> str:
+def _encode_label(label: str) -> str:
     return label if label.isascii() else f"xn--{label.encode('punycode').decode('ascii')}"

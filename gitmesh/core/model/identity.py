@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from gitmesh.core.model.mesh import Assignment
 
-LONGEST = 18
+MAX_IDENTITY_LENGTH = 18
 """With `_a` or `_b` appended, a login still fits the strictest backend's 20 characters."""
 
 
@@ -20,11 +20,11 @@ def make_identity(module: str, node: str, word: str | None = None) -> str:
     """
     ids = (module, node) if word is None else (module, node, word)
     readable = "_".join(ids).replace("-", "_")
-    plain = len(readable) <= LONGEST and not any("-" in part for part in ids)
-    return readable if plain else _shortened(readable, ids)
+    plain = len(readable) <= MAX_IDENTITY_LENGTH and not any("-" in part for part in ids)
+    return readable if plain else _shorten_with_digest(readable, ids)
 
 
-def _shortened(readable: str, ids: tuple[str, ...]) -> str:
+def _shorten_with_digest(readable: str, ids: tuple[str, ...]) -> str:
     return f"{readable[:12]}_{hashlib.sha256('@'.join(ids).encode()).hexdigest()[:5]}"
 
 
@@ -33,7 +33,11 @@ def identity_of(assignment: Assignment, word: str | None) -> str:
     if assignment.as_ is None:
         return make_identity(assignment.module, assignment.node, word)
     readable = assignment.as_ if word is None else f"{assignment.as_}_{word}"
-    return readable if len(readable) <= LONGEST else _shortened(readable, (assignment.as_, word or ""))
+    return (
+        readable
+        if len(readable) <= MAX_IDENTITY_LENGTH
+        else _shorten_with_digest(readable, (assignment.as_, word or ""))
+    )
 
 
 def dns_label(identity: str) -> str:

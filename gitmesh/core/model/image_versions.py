@@ -14,7 +14,7 @@ _POSTGRES = re.compile(r"(?:^|[-_.])pg([0-9]+)(?=$|[-_.])")
 """The PostgreSQL version in a derived image's tag: `pg18`, `0.8.1-pg18`."""
 _BASE = re.compile(r"-(alpine|buster|bullseye|bookworm|trixie|forky)(?=$|[-_.0-9])")
 """The base distribution in a tag, as in `17.6-alpine3.22`. Plain tags are Debian."""
-_SAID = re.compile(r"(?:[0-9]+:)?([0-9]+(?:\.[0-9]+)*)")
+_REPORTED_VERSION = re.compile(r"(?:[0-9]+:)?([0-9]+(?:\.[0-9]+)*)")
 """A version with an optional Debian epoch: `1:11.8.3+maria~ubu2404`."""
 
 
@@ -34,29 +34,29 @@ def version_of(image: str, upgrade: Upgrade) -> str | None:
     tag = tag_of(image)
     found = (_POSTGRES.search(tag) if upgrade.manual else None) or _VERSION.match(tag)
     version = upgrade.version or (None if found is None else found[1])
-    return None if version is None else _shortened(version, upgrade)
+    return None if version is None else _significant_version(version, upgrade)
 
 
 def version_in(text: str, upgrade: Upgrade) -> str | None:
     """Return the data version in a version string reported by a server or image, or None."""
-    found = _SAID.match(text.strip())
-    return None if found is None else _shortened(found[1], upgrade)
+    found = _REPORTED_VERSION.match(text.strip())
+    return None if found is None else _significant_version(found[1], upgrade)
 
 
-def _shortened(version: str, upgrade: Upgrade) -> str:
+def _significant_version(version: str, upgrade: Upgrade) -> str:
     return ".".join(version.split(".")[: upgrade.numbers])
 
 
-def compare(one: str, other: str) -> int:
+def compare_versions(one: str, other: str) -> int:
     """Return a negative, zero or positive number if `one` is older than, equal to or newer than `other`.
 
     Only the components that both versions have are compared.
     """
-    pairs = zip(_numbers(one), _numbers(other), strict=False)
+    pairs = zip(_version_numbers(one), _version_numbers(other), strict=False)
     return next((a - b for a, b in pairs if a != b), 0)
 
 
-def _numbers(version: str) -> Iterator[int]:
+def _version_numbers(version: str) -> Iterator[int]:
     return map(int, version.split("."))
 
 
@@ -71,7 +71,7 @@ def collation_differs(one: str, other: str) -> bool:
 
 def can_read_data(data: str, image: str, upgrade: Upgrade) -> bool:
     """Return whether an image of version `image` can use data of version `data` without manual work."""
-    newer = compare(data, image)
+    newer = compare_versions(data, image)
     return newer == 0 or (newer < 0 and not upgrade.manual)
 
 
@@ -84,5 +84,10 @@ def repository(image: str) -> str:
 
 def is_downgrade(old: str, new: str) -> bool:
     """Return whether the tags show that `new` is an earlier version of the image `old`."""
-    was, is_ = (_VERSION.match(tag_of(each)) for each in (old, new))
-    return bool(was and is_ and repository(old) == repository(new) and compare(is_[1], was[1]) < 0)
+    old_match, new_match = (_VERSION.match(tag_of(each)) for each in (old, new))
+    return bool(
+        old_match
+        and new_match
+        and repository(old) == repository(new)
+        and compare_versions(new_match[1], old_match[1]) < 0
+    )

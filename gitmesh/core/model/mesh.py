@@ -113,7 +113,7 @@ class Contract(Struct, frozen=True, dict=True):
         return self.credential is not None and self.credential.check != "none"
 
     @property
-    def may_begin_anew(self) -> bool:
+    def supports_fresh(self) -> bool:
         """Whether recreating a lost resource needs `fresh`: it holds data or a provider-issued credential."""
         return self.keeps_content or (self.credential is not None and self.credential.by == "provider")
 
@@ -154,7 +154,7 @@ class EnvFile(Struct, frozen=True):
     prefix: str = ""
 
 
-class Content(Struct, frozen=True):
+class FileContent(Struct, frozen=True):
     """The definition of a file in a container.
 
     The format `text` uses `text`, `from` uses `source` (a file in the module's directory), and structured
@@ -185,7 +185,7 @@ class ConditionalPart(Struct, frozen=True):
     env: Mapping[str, Text | EnvFile] = field(default_factory=dict)
     env_file: Mapping[str, Text] = field(default_factory=dict)
     env_file_reason: str = ""
-    files: Mapping[Text, Content] = field(default_factory=dict)
+    files: Mapping[Text, FileContent] = field(default_factory=dict)
     mounts: Mapping[str, Mount] = field(default_factory=dict)
     publish: tuple[str, ...] = ()
 
@@ -220,7 +220,7 @@ class Container(Struct, frozen=True):
     env_from: str | None = None
     env_file: Mapping[str, Text] = field(default_factory=dict)
     env_file_reason: str = ""
-    files: Mapping[Text, Content] = field(default_factory=dict)
+    files: Mapping[Text, FileContent] = field(default_factory=dict)
     """Keyed by path, which contains `${consumer:as}` if the file has `each`."""
     mounts: Mapping[str, Mount] = field(default_factory=dict)
     publish: tuple[str, ...] = ()
@@ -451,7 +451,7 @@ class Assignment(Struct, frozen=True, dict=True):
         """Return whether the optional `requirement` is enabled by `uses`, `pins` or `place`."""
         return requirement in self.uses or requirement in self.pins or requirement in self.place
 
-    def begins_anew(self, requirement: str) -> bool:
+    def is_fresh(self, requirement: str) -> bool:
         """Return whether `fresh` covers `requirement`."""
         return self.fresh if isinstance(self.fresh, bool) else requirement in self.fresh
 
@@ -465,12 +465,12 @@ class Assignment(Struct, frozen=True, dict=True):
         return {
             name: each
             for name, each in self.from_.items()
-            if not (self.has_moved(name) or self.begins_anew(name))
+            if not (self.has_moved(name) or self.is_fresh(name))
         }
 
     def was_copied(self, requirement: str) -> bool:
         """Return whether the requirement's external database is confirmed as copied to its provider."""
-        return requirement in self.from_ and self.has_moved(requirement) and not self.begins_anew(requirement)
+        return requirement in self.from_ and self.has_moved(requirement) and not self.is_fresh(requirement)
 
 
 class ValueLayers(Struct, frozen=True):

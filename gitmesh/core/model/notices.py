@@ -46,26 +46,28 @@ class DueNotices(Struct, frozen=True):
 
 
 def due_notices(
-    standing: Mapping[str, str], before: Mapping[str, NoticeHistory], now: int, pace: NoticeTiming
+    ongoing: Mapping[str, str], before: Mapping[str, NoticeHistory], now: int, timing: NoticeTiming
 ) -> DueNotices:
     """Return the notifications due at `now` for the `ongoing` problems (key to text) and their history."""
     new: dict[str, NoticeHistory] = {}
     again: dict[str, NoticeHistory] = {}
     over: dict[str, NoticeHistory] = {}
     kept: dict[str, NoticeHistory] = {}
-    for key, text in standing.items():
+    for key, text in ongoing.items():
         cause = replace(before.get(key, NoticeHistory(text, now)), text=text, gone=0)
-        if not cause.told and now >= cause.since + pace.first:
+        if not cause.told and now >= cause.since + timing.first:
             new[key] = cause = replace(cause, told=now)
         # If the clock was set back, the last notification may lie in the future.
-        elif cause.told and not (key.startswith(pace.once) or cause.told <= now < cause.told + pace.again):
+        elif cause.told and not (
+            key.startswith(timing.once) or cause.told <= now < cause.told + timing.again
+        ):
             again[key] = cause = replace(cause, told=now)
         kept[key] = cause
     for key, cause in before.items():
         gone = cause.gone or now
-        if key in standing:
+        if key in ongoing:
             continue
-        if now < gone + pace.over:
+        if now < gone + timing.over:
             kept[key] = replace(cause, gone=gone)
         elif cause.told:
             over[key] = cause

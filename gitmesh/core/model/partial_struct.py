@@ -19,14 +19,14 @@ class PartialStruct(Struct, frozen=True):
         return f"{type(self).__name__}({', '.join(f'{name}={getattr(self, name)!r}' for name in shown)})"
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, type(self)) and self._compared() == other._compared()
+        return isinstance(other, type(self)) and self._compared_values() == other._compared_values()
 
     def __ne__(self, other: object) -> bool:
         # Struct defines `__ne__`, so Python would not derive it from `__eq__`.
         return not self == other
 
     def __hash__(self) -> int:
-        return hash(self._compared())
+        return hash(self._compared_values())
 
-    def _compared(self) -> tuple[object, ...]:
+    def _compared_values(self) -> tuple[object, ...]:
         return tuple(getattr(self, name) for name in self.__struct_fields__ if name not in self.NOT_COMPARED)

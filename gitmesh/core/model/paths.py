@@ -10,11 +10,11 @@ def is_at_or_below(path: str, folder: str) -> bool:
     return f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 
-def holds_any(folder: str, paths: Iterable[str]) -> bool:
+def contains_any_path(folder: str, paths: Iterable[str]) -> bool:
     """Return whether any of `paths` is `folder` or is inside it."""
     return any(is_at_or_below(each, folder) for each in paths)
 
 
-def innermost(path: str, folders: Iterable[str]) -> str | None:
+def innermost_folder(path: str, folders: Iterable[str]) -> str | None:
     """Return the deepest of `folders` that contains `path`, or None."""
     return max((each for each in folders if is_at_or_below(path, each)), key=len, default=None)

@@ -189,7 +189,7 @@ class Record(Struct, frozen=True):
 
     def of(self, assignment: str) -> AssignmentRecord:
         """Return the record of `assignment`, or an empty record if it is new."""
-        return self.assignments.get(assignment, _NOTHING)
+        return self.assignments.get(assignment, _EMPTY_ENTRY)
 
     def known_as(self, secret: str) -> str:
         """Return a secret's stable name, which survives moves and renames.
@@ -198,11 +198,11 @@ class Record(Struct, frozen=True):
         secret of an unrecorded assignment keeps its ID.
         """
         assignment, _, rest = secret.partition(".")
-        kept, (name, *field_) = self.assignments.get(assignment), rest.split(".")
-        return secret if kept is None else ".".join([kept.as_, kept.was.get(name, name), *field_])
+        entry, (name, *field_) = self.assignments.get(assignment), rest.split(".")
+        return secret if entry is None else ".".join([entry.as_, entry.was.get(name, name), *field_])
 
 
-_NOTHING = AssignmentRecord(as_="")
+_EMPTY_ENTRY = AssignmentRecord(as_="")
 EMPTY = Record()
 
 

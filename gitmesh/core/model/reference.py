@@ -58,12 +58,12 @@ def parse(text: str) -> Text:
             continue
         pieces += [literal] if literal else []
         literal = ""
-        pieces.append(_reference(match.group(1)))
+        pieces.append(_parse_reference(match.group(1)))
     literal += text[position:]
     return (*pieces, literal) if literal else tuple(pieces)
 
 
-def _reference(inside: str) -> Ref:
+def _parse_reference(inside: str) -> Ref:
     match = _REFERENCE.fullmatch(inside)
     head = inside.partition(":")[0]
     if match is None or (match.group(3) and head != "consumer"):

@@ -188,7 +188,7 @@ class Overwrite(Struct, frozen=True):
 
 Edit = Respell | Quote | Drop | Put | Overwrite
 
-TEXT = "${VALUE}"
+TEXT_PLACEHOLDER = "${VALUE}"
 """Deliberately an invalid reference, so that a module is refused until the user replaces it."""
 
 
@@ -237,7 +237,9 @@ def fill_fix(text: str, schema: Mapping[str, object], at: At | None = None) -> F
 
     Use this only if an unfilled placeholder would itself be refused.
     """
-    word = TEXT if schema.get("type") == "string" else "VALUE"  # quoting would turn a number into text
+    word = (
+        TEXT_PLACEHOLDER if schema.get("type") == "string" else "VALUE"
+    )  # quoting would turn a number into text
     return Fix(text) if schema.get("enum") == [] else Fix(text, edits=(Put(at, word),), types={word: schema})
 
 
@@ -281,13 +283,13 @@ def relocate_refusal(refusal: Refusal, places: Mapping[At, At]) -> Refusal:
     for depth in range(len(at.keys), 0, -1):
         if (real := places.get(At(at.file, at.keys[:depth]))) is not None:
             answers = (replace(each, text=each.text.replace(at.file, real.file)) for each in refusal.answers)
-            there = replace(at, file=real.file, keys=(*real.keys, *at.keys[depth:]))
+            relocated = replace(at, file=real.file, keys=(*real.keys, *at.keys[depth:]))
             subject = real.file if refusal.subject == at.file else refusal.subject
-            return replace(refusal, subject=subject, at=there, answers=tuple(answers))
+            return replace(refusal, subject=subject, at=relocated, answers=tuple(answers))
     return refusal
 
 
-_MOST_PLACES = 8
+_MAX_RELATED_PLACES = 8
 """A removed contract may be required in hundreds of places."""
 
 
@@ -304,17 +306,19 @@ def sort_refusals(refusals: list[Refusal]) -> tuple[Refusal, ...]:
     groups: dict[str | Refusal, list[Refusal]] = {}
     for refusal in sorted(unique, key=rank):
         groups.setdefault(refusal.root or refusal, []).append(refusal)
-    return tuple(sorted(map(_as_one, groups.values()), key=rank))
+    return tuple(sorted(map(_merge_refusals, groups.values()), key=rank))
 
 
-def _as_one(group: list[Refusal]) -> Refusal:
+def _merge_refusals(group: list[Refusal]) -> Refusal:
     """Merge refusals with a common cause into one, preferring an `*-unknown` code as the origin."""
     first = min(group, key=lambda refusal: not refusal.code.value.endswith("-unknown"))
     others = [each for each in group if each is not first and each.at != first.at]
     places = [
         RelatedPlace(each.at, "also here" if each.code is first.code else each.message) for each in others
     ]
-    left = len(places) - _MOST_PLACES
+    left = len(places) - _MAX_RELATED_PLACES
     if left > 0:
-        places[_MOST_PLACES - 1 :] = [RelatedPlace(places[_MOST_PLACES - 1].at, f"and in {left} more places")]
+        places[_MAX_RELATED_PLACES - 1 :] = [
+            RelatedPlace(places[_MAX_RELATED_PLACES - 1].at, f"and in {left} more places")
+        ]
     return replace(first, related=(*first.related, *places)) if places else first

@@ -17,7 +17,7 @@ def first_nodes(mesh: Mesh, label: str) -> tuple[str, ...]:
 
 
 def next_rollout(
-    standing: Mapping[str, int],
+    ongoing: Mapping[str, int],
     changed: Collection[str],
     runs: Mapping[str, Collection[str]],
     first: Collection[str],
@@ -29,10 +29,10 @@ def next_rollout(
     `seq`. `runs` maps modules to nodes; a module needs a rollout only if it runs on both kinds of node.
     """
     found = {}
-    for module in sorted({*standing, *changed}):
+    for module in sorted({*ongoing, *changed}):
         nodes = set(runs.get(module, ()))
         if nodes & set(first) and nodes - set(first):
-            found[module] = seq if module in changed else standing[module]
+            found[module] = seq if module in changed else ongoing[module]
     return found
 
 

@@ -39,7 +39,7 @@ class Phase(StrEnum):
     """No rotation is in progress."""
 
 
-ASKED: Mapping[Phase, str] = {
+AWAITED_ACTIONS: Mapping[Phase, str] = {
     Phase.ENSURE: "to set the new login",
     Phase.CHANGE: "to change the login",
     Phase.MOVE: "to sign in with the new login",

@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 
-WORDS = (
+SHORTHANDS = (
     "minutely", "hourly", "daily", "weekly", "monthly", "quarterly", "semiannually", "yearly", "annually",
 )  # fmt: skip
-ANSWER = "use `init`, `every 5m`, `daily`, or a calendar expression such as `Mon..Fri *-*-* 02:30`"
+SCHEDULE_HINT = "use `init`, `every 5m`, `daily`, or a calendar expression such as `Mon..Fri *-*-* 02:30`"
 
 _EVERY = re.compile(r"every [1-9][0-9]{0,8}[smhdw]", re.ASCII)
 _DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -27,9 +27,9 @@ _CRON = re.compile(r"\S+(?: \S+){4}")
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
-def seconds(length: str) -> int:
+def seconds(duration: str) -> int:
     """Convert a validated duration such as `30s`, `5m`, `12h`, `90d` or `2w` to seconds."""
-    return int(length[:-1]) * _UNITS[length[-1]]
+    return int(duration[:-1]) * _UNITS[duration[-1]]
 
 
 def job_timeout(at: str, settings: Mapping[str, object]) -> str:
@@ -63,20 +63,20 @@ def schedule_problem(text: str) -> str | None:
         text = text.removesuffix(f" {zone}")
         if text == "init":
             return "only a calendar expression can have a time zone"
-    if text in WORDS:
+    if text in SHORTHANDS:
         return None
     if text.startswith("every"):
         return "`every` must be followed by one duration: a number with the unit s, m, h, d or w"
     if _CRON.fullmatch(text) and re.fullmatch(r"[0-9*/, .-]+", text):
         return "expected a systemd calendar expression, not cron syntax"
     fault = _calendar_fault(text)
-    near = fault and nearest(text.lower(), ("init", *WORDS), 0.75)
+    near = fault and closest_match(text.lower(), ("init", *SHORTHANDS), 0.75)
     return f"unknown schedule; did you mean `{near}`?" if near else fault
 
 
 def _calendar_fault(text: str) -> str | None:
     parts = text.split(" ")
-    for read in (_weekdays, _date, _time):
+    for read in (_weekdays_fault, _date_fault, _time_fault):
         fault = read(parts[0]) if parts else None
         if fault:
             return fault
@@ -85,7 +85,7 @@ def _calendar_fault(text: str) -> str | None:
     return "invalid calendar expression" if parts else None
 
 
-def _weekdays(text: str) -> str | None:
+def _weekdays_fault(text: str) -> str | None:
     """Return the problem with a weekday list, "" if it is valid, or None if `text` is not one."""
     if not text[:1].isalpha():
         return None
@@ -99,7 +99,7 @@ def _weekdays(text: str) -> str | None:
     return ""
 
 
-def _date(text: str) -> str | None:
+def _date_fault(text: str) -> str | None:
     """Return the problem with a date, "" if it is valid, or None if `text` is not a date."""
     match = _DATE.fullmatch(text)
     if match is None:
@@ -111,32 +111,36 @@ def _date(text: str) -> str | None:
         )
     last = 28 if mark == "~" else 31
     return (
-        _list("year", year or "*", 1970, 2199) or _list("month", month, 1, 12) or _list("day", day, 1, last)
+        _number_list_fault("year", year or "*", 1970, 2199)
+        or _number_list_fault("month", month, 1, 12)
+        or _number_list_fault("day", day, 1, last)
     )
 
 
-def _time(text: str) -> str | None:
+def _time_fault(text: str) -> str | None:
     """Return the problem with a time of day, "" if it is valid, or None if `text` is not a time."""
     match = _TIME.fullmatch(text)
     if match is None:
         return None
     hour, minute, second = match.groups()
     return (
-        _list("hour", hour, 0, 23) or _list("minute", minute, 0, 59) or _list("second", second or "0", 0, 59)
+        _number_list_fault("hour", hour, 0, 23)
+        or _number_list_fault("minute", minute, 0, 59)
+        or _number_list_fault("second", second or "0", 0, 59)
     )
 
 
-def _list(what: str, text: str, least: int, most: int) -> str:
+def _number_list_fault(unit: str, text: str, least: int, most: int) -> str:
     """Return the problem with a list of numbers, ranges and steps, or an empty string."""
     if text == "*":
         return ""
     for item in text.split(","):
         match = _ITEM.fullmatch(item)
         if match is None:
-            return f"invalid {what}: expected `*`, a number, a range `1..5` or a step `1/2`"
+            return f"invalid {unit}: expected `*`, a number, a range `1..5` or a step `1/2`"
         first, last, step = int(match[1]), int(match[2] or most), int(match[3] or 0)
         if not (least <= first <= most and least <= last <= most):
-            return f"the {what} must be between {least} and {most}"
+            return f"the {unit} must be between {least} and {most}"
         if first + step > last or (match[3] and step == 0):
-            return f"invalid {what}: a range must ascend, and a step must be at least 1 and fit in the range"
+            return f"invalid {unit}: a range must ascend, and a step must be at least 1 and fit in the range"
     return ""

@@ -18,8 +18,8 @@ _SEALED = re.compile(
     re.ASCII,
 )
 _COMMENT = re.compile(r"ENC\[AES256_GCM,.+,type:comment\]", re.ASCII)
-_LIKE_ONE = re.compile(r"ENC\[.+\]")
-_NO_TEXT = re.compile(r"ENC\[.+,type:(?!str\]).+\]")
+_LOOKS_ENCRYPTED = re.compile(r"ENC\[.+\]")
+_NON_STRING = re.compile(r"ENC\[.+,type:(?!str\]).+\]")
 
 
 class SopsFault(Struct, frozen=True):
@@ -30,18 +30,18 @@ class SopsFault(Struct, frozen=True):
     clear: bool = False
 
 
-def fault_of(document: Mapping[str, Json], *, exact: bool = True) -> SopsFault | None:
+def find_sops_fault(document: Mapping[str, Json], *, exact: bool = True) -> SopsFault | None:
     """Return the first fault in a parsed SOPS file, or None.
 
     Without `exact`, values only need to look encrypted, which suits callers that have no key.
     """
-    about = document.get("sops")
-    if not isinstance(about, dict):
+    metadata = document.get("sops")
+    if not isinstance(metadata, dict):
         return SopsFault((), "the file is not a SOPS file: it has no `sops` key")
-    if about.get("mac_only_encrypted") or not about.get("mac"):
+    if metadata.get("mac_only_encrypted") or not metadata.get("mac"):
         return SopsFault(("sops",), "the checksum does not cover the whole file")
     values = {name: value for name, value in document.items() if name != "sops"}
-    return next(_below((), values, _SEALED if exact else _LIKE_ONE), None)
+    return next(_encryption_faults((), values, _SEALED if exact else _LOOKS_ENCRYPTED), None)
 
 
 def is_comment(item: Json) -> bool:
@@ -57,21 +57,23 @@ def first_non_string(value: Json, path: tuple[str | int, ...] = ()) -> SopsFault
     if isinstance(value, dict):
         below = (first_non_string(each, (*path, name)) for name, each in value.items() if name != "sops")
         return next((each for each in below if each is not None), None)
-    if isinstance(value, str) and _NO_TEXT.fullmatch(value):
+    if isinstance(value, str) and _NON_STRING.fullmatch(value):
         return SopsFault(path, "sops stored the value as a number or a date because it was not quoted")
     return None
 
 
-def _below(path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]) -> Iterator[SopsFault]:
+def _encryption_faults(
+    path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]
+) -> Iterator[SopsFault]:
     """Yield faults for unencrypted values and for keys with `:`, which SOPS uses to join key paths."""
     if path and ":" in str(path[-1]):
         yield SopsFault(path, "a key in the file contains a colon")
     elif isinstance(value, dict):
         for name, each in value.items():
-            yield from _below((*path, name), each, sealed)
+            yield from _encryption_faults((*path, name), each, sealed)
     elif isinstance(value, list):
         for number, each in enumerate(value):
             if not is_comment(each):
-                yield from _below((*path, number), each, sealed)
+                yield from _encryption_faults((*path, number), each, sealed)
     elif not (isinstance(value, str) and sealed.fullmatch(value)):
         yield SopsFault(path, "a value in the file is not encrypted", clear=True)

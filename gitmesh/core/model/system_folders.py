@@ -3,7 +3,7 @@
 GITMESH_FOLDERS = ("/etc/gitmesh", "/var/lib/gitmesh", "/run/gitmesh", "/var/run/gitmesh")
 CLEARED_FOLDERS = ("/tmp", "/var/tmp", "/run", "/var/run", "/dev/shm")  # noqa: S108 - never opened
 """Directories that are emptied at boot or as their files age."""
-_TOP = (
+_TOP_LEVEL = (
     "bin",
     "boot",
     "dev",
@@ -19,11 +19,11 @@ _TOP = (
     "srv",
     "tmp",
 )
-_OF_VAR = ("backups", "cache", "lib", "lib/containers", "lib/docker", "log", "spool", "tmp")
+_UNDER_VAR = ("backups", "cache", "lib", "lib/containers", "lib/docker", "log", "spool", "tmp")
 _SYSTEM = frozenset(
     (
-        *(f"/{each}" for each in (*_TOP, "usr", "usr/local", "var")),
-        *(f"/var/{each}" for each in _OF_VAR),
+        *(f"/{each}" for each in (*_TOP_LEVEL, "usr", "usr/local", "var")),
+        *(f"/var/{each}" for each in _UNDER_VAR),
         *GITMESH_FOLDERS,
     )
 )

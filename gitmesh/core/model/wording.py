@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 
-def nearest(name: str, known: Iterable[str], cutoff: float = 0.6) -> str | None:
+def closest_match(name: str, known: Iterable[str], cutoff: float = 0.6) -> str | None:
     """Return the known name closest to `name`, or None if none reaches the similarity `cutoff`."""
     from difflib import get_close_matches  # imported late to save milliseconds on valid meshes
 

@@ -26,7 +26,7 @@ from gitmesh.core.model.declaration import (
     SecretSpec,
     container_holes,
     file_holes,
-    in_folder,
+    in_consumer_folder,
 )
 from gitmesh.core.model.frozen_text import (
     ANSWER_PART,
@@ -67,26 +67,33 @@ class ContainerFingerprint(Struct, frozen=True):
     @property
     def identity(self) -> str:
         """A single digest of the whole fingerprint."""
-        return _mark([dict(self.frame), dict(self.content)])
+        return _json_digest([dict(self.frame), dict(self.content)])
 
 
-def decide(
-    there: ContainerFingerprint | None, wanted: ContainerFingerprint, *, reloads: bool, drifted: bool = False
+def decide_container_action(
+    current: ContainerFingerprint | None,
+    wanted: ContainerFingerprint,
+    *,
+    reloads: bool,
+    drifted: bool = False,
 ) -> Decision:
     """Return the action that turns the `current` container (None if absent) into `wanted`.
 
     `reloads` means that the module can reload changed files. `drifted` means that the container or its files
     were changed outside gitmesh.
     """
-    if there is None:
+    if current is None:
         return Decision(ContainerAction.START)
-    differing = (*differing_keys(there.frame, wanted.frame), *differing_keys(there.content, wanted.content))
+    differing = (
+        *differing_keys(current.frame, wanted.frame),
+        *differing_keys(current.content, wanted.content),
+    )
     why = tuple(dict.fromkeys(differing))
     if drifted:
         return Decision(ContainerAction.RECREATE, ("drifted", *why))
     if not why:
         return Decision(ContainerAction.KEEP)
-    if reloads and there.frame == wanted.frame:
+    if reloads and current.frame == wanted.frame:
         return Decision(ContainerAction.RELOAD, why)
     # Report an added or removed file once, not also as changed content.
     return Decision(ContainerAction.RECREATE, tuple(each for each in why if file_part_for(each) not in why))
@@ -105,28 +112,28 @@ def container_fingerprint(
     Versions are ignored in files whose secrets are all applied without a restart (D6).
     """
     bare = replace(spec, files={})
-    frame = {part: _mark(value) for part, value in _parts(codec.encode(bare))}
+    frame = {part: _json_digest(value) for part, value in _fingerprint_parts(codec.encode(bare))}
     frame |= {
-        f"{FILE_PART}{path}": _mark([each.owner, each.mode])
+        f"{FILE_PART}{path}": _json_digest([each.owner, each.mode])
         for path, each in spec.files.items()
-        if not in_folder(spec, path)
+        if not in_consumer_folder(spec, path)
     }
-    content = {f"{CONTENT_PART}{path}": _mark(codec.encode(each)) for path, each in spec.files.items()}
-    taken = (each for each in spec.files.values() if not is_applied(each, secrets))
+    content = {f"{CONTENT_PART}{path}": _json_digest(codec.encode(each)) for path, each in spec.files.items()}
+    taken = (each for each in spec.files.values() if not has_only_applied_secrets(each, secrets))
     inside = [hole for each in taken for hole in file_holes(each)]
     return ContainerFingerprint(
-        frame | _versions(container_holes(bare), version),
-        content | _versions(inside, version),
+        frame | _hole_version_digests(container_holes(bare), version),
+        content | _hole_version_digests(inside, version),
     )
 
 
-def is_applied(file: FileSpec, secrets: Mapping[str, SecretSpec]) -> bool:
+def has_only_applied_secrets(file: FileSpec, secrets: Mapping[str, SecretSpec]) -> bool:
     """Return whether the file has secrets and all of them are applied without a restart (D6)."""
     found = [hole.secret for hole in file_holes(file) if isinstance(hole, SecretHole)]
     return bool(found) and all(each in secrets and secrets[each].takes == "apply" for each in found)
 
 
-def _parts(encoded: Mapping[str, Json]) -> Iterator[tuple[str, Json]]:
+def _fingerprint_parts(encoded: Mapping[str, Json]) -> Iterator[tuple[str, Json]]:
     """Yield (part name, value) for an encoded container, with one part per variable and mount."""
     for key, value in encoded.items():
         if key == "plain":
@@ -137,8 +144,8 @@ def _parts(encoded: Mapping[str, Json]) -> Iterator[tuple[str, Json]]:
             yield key, value
 
 
-def _versions(found: Iterable[Hole], version: Callable[[Hole], Json]) -> dict[str, str]:
-    return {hole_name(hole): _mark(version(hole)) for hole in found}
+def _hole_version_digests(found: Iterable[Hole], version: Callable[[Hole], Json]) -> dict[str, str]:
+    return {hole_name(hole): _json_digest(version(hole)) for hole in found}
 
 
 def hole_name(hole: Hole) -> str:
@@ -154,7 +161,7 @@ def hole_name(hole: Hole) -> str:
             assert_never(hole)
 
 
-def _mark(value: Json) -> str:
+def _json_digest(value: Json) -> str:
     blob = json.dumps(value, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(blob.encode()).hexdigest()[:32]
 

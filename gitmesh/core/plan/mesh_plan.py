@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Set
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,
@@ -25,9 +25,9 @@ from gitmesh.core.plan.node_plan import (
     AssignmentPlan,
     RequestedVersion,
     Versions,
+    data_path_change_steps,
     host_changes,
-    looks_elsewhere,
-    plan,
+    plan_node,
     renewal_step,
 )
 from gitmesh.core.plan.review import ValueChange, changed_values, held_by_rollout
@@ -38,8 +38,8 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.successors import apply_node_renames
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
-_IF_EMPTY = "any existing data there stays in use"
-_RESTORED = "waits for a restore or `fresh`"
+_EXISTING_DATA_NOTE = "any existing data there stays in use"
+_AWAITS_RESTORE = "waits for a restore or `fresh`"
 
 
 class SecretPlan(Struct, frozen=True):
@@ -82,8 +82,8 @@ class MeshPlan(Struct, frozen=True):
 
 def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     """Return the plan for deploying `new` over `old`. Neither may have refusals."""
-    before_all, new_nodes = compose(old), compose(new)
-    before, after = _versions(old), _versions(new)
+    before_all, new_nodes = build_declarations(old), build_declarations(new)
+    before, after = _requested_versions(old), _requested_versions(new)
     removed = old.mesh.nodes.keys() - new.mesh.nodes.keys()
     renamed = {
         each.was: name
@@ -94,24 +94,28 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     old_nodes = {renamed.get(node, node): _with_new_ids(each, renamed) for node, each in before_all.items()}
     record = apply_node_renames(new.mesh, old.record)
     planned = {
-        node: plan(old_nodes.get(node), new_nodes.get(node), before, after)
+        node: plan_node(old_nodes.get(node), new_nodes.get(node), before, after)
         for node in sorted(old_nodes.keys() | new_nodes.keys())
     }
     for node in old_nodes:
         if node not in new.mesh.nodes or new.mesh.nodes[node].state == "revoked":
-            planned[node] = tuple(_out_of_reach(node, planned[node]))
-    stays = _same_secrets(old, new) | dict.fromkeys(_come_back(old, new), "kept with its data")
-    carried = {id_: _carried(id_, was, before, after) for id_, was in stays.items()}
-    moved = _moved(old.record, new.record)
+            planned[node] = tuple(_plans_for_removed_node(node, planned[node]))
+    previous_ids = _moved_secret_ids(old, new) | dict.fromkeys(
+        _reclaimed_secrets(old, new), "kept with its data"
+    )
+    carried = {id_: _secret_move_step(id_, was, before, after) for id_, was in previous_ids.items()}
+    moved = _moved_assignments(old.record, new.record)
     # Node plans do not compare a moved assignment with its spec under the old ID.
-    had, has = _specs(before_all), _specs(new_nodes)
+    had, has = _assignment_specs(before_all), _assignment_specs(new_nodes)
     unseen = {
-        id_: tuple(looks_elsewhere(had[was], has[id_]))
+        id_: tuple(data_path_change_steps(had[was], has[id_]))
         for was, id_ in moved.items()
         if was in had and id_ in has
     }
     nodes = {
-        node: tuple(_with_moves(each, stays, carried, unseen.get(each.assignment, ())) for each in plans)
+        node: tuple(
+            _with_secret_moves(each, previous_ids, carried, unseen.get(each.assignment, ())) for each in plans
+        )
         for node, plans in planned.items()
         if plans
     }
@@ -123,24 +127,32 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         nodes=nodes,
         everywhere=host_changes(_hosts(before_all), _hosts(new_nodes)),
         secrets=(
-            *_secrets(old, new, nodes, before_all, new_nodes, stays, carried),
-            *_new_logins(old, new, stays, renamed),
+            *_plan_secrets(
+                old,
+                new,
+                nodes,
+                old_nodes=before_all,
+                new_nodes=new_nodes,
+                previous_ids=previous_ids,
+                carried=carried,
+            ),
+            *_rename_rotations(old, new, previous_ids, renamed),
         ),
         kept=(
-            *_kept(old.mesh, record, new, new_nodes, moved),
+            *_data_steps(old.mesh, record, new, new_nodes, moved),
             *upgrade_steps(old.mesh, old.record, new.mesh, new.record, moved),
         ),
         causes=shared_changes(old, new),
         moved=moved,
         dropped=tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys())),
-        tentative=tuple(_given(record, new.record)),
+        tentative=tuple(_new_allocations(record, new.record)),
         values=tuple(changed_values(old, new, changed | served)),
         held=held_by_rollout(old.mesh, new.mesh, changed),
         renamed=renamed,
     )
 
 
-def _out_of_reach(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[AssignmentPlan]:
+def _plans_for_removed_node(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[AssignmentPlan]:
     """Adjust the plans of a removed or revoked node, which gets no deploy and so stops nothing."""
     runs_on = Step(
         Verb.CHANGE_NODE,
@@ -174,47 +186,47 @@ def _with_new_ids(declaration: Declaration, nodes: Mapping[str, str]) -> Declara
     return replace(declaration, assignments=assignments)
 
 
-def _new_logins(
-    old: Resolution, new: Resolution, stays: Mapping[str, str], nodes: Mapping[str, str]
+def _rename_rotations(
+    old: Resolution, new: Resolution, previous_ids: Mapping[str, str], nodes: Mapping[str, str]
 ) -> Iterator[SecretPlan]:
     """Yield a rotation for each login whose provider's node is renamed."""
     for id_, each in sorted(new.secrets.items()) if nodes else ():
-        before = old.secrets.get(stays.get(id_, id_))
+        before = old.secrets.get(previous_ids.get(id_, id_))
         by = None if before is None else before.applier
         if by and by != each.applier == renamed_id(by, nodes) and each.rotation != "never":
             step = Step(Verb.ROTATE_SECRET, id_, ("its provider's node is renamed",))
             yield SecretPlan(step, each.applier, (each.assignment,), ())
 
 
-def _versions(resolution: Resolution) -> dict[str, RequestedVersion]:
+def _requested_versions(resolution: Resolution) -> dict[str, RequestedVersion]:
     mesh = resolution.mesh
     return {
         id_: RequestedVersion(
             generation_of(mesh, each),
             None if each.handed is None else mesh.handed.get(each.handed),
             None if each.of is None else f"{each.form} of {each.of}",
-            _begun(resolution.record, id_),
+            _fresh_count(resolution.record, id_),
             each.takes in ("never", "first-start"),
         )
         for id_, each in resolution.secrets.items()
     }
 
 
-def _begun(record: Record, secret: str) -> int:
+def _fresh_count(record: Record, secret: str) -> int:
     """Return how often `fresh` regenerated a fixed secret; 0 for other secrets."""
     assignment, _, name = secret.partition(".")
     entry = record.of(assignment)
     return entry.begun.get(name, 0) if name in entry.secrets else 0
 
 
-def _same_secrets(old: Resolution, new: Resolution) -> dict[str, str]:
+def _moved_secret_ids(old: Resolution, new: Resolution) -> dict[str, str]:
     """Map the new ID of each moved or renamed secret to its old ID (G8)."""
     gone = {old.record.known_as(id_): id_ for id_ in old.secrets.keys() - new.secrets.keys()}
-    come = {id_: new.record.known_as(id_) for id_ in new.secrets.keys() - old.secrets.keys()}
-    return {id_: gone[known] for id_, known in come.items() if known in gone}
+    added = {id_: new.record.known_as(id_) for id_ in new.secrets.keys() - old.secrets.keys()}
+    return {id_: gone[known] for id_, known in added.items() if known in gone}
 
 
-def _come_back(old: Resolution, new: Resolution) -> Iterator[str]:
+def _reclaimed_secrets(old: Resolution, new: Resolution) -> Iterator[str]:
     """Yield the IDs of newly required secrets whose earlier values the vault has kept."""
     for id_ in new.secrets.keys() - old.secrets.keys():
         assignment, _, name = id_.partition(".")
@@ -227,32 +239,35 @@ def _come_back(old: Resolution, new: Resolution) -> Iterator[str]:
             yield id_
 
 
-def _specs(declarations: Mapping[str, Declaration]) -> dict[str, AssignmentSpec]:
+def _assignment_specs(declarations: Mapping[str, Declaration]) -> dict[str, AssignmentSpec]:
     return {id_: spec for each in declarations.values() for id_, spec in each.assignments.items()}
 
 
-def _carried(id_: str, was: str, before: Versions, after: Versions) -> Step:
+def _secret_move_step(id_: str, was: str, before: Versions, after: Versions) -> Step:
     """Return the step for a secret that moves from ID `was`: a renewal if due, otherwise a move."""
     renewal = renewal_step(id_, before[was], after[id_]) if was in before and not after[id_].hashed else None
     step = renewal or Step(Verb.MOVE_SECRET, id_)
     return replace(step, why=(f"was {was}", *step.why))
 
 
-def _with_moves(
-    planned: AssignmentPlan, stays: Mapping[str, str], carried: Mapping[str, Step], more: tuple[Step, ...]
+def _with_secret_moves(
+    planned: AssignmentPlan,
+    previous_ids: Mapping[str, str],
+    carried: Mapping[str, Step],
+    more: tuple[Step, ...],
 ) -> AssignmentPlan:
     """Return the plan with moved secrets' create and drop steps replaced, and `more` steps added."""
-    old_ids = {stays[each.subject] for each in planned.steps if each.subject in stays}
+    old_ids = {previous_ids[each.subject] for each in planned.steps if each.subject in previous_ids}
     if not old_ids and not more:
         return planned
     stay = (
         each for each in planned.steps if each.verb is not Verb.DROP_SECRET or each.subject not in old_ids
     )
-    steps = dict.fromkeys((*(_moved_secret(each, carried) for each in stay), *more))
+    steps = dict.fromkeys((*(_replace_if_moved(each, carried) for each in stay), *more))
     return replace(planned, steps=sort_steps(steps))
 
 
-def _moved_secret(step: Step, carried: Mapping[str, Step]) -> Step:
+def _replace_if_moved(step: Step, carried: Mapping[str, Step]) -> Step:
     """Replace a step that creates a secret with its `carried` step, if the secret only moved."""
     return carried.get(step.subject, step) if step.verb in (Verb.MAKE_SECRET, Verb.TAKE_SECRET) else step
 
@@ -261,24 +276,25 @@ def _hosts(declarations: Mapping[str, Declaration]) -> Mapping[str, str]:
     return next((each.hosts for each in declarations.values()), {})
 
 
-def _secrets(
+def _plan_secrets(
     old: Resolution,
     new: Resolution,
     nodes: Mapping[str, tuple[AssignmentPlan, ...]],
+    *,
     old_nodes: Mapping[str, Declaration],
     new_nodes: Mapping[str, Declaration],
-    stays: Mapping[str, str],
+    previous_ids: Mapping[str, str],
     carried: Mapping[str, Step],
 ) -> Iterator[SecretPlan]:
-    before, after = _wanted(old, old_nodes), _wanted(new, new_nodes)
-    ids = (before.keys() | after.keys()) - set(stays.values())
+    before, after = _needed_versions(old, old_nodes), _needed_versions(new, new_nodes)
+    ids = (before.keys() | after.keys()) - set(previous_ids.values())
     asked = {id_: _secret_step(id_, before.get(id_), after.get(id_)) for id_ in ids}
-    steps = {id_: _moved_secret(step, carried) for id_, step in sorted(asked.items()) if step is not None}
+    steps = {id_: _replace_if_moved(step, carried) for id_, step in sorted(asked.items()) if step is not None}
     # A dropped secret lists its former readers.
-    readers = _readers(old_nodes, steps.keys() - after.keys()) | _readers(
+    readers = _secret_readers(old_nodes, steps.keys() - after.keys()) | _secret_readers(
         new_nodes, steps.keys() & after.keys()
     )
-    restarts = _restarts(nodes)
+    restarts = _restarts_by_secret(nodes)
     left = {each.assignment for each in new.record.orphans.values()} - new.mesh.assignments.keys()
     for id_, step in steps.items():
         secret = new.secrets.get(id_) or old.secrets[id_]
@@ -291,12 +307,14 @@ def _secrets(
         yield SecretPlan(step, secret.applier, tuple(readers.get(id_, ())), restarted)
 
 
-def _wanted(resolution: Resolution, declarations: Mapping[str, Declaration]) -> dict[str, RequestedVersion]:
+def _needed_versions(
+    resolution: Resolution, declarations: Mapping[str, Declaration]
+) -> dict[str, RequestedVersion]:
     """Return the requested secret versions, except unread hashes, which the vault never generates."""
     received = {id_ for declaration in declarations.values() for id_ in declaration.secrets}
     return {
         id_: version
-        for id_, version in _versions(resolution).items()
+        for id_, version in _requested_versions(resolution).items()
         if version.hashed is None or id_ in received
     }
 
@@ -309,7 +327,7 @@ def _secret_step(id_: str, before: RequestedVersion | None, after: RequestedVers
     return renewal_step(id_, before, after)
 
 
-def _readers(declarations: Mapping[str, Declaration], wanted: Set[str]) -> dict[str, list[str]]:
+def _secret_readers(declarations: Mapping[str, Declaration], wanted: Set[str]) -> dict[str, list[str]]:
     readers: dict[str, set[str]] = {}
     for declaration in declarations.values():
         if not declaration.secrets.keys() & wanted:
@@ -321,7 +339,7 @@ def _readers(declarations: Mapping[str, Declaration], wanted: Set[str]) -> dict[
     return {secret: sorted(each) for secret, each in readers.items()}
 
 
-def _restarts(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict[str, list[str]]:
+def _restarts_by_secret(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict[str, list[str]]:
     """Return the containers that each secret's new value recreates or reloads."""
     found: dict[str, list[str]] = {}
     for planned in nodes.values():
@@ -334,7 +352,7 @@ def _restarts(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict[str, list
     return found
 
 
-def _given(old: Record, new: Record) -> Iterator[str]:
+def _new_allocations(old: Record, new: Record) -> Iterator[str]:
     """Describe the ports and identities that `new` allocates for the first time."""
     taken = {each.as_ for each in old.assignments.values()}
     for id_, each in sorted(new.assignments.items()):
@@ -346,17 +364,17 @@ def _given(old: Record, new: Record) -> Iterator[str]:
                 yield f"port {port} of {id_}.{name}"
 
 
-def _moved(old: Record, new: Record) -> dict[str, str]:
+def _moved_assignments(old: Record, new: Record) -> dict[str, str]:
     """Map old to new assignment IDs for identities that moved (G8)."""
-    come = {each.as_: id_ for id_, each in new.assignments.items() if id_ not in old.assignments}
+    added = {each.as_: id_ for id_, each in new.assignments.items() if id_ not in old.assignments}
     return {
-        id_: come[each.as_]
+        id_: added[each.as_]
         for id_, each in sorted(old.assignments.items())
-        if id_ not in new.assignments and each.as_ in come
+        if id_ not in new.assignments and each.as_ in added
     }
 
 
-def _copied_in(old: Mesh, old_id: str, new: Mesh, id_: str) -> Iterator[Step]:
+def _database_import_steps(old: Mesh, old_id: str, new: Mesh, id_: str) -> Iterator[Step]:
     """Yield a step for each external database that the assignment starts waiting for."""
     before = old.assignments[old_id].awaited if old_id in old.assignments else {}
     after = new.assignments[id_].awaited if id_ in new.assignments else {}
@@ -366,7 +384,7 @@ def _copied_in(old: Mesh, old_id: str, new: Mesh, id_: str) -> Iterator[Step]:
         )
 
 
-def _kept(
+def _data_steps(
     old: Mesh, before: Record, new: Resolution, declared: Mapping[str, Declaration], moved: Mapping[str, str]
 ) -> Iterator[Step]:
     """Yield steps for data that is orphaned, reclaimed, purged, moved or started empty (G8).
@@ -381,7 +399,7 @@ def _kept(
     for id_, taken in sorted(new.taken_up.items()):
         why = (f"orphan {id_}", f"by {taken.assignment}.{taken.requirement}")
         purged = (
-            (f"if the node has already purged the data, the service {_RESTORED}",)
+            (f"if the node has already purged the data, the service {_AWAITS_RESTORE}",)
             if id_ in before.purging
             else ()
         )
@@ -390,24 +408,26 @@ def _kept(
         orphan = after.purging[id_]
         warning = filter(None, [purge_warning(after, orphan)])
         yield Step(Verb.PURGE_DATA, describe_orphan(orphan), (f"orphan {id_}", *warning))
-    renamed = _moved(before, after)
+    renamed = _moved_assignments(before, after)
     names = {new_id: old_id for old_id, new_id in renamed.items()}
     taken_up = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}
-    for id_, name, step in _handed_on(before, after):
+    for id_, name, step in _transferred_directories(before, after):
         taken_up.add((id_, name))
         yield step
     for id_, each in sorted(after.assignments.items()):
         earlier = before.of(names.get(id_, id_))
-        for name, why_empty in _begins_empty(new.mesh, id_, earlier, each, renamed):
+        for name, why_empty in _empty_starts(new.mesh, id_, earlier, each, renamed):
             # An existing vault store is never reset, regardless of `fresh` (S49).
-            again = name in earlier.places and _is_store(declared, id_, name)
+            again = name in earlier.places and _is_vault_store(declared, id_, name)
             if (id_, name) in taken_up or again:
                 continue
             if not earlier.as_ and each.had.get(name) == each.begun.get(name, 0):
-                yield Step(Verb.MOVE_DATA, f"{id_}.{name}", ("from a backup, since it was purged", _RESTORED))
+                yield Step(
+                    Verb.MOVE_DATA, f"{id_}.{name}", ("from a backup, since it was purged", _AWAITS_RESTORE)
+                )
             else:
                 yield Step(Verb.BEGIN_EMPTY, f"{id_}.{name}", why_empty)
-        yield from _copied_in(old, old_ids.get(id_, id_), new.mesh, id_)
+        yield from _database_import_steps(old, old_ids.get(id_, id_), new.mesh, id_)
         for name, provider in sorted(each.data_at.items()):
             if earlier.data_at.get(name) != provider:
                 why = (f"from {provider}", "waits until the data is copied")
@@ -415,7 +435,7 @@ def _kept(
         for name, origin in sorted(each.moving.items()):
             if earlier.moving.get(name) != origin:
                 why = (f"from {origin.location} on {origin.node}", "waits until the data is copied")
-                if origin.node != node_of(id_) and _is_store(declared, id_, name):
+                if origin.node != node_of(id_) and _is_vault_store(declared, id_, name):
                     why = ("from its backup", "restore it with gitmesh vault recover")
                 yield Step(Verb.MOVE_DATA, f"{id_}.{name}", why)
         for name, provider in sorted(each.leaving.items()):
@@ -425,7 +445,7 @@ def _kept(
                 )
 
 
-def _handed_on(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]:
+def _transferred_directories(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]:
     """Yield (assignment, requirement, step) for directories that pass directly to another identity."""
     was = {
         (node_of(id_), where): (each.as_, f"{id_}.{name}")
@@ -435,20 +455,20 @@ def _handed_on(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]
     }
     for id_, each in sorted(after.assignments.items()):
         for name, where in sorted(each.places.items()):
-            identity, whose = was.get((node_of(id_), where), (each.as_, ""))
+            identity, owner = was.get((node_of(id_), where), (each.as_, ""))
             if identity != each.as_:
-                why = (f"was {whose}", f"by {id_}.{name}")
+                why = (f"was {owner}", f"by {id_}.{name}")
                 yield id_, name, Step(Verb.TAKE_UP_DATA, f"{where} on {node_of(id_)}", why)
 
 
-def _is_store(declared: Mapping[str, Declaration], id_: str, name: str) -> bool:
+def _is_vault_store(declared: Mapping[str, Declaration], id_: str, name: str) -> bool:
     """Return whether a directory is the vault's store, which is restored from backup, not copied."""
     node = node_of(id_)
     spec = declared[node].assignments.get(id_) if node in declared else None
     return spec is not None and name in spec.directories and marker_of("", spec, name) is None
 
 
-def _begins_empty(
+def _empty_starts(
     mesh: Mesh, id_: str, before: AssignmentRecord, after: AssignmentRecord, renamed: Mapping[str, str]
 ) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield (requirement, reasons) for each directory or resource that is expected to start empty.
@@ -464,18 +484,18 @@ def _begins_empty(
             where[name] = after.providers[name]
     for name, place in sorted(where.items()):
         old = had.get(after.was.get(name, name), "")
-        anew = after.begun.get(name, 0) > before.begun.get(old, 0)
+        is_fresh = after.begun.get(name, 0) > before.begun.get(old, 0)
         provider = before.data_at.get(old, before.providers.get(old))
         elsewhere = name in after.resources and renamed.get(str(provider), provider) != place
         under_way = name in after.data_at or name in after.moving or after.has_moved(name)
         under_way |= name in assignment.awaited
-        had_there = _had_there(before, after, name, renamed)
-        if anew or ((not old or elsewhere) and not under_way and not had_there):
+        had_there = _used_same_location(before, after, name, renamed)
+        if is_fresh or ((not old or elsewhere) and not under_way and not had_there):
             unknown = had_there or (not old and name in assignment.place)
-            yield name, (f"at {place}", _IF_EMPTY) if unknown else (f"at {place}",)
+            yield name, (f"at {place}", _EXISTING_DATA_NOTE) if unknown else (f"at {place}",)
 
 
-def _had_there(
+def _used_same_location(
     before: AssignmentRecord, after: AssignmentRecord, name: str, renamed: Mapping[str, str]
 ) -> bool:
     """Return whether the requirement's location was already in use by this assignment, under any name."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.database_images import server_in
+from gitmesh.core.model.database_images import database_from_image
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,
@@ -29,17 +29,17 @@ from gitmesh.core.model.dependencies import sort_by_dependency, unmet_dependenci
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
-from gitmesh.core.model.paths import innermost
+from gitmesh.core.model.paths import innermost_folder
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.plan.compare import (
     ContainerAction,
     changed_keys,
     container_fingerprint,
-    decide,
+    decide_container_action,
     differing_keys,
 )
 
-_FATES = {
+_ACTION_VERBS = {
     ContainerAction.START: Verb.START,
     ContainerAction.RECREATE: Verb.RECREATE,
     ContainerAction.RELOAD: Verb.RELOAD,
@@ -76,7 +76,7 @@ Versions = Mapping[str, RequestedVersion]
 """Keyed by secret ID. A missing secret was never rotated or handed."""
 
 
-class _Change(Struct, frozen=True):
+class _NodeChange(Struct, frozen=True):
     """A node's old and new declarations and secret versions, with a step for each renewed secret."""
 
     old: Declaration
@@ -86,7 +86,7 @@ class _Change(Struct, frozen=True):
     renewed: Mapping[str, Step]
 
 
-def plan(
+def plan_node(
     old: Declaration | None,
     new: Declaration | None,
     before: Versions | None = None,
@@ -108,35 +108,35 @@ def plan(
         if version != old_version:
             generation = max(version.generation, old_version.generation)
             after[id_] = replace(version, generation=generation, handed=version.handed or old_version.handed)
-    change = _Change(old, new, before, after, _renewed(old, new, before, after))
+    change = _NodeChange(old, new, before, after, _secret_renewal_steps(old, new, before, after))
     had, has = old.assignments, new.assignments
     if old == new and not change.renewed:
         return ()
-    secrets, accepted, waits = _secrets(change), _accepted(old, new), _waits(old, new)
-    images = _images(had.values())
+    secrets, accepted, waits = _secret_steps(change), _accepted_answer_steps(old, new), _wait_steps(old, new)
+    images = _images_used(had.values())
     planned = []
-    for each in (*sorted(had.keys() - has.keys()), *_providers_first(has)):
+    for each in (*sorted(had.keys() - has.keys()), *_sort_providers_first(has)):
         steps = [*secrets.pop(each, ()), *accepted.get(each, ())]
-        steps += [*_steps(change, had.get(each), has.get(each)), *waits.get(each, ())]
+        steps += [*_assignment_steps(change, had.get(each), has.get(each)), *waits.get(each, ())]
         if each in has:
-            pulled = _images([has[each]]) - images
+            pulled = _images_used([has[each]]) - images
             images |= pulled
             steps += [Step(Verb.PULL_IMAGE, image) for image in sorted(pulled)]
         if steps or had.get(each) != has.get(each):
             kind = "new" if each not in had else "changed" if each in has else "left"
             planned.append(AssignmentPlan(each, kind, sort_steps(steps)))
-    return (*_own(change, secrets), *planned)
+    return (*_plan_node_settings(change, secrets), *planned)
 
 
 # --- node settings ----------------------------------------------------------------------------------
 
 
-def _own(change: _Change, secrets: Mapping[str, list[Step]]) -> Iterator[AssignmentPlan]:
+def _plan_node_settings(change: _NodeChange, secrets: Mapping[str, list[Step]]) -> Iterator[AssignmentPlan]:
     """Yield the plan for node settings that belong to no assignment, if any changed."""
     old, new = change.old, change.new
     kind = "new" if old is _NO_NODE else "left" if new is _NO_NODE else "changed"
     own = f"mesh@{old.node if kind == 'left' else new.node}"
-    steps = [*secrets.get(own, ()), *_registries(old, new), *_wireguard(old, new)]
+    steps = [*secrets.get(own, ()), *_registry_steps(old, new), *_wireguard_steps(old, new)]
     if kind == "changed":
         for key, before, after in (("address", old.address, new.address), ("root", old.root, new.root)):
             if before != after:
@@ -153,7 +153,7 @@ def _own(change: _Change, secrets: Mapping[str, list[Step]]) -> Iterator[Assignm
         yield AssignmentPlan(own, kind, sort_steps(steps))
 
 
-def _wireguard(old: Declaration, new: Declaration) -> Iterator[Step]:
+def _wireguard_steps(old: Declaration, new: Declaration) -> Iterator[Step]:
     if new is _NO_NODE:
         return
     before, after = old.wireguard, new.wireguard
@@ -177,7 +177,7 @@ def _wireguard(old: Declaration, new: Declaration) -> Iterator[Step]:
             yield Step(Verb.CHANGE_NODE, f"peer {name}", (f"{key}, {peer.address} {at}",))
 
 
-def _registries(old: Declaration, new: Declaration) -> Iterator[Step]:
+def _registry_steps(old: Declaration, new: Declaration) -> Iterator[Step]:
     none = RegistrySpec()
     for each in differing_keys(old.registries, new.registries):
         keys = changed_keys(old.registries.get(each, none), new.registries.get(each, none))
@@ -187,15 +187,15 @@ def _registries(old: Declaration, new: Declaration) -> Iterator[Step]:
 def host_changes(before: Mapping[str, str], after: Mapping[str, str]) -> tuple[Step, ...]:
     """Return steps for private host names that were added, removed or given a new address."""
     gone = [Step(Verb.FORGET_HOST, name) for name in sorted(before.keys() - after.keys())]
-    come = [
+    added = [
         Step(Verb.LEARN_HOST, name, (address,))
         for name, address in sorted(after.items())
         if before.get(name) != address
     ]
-    return (*come, *gone)
+    return (*added, *gone)
 
 
-def _providers_first(assignments: Mapping[str, AssignmentSpec]) -> list[str]:
+def _sort_providers_first(assignments: Mapping[str, AssignmentSpec]) -> list[str]:
     return sort_by_dependency(
         {each: sorted({*spec.needs} & assignments.keys()) for each, spec in sorted(assignments.items())}
     )
@@ -220,14 +220,16 @@ def renewal_step(id_: str, before: RequestedVersion, after: RequestedVersion) ->
     return None
 
 
-def _renewed(old: Declaration, new: Declaration, before: Versions, after: Versions) -> dict[str, Step]:
+def _secret_renewal_steps(
+    old: Declaration, new: Declaration, before: Versions, after: Versions
+) -> dict[str, Step]:
     none = RequestedVersion()
     alike = sorted(old.secrets.keys() & new.secrets.keys())
     steps = ((each, renewal_step(each, before.get(each, none), after.get(each, none))) for each in alike)
     return {each: step for each, step in steps if step is not None}
 
 
-def _secrets(change: _Change) -> dict[str, list[Step]]:
+def _secret_steps(change: _NodeChange) -> dict[str, list[Step]]:
     """Return the steps for added, removed and renewed secrets, by consumer."""
     before, after = change.old.secrets, change.new.secrets
     steps: dict[str, list[Step]] = {}
@@ -241,7 +243,7 @@ def _secrets(change: _Change) -> dict[str, list[Step]]:
     return steps
 
 
-def _accepted(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
+def _accepted_answer_steps(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
     """Return the steps that accept changed provider answers, by assignment (B12)."""
     steps: dict[str, list[Step]] = {}
     for to, after in sorted(new.answers.items()):
@@ -252,7 +254,7 @@ def _accepted(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
     return steps
 
 
-def _waits(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
+def _wait_steps(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
     """Return wait steps for the secrets and answers that `old` lacked, by assignment (B11)."""
     answers = {to: each.fields for to, each in old.answers.items()}
     steps: dict[str, list[Step]] = {}
@@ -264,39 +266,41 @@ def _waits(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
 # --- one assignment ------------------------------------------------------------------------------------
 
 
-def _steps(change: _Change, old: AssignmentSpec | None, new: AssignmentSpec | None) -> Iterator[Step]:
+def _assignment_steps(
+    change: _NodeChange, old: AssignmentSpec | None, new: AssignmentSpec | None
+) -> Iterator[Step]:
     before, after = old or AssignmentSpec(""), new or AssignmentSpec("")
     if old is not None and new is not None and old.as_ != new.as_:
         yield Step(Verb.CHANGE_IDENTITY, new.as_, (f"was {old.as_}",))
-    yield from _directories(before, after)
-    yield from _volumes(before, after)
-    yield from _ports(before, after)
+    yield from _directory_steps(before, after)
+    yield from _dropped_volume_steps(before, after)
+    yield from _port_steps(before, after)
     for name in sorted(before.containers.keys() | after.containers.keys()):
-        yield from _container(change, name, before.containers.get(name), after.containers.get(name))
-    yield from looks_elsewhere(before, after)
-    yield from _jobs(change, before, after)
-    yield from _provisions(change, before, after)
+        yield from _container_steps(change, name, before.containers.get(name), after.containers.get(name))
+    yield from data_path_change_steps(before, after)
+    yield from _job_steps(change, before, after)
+    yield from _provision_steps(change, before, after)
     for name in sorted(before.checks.keys() & after.checks.keys()):
         if before.checks[name] != after.checks[name]:
             yield Step(Verb.CHANGE_CHECK, name, tuple(changed_keys(before.checks[name], after.checks[name])))
     if old is not None and new is not None:
-        come = (f"after {each}" for each in after.needs if each not in before.needs)
+        added = (f"after {each}" for each in after.needs if each not in before.needs)
         gone = (f"no longer after {each}" for each in before.needs if each not in after.needs)
-        why = (*come, *gone)
+        why = (*added, *gone)
         if why:
             yield Step(Verb.CHANGE_ORDER, "start", why)
 
 
-def looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def data_path_change_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     """Yield a step for each container whose data path changes, so that it would silently start empty."""
     if any(each.earlier for each in after.directories.values()):
         return  # a pending upgrade creates the data at the new path
     pairs = [(name, name) for name in sorted(before.containers.keys() & after.containers.keys())]
-    gone, come = before.containers.keys() - after.containers, after.containers.keys() - before.containers
-    if len(gone) == len(come) == 1:
-        pairs.append((gone.pop(), come.pop()))  # assume a rename
+    gone, added = before.containers.keys() - after.containers, after.containers.keys() - before.containers
+    if len(gone) == len(added) == 1:
+        pairs.append((gone.pop(), added.pop()))  # assume a rename
     for was, name in pairs:
-        old, new = _looks_in(before.containers[was]), _looks_in(after.containers[name])
+        old, new = _describe_data_path(before.containers[was]), _describe_data_path(after.containers[name])
         if None not in (old, new) and old != new:
             yield Step(Verb.BEGIN_EMPTY, name, (f"the data is {old}, but the container would look {new}",))
         elif old is None:
@@ -324,21 +328,21 @@ def _directory_mounts(spec: AssignmentSpec, container: str) -> dict[str, tuple[s
     }
 
 
-def _looks_in(container: ContainerSpec) -> str | None:
+def _describe_data_path(container: ContainerSpec) -> str | None:
     """Describe a database server's data path relative to its mount; None for other containers."""
-    server = server_in(container.image)
+    server = database_from_image(container.image)
     folder = None if server is None else container.env.get(server.folder, server.usual)
     if not isinstance(folder, str):
         return None
-    mount = innermost(folder, container.mounts)
+    mount = innermost_folder(folder, container.mounts)
     if mount is None:
         return "outside its mounts"
     return f"in .{folder.rstrip('/').removeprefix(mount.rstrip('/'))}/ of its mount"
 
 
-def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def _directory_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     """Yield steps for changed directories. Unlike volumes, undeclared directories are kept (E5)."""
-    had, has = _by_first_name(before), _by_first_name(after)
+    had, has = _directories_by_original_name(before), _directories_by_original_name(after)
     for first in sorted(had.keys() | has.keys()):
         # If only one side has the directory, use that spec for both.
         (_, old), (name, new) = had.get(first) or has[first], has.get(first) or had[first]
@@ -353,7 +357,7 @@ def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step
             yield Step(Verb.CHANGE_DIRECTORY, name, tuple(changed_keys(old, new)))
 
 
-def _by_first_name(spec: AssignmentSpec) -> dict[str, tuple[str, DirectorySpec]]:
+def _directories_by_original_name(spec: AssignmentSpec) -> dict[str, tuple[str, DirectorySpec]]:
     """Map original names to (current name, spec), clearing `was` and `earlier` for comparison."""
     return {
         each.was or name: (name, replace(each, was=None, earlier=None))
@@ -361,7 +365,7 @@ def _by_first_name(spec: AssignmentSpec) -> dict[str, tuple[str, DirectorySpec]]
     }
 
 
-def _volumes(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def _dropped_volume_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     for each in sorted(_volumes_of(before) - _volumes_of(after)):
         yield Step(Verb.DROP_VOLUME, each.removeprefix("volume:"), ("deletes its contents",))
 
@@ -371,20 +375,20 @@ def _volumes_of(spec: AssignmentSpec) -> set[str]:
     return {each.location for each in mounts if each.kind == "volume"}
 
 
-def _ports(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def _port_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     """Yield steps for ports that open, close or change their number, address or reach."""
-    old, new = _published(before), _published(after)
+    old, new = _published_ports(before), _published_ports(after)
     for key in sorted(old.keys() | new.keys()):
         if key not in new:
-            yield Step(Verb.CLOSE_PORT, _port(old[key]), (old[key].reach,))
+            yield Step(Verb.CLOSE_PORT, _format_port(old[key]), (old[key].reach,))
         elif key not in old:
-            yield Step(Verb.OPEN_PORT, _port(new[key]), (new[key].reach,))
+            yield Step(Verb.OPEN_PORT, _format_port(new[key]), (new[key].reach,))
         elif old[key] != new[key]:
-            why = (f"from {_port(old[key])} {old[key].reach}", f"to {new[key].reach}")
-            yield Step(Verb.MOVE_PORT, _port(new[key]), why)
+            why = (f"from {_format_port(old[key])} {old[key].reach}", f"to {new[key].reach}")
+            yield Step(Verb.MOVE_PORT, _format_port(new[key]), why)
 
 
-def _published(spec: AssignmentSpec) -> dict[tuple[str, int, str], PublishSpec]:
+def _published_ports(spec: AssignmentSpec) -> dict[tuple[str, int, str], PublishSpec]:
     """Return the published ports by (container, container port, protocol)."""
     return {
         (name, each.listens, each.protocol): each
@@ -393,39 +397,39 @@ def _published(spec: AssignmentSpec) -> dict[tuple[str, int, str], PublishSpec]:
     }
 
 
-def _port(spec: PublishSpec) -> str:
+def _format_port(spec: PublishSpec) -> str:
     return f"{spec.port}/{spec.protocol}"
 
 
-def _container(
-    change: _Change, name: str, old: ContainerSpec | None, new: ContainerSpec | None
+def _container_steps(
+    change: _NodeChange, name: str, old: ContainerSpec | None, new: ContainerSpec | None
 ) -> Iterator[Step]:
     if new is None:
         yield Step(Verb.STOP, name)
     elif old is None:
         yield Step(Verb.START, name)
     else:
-        fate, why = _compared(change, old, new)
+        action, why = _compare_containers(change, old, new)
         if change.old.node != change.new.node:
             # Container labels include the assignment ID, and thus the node's name.
-            fate, why = ContainerAction.RECREATE, ("the node's name", *why)
-        if fate in _FATES:
-            yield Step(_FATES[fate], name, why)
+            action, why = ContainerAction.RECREATE, ("the node's name", *why)
+        if action in _ACTION_VERBS:
+            yield Step(_ACTION_VERBS[action], name, why)
 
 
-def _compared(
-    change: _Change, old: ContainerSpec, new: ContainerSpec
+def _compare_containers(
+    change: _NodeChange, old: ContainerSpec, new: ContainerSpec
 ) -> tuple[ContainerAction, tuple[str, ...]]:
     """Return the (action, reasons) that the node will choose for an existing container."""
     if old == new and not change.renewed:
         return ContainerAction.KEEP, ()
-    before = container_fingerprint(old, change.old.secrets, _version(change.old, change.before))
-    after = container_fingerprint(new, change.new.secrets, _version(change.new, change.after))
-    decision = decide(before, after, reloads="reload" in new.plain)
+    before = container_fingerprint(old, change.old.secrets, _hole_version_lookup(change.old, change.before))
+    after = container_fingerprint(new, change.new.secrets, _hole_version_lookup(change.new, change.after))
+    decision = decide_container_action(before, after, reloads="reload" in new.plain)
     return decision.fate, decision.why
 
 
-def _version(declaration: Declaration, versions: Versions) -> Callable[[Hole], Json]:
+def _hole_version_lookup(declaration: Declaration, versions: Versions) -> Callable[[Hole], Json]:
     """Return a function that gives a hole's version. A login is versioned only if there are two."""
     none = RequestedVersion()
 
@@ -440,7 +444,7 @@ def _version(declaration: Declaration, versions: Versions) -> Callable[[Hole], J
     return version
 
 
-def _jobs(change: _Change, before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def _job_steps(change: _NodeChange, before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     for name in sorted(before.jobs.keys() | after.jobs.keys()):
         old, new = before.jobs.get(name), after.jobs.get(name)
         if new is None:
@@ -449,7 +453,7 @@ def _jobs(change: _Change, before: AssignmentSpec, after: AssignmentSpec) -> Ite
             yield Step(Verb.ADD_JOB, name, (new.schedule,))
         else:
             own = changed_keys(replace(old, spec=new.spec), new)
-            why = (*own, *_compared(change, old.spec, new.spec)[1])
+            why = (*own, *_compare_containers(change, old.spec, new.spec)[1])
             if why:
                 yield Step(Verb.CHANGE_JOB, name, why)
 
@@ -457,26 +461,28 @@ def _jobs(change: _Change, before: AssignmentSpec, after: AssignmentSpec) -> Ite
 # --- provisions -------------------------------------------------------------------------------------
 
 
-def _provisions(change: _Change, before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def _provision_steps(change: _NodeChange, before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     for contract in sorted(before.provides.keys() | after.provides.keys()):
         old = before.provides.get(contract, ProvisionSpec())
         new = after.provides.get(contract, ProvisionSpec())
         if contract in before.provides and contract in after.provides:
             own = replace(old, consumers=new.consumers, accounts=new.accounts)
-            keys = (*changed_keys(own, new), *_accounts(old, new))
+            keys = (*changed_keys(own, new), *_account_changes(old, new))
             if keys:
                 yield Step(Verb.CHANGE_PROVISION, contract, keys)
-        yield from _consumers(change, contract, old, new)
+        yield from _consumer_steps(change, contract, old, new)
 
 
-def _accounts(old: ProvisionSpec, new: ProvisionSpec) -> Iterator[str]:
+def _account_changes(old: ProvisionSpec, new: ProvisionSpec) -> Iterator[str]:
     before = {} if old.accounts is None else old.accounts.nodes
     after = {} if new.accounts is None else new.accounts.nodes
     for node in differing_keys(before, after):
         yield f"account of {node}" if node in after else f"no account of {node}"
 
 
-def _consumers(change: _Change, contract: str, old: ProvisionSpec, new: ProvisionSpec) -> Iterator[Step]:
+def _consumer_steps(
+    change: _NodeChange, contract: str, old: ProvisionSpec, new: ProvisionSpec
+) -> Iterator[Step]:
     """Yield steps for added, changed and removed consumers. A retired login's data is kept (D5)."""
     before = {each.to: each for each in old.consumers}
     after = {each.to: each for each in new.consumers}
@@ -487,19 +493,19 @@ def _consumers(change: _Change, contract: str, old: ProvisionSpec, new: Provisio
             if old.adapter is not None and before[to].secret and before[to].as_ not in in_use:
                 yield Step(Verb.KEEP_DATA, f"{contract} {before[to].as_}", (f"of {to}",))
         elif to not in before:
-            yield Step(_serves(after[to]), to, (after[to].as_,))
+            yield Step(_consumer_verb(after[to]), to, (after[to].as_,))
         else:
             keys = tuple(changed_keys(replace(before[to], moved=after[to].moved), after[to]))
             if after[to].secret in change.renewed:
                 keys += (f"secret {after[to].secret}",)
             if keys:
-                yield Step(_serves(after[to]), to, keys)
+                yield Step(_consumer_verb(after[to]), to, keys)
 
 
-def _serves(consumer: ConsumerSpec) -> Verb:
+def _consumer_verb(consumer: ConsumerSpec) -> Verb:
     """Return `ENSURE_LOGIN` for a consumer with a credential, otherwise `SERVE`, as for a route."""
     return Verb.ENSURE_LOGIN if consumer.secret else Verb.SERVE
 
 
-def _images(assignments: Iterable[AssignmentSpec]) -> set[str]:
+def _images_used(assignments: Iterable[AssignmentSpec]) -> set[str]:
     return {each.image for spec in assignments for each in spec.runs if each.image}

@@ -16,7 +16,7 @@ from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.resolver import Resolution
 
-_SWITCH = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
+_SAFE_VALUE = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
 """Booleans and small numbers, which cannot be secrets."""
 
 
@@ -46,21 +46,24 @@ def changed_values(old: Resolution, new: Resolution, assignments: Collection[str
         if was in old.mesh.assignments:
             modules.add((module_of(id_), module_of(was)))
             before, after = (
-                {f"{id_}.{key}": text for key, text in _values(*each)} for each in ((old, was), (new, id_))
+                {f"{id_}.{key}": text for key, text in _safe_operator_values(*each)}
+                for each in ((old, was), (new, id_))
             )
-            yield from _differing(before, after)
+            yield from _diff_values(before, after)
     for module, was in sorted(modules):
         pairs = [
             (f"{module}.{b.name}", a, b)
-            for a, b in _successions(old.mesh.modules[was], new.mesh.modules[module])
+            for a, b in _pair_containers(old.mesh.modules[was], new.mesh.modules[module])
         ]
         for subject, first, second in pairs:
-            yield from _images(module, subject, first, second)
+            yield from _image_changes(module, subject, first, second)
         for subject, first, second in pairs:
-            yield from _differing(dict(_switches(subject, first)), dict(_switches(subject, second)))
+            yield from _diff_values(
+                dict(_safe_variables(subject, first)), dict(_safe_variables(subject, second))
+            )
 
 
-def _successions(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:
+def _pair_containers(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:
     """Yield (old, new) container pairs, matched by name, then by image, then by a shared mount."""
     gone = [each for name, each in sorted(old.containers.items()) if name not in new.containers]
     for name, container in sorted(new.containers.items()):
@@ -72,7 +75,7 @@ def _successions(old: Module, new: Module) -> Iterator[tuple[Container, Containe
             yield was, container
 
 
-def _differing(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[ValueChange]:
+def _diff_values(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[ValueChange]:
     return (
         ValueChange(subject=key, old=old[key], new=new[key])
         for key in sorted(old.keys() & new.keys())
@@ -80,15 +83,15 @@ def _differing(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Value
     )
 
 
-def _switches(subject: str, container: Container) -> Iterator[tuple[str, str]]:
+def _safe_variables(subject: str, container: Container) -> Iterator[tuple[str, str]]:
     """Yield (label, value) for the environment variables that are booleans or small numbers."""
     for variable, value in container.env.items():
         match value:
-            case (str(text),) if _SWITCH.fullmatch(text):
+            case (str(text),) if _SAFE_VALUE.fullmatch(text):
                 yield f"{variable} of {subject}", text
 
 
-def _values(resolution: Resolution, id_: str) -> Iterator[tuple[str, str]]:
+def _safe_operator_values(resolution: Resolution, id_: str) -> Iterator[tuple[str, str]]:
     """Yield (key, text) for the assignment's operator values that are safe to show."""
     module = resolution.mesh.modules[resolution.mesh.assignments[id_].module]
     for key, schema in value_schemas(resolution.mesh, module).items():
@@ -108,7 +111,7 @@ def _may_be_shown(key: str, schema: Schema) -> bool:
     )
 
 
-def _images(module: str, subject: str, before: Container, after: Container) -> Iterator[ValueChange]:
+def _image_changes(module: str, subject: str, before: Container, after: Container) -> Iterator[ValueChange]:
     old, new = (each.image.partition("@")[0] for each in (before, after))
     if old != new:
         majors = {major_of(old), major_of(new)} - {None}

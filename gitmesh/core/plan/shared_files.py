@@ -35,20 +35,28 @@ class SharedChange(Struct, frozen=True):
 
 def shared_changes(old: Resolution, new: Resolution) -> tuple[SharedChange, ...]:
     """Return changes to modules, contracts, values, spreads, secrets, catalogues and mesh.yaml."""
-    found = [*_modules(old, new), *_contracts(old.mesh, new.mesh), *_values(old.mesh, new.mesh)]
-    found += [*_handed(old, new), *_spreads(old.mesh, new.mesh), *_mesh(old.mesh, new.mesh)]
-    found += _reveals(old.mesh, new.mesh)
-    return tuple(sorted([*found, *_catalogues(found)], key=lambda each: each.file))
+    found = [
+        *_module_changes(old, new),
+        *_contract_changes(old.mesh, new.mesh),
+        *_values_file_changes(old.mesh, new.mesh),
+    ]
+    found += [
+        *_handed_secret_changes(old, new),
+        *_spread_changes(old.mesh, new.mesh),
+        *_mesh_file_changes(old.mesh, new.mesh),
+    ]
+    found += _reveal_changes(old.mesh, new.mesh)
+    return tuple(sorted([*found, *_catalogue_changes(found)], key=lambda each: each.file))
 
 
-def _cause(file: str, touched: Iterable[AffectedAssignment]) -> SharedChange:
+def _build_change(file: str, touched: Iterable[AffectedAssignment]) -> SharedChange:
     by_id: dict[str, AffectedAssignment] = {}
     for each in touched:
         by_id.setdefault(each.assignment, each)
     return SharedChange(file, tuple(by_id[each] for each in sorted(by_id)))
 
 
-def _assignments(old: Mesh, new: Mesh) -> Iterator[tuple[Mesh, Assignment]]:
+def _all_assignments(old: Mesh, new: Mesh) -> Iterator[tuple[Mesh, Assignment]]:
     """Yield (mesh, assignment) for every assignment in `new` and every one removed from `old`."""
     for each in new.assignments.values():
         yield new, each
@@ -57,19 +65,19 @@ def _assignments(old: Mesh, new: Mesh) -> Iterator[tuple[Mesh, Assignment]]:
             yield old, each
 
 
-def _asks_for(contract: str) -> Callable[[Requirement], bool]:
+def _contract_predicate(contract: str) -> Callable[[Requirement], bool]:
     return lambda each: each.kind is ProviderKind.MODULE and each.contract == contract
 
 
-def _names(seat: str) -> Callable[[Requirement], bool]:
+def _seat_predicate(seat: str) -> Callable[[Requirement], bool]:
     return lambda each: each.seat == seat
 
 
-def _requiring(
+def _assignments_requiring(
     old: Mesh, new: Mesh, wanted: Callable[[Requirement], bool], how: str
 ) -> Iterator[AffectedAssignment]:
     """Yield the assignments with a requirement that matches `wanted`. `how` starts each reason."""
-    for mesh, each in _assignments(old, new):
+    for mesh, each in _all_assignments(old, new):
         for requirement in used_requirements(mesh, each):
             if wanted(requirement):
                 yield AffectedAssignment(each.id, f"{how} {requirement.name}")
@@ -86,61 +94,61 @@ def changed_modules(old: Mesh, new: Mesh) -> list[str]:
     return differing_keys(before, after)
 
 
-def _modules(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
+def _module_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
     before, after = old.mesh.modules, new.mesh.modules
     for name in changed_modules(old.mesh, new.mesh):
         module = after.get(name) or before[name]
         own = [
             AffectedAssignment(each.id, "uses this module")
-            for _, each in _assignments(old.mesh, new.mesh)
+            for _, each in _all_assignments(old.mesh, new.mesh)
             if each.module == name
         ]
         served = before.get(name, module).provides != after.get(name, module).provides
-        touched = [*own, *(_served(old, new, name) if served else ())]
+        touched = [*own, *(_consumers_of_module(old, new, name) if served else ())]
         overridden = old.mesh.overrides.get(name) != new.mesh.overrides.get(name)
         if overridden:
-            yield _cause(f"modules/{name}/module.override.yaml", touched)
+            yield _build_change(f"modules/{name}/module.override.yaml", touched)
         as_pinned = module.at.file.startswith("catalogue/") and old.mesh.catalogues == new.mesh.catalogues
         if not (overridden and as_pinned):
-            yield _cause(module.at.file, touched)
+            yield _build_change(module.at.file, touched)
 
 
-def _served(old: Resolution, new: Resolution, module: str) -> Iterator[AffectedAssignment]:
+def _consumers_of_module(old: Resolution, new: Resolution, module: str) -> Iterator[AffectedAssignment]:
     for resolution in (new, old):
         for (consumer, name), binding in resolution.bindings.items():
             if binding.requirement.kind is ProviderKind.MODULE and module_of(binding.by) == module:
                 yield AffectedAssignment(consumer, f"gets its {name} from {binding.by}")
 
 
-def _contracts(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
+def _contract_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     for name in differing_keys(old.contracts, new.contracts):
         contract = new.contracts.get(name) or old.contracts[name]
         provides = [
             AffectedAssignment(each.id, "provides it")
-            for mesh, each in _assignments(old, new)
+            for mesh, each in _all_assignments(old, new)
             if name in mesh.modules[each.module].provides
         ]
-        requires = _requiring(old, new, _asks_for(name), "requires it as")
-        yield _cause(contract.at.file, [*requires, *provides])
+        requires = _assignments_requiring(old, new, _contract_predicate(name), "requires it as")
+        yield _build_change(contract.at.file, [*requires, *provides])
 
 
-def _values(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
+def _values_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     for module in differing_keys(old.values, new.values):
         given = new.values.get(module) or old.values[module]
         nothing = ValueLayers(given.at)
         before, after = old.values.get(module, nothing), new.values.get(module, nothing)
         labels = set(differing_keys(before.labels, after.labels))
         touched = []
-        for mesh, each in _assignments(old, new):
-            mine = sorted(labels.intersection(mesh.nodes[each.node].labels))
+        for mesh, each in _all_assignments(old, new):
+            node_labels = sorted(labels.intersection(mesh.nodes[each.node].labels))
             if each.module == module and before.mesh != after.mesh:
                 touched.append(AffectedAssignment(each.id, "uses this module"))
-            elif each.module == module and mine:
-                touched.append(AffectedAssignment(each.id, f"its node has the label {mine[0]}"))
-        yield _cause(given.at.file, touched)
+            elif each.module == module and node_labels:
+                touched.append(AffectedAssignment(each.id, f"its node has the label {node_labels[0]}"))
+        yield _build_change(given.at.file, touched)
 
 
-def _reveals(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
+def _reveal_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     """Yield changes for newly revealed secrets. Removed reveals are not reported."""
     by_file: dict[str, dict[str, list[str]]] = {}
     for id_ in differing_keys(old.reveals, new.reveals):
@@ -150,12 +158,14 @@ def _reveals(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
             lines = by_file.setdefault(new.dropped_in.get(at, at).file, {}).setdefault(assignment, [])
             lines.append(f"its {requirement} is revealed to {new.reveals[id_]}")
     for file, whose in by_file.items():
-        yield _cause(file, (AffectedAssignment(each, "; ".join(lines)) for each, lines in whose.items()))
+        yield _build_change(
+            file, (AffectedAssignment(each, "; ".join(lines)) for each, lines in whose.items())
+        )
 
 
-def _handed(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
+def _handed_secret_changes(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
     for name in differing_keys(old.mesh.handed, new.mesh.handed):
-        yield _cause(
+        yield _build_change(
             f"handed/{name}.yaml",
             (
                 AffectedAssignment(secret.assignment, f"reads it as {secret.id.rpartition('.')[2]}")
@@ -166,7 +176,7 @@ def _handed(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
         )
 
 
-def _spreads(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
+def _spread_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     touched: dict[str, list[AffectedAssignment]] = {}
     for id_ in differing_keys(old.assignments, new.assignments):
         for each in (new.assignments.get(id_), old.assignments.get(id_)):
@@ -175,10 +185,10 @@ def _spreads(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
                     AffectedAssignment(id_, "is assigned by this spread")
                 )
     for name, given in touched.items():
-        yield _cause(f"spreads/{name}.yaml", given)
+        yield _build_change(f"spreads/{name}.yaml", given)
 
 
-def _catalogues(found: Iterable[SharedChange]) -> Iterator[SharedChange]:
+def _catalogue_changes(found: Iterable[SharedChange]) -> Iterator[SharedChange]:
     """Yield a change for each catalogue pin, affecting the same assignments as its changed files."""
     by_name: dict[str, list[AffectedAssignment]] = {}
     for each in found:
@@ -186,51 +196,55 @@ def _catalogues(found: Iterable[SharedChange]) -> Iterator[SharedChange]:
         if folder == "catalogue":
             by_name.setdefault(rest.partition("/")[0], []).extend(each.touches)
     for name, touched in by_name.items():
-        yield _cause(f"catalogue.yaml {name}", touched)
+        yield _build_change(f"catalogue.yaml {name}", touched)
 
 
 # --- mesh.yaml -----------------------------------------------------------------------------------------
 
 
-def _mesh(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
+def _mesh_file_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     everyone = [
-        AffectedAssignment(each.id, "every private name changes") for _, each in _assignments(old, new)
+        AffectedAssignment(each.id, "every private name changes") for _, each in _all_assignments(old, new)
     ]
     if old.name != new.name:
-        yield _cause("mesh.yaml mesh", everyone)
+        yield _build_change("mesh.yaml mesh", everyone)
     for key in ("domain", "timezone"):
         if getattr(old, key) != getattr(new, key):
-            facts = _requiring(old, new, _is_facts, "reads it in")
-            yield _cause(f"mesh.yaml {key}", [*facts, *(_on_a_calendar(new) if key == "timezone" else ())])
-    for key in _OF_NO_ASSIGNMENT:
+            facts = _assignments_requiring(old, new, _requires_mesh_facts, "reads it in")
+            yield _build_change(
+                f"mesh.yaml {key}", [*facts, *(_assignments_using_timezone(new) if key == "timezone" else ())]
+            )
+    for key in _MESH_ONLY_KEYS:
         if getattr(old, key) != getattr(new, key):
             yield SharedChange(f"mesh.yaml {'deploy' if key == 'branch' else key}", ())
     for contract in differing_keys(old.choose, new.choose):
-        asked = _requiring(old, new, _asks_for(contract), "requires it as")
+        asked = _assignments_requiring(old, new, _contract_predicate(contract), "requires it as")
         own = (new if contract in new.choose else old).dropped_in.get(At("mesh.yaml", ("choose", contract)))
-        yield _cause(own.file if own else f"mesh.yaml choose.{contract}", asked)
+        yield _build_change(own.file if own else f"mesh.yaml choose.{contract}", asked)
     for host in differing_keys(old.registries, new.registries):
-        yield _cause(f"mesh.yaml registries.{host}", _pulling(old, new, host))
+        yield _build_change(f"mesh.yaml registries.{host}", _assignments_using_registry(old, new, host))
     for seat in differing_keys(old.seats, new.seats):
-        yield _cause(f"mesh.yaml seats.{seat}", _requiring(old, new, _names(seat), "names it in"))
+        yield _build_change(
+            f"mesh.yaml seats.{seat}", _assignments_requiring(old, new, _seat_predicate(seat), "names it in")
+        )
 
 
-_OF_NO_ASSIGNMENT = ("origin", "mailbox", "branch", "rollout", "notify", "gitmesh")
+_MESH_ONLY_KEYS = ("origin", "mailbox", "branch", "rollout", "notify", "gitmesh")
 """Keys that are reported although they affect no assignment."""
 
 
-def _on_a_calendar(mesh: Mesh) -> Iterator[AffectedAssignment]:
+def _assignments_using_timezone(mesh: Mesh) -> Iterator[AffectedAssignment]:
     for each in mesh.assignments.values():
         for job in mesh.modules[each.module].jobs.values():
             if in_zone(job.schedule, mesh.timezone) != job.schedule:
                 yield AffectedAssignment(each.id, f"its job {job.name} uses this time zone")
 
 
-def _is_facts(requirement: Requirement) -> bool:
+def _requires_mesh_facts(requirement: Requirement) -> bool:
     return requirement.kind is ProviderKind.MESH and requirement.contract == "facts"
 
 
-def _pulling(old: Mesh, new: Mesh, host: str) -> Iterator[AffectedAssignment]:
-    for mesh, each in _assignments(old, new):
+def _assignments_using_registry(old: Mesh, new: Mesh, host: str) -> Iterator[AffectedAssignment]:
+    for mesh, each in _all_assignments(old, new):
         if any(one.image and registry_of(one.image) == host for one in mesh.modules[each.module].runs):
             yield AffectedAssignment(each.id, "pulls images from it")

@@ -18,8 +18,8 @@ from gitmesh.core.resolve.choose import seat_of
 from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.next_record import with_content
 
-_PLACED = ("directory", "access", "device", "port")
-_SHARED = ("assignmentId", "path", "portNumber")
+_PLACEABLE = ("directory", "access", "device", "port")
+_SHARED_DEFINITIONS = ("assignmentId", "path", "portNumber")
 _MUST_BE_PLACED = ("access", "device")
 
 
@@ -30,13 +30,13 @@ def assignment_schema(
 
     With an `assignment`, it also requires the values that no label or mesh-wide setting supplies.
     """
-    about = _about(mesh, module, assignment)
+    about = _section_schemas(mesh, module, assignment)
     return {
         **general,
         "title": f"assignments/{'*' if assignment is None else assignment.node}/{module.name}.yaml",
         "properties": {**general["properties"], **about},
-        "required": _required(about),
-        "$defs": {name: general["$defs"][name] for name in _SHARED},
+        "required": _required_sections(about),
+        "$defs": {name: general["$defs"][name] for name in _SHARED_DEFINITIONS},
     }
 
 
@@ -44,7 +44,7 @@ def spread_schema(general: Schema, mesh: Mesh) -> dict[str, Json]:
     """Return the `general` spread schema, with a conditional section for each module."""
     modules = sorted(mesh.modules)
     of_each = [_if_module(general, mesh, mesh.modules[name]) for name in modules]
-    module = {"description": "A module of this mesh.", **_one_of(modules)}
+    module = {"description": "A module of this mesh.", **_enum_schema(modules)}
     return {
         **general,
         "properties": {**general["properties"], "module": module},
@@ -54,18 +54,18 @@ def spread_schema(general: Schema, mesh: Mesh) -> dict[str, Json]:
 
 def _if_module(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
     """Return the `if`/`then` clause that validates a spread of `module`."""
-    about = _about(mesh, module, None)
+    about = _section_schemas(mesh, module, None)
     own = {name: about[name] for name in about if name in general["properties"]}
     return {
         "if": {"properties": {"module": {"const": module.name}}, "required": ["module"]},
-        "then": {"properties": own, "required": _required(own)},
+        "then": {"properties": own, "required": _required_sections(own)},
     }
 
 
 def values_schema(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
     """Return the schema of `values/<module>.yaml`. It omits asks, which only assignments set (B5)."""
     known = {key: each for key, each in value_schemas(mesh, module).items() if "." not in key}
-    values = _or_empty(closed_object("Values of the module's requirements.", known, ()))
+    values = _allow_null(closed_object("Values of the module's requirements.", known, ()))
     labels = {**general["properties"]["labels"], "additionalProperties": values}
     return {
         **general,
@@ -97,43 +97,47 @@ def is_handed(requirement: Requirement) -> bool:
 # --- the parts of an assignment ------------------------------------------------------------------------
 
 
-def _about(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
+def _section_schemas(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     requires = module.requires.values()
     optional = [each.name for each in requires if each.optional]
-    content = _and_earlier(module, with_content(module, mesh.contracts))
-    place = closed_object("Host paths and port numbers.", _places(requires), _unplaced(requires))
+    content = _with_previous_names(module, with_content(module, mesh.contracts))
+    place = closed_object(
+        "Host paths and port numbers.", _place_schemas(requires), _required_places(requires)
+    )
     sections = {
-        "pins": _or_as_before(
-            module, closed_object("The provider of each requirement.", _pins(mesh, requires), ())
+        "pins": _allow_previous_names(
+            module, closed_object("The provider of each requirement.", _pin_schemas(mesh, requires), ())
         ),
-        "uses": _listed("Optional requirements to enable.", _and_earlier(module, optional)),
-        "values": _or_as_before(module, _values(mesh, module, assignment)),
-        "place": _or_as_before(module, place),
-        "holds": _listed("Seats that this assignment holds.", module.seats),
-        "grants": _listed("Extra privileges for the module.", _and_earlier(module, possible_grants(module))),
+        "uses": _enum_list_schema("Optional requirements to enable.", _with_previous_names(module, optional)),
+        "values": _allow_previous_names(module, _values_section_schema(mesh, module, assignment)),
+        "place": _allow_previous_names(module, place),
+        "holds": _enum_list_schema("Seats that this assignment holds.", module.seats),
+        "grants": _enum_list_schema(
+            "Extra privileges for the module.", _with_previous_names(module, possible_grants(module))
+        ),
     }
     return {
-        **{name: _or_empty(each) for name, each in sections.items()},
+        **{name: _allow_null(each) for name, each in sections.items()},
         "fresh": {
             "description": "Requirements that start with empty data, or `true` for all. Applies once.",
             "if": {"type": "array"},
-            "then": _listed("Directory and database requirements.", content),
+            "then": _enum_list_schema("Directory and database requirements.", content),
             "else": {"type": "boolean"},
         },
         "moved": {
             "description": "Confirms that data is in its new location. Applies to one move.",
             "if": {"type": "array"},
-            "then": _listed("Directory and database requirements.", content),
+            "then": _enum_list_schema("Directory and database requirements.", content),
         },
     }
 
 
-def _or_empty(section: Schema) -> Schema:
+def _allow_null(section: Schema) -> Schema:
     """Return the section's schema with null allowed, unless it has required keys."""
     return section if section.get("required") else {**section, "type": [section["type"], "null"]}
 
 
-def _and_earlier(module: Module, words: Iterable[str]) -> list[str]:
+def _with_previous_names(module: Module, words: Iterable[str]) -> list[str]:
     """Return `words`, such as `media` or `access:media`, plus their forms with previous names."""
     found = list(words)
     for kind, colon, name in [each.rpartition(":") for each in found]:
@@ -142,7 +146,7 @@ def _and_earlier(module: Module, words: Iterable[str]) -> list[str]:
     return found
 
 
-def _or_as_before(module: Module, general: dict[str, Json]) -> dict[str, Json]:
+def _allow_previous_names(module: Module, general: dict[str, Json]) -> dict[str, Json]:
     """Extend a schema keyed by requirement so that it accepts previous names as deprecated keys."""
     old_names = {name: each.was for name, each in module.requires.items() if each.was is not None}
     if not old_names:
@@ -157,34 +161,34 @@ def _or_as_before(module: Module, general: dict[str, Json]) -> dict[str, Json]:
     return {**rest, "properties": properties, **({"required": required} if required else {})}
 
 
-def _pins(mesh: Mesh, requires: Iterable[Requirement]) -> dict[str, Json]:
+def _pin_schemas(mesh: Mesh, requires: Iterable[Requirement]) -> dict[str, Json]:
     return {
         each.name: {
             "description": f"The `{each.contract}` provider for the requirement `{each.name}`.",
-            **_provider(mesh, each),
+            **_provider_schema(mesh, each),
         }
         for each in requires
         if each.kind is ProviderKind.MODULE and seat_of(each) is None
     }
 
 
-def _provider(mesh: Mesh, requirement: Requirement) -> dict[str, Json]:
+def _provider_schema(mesh: Mesh, requirement: Requirement) -> dict[str, Json]:
     """Return a schema of the possible providers, or of any assignment if a refused file may hide some."""
     if mesh.broken or requirement.contract not in mesh.contracts:
         return {"$ref": "#/$defs/assignmentId"}
-    return _one_of(candidates_of(mesh, requirement).able)
+    return _enum_schema(candidates_of(mesh, requirement).able)
 
 
-def _values(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
+def _values_section_schema(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     schemas = value_schemas(mesh, module)
-    required = [key for key in schemas if _must_say(mesh, module, key, assignment)]
+    required = [key for key in schemas if _is_value_required(mesh, module, key, assignment)]
     values = closed_object("Values that the operator sets.", schemas, required)
     contracts = {each.contract for each in module.requires.values() if each.kind is ProviderKind.MODULE}
     # A contract whose file is refused may have asks for the operator.
     return values if contracts <= mesh.contracts.keys() else {**values, "additionalProperties": True}
 
 
-def _must_say(mesh: Mesh, module: Module, key: str, assignment: Assignment | None) -> bool:
+def _is_value_required(mesh: Mesh, module: Module, key: str, assignment: Assignment | None) -> bool:
     """Return whether the assignment file must set `key` because nothing else supplies a value.
 
     Values from labels or the mesh can be ruled out only if `assignment` is given.
@@ -200,15 +204,15 @@ def _must_say(mesh: Mesh, module: Module, key: str, assignment: Assignment | Non
     return not layered_value(mesh, replace(assignment, values={}), key)[0]
 
 
-def _places(requires: Iterable[Requirement]) -> dict[str, Json]:
+def _place_schemas(requires: Iterable[Requirement]) -> dict[str, Json]:
     return {
         each.name: {"$ref": "#/$defs/portNumber" if each.contract == "port" else "#/$defs/path"}
         for each in requires
-        if each.kind is ProviderKind.HOST and each.contract in _PLACED
+        if each.kind is ProviderKind.HOST and each.contract in _PLACEABLE
     }
 
 
-def _unplaced(requires: Iterable[Requirement]) -> list[str]:
+def _required_places(requires: Iterable[Requirement]) -> list[str]:
     """Return the requirements that have no default location, so the assignment must place them (B16)."""
     return [each.name for each in requires if each.contract in _MUST_BE_PLACED and not each.optional]
 
@@ -216,15 +220,15 @@ def _unplaced(requires: Iterable[Requirement]) -> list[str]:
 # --- schemas -------------------------------------------------------------------------------------------
 
 
-def _listed(about: str, words: Iterable[str]) -> dict[str, Json]:
-    return {"description": about, "type": "array", "items": _one_of(words), "uniqueItems": True}
+def _enum_list_schema(description: str, words: Iterable[str]) -> dict[str, Json]:
+    return {"description": description, "type": "array", "items": _enum_schema(words), "uniqueItems": True}
 
 
-def _one_of(words: Iterable[str]) -> dict[str, Json]:
+def _enum_schema(words: Iterable[str]) -> dict[str, Json]:
     """Return a schema that allows only `words`, avoiding an empty `enum`, which is invalid."""
     known = list(words)
     return {"enum": known} if known else {"not": {}}
 
 
-def _required(parts: Mapping[str, Json]) -> list[str]:
+def _required_sections(parts: Mapping[str, Json]) -> list[str]:
     return [name for name, each in parts.items() if each.get("required")]

@@ -98,34 +98,34 @@ def bind_local(
     node = mesh.nodes[assignment.node]
     match requirement.kind, requirement.contract:
         case ProviderKind.OPERATOR, _:
-            return _operator(mesh, assignment, requirement)
+            return _bind_operator_value(mesh, assignment, requirement)
         case ProviderKind.MESH, "identity":
             name = identity_of(assignment, None)
             fields: dict[str, Json] = {"as": name, "dns": dns_label(name), "module": assignment.module}
-            return _binding(assignment, requirement, "mesh", "the mesh", fields)
+            return _local_binding(assignment, requirement, "mesh", "the mesh", fields)
         case ProviderKind.MESH, _:
             facts: dict[str, Json] = {"name": mesh.name, "timezone": mesh.timezone}
             facts |= {} if mesh.domain is None else {"domain": mesh.domain}
-            return _binding(assignment, requirement, "mesh", "the mesh", facts)
+            return _local_binding(assignment, requirement, "mesh", "the mesh", facts)
         case _, "port":
-            return None if port is None else _port(mesh, node, assignment, requirement, port)
+            return None if port is None else _bind_port(mesh, node, assignment, requirement, port)
         case _, "machine":
-            return _binding(assignment, requirement, node.name, "own node", _machine(mesh, node))
+            return _local_binding(assignment, requirement, node.name, "own node", _machine_fields(mesh, node))
         case _, "machines":
             names = [private_name(mesh, each) for each in sorted(mesh.nodes)]
-            return _binding(assignment, requirement, node.name, "own node", {"names": names})
+            return _local_binding(assignment, requirement, node.name, "own node", {"names": names})
         case _, "volume":
             name = identity_of(assignment, None)
             location = f"volume:{name}-{requirement.was or requirement.name}"
-            return _binding(assignment, requirement, node.name, "own node", {"location": location})
+            return _local_binding(assignment, requirement, node.name, "own node", {"location": location})
         case _, "directory" if assignment.place.get(requirement.name) is None:
             location = default_place(node, assignment.module, requirement)
-            return _binding(assignment, requirement, node.name, "own node", {"location": location})
+            return _local_binding(assignment, requirement, node.name, "own node", {"location": location})
         case _:
-            return _placed(node, assignment, requirement)
+            return _bind_placed_path(node, assignment, requirement)
 
 
-def _binding(
+def _local_binding(
     assignment: Assignment, requirement: Requirement, by: str, rule: str, fields: Mapping[str, Json]
 ) -> Binding:
     return Binding(
@@ -133,28 +133,30 @@ def _binding(
         requirement=requirement,
         by=by,
         rule=rule,
-        contract=_bare(requirement.contract),
+        contract=_empty_contract(requirement.contract),
         fields=fields,
     )
 
 
 @lru_cache
-def _bare(name: str) -> Contract:
+def _empty_contract(name: str) -> Contract:
     """Return an empty contract for local bindings, shared because large meshes have very many."""
     return Contract(name, {})
 
 
-def _machine(mesh: Mesh, node: Node) -> dict[str, Json]:
+def _machine_fields(mesh: Mesh, node: Node) -> dict[str, Json]:
     fields: dict[str, Json] = {"name": private_name(mesh, node.name), "address": node.address, **node.machine}
     return fields if node.public is None else {**fields, "public": node.public}
 
 
-def _port(mesh: Mesh, node: Node, assignment: Assignment, requirement: Requirement, port: int) -> Binding:
+def _bind_port(
+    mesh: Mesh, node: Node, assignment: Assignment, requirement: Requirement, port: int
+) -> Binding:
     host = private_name(mesh, node.name)
     listens = requirement.asks.get("listens", port)
     fields: dict[str, Json] = {"port": port, "listens": listens, "host": host, "address": f"{host}:{port}"}
     reach = str(requirement.asks.get("reach", "mesh"))
-    return _binding(assignment, requirement, node.name, reach, fields)
+    return _local_binding(assignment, requirement, node.name, reach, fields)
 
 
 def default_place(node: Node, module: str, requirement: Requirement) -> str:
@@ -180,7 +182,7 @@ def keep_recorded_spelling(directory: Binding, recorded: str | None, formats: st
     )
 
 
-def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Binding | Refusal:
+def _bind_placed_path(node: Node, assignment: Assignment, requirement: Requirement) -> Binding | Refusal:
     placed = assignment.place.get(requirement.name)
     subject = f"{assignment.id}.{requirement.name}"
     if placed is None:
@@ -207,7 +209,7 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Bin
             related=(RelatedPlace(requirement.at, "required here"),),
             answers=(place_fix(assignment, requirement, "choose another path"),),
         )
-    return _binding(assignment, requirement, node.name, "placed", {"location": placed})
+    return _local_binding(assignment, requirement, node.name, "placed", {"location": placed})
 
 
 def layered_value(mesh: Mesh, assignment: Assignment, key: str) -> tuple[bool, Json, At]:
@@ -227,18 +229,20 @@ def layered_value(mesh: Mesh, assignment: Assignment, key: str) -> tuple[bool, J
     return False, None, assignment.at
 
 
-def _operator(mesh: Mesh, assignment: Assignment, requirement: Requirement) -> Binding | Refusal:
+def _bind_operator_value(mesh: Mesh, assignment: Assignment, requirement: Requirement) -> Binding | Refusal:
     found, value, at = layered_value(mesh, assignment, requirement.name)
     if not found and requirement.has_default:
-        return _binding(assignment, requirement, "operator", "default", {"value": requirement.default})
+        return _local_binding(assignment, requirement, "operator", "default", {"value": requirement.default})
     if not found:
-        return value_missing(assignment, requirement, requirement.name, requirement.schema or {})
-    if wrong := value_type(assignment, requirement, at, requirement.schema or {}, value):
+        return missing_value_refusal(assignment, requirement, requirement.name, requirement.schema or {})
+    if wrong := value_type_refusal(assignment, requirement, at, requirement.schema or {}, value):
         return wrong
-    return _binding(assignment, requirement, "operator", "the operator's value", {"value": value})
+    return _local_binding(assignment, requirement, "operator", "the operator's value", {"value": value})
 
 
-def value_missing(assignment: Assignment, requirement: Requirement, key: str, schema: Schema) -> Refusal:
+def missing_value_refusal(
+    assignment: Assignment, requirement: Requirement, key: str, schema: Schema
+) -> Refusal:
     """Return the refusal for a missing operator value (B5). Only an assignment can supply an ask."""
     here = value_fix(assignment.id, key, schema, "set a value for this assignment")
     many = Fix(f"set a shared value in values/{assignment.module}.yaml, under `mesh` or a label")
@@ -257,7 +261,7 @@ def value_missing(assignment: Assignment, requirement: Requirement, key: str, sc
     )
 
 
-def value_type(
+def value_type_refusal(
     assignment: Assignment, requirement: Requirement, at: At, schema: Schema, value: Json
 ) -> Refusal | None:
     """Return a refusal if the operator's value at `at` violates `schema`, otherwise None."""
@@ -273,11 +277,14 @@ def value_type(
         wrong,
         at.of_value(),
         related=(RelatedPlace(requirement.at, "the type is defined here"),),
-        answers=(*_retyped(at, schema, value), value_fix(assignment.id, key, schema, "set another value")),
+        answers=(
+            *_quoting_fixes(at, schema, value),
+            value_fix(assignment.id, key, schema, "set another value"),
+        ),
     )
 
 
-def _retyped(at: At, schema: Schema, value: Json) -> tuple[Fix, ...]:
+def _quoting_fixes(at: At, schema: Schema, value: Json) -> tuple[Fix, ...]:
     if isinstance(value, int) and check_value(schema, json.dumps(value)) is None:
         return (Fix("if the value is text, quote it", edits=(Quote(),)),)
     bare = isinstance(value, str) and re.fullmatch("true|false|0|-?[1-9][0-9]{0,14}", value)
@@ -298,10 +305,10 @@ def secret_of(mesh: Mesh, binding: Binding) -> ResolvedSecret | None:
     if credential.secret in provision.serves:
         return None
     declared = binding.contract.fields[credential.secret]
-    schema = _narrowed(requirement, credential.secret, declared.schema)
+    schema = _narrowed_schema(requirement, credential.secret, declared.schema)
     provisioner = provision.provisioner
-    says = None if provisioner is None else provisioner.options.get("rotation")
-    rotation = credential.rotation if says is None or credential.rotation == "never" else str(says)
+    override = None if provisioner is None else provisioner.options.get("rotation")
+    rotation = credential.rotation if override is None or credential.rotation == "never" else str(override)
     if requirement.takes is not None and requirement.takes.once:
         rotation = "never"
     both = logins(consumer_identity(binding))
@@ -355,7 +362,7 @@ def hashes_of(
                 assignment=binding.consumer.id,
                 contract=binding.contract.name,
                 field=name,
-                schema=_narrowed(requirement, name, field_.schema),
+                schema=_narrowed_schema(requirement, name, field_.schema),
                 form=field_.hashed[1],
                 length=None,
                 takes=str(requirement.takes or RotationMode.START),
@@ -374,7 +381,7 @@ def requirement_identity(consumer: Assignment, requirement: Requirement) -> str:
     return requirement.made_as or identity_of(consumer, requirement.as_word)
 
 
-def _narrowed(requirement: Requirement, field: str, schema: Schema) -> Schema:
+def _narrowed_schema(requirement: Requirement, field: str, schema: Schema) -> Schema:
     """Return the field's schema after the requirement's `narrow`, which is already validated (A6)."""
     narrowing = requirement.narrow.get(field)
     return schema if narrowing is None else narrow(schema, narrowing)[0]
@@ -384,11 +391,11 @@ def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
     """Resolve a `secret` requirement, which the vault generates or an operator supplies."""
     requirement, consumer = binding.requirement, binding.consumer
     asks = {name: ask.default for name, ask in binding.contract.asks.items()}
-    asks |= {name: _literal(value) for name, value in requirement.asks.items()}
+    asks |= {name: _unwrap_literal(value) for name, value in requirement.asks.items()}
     takes = requirement.takes or RotationMode.START
     handed = asks.get("source") == "operator"
     named = layered_value(mesh, consumer, requirement.name)[1] if handed else None
-    schema = _narrowed(requirement, "value", binding.contract.fields["value"].schema)
+    schema = _narrowed_schema(requirement, "value", binding.contract.fields["value"].schema)
     fixed = handed or takes.once
     return ResolvedSecret(
         id=f"{consumer.id}.{requirement.name}",
@@ -401,7 +408,7 @@ def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
         length=asks.get("length"),
         takes=str(takes),
         rotation="never" if fixed else "in-place",
-        handed=(named or _handed_as(mesh, consumer, requirement)) if handed else None,
+        handed=(named or _handed_name(mesh, consumer, requirement)) if handed else None,
         own=True,
         max_age=None
         if fixed or binding.contract.credential is None
@@ -409,13 +416,13 @@ def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
     )
 
 
-def _handed_as(mesh: Mesh, consumer: Assignment, requirement: Requirement) -> str:
+def _handed_name(mesh: Mesh, consumer: Assignment, requirement: Requirement) -> str:
     """Return the name of the secret's handed file, which may predate a rename of the requirement."""
     current, first = (f"{consumer.id}.{each}" for each in (requirement.name, requirement.was))
     return first if current not in mesh.handed and first in mesh.handed else current
 
 
-def _literal(value: Json) -> Json:
+def _unwrap_literal(value: Json) -> Json:
     """Unwrap a text that consists of one piece, and return other values unchanged."""
     return value[0] if isinstance(value, tuple) and len(value) == 1 else value
 

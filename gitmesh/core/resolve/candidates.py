@@ -45,31 +45,31 @@ def candidates_among(
     out: dict[str, str] = {}
     for provider in offers:
         accepts = mesh.modules[mesh.assignments[provider].module].provides[contract.name].accepts
-        wrong = _not_accepted(accepts, requirement, contract)
+        wrong = _rejection_reason(accepts, requirement, contract)
         if wrong is None:
             able.append(provider)
         else:
             out[provider] = wrong
-    return Candidates(tuple(able), out, {} if able else _unfit(mesh, requirement, contract))
+    return Candidates(tuple(able), out, {} if able else _unsuitable_modules(mesh, requirement, contract))
 
 
-def _unfit(mesh: Mesh, requirement: Requirement, contract: Contract) -> dict[str, str]:
+def _unsuitable_modules(mesh: Mesh, requirement: Requirement, contract: Contract) -> dict[str, str]:
     """Return the modules that provide `contract` but reject the requirement's asks, with reasons."""
     return {
         name: why
         for name, module in mesh.modules.items()
         if contract.name in module.provides
-        and (why := _not_accepted(module.provides[contract.name].accepts, requirement, contract))
+        and (why := _rejection_reason(module.provides[contract.name].accepts, requirement, contract))
     }
 
 
-def _not_accepted(
+def _rejection_reason(
     accepts: Mapping[str, Mapping[str, Json]], requirement: Requirement, contract: Contract
 ) -> str | None:
     """Return why a provider's `accepts` rejects the requirement's asks, or None."""
     for ask, schema in accepts.items():
         asked = requirement.asks.get(ask, contract.asks[ask].default if ask in contract.asks else None)
-        asked = _literal(asked)
+        asked = _unwrap_literals(asked)
         items = schema.get("items", {}).get("enum")
         if isinstance(asked, list) and items is not None:
             lacking = sorted({str(each) for each in asked} - {str(each) for each in items})
@@ -81,12 +81,12 @@ def _not_accepted(
     return None
 
 
-def _literal(value: Json) -> Json:
+def _unwrap_literals(value: Json) -> Json:
     """Convert an ask's literal text to JSON. References stay unconverted, so no schema accepts them."""
     if isinstance(value, tuple):
         return value[0] if len(value) == 1 else value
     if isinstance(value, list):
-        return [_literal(each) for each in value]
+        return [_unwrap_literals(each) for each in value]
     return value
 
 

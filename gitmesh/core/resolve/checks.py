@@ -31,10 +31,10 @@ from gitmesh.core.resolve.orphans import check_orphans
 from gitmesh.core.resolve.provider_changes import check_unassigned
 from gitmesh.core.resolve.requirement_renames import check_renames
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
-from gitmesh.core.resolve.seats import check_guarded
+from gitmesh.core.resolve.seats import check_guarded_seats
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.unassigned_data import check_older
-from gitmesh.core.resolve.uniqueness import check_left_places, check_names, check_places
+from gitmesh.core.resolve.uniqueness import check_names, check_places, check_vacated_places
 
 
 def check_identities(draft: ResolutionDraft) -> Iterator[Refusal]:
@@ -50,11 +50,11 @@ def check_identities(draft: ResolutionDraft) -> Iterator[Refusal]:
             claimed = (identity, *logins(identity))
             taken = [owners[name] for name in claimed if name in owners]
             if taken and taken[0] != (each, identity):
-                yield _identity_held(each, identity, taken[0][0])
+                yield _identity_held_refusal(each, identity, taken[0][0])
             owners |= dict.fromkeys(claimed, (each, identity))
 
 
-def _identity_held(each: Assignment, identity: str, other: Assignment) -> Refusal:
+def _identity_held_refusal(each: Assignment, identity: str, other: Assignment) -> Refusal:
     return Refusal(
         Code.IDENTITY_HELD,
         each.id,
@@ -96,7 +96,7 @@ def check_handed(draft: ResolutionDraft) -> list[Refusal]:
     for secret in draft.secrets.values():
         if secret.handed is not None and secret.handed not in draft.mesh.handed:
             missing.setdefault(secret.handed, []).append(secret)
-    return [_handed_missing(draft.mesh, name, readers) for name, readers in missing.items()]
+    return [_handed_missing_refusal(draft.mesh, name, readers) for name, readers in missing.items()]
 
 
 def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) -> Iterator[Refusal]:
@@ -122,7 +122,7 @@ def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) ->
         )
 
 
-def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Refusal:
+def _handed_missing_refusal(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Refusal:
     first = readers[0]
     assignment = mesh.assignments[first.assignment]
     requirement = mesh.modules[assignment.module].requires[first.id.rpartition(".")[2]]
@@ -153,14 +153,14 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
         f"no handed/{name}.yaml",
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(
-            *_handed_before(mesh, assignment, requirement.name),
+            *_reuse_handed_fixes(mesh, assignment, requirement.name),
             handed_value_fix(name, "supply the secret to the vault"),
         ),
         missing=(f"handed/{name}.yaml",),
     )
 
 
-def _handed_before(mesh: Mesh, assignment: Assignment, name: str) -> Iterator[Fix]:
+def _reuse_handed_fixes(mesh: Mesh, assignment: Assignment, name: str) -> Iterator[Fix]:
     """Yield fixes that reuse handed files which may predate a rename or move of this secret."""
     known = {
         one for each in mesh.modules[assignment.module].requires.values() for one in (each.name, each.was)
@@ -199,7 +199,7 @@ def check_data(draft: ResolutionDraft) -> Iterator[Refusal]:
 # `refusal.sort_refusals`, so this order only breaks exact ties.
 CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     # Seats and names, compared with the last deploy.
-    check_guarded,
+    check_guarded_seats,
     check_renames,
     # Unreadable fields. They are refused here, so later checks skip them.
     check_readable,
@@ -208,7 +208,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     # Uniqueness.
     check_names,
     check_places,
-    check_left_places,
+    check_vacated_places,
     check_identities,
     # Limits of the nodes' release, and permissions.
     check_newer_keys,

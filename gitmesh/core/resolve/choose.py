@@ -13,8 +13,8 @@ from msgspec.structs import force_setattr
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, ProviderOption, Refusal, RelatedPlace
-from gitmesh.core.model.wording import nearest
-from gitmesh.core.resolve.seats import GUARDED, seat_candidates
+from gitmesh.core.model.wording import closest_match
+from gitmesh.core.resolve.seats import GUARDED_SEATS, fill_seat_fixes
 
 PINNED, OWN_NODE, RECORDED = "pinned", "own node", "recorded"
 FOR_MESH = "chosen for the mesh"
@@ -60,10 +60,11 @@ class ImplicitProviderChange(Struct, frozen=True):
     """Whether the recorded provider is still eligible."""
 
 
-def choose(
+def choose_provider(
     mesh: Mesh,
     holders: Mapping[str, str],
     consumer: Assignment,
+    *,
     requirement: Requirement,
     candidates: Candidates,
     recorded: str | None,
@@ -71,23 +72,25 @@ def choose(
     """Return the requirement's provider, an unconfirmed change of provider, or a refusal."""
     seat = seat_of(requirement)
     if seat is not None:
-        by_seat = _by_seat(mesh, holders, consumer, requirement, seat, candidates)
-        if recorded is None or seat in GUARDED or isinstance(by_seat, Refusal):
+        by_seat = _choose_by_seat(
+            mesh, holders, consumer, requirement=requirement, seat=seat, candidates=candidates
+        )
+        if recorded is None or seat in GUARDED_SEATS or isinstance(by_seat, Refusal):
             return by_seat
         is_chosen = mesh.choose.get(requirement.contract) == by_seat.provider
         if is_chosen or by_seat.provider == recorded:
             return by_seat
         return ImplicitProviderChange(consumer, requirement, recorded, by_seat, candidates.includes(recorded))
     if requirement.name in consumer.pins:
-        return _by_pin(mesh, consumer, requirement, candidates, recorded)
-    ruled = _by_rule(mesh, consumer, requirement, candidates)
+        return _choose_by_pin(mesh, consumer, requirement, candidates, recorded)
+    ruled = _choose_by_rule(mesh, consumer, requirement, candidates)
     if recorded is not None and (ruled is not None or candidates.includes(recorded)):
-        return _by_record(consumer, requirement, ruled, recorded, candidates.includes(recorded))
+        return _reconcile_with_record(consumer, requirement, ruled, recorded, candidates.includes(recorded))
     if ruled is not None:
         return ruled
     if candidates.able:
-        return _ambiguous(mesh, holders, consumer, requirement, candidates.able)
-    return _none(mesh, consumer, requirement, candidates)
+        return _ambiguous_provider_refusal(mesh, holders, consumer, requirement, candidates.able)
+    return _no_provider_refusal(mesh, consumer, requirement, candidates)
 
 
 def seat_of(requirement: Requirement) -> str | None:
@@ -95,17 +98,18 @@ def seat_of(requirement: Requirement) -> str | None:
     return "mesh-vault" if requirement.contract == "secret" else requirement.seat
 
 
-def _by_seat(
+def _choose_by_seat(
     mesh: Mesh,
     holders: Mapping[str, str],
     consumer: Assignment,
+    *,
     requirement: Requirement,
     seat: str,
     candidates: Candidates,
 ) -> Choice | Refusal:
     holder = holders.get(seat)
     if holder is None:
-        return seat_unheld(mesh, seat, [(consumer, requirement)])
+        return seat_unheld_refusal(mesh, seat, [(consumer, requirement)])
     if candidates.includes(holder):
         return Choice(holder, f"seat {seat}")
     why = candidates.out.get(holder, f"does not provide `{requirement.contract}`")
@@ -125,7 +129,7 @@ def _by_seat(
     )
 
 
-def seat_unheld(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requirement]]) -> Refusal:
+def seat_unheld_refusal(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requirement]]) -> Refusal:
     """Return one refusal for an unheld seat, covering all requirements that need it (B2, B10)."""
     consumer, requirement = needed[0]
     count = len(needed)
@@ -137,7 +141,7 @@ def seat_unheld(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requir
         consumer.at,
         f"`{requirement.name}` needs `{seat}`",
         related=tuple(RelatedPlace(each.at, f"{who.id} requires it here") for who, each in needed[:3]),
-        answers=seat_candidates(mesh, seat),
+        answers=fill_seat_fixes(mesh, seat),
         missing=tuple(
             f"assignments/*/{name}.yaml" for name, each in mesh.modules.items() if seat in each.seats
         ),
@@ -145,14 +149,14 @@ def seat_unheld(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requir
     )
 
 
-def _by_pin(
+def _choose_by_pin(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates, recorded: str | None
 ) -> Choice | Refusal:
     pin = consumer.pins[requirement.name]
     if candidates.includes(pin):
         return Choice(pin, PINNED)
     why = candidates.out.get(pin)
-    near = nearest(pin, candidates.able)
+    near = closest_match(pin, candidates.able)
     likeliest = sorted(candidates.able, key=lambda each: (each != near, each != recorded))
     module, _, node = pin.partition("@")
     if why is None:
@@ -164,12 +168,12 @@ def _by_pin(
         f"pinned to `{pin}`, which {why}",
         consumer.at.child("pins", requirement.name).of_value(),
         related=(RelatedPlace(requirement.at, "required here"),),
-        answers=_pins(mesh, consumer, requirement, likeliest, recorded),
+        answers=_pin_fixes(mesh, consumer, requirement, likeliest, recorded),
         missing=(f"assignments/{node}/{module}.yaml",),
     )
 
 
-def _by_rule(
+def _choose_by_rule(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
 ) -> Choice | None:
     """Return the only local provider, the only provider or the mesh-wide choice; None otherwise."""
@@ -184,7 +188,7 @@ def _by_rule(
     return None
 
 
-def _by_record(
+def _reconcile_with_record(
     consumer: Assignment, requirement: Requirement, ruled: Choice | None, recorded: str, able: bool
 ) -> Choice | ImplicitProviderChange:
     """Keep the recorded provider unless a rule picks another, which only `choose` may do freely (G1)."""
@@ -195,7 +199,7 @@ def _by_record(
     return ImplicitProviderChange(consumer, requirement, recorded, ruled, able)
 
 
-def _ambiguous(
+def _ambiguous_provider_refusal(
     mesh: Mesh,
     holders: Mapping[str, str],
     consumer: Assignment,
@@ -209,7 +213,8 @@ def _ambiguous(
         for each in first
     ]
     pins = tuple(
-        Fix(f"pin {each.label}", _pin(consumer, requirement, each.provider), option=each) for each in options
+        Fix(f"pin {each.label}", _pin_command(consumer, requirement, each.provider), option=each)
+        for each in options
     )
     mesh_wide = Fix(
         "choose a provider for the whole mesh", f"gitmesh choose {requirement.contract} {first[0]}"
@@ -225,7 +230,9 @@ def _ambiguous(
     )
 
 
-def _none(mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates) -> Refusal:
+def _no_provider_refusal(
+    mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
+) -> Refusal:
     providing = {name for name, module in mesh.modules.items() if requirement.contract in module.provides}
     answers = tuple(
         Fix(
@@ -261,18 +268,22 @@ def cost_of_leaving(mesh: Mesh, requirement: Requirement) -> Cost | None:
     return Cost.NEEDS_DATA_MOVED if contract is not None and contract.keeps_content else None
 
 
-def _pins(
+def _pin_fixes(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, able: list[str], recorded: str | None
 ) -> tuple[Fix, ...]:
     if not able:
-        command = None if consumer.spread else _pin(consumer, requirement, "--unset")
+        command = None if consumer.spread else _pin_command(consumer, requirement, "--unset")
         return (Fix(f"remove the pin of `{requirement.name}`", command, edits=() if command else (Drop(),)),)
     cost = None if recorded is None else cost_of_leaving(mesh, requirement)
     return tuple(
-        Fix(f"pin `{each}`", _pin(consumer, requirement, each), cost=None if each == recorded else cost)
+        Fix(
+            f"pin `{each}`",
+            _pin_command(consumer, requirement, each),
+            cost=None if each == recorded else cost,
+        )
         for each in able
     )
 
 
-def _pin(consumer: Assignment, requirement: Requirement, provider: str) -> str:
+def _pin_command(consumer: Assignment, requirement: Requirement, provider: str) -> str:
     return f"gitmesh pin {consumer.id} {requirement.name} {provider}"

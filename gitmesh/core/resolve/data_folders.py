@@ -10,15 +10,15 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, rabbitmq_folder, server_in
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
-from gitmesh.core.model.image_versions import compare, repository, version_of
+from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, database_from_image, rabbitmq_folder
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
+from gitmesh.core.model.image_versions import compare_versions, repository, version_of
 from gitmesh.core.model.mesh import Assignment, Container, EnvFile, Module
-from gitmesh.core.model.paths import innermost
+from gitmesh.core.model.paths import innermost_folder
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
-from gitmesh.core.resolve.upgrades import with_upgrade
+from gitmesh.core.resolve.upgrades import versioned_containers
 
 _OUTSIDE = "/"
 """The folder of a server that mounts the directory but looks for its data elsewhere."""
@@ -29,23 +29,25 @@ def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Re
 
     Formats before 0.2.0 cannot record folders.
     """
-    if not can_read(after.formats or FIRST, V0_2):
+    if not can_read(after.formats or FIRST_RELEASE, V0_2):
         return after, []
     assignments, refused = dict(after.assignments), list[Refusal]()
-    servers = {name: _servers(module) for name, module in reader.mesh.modules.items()}
+    servers = {name: _known_servers(module) for name, module in reader.mesh.modules.items()}
     for id_, entry in after.assignments.items():
         assignment = reader.mesh.assignments[id_]
-        found = _folders(reader, id_, servers[assignment.module], entry)
+        found = _data_folders(reader, id_, servers[assignment.module], entry)
         if found:
             folders = {entry.was.get(name, name): each for name, each in found.items() if each != _OUTSIDE}
             assignments[id_] = replace(entry, folders=folders)
-            refused += _changed(assignment, before.of(id_), entry, found)
+            refused += _folder_change_refusals(assignment, before.of(id_), entry, found)
     return replace(after, assignments=assignments), refused
 
 
-def _servers(module: Module) -> list[Container]:
+def _known_servers(module: Module) -> list[Container]:
     """Return the containers whose images have a known data folder: databases and RabbitMQ."""
-    databases = {name for name, each in with_upgrade(module).items() if server_in(each.image)}
+    databases = {
+        name for name, each in versioned_containers(module).items() if database_from_image(each.image)
+    }
     return [
         each
         for each in module.containers.values()
@@ -53,41 +55,41 @@ def _servers(module: Module) -> list[Container]:
     ]
 
 
-def _folders(
+def _data_folders(
     reader: FieldReader, id_: str, servers: Iterable[Container], entry: AssignmentRecord
 ) -> dict[str, str]:
     """Return the relative data folder in each directory that exactly one server writes to."""
     found: dict[str, list[str]] = {}
     for each in servers:
         try:
-            path = _looks_in(reader, id_, each)
+            path = _server_data_path(reader, id_, each)
         except UnreadableFieldError:
             continue  # the field has its own refusal
-        for name, folder in _in_mounts(each, path).items() if path else ():
+        for name, folder in _relative_to_mounts(each, path).items() if path else ():
             found.setdefault(name, []).append(folder)
     return {name: all_[0] for name, all_ in found.items() if name in entry.places and len(all_) == 1}
 
 
-def _in_mounts(container: Container, path: str) -> dict[str, str]:
+def _relative_to_mounts(container: Container, path: str) -> dict[str, str]:
     """Map each writably mounted requirement to `path` relative to its root, or to `_OUTSIDE`."""
     mounts = {at: each for at, each in container.mounts.items() if not each.read_only}
     found = {each.requirement: _OUTSIDE for each in mounts.values()}
-    if at := innermost(path, mounts):
+    if at := innermost_folder(path, mounts):
         parts = f"{mounts[at].sub}/{path.removeprefix(at.rstrip('/'))}".split("/")
         found[mounts[at].requirement] = "/".join(each for each in parts if each not in ("", "."))
     return found
 
 
-def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None:
+def _server_data_path(reader: FieldReader, id_: str, container: Container) -> str | None:
     """Return the server's data path in its container, or None if the module does not determine it."""
-    server = server_in(container.image)
+    server = database_from_image(container.image)
     given = reader.field(id_, container.env_from, "value") if container.env_from else {}
-    said = {
+    module_env = {
         name: None if isinstance(text, EnvFile) else reader.text(text, id_)
         for name, text in container.env.items()
     }
     hidden = [name for part in container.when.values() for name in (*part.env, *part.env_file)]
-    env = {**(given if isinstance(given, Mapping) else {}), **said}
+    env = {**(given if isinstance(given, Mapping) else {}), **module_env}
     env |= dict.fromkeys((*hidden, *container.env_file))
     command = " ".join(str(reader.text(each, id_)) for each in (*container.entrypoint, *container.command))
     if server is not None:
@@ -95,7 +97,9 @@ def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None
             return None
         version = version_of(container.image, server.upgrade)
         # From PostgreSQL 18, each version has its own folder. For `latest`, the mount is the only clue.
-        is_older = server.usual in container.mounts if version is None else compare(version, "18") < 0
+        is_older = (
+            server.usual in container.mounts if version is None else compare_versions(version, "18") < 0
+        )
         is_usual = server is not POSTGRESQL or is_older
         folder = env.get(server.folder, server.usual if is_usual else None)
         return folder if isinstance(folder, str) else None
@@ -108,7 +112,7 @@ def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None
     return f"{base}/{name.partition('.')[0]}" if name else None
 
 
-def _changed(
+def _folder_change_refusals(
     assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord, folders: Mapping[str, str]
 ) -> Iterator[Refusal]:
     """Yield a refusal for each data folder that changed without `moved` or `fresh`.
@@ -122,23 +126,26 @@ def _changed(
         old = before.folders.get(after.was.get(name, name), new)
         if old == new or name in after.moving or before.places.get(name) != after.places[name]:
             continue
-        is_said = assignment.has_moved(name) or before.has_moved(name)
-        if is_said or after.begun.get(name, 0) > before.begun.get(name, 0):
+        is_confirmed = assignment.has_moved(name) or before.has_moved(name)
+        if is_confirmed or after.begun.get(name, 0) > before.begun.get(name, 0):
             continue
         was, now = (f"{after.places[name].rstrip('/')}/{each}".rstrip("/") for each in (old, new))
-        there = "outside that directory" if new == _OUTSIDE else f"in {now}"
-        say = f"gitmesh assign {assignment.module} {assignment.node}"
+        destination = "outside that directory" if new == _OUTSIDE else f"in {now}"
+        command = f"gitmesh assign {assignment.module} {assignment.node}"
         first = f"remove `{name}` from `fresh`, " if name in before.fresh else ""
         answers = [
             Fix("revert this change"),
-            Fix(f"or {first}stop the service, move its data, and confirm the move", f"{say} --moved {name}"),
+            Fix(
+                f"or {first}stop the service, move its data, and confirm the move",
+                f"{command} --moved {name}",
+            ),
         ]
         if not first:
-            answers.append(Fix("or start empty and keep the old data on disk", f"{say} --fresh {name}"))
+            answers.append(Fix("or start empty and keep the old data on disk", f"{command} --fresh {name}"))
         yield Refusal(
             Code.MOVE_UNSAID,
             f"{assignment.id}.{name}",
-            f"the data is in {was}, but the service would start empty {there}",
+            f"the data is in {was}, but the service would start empty {destination}",
             assignment.at,
             answers=tuple(answers),
         )

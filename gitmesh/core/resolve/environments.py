@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.definition.variables import parts
+from gitmesh.core.definition.variables import container_parts
 from gitmesh.core.model.file_formats import UnwritableError, write_environment
 from gitmesh.core.model.mesh import Assignment, Container, Mesh
 from gitmesh.core.model.refusal import At, Code, Refusal, RelatedPlace, drop_fix
 from gitmesh.core.resolve.bindings import Binding, layered_value
-from gitmesh.core.resolve.fields import scalar
+from gitmesh.core.resolve.fields import scalar_text
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 Bindings = Mapping[tuple[str, str], Binding]
@@ -21,10 +21,10 @@ def check_environments(draft: ResolutionDraft) -> Iterator[Refusal]:
         for container in draft.mesh.modules[assignment.module].runs:
             binding = draft.bindings.get((assignment.id, container.env_from or ""))
             if binding is not None:
-                yield from _check(draft.mesh, assignment, container, binding, draft.bindings)
+                yield from _check_env_from_values(draft.mesh, assignment, container, binding, draft.bindings)
 
 
-def _check(
+def _check_env_from_values(
     mesh: Mesh, assignment: Assignment, container: Container, binding: Binding, bindings: Bindings
 ) -> Iterator[Refusal]:
     name = binding.requirement.name
@@ -32,7 +32,7 @@ def _check(
     at = at if found else binding.requirement.at.child("default")
     defined = _defined_variables(assignment, container, bindings)
     for variable, value in binding.fields["value"].items():
-        wrong = _unsayable(variable, scalar(value))
+        wrong = _env_line_problem(variable, scalar_text(value))
         if variable in defined:
             wrong = f"`{variable}` is already set by the module"
         if wrong is not None:
@@ -53,14 +53,14 @@ def _check(
 def _defined_variables(assignment: Assignment, container: Container, bindings: Bindings) -> dict[str, At]:
     """Return the location of each variable that the module sets, including active `when` sections."""
     places: dict[str, At] = {}
-    for part in parts(container):
+    for part in container_parts(container):
         if part.used is None or (assignment.id, part.used) in bindings:
             places |= {name: part.place("env", name) for name in part.of.env}
             places |= {name: part.place("env-file", "env", name) for name in part.of.env_file}
     return places
 
 
-def _unsayable(variable: str, value: str) -> str | None:
+def _env_line_problem(variable: str, value: str) -> str | None:
     try:
         write_environment({variable: value})
     except UnwritableError as fault:

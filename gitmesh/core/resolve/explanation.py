@@ -15,7 +15,7 @@ from gitmesh.core.resolve.choose import FOR_MESH, OWN_NODE, PINNED, RECORDED, se
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
-_NOT = {
+_NOT_CHOSEN_REASONS = {
     PINNED: "is not the pinned provider",
     OWN_NODE: "is on another node",
     RECORDED: "is not the recorded provider",
@@ -61,7 +61,7 @@ def explain_requirements(
     consumer = resolution.mesh.assignments[assignment]
     requires = resolution.mesh.modules[consumer.module].requires.values()
     return tuple(
-        _explained(resolution, record, consumer, each)
+        _explain_requirement(resolution, record, consumer, each)
         for each in requires
         if requirement in (None, each.name)
     )
@@ -72,10 +72,10 @@ def asks_of(resolution: Resolution, assignment: str, requirement: str) -> tuple[
     binding = resolution.bindings.get((assignment, requirement))
     if binding is None or binding.requirement.kind is not ProviderKind.MODULE:
         return ()
-    return tuple(_part(resolution, binding, each) for each in binding.contract.asks)
+    return tuple(_explain_field(resolution, binding, each) for each in binding.contract.asks)
 
 
-def _explained(
+def _explain_requirement(
     resolution: Resolution, record: Record, consumer: Assignment, requirement: Requirement
 ) -> Explanation:
     binding = resolution.bindings.get((consumer.id, requirement.name))
@@ -89,12 +89,12 @@ def _explained(
         by=by,
         rule=rule,
         recorded=entry.providers.get(requirement.name, entry.ports.get(requirement.name)),
-        others=_others(resolution, requirement, by, rule),
-        parts=() if binding is None else _parts(resolution, binding),
+        others=_unchosen_providers(resolution, requirement, by, rule),
+        parts=() if binding is None else _explain_fields(resolution, binding),
     )
 
 
-def _others(
+def _unchosen_providers(
     resolution: Resolution, requirement: Requirement, by: str | None, rule: str | None
 ) -> dict[str, str]:
     if requirement.kind is not ProviderKind.MODULE or requirement.contract not in resolution.mesh.contracts:
@@ -104,17 +104,17 @@ def _others(
         able = dict.fromkeys(candidates.able, "could provide it")
     else:
         seat = seat_of(requirement)
-        why = _NOT.get(rule, f"does not hold the seat `{seat}`")
+        why = _NOT_CHOSEN_REASONS.get(rule, f"does not hold the seat `{seat}`")
         able = {each: why for each in candidates.able if each != by}
     return dict(sorted({**able, **candidates.out}.items()))
 
 
-def _parts(resolution: Resolution, binding: Binding) -> tuple[FieldExplanation, ...]:
+def _explain_fields(resolution: Resolution, binding: Binding) -> tuple[FieldExplanation, ...]:
     names = binding.contract.fields if binding.requirement.kind is ProviderKind.MODULE else binding.fields
-    return tuple(_part(resolution, binding, name) for name in names)
+    return tuple(_explain_field(resolution, binding, name) for name in names)
 
 
-def _part(resolution: Resolution, binding: Binding, name: str) -> FieldExplanation:
+def _explain_field(resolution: Resolution, binding: Binding, name: str) -> FieldExplanation:
     try:
         value = resolution.reader.field(binding.consumer.id, binding.requirement.name, name)
     except UnreadableFieldError:
@@ -123,10 +123,10 @@ def _part(resolution: Resolution, binding: Binding, name: str) -> FieldExplanati
         return FieldExplanation(name, value)
     # A URL with a login and its password is a secret.
     hole = next((each for each in holes(value) if isinstance(each, SecretHole)), holes(value)[0])
-    return FieldExplanation(name, None, *_waits(resolution, hole))
+    return FieldExplanation(name, None, *_describe_hole(resolution, hole))
 
 
-def _waits(resolution: Resolution, hole: Hole) -> tuple[str, str]:
+def _describe_hole(resolution: Resolution, hole: Hole) -> tuple[str, str]:
     """Return (kind of hole, supplier). A credential's supplier is the provider that applies it (D2)."""
     if isinstance(hole, AnswerHole):
         return "answer", hole.by

@@ -10,18 +10,18 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 _FACTS = {(ProviderKind.HOST, "machine"), (ProviderKind.MESH, "facts")}
 
-Read = tuple[str, str, str | None]
+FactReference = tuple[str, str, str | None]
 """(requirement, field, enclosing `when` condition)"""
 
 
 def check_facts(draft: ResolutionDraft) -> list[Refusal]:
     """Return one refusal for each fact that is read but not set."""
     missing: dict[tuple[str, str], Refusal] = {}
-    by_module: dict[str, tuple[Read, ...]] = {}
+    by_module: dict[str, tuple[FactReference, ...]] = {}
     for assignment in draft.demand.assignments:
         module = draft.mesh.modules[assignment.module]
         if module.name not in by_module:
-            by_module[module.name] = _read(module)
+            by_module[module.name] = _fact_references(module)
         for requirement, field, under in by_module[module.name]:
             if under is not None and (assignment.id, under) not in draft.bindings:
                 continue
@@ -33,11 +33,11 @@ def check_facts(draft: ResolutionDraft) -> list[Refusal]:
     return list(missing.values())
 
 
-def _read(module: Module) -> tuple[Read, ...]:
+def _fact_references(module: Module) -> tuple[FactReference, ...]:
     facts = {each.name for each in module.requires.values() if (each.kind, each.contract) in _FACTS}
     if not facts:
         return ()
-    found = ((ref, spot.used) for spot in module.texts for ref in references(spot.text))
+    found = ((ref, usage.used) for usage in module.texts for ref in references(usage.text))
     return tuple(
         dict.fromkeys((ref.requirement, ref.field, used) for ref, used in found if ref.requirement in facts)
     )

@@ -25,24 +25,24 @@ def check_readable(draft: ResolutionDraft) -> list[Refusal]:
         alike = (binding.consumer.module, name, binding.by, own_node)
         if alike in left:
             for each in left[alike]:
-                _reads(draft.reader, assignment, name, each, refusals)
+                _try_read(draft.reader, assignment, name, each, refusals)
         else:
             left[alike] = [
                 each
-                for each in _parts(binding)
-                if not _reads(draft.reader, assignment, name, each, refusals)
-                or not _reads_alike(binding, each)
+                for each in _asks_and_fields(binding)
+                if not _try_read(draft.reader, assignment, name, each, refusals)
+                or not _is_assignment_independent(binding, each)
             ]
     return refusals
 
 
-def _parts(binding: Binding) -> list[str]:
+def _asks_and_fields(binding: Binding) -> list[str]:
     """Return the contract's asks and fields, except derived fields, whose inputs are read anyway."""
     fields = binding.contract.fields.items()
     return [*binding.contract.asks, *(each for each, declared in fields if declared.derived is None)]
 
 
-def _reads(
+def _try_read(
     reader: FieldReader, assignment: str, requirement: str, part: str, refusals: list[Refusal]
 ) -> bool:
     """Return whether the ask or field `part` is readable, appending any new refusal to `refusals`."""
@@ -55,7 +55,7 @@ def _reads(
     return True
 
 
-def _reads_alike(binding: Binding, part: str) -> bool:
+def _is_assignment_independent(binding: Binding, part: str) -> bool:
     """Return whether one successful read of `part` holds for every assignment of the module.
 
     That is true of literal asks, and of all fields, which can depend only on the consumer's name.

@@ -18,7 +18,7 @@ from gitmesh.core.model.declaration import (
     SecretHole,
     TextWithHoles,
 )
-from gitmesh.core.model.hostname import canonical
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.identity import dns_label
 from gitmesh.core.model.mesh import (
     Assignment,
@@ -32,7 +32,13 @@ from gitmesh.core.model.mesh import (
 )
 from gitmesh.core.model.reference import Ref, Text, references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, RelatedPlace
-from gitmesh.core.resolve.bindings import Binding, consumer_identity, hash_id, value_missing, value_type
+from gitmesh.core.resolve.bindings import (
+    Binding,
+    consumer_identity,
+    hash_id,
+    missing_value_refusal,
+    value_type_refusal,
+)
 
 Value = Json
 """A JSON value, or `TextWithHoles` text."""
@@ -58,7 +64,7 @@ class FieldReader(Struct, frozen=True):
         if binding is None:
             raise UnreadableFieldError(None)
         if binding.requirement.kind is not ProviderKind.MODULE:
-            return self._local(binding, name)
+            return self._local_field(binding, name)
         if name in binding.contract.asks:
             return self.ask(binding, name)
         return self._module_field(binding, name)
@@ -67,7 +73,7 @@ class FieldReader(Struct, frozen=True):
         """Return an ask's value from the operator, the module or the contract's default."""
         requirement, ask = binding.requirement, binding.contract.asks[name]
         if ask.from_operator:
-            return self._asked_of_operator(binding, ask, name)
+            return self._read_operator_ask(binding, ask, name)
         if name not in requirement.asks:
             if not ask.has_default:
                 raise UnreadableFieldError(None)
@@ -79,19 +85,22 @@ class FieldReader(Struct, frozen=True):
                 self._check_reach(binding, binding.consumer, read)
             wrong = None if isinstance(value, TextWithHoles) else check_value(ask.schema, value)
             if wrong is not None:
-                raise UnreadableFieldError(_ask_type(binding, name, wrong))
+                raise UnreadableFieldError(_ask_type_refusal(binding, name, wrong))
         return value
 
     def text(self, text: Text, assignment: str, consumer: Binding | None = None) -> FillableText:
         """Fill the references in an assignment's `text`. `${consumer:…}` refers to `consumer`."""
-        return join(
-            [each if isinstance(each, str) else self._piece(each, assignment, consumer) for each in text]
+        return join_text(
+            [
+                each if isinstance(each, str) else self._read_reference(each, assignment, consumer)
+                for each in text
+            ]
         )
 
     def value(self, text: Text, assignment: str, consumer: Binding | None = None) -> Value:
         """Fill the references in `text`, keeping the value's type if the text is a single reference."""
         if len(text) == 1 and isinstance(text[0], Ref):
-            return self._piece(text[0], assignment, consumer)
+            return self._read_reference(text[0], assignment, consumer)
         return self.text(text, assignment, consumer)
 
     def tree(self, tree: Tree, assignment: str, consumer: Binding | None = None) -> Value:
@@ -111,7 +120,7 @@ class FieldReader(Struct, frozen=True):
             return ""
         return as_text(self._module_field(binding, credential.login))
 
-    def _piece(self, ref: Ref, assignment: str, consumer: Binding | None) -> Value:
+    def _read_reference(self, ref: Ref, assignment: str, consumer: Binding | None) -> Value:
         if ref.requirement != "consumer":
             return self.field(assignment, ref.requirement, ref.field)
         if consumer is None:
@@ -123,17 +132,17 @@ class FieldReader(Struct, frozen=True):
             return TextWithHoles((LoginHole(_secret_id(consumer)),))
         return self.field(consumer.consumer.id, consumer.requirement.name, ref.field)
 
-    def _local(self, binding: Binding, name: str) -> Value:
+    def _local_field(self, binding: Binding, name: str) -> Value:
         """Return a host, mesh or operator field, or raise `UnreadableFieldError` if it is not set."""
         if name in binding.fields:
             return binding.fields[name]
         requirement, node = binding.requirement, self.mesh.nodes[binding.consumer.node]
         where = self.mesh.at if requirement.kind is ProviderKind.MESH else node.at
-        say = f"machine: {{{name}: …}}" if name in ("arch", "cpus", "memory") else f"{name}:"
-        answer = Fix(f"set `{say}` in {where.file}")
+        setting = f"machine: {{{name}: …}}" if name in ("arch", "cpus", "memory") else f"{name}:"
+        fix = Fix(f"set `{setting}` in {where.file}")
         if name in ("public", "domain"):
             types = {"<HOST>": {"type": "string", "format": "hostname"}}
-            answer = Fix(answer.text, edits=(Put(where.child(name), "<HOST>"),), types=types)
+            fix = Fix(fix.text, edits=(Put(where.child(name), "<HOST>"),), types=types)
         raise UnreadableFieldError(
             Refusal(
                 Code.VALUE_MISSING,
@@ -142,7 +151,7 @@ class FieldReader(Struct, frozen=True):
                 where,
                 f"no `{name}`",
                 related=(RelatedPlace(requirement.at, "required here"),),
-                answers=(answer,),
+                answers=(fix,),
             )
         )
 
@@ -153,7 +162,7 @@ class FieldReader(Struct, frozen=True):
         provision = self.mesh.modules[provider.module].provides.get(contract.name)
         serves = {} if provision is None else provision.serves
         if declared.derived is not None:
-            return self._derived(binding, declared.derived)
+            return self._derived_field(binding, declared.derived)
         if declared.hashed is not None:
             return TextWithHoles((SecretHole(hash_id(binding, name)),))
         if name in serves:
@@ -166,7 +175,7 @@ class FieldReader(Struct, frozen=True):
             return TextWithHoles((LoginHole(_secret_id(binding)),))
         return TextWithHoles((AnswerHole(provider.id, _secret_id(binding), name),))
 
-    def _derived(self, binding: Binding, pattern: tuple[str | FieldName, ...]) -> FillableText:
+    def _derived_field(self, binding: Binding, pattern: tuple[str | FieldName, ...]) -> FillableText:
         url = any(isinstance(each, str) and "://" in each for each in pattern)
         pieces: list[Value] = []
         for each in pattern:
@@ -174,35 +183,37 @@ class FieldReader(Struct, frozen=True):
                 pieces.append(each)
                 continue
             value = self.field(binding.consumer.id, binding.requirement.name, each.name)
-            pieces.append(encoded(value) if url else value)
-        return join(pieces)
+            pieces.append(url_encoded(value) if url else value)
+        return join_text(pieces)
 
-    def _asked_of_operator(self, binding: Binding, ask: ContractParameter, name: str) -> Value:
+    def _read_operator_ask(self, binding: Binding, ask: ContractParameter, name: str) -> Value:
         requirement, consumer = binding.requirement, binding.consumer
         key = f"{requirement.name}.{name}"
         if key not in consumer.values:
             if ask.has_default:
                 return ask.default
-            raise UnreadableFieldError(value_missing(consumer, requirement, key, ask.schema))
+            raise UnreadableFieldError(missing_value_refusal(consumer, requirement, key, ask.schema))
         value = consumer.values[key]
-        if wrong := value_type(consumer, requirement, consumer.at.child("values", key), ask.schema, value):
+        if wrong := value_type_refusal(
+            consumer, requirement, consumer.at.child("values", key), ask.schema, value
+        ):
             raise UnreadableFieldError(wrong)
-        return canonical(value) if ask.schema.get("format") == "hostname" else value
+        return canonical_hostname(value) if ask.schema.get("format") == "hostname" else value
 
-    def _check_reach(self, binding: Binding, whose: Assignment, read: tuple[Ref, ...]) -> None:
+    def _check_reach(self, binding: Binding, owner: Assignment, read: tuple[Ref, ...]) -> None:
         """Raise `UnreadableFieldError` if `read` passes a local port of `owner` to another node."""
-        requires = self.mesh.modules[whose.module].requires
+        requires = self.mesh.modules[owner.module].requires
         for ref in read:
             port = requires.get(ref.requirement)
             if port is not None and port.contract == "port" and port.asks.get("reach") == "local":
-                raise UnreadableFieldError(_local_port_leaves(binding, whose, port))
+                raise UnreadableFieldError(_local_port_refusal(binding, owner, port))
 
 
-def join(pieces: list[Value]) -> FillableText:
+def join_text(pieces: list[Value]) -> FillableText:
     """Concatenate values into a string, or into `TextWithHoles` if any has a hole."""
     flat: list[str | Hole] = []
     for piece in pieces:
-        for each in piece.pieces if isinstance(piece, TextWithHoles) else (scalar(piece),):
+        for each in piece.pieces if isinstance(piece, TextWithHoles) else (scalar_text(piece),):
             if isinstance(each, str) and flat and isinstance(flat[-1], str):
                 flat[-1] += each
             else:
@@ -214,10 +225,10 @@ def join(pieces: list[Value]) -> FillableText:
 
 def as_text(value: Value) -> FillableText:
     """Convert a scalar to a string, and return text with holes unchanged."""
-    return value if isinstance(value, TextWithHoles) else scalar(value)
+    return value if isinstance(value, TextWithHoles) else scalar_text(value)
 
 
-def scalar(value: Json) -> str:
+def scalar_text(value: Json) -> str:
     """Return a string, boolean or integer as text. Raise `UnreadableFieldError` for other values."""
     if isinstance(value, str):
         return value
@@ -228,7 +239,7 @@ def scalar(value: Json) -> str:
     raise UnreadableFieldError(None)
 
 
-def encoded(value: Value) -> Value:
+def url_encoded(value: Value) -> Value:
     """Percent-encode a value, marking its holes to be encoded when they are filled."""
     if isinstance(value, TextWithHoles):
         return TextWithHoles(
@@ -237,18 +248,18 @@ def encoded(value: Value) -> Value:
                 for each in value.pieces
             )
         )
-    return quote(scalar(value), safe="")
+    return quote(scalar_text(value), safe="")
 
 
 def _secret_id(binding: Binding) -> str:
     return f"{binding.consumer.id}.{binding.requirement.name}"
 
 
-def _local_port_leaves(binding: Binding, whose: Assignment, port: Requirement) -> Refusal:
+def _local_port_refusal(binding: Binding, owner: Assignment, port: Requirement) -> Refusal:
     return Refusal(
         Code.LOCAL_PORT_LEAVES,
         f"{binding.consumer.id}.{binding.requirement.name}",
-        f"{whose.id}.{port.name} is a local port, but {binding.consumer.id} and {binding.by} are on "
+        f"{owner.id}.{port.name} is a local port, but {binding.consumer.id} and {binding.by} are on "
         "different nodes",
         binding.consumer.at,
         related=(RelatedPlace(port.at, "`reach: local`"),),
@@ -262,7 +273,7 @@ def _local_port_leaves(binding: Binding, whose: Assignment, port: Requirement) -
     )
 
 
-def _ask_type(binding: Binding, name: str, wrong: str) -> Refusal:
+def _ask_type_refusal(binding: Binding, name: str, wrong: str) -> Refusal:
     requirement = binding.requirement
     return Refusal(
         Code.ASK_TYPE,

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from gitmesh.core.contract.values import (
     ALPHABETS,
-    MADE_LENGTH,
+    DEFAULT_SECRET_LENGTH,
     can_be_generated,
     check_value,
     generated_length,
@@ -22,12 +22,12 @@ from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
-_MOST = 8
+_MAX_FIXES = 8
 
 
 def generation_settings(secret: ResolvedSecret) -> FixedSecret:
     """Return the form and length with which the vault generates the secret."""
-    return FixedSecret(secret.form, generated_length(secret.schema, secret.length or MADE_LENGTH))
+    return FixedSecret(secret.form, generated_length(secret.schema, secret.length or DEFAULT_SECRET_LENGTH))
 
 
 def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
@@ -43,37 +43,39 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
         named = () if isinstance(assignment.fresh, bool) else assignment.fresh
         for name in entry.secrets:
             if name in named:
-                yield from _check_count(mesh, assignment, had, name)
+                yield from _check_fresh_count(mesh, assignment, had, name)
             if name in named and not can_read(formats, V0_2):
                 at = assignment.at.child("fresh", named.index(name))
                 yield release_needed(
                     f"{id_}.{name}", f"`fresh` regenerates the secret `{name}`", at, mesh.gitmesh
                 )
             elif name in had.secrets and (name not in named or name in had.fresh):
-                why = _misfit(draft.secrets[f"{id_}.{name}"].schema, had.secrets[name])
+                why = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, had.secrets[name])
                 if why:
                     unfit.setdefault((assignment.module, name), []).append((assignment, why))
     for (_, name), group in unfit.items():
-        yield _unfit(mesh, name, group, can_read(formats, V0_2))
+        yield _secret_unfit_refusal(mesh, name, group, can_read(formats, V0_2))
 
 
-def counts_anew(mesh: Mesh, secret: str) -> bool:
+def counts_regenerations(mesh: Mesh, secret: str) -> bool:
     """Return whether the secret's number in rotations.yaml counts `fresh` instead of rotations."""
     id_, _, name = secret.partition(".")
     fresh = mesh.assignments[id_].fresh
     return not isinstance(fresh, bool) and name in fresh and mesh.rotations.get(secret, 0) > 1
 
 
-def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name: str) -> Iterator[Refusal]:
+def _check_fresh_count(
+    mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name: str
+) -> Iterator[Refusal]:
     """Refuse a repeated `fresh` of a secret unless rotations.yaml has the matching count.
 
     A revert could restore `fresh` and cost the data its key, but cannot restore a count that never existed.
     """
-    secret, anew = f"{assignment.id}.{name}", name not in had.fresh
-    count = had.begun.get(name, 0) + anew
+    secret, newly_fresh = f"{assignment.id}.{name}", name not in had.fresh
+    count = had.begun.get(name, 0) + newly_fresh
     if mesh.rotations.get(secret) == count:
         return
-    if anew and count > 1:
+    if newly_fresh and count > 1:
         yield Refusal(
             Code.MOVED_LEFTOVER,
             secret,
@@ -87,7 +89,7 @@ def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name
                 ),
             ),
         )
-    elif counts_anew(mesh, secret):
+    elif counts_regenerations(mesh, secret):
         yield Refusal(
             Code.ROTATION_REFUSED,
             secret,
@@ -97,7 +99,7 @@ def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name
         )
 
 
-def _misfit(schema: Schema, secret: FixedSecret) -> str:
+def _schema_conflict(schema: Schema, secret: FixedSecret) -> str:
     """Return why no value generated as `secret` satisfies `schema`, or an empty string if some do."""
     if generated_length(schema, secret.length) == secret.length and can_be_generated(
         schema, secret.form, secret.length
@@ -109,7 +111,9 @@ def _misfit(schema: Schema, secret: FixedSecret) -> str:
     )
 
 
-def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], counts: bool) -> Refusal:
+def _secret_unfit_refusal(
+    mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], has_v0_2_formats: bool
+) -> Refusal:
     (first, why), others = group[0], [each.id for each, _ in group[1:]]
     also = f" (also for {first_and_more(others)})" if others else ""
     return Refusal(
@@ -121,15 +125,15 @@ def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], count
         related=(RelatedPlace(first.at, "the data belongs to this assignment"),),
         answers=(
             Fix("allow the current value; use `length` and `form` to control how new values are generated"),
-            *(() if counts else (raise_release_fix(mesh.gitmesh, "apply the next fix"),)),
-            *_anew(name, [each for each, _ in group]),
+            *(() if has_v0_2_formats else (raise_release_fix(mesh.gitmesh, "apply the next fix"),)),
+            *_regenerate_fixes(name, [each for each, _ in group]),
         ),
     )
 
 
-def _anew(name: str, assignments: Sequence[Assignment]) -> Iterable[Fix]:
-    for each in assignments[:_MOST]:
+def _regenerate_fixes(name: str, assignments: Sequence[Assignment]) -> Iterable[Fix]:
+    for each in assignments[:_MAX_FIXES]:
         text = f"if no data of {each.id} needs the secret, regenerate it"
         yield Fix(text, f"gitmesh assign {each.module} {each.node} --fresh {name}")
-    if len(assignments) > _MOST:
-        yield Fix(f"repeat for the {len(assignments) - _MOST} remaining")
+    if len(assignments) > _MAX_FIXES:
+        yield Fix(f"repeat for the {len(assignments) - _MAX_FIXES} remaining")

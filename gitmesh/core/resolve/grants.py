@@ -12,7 +12,7 @@ from gitmesh.core.model.system_folders import CLEARED_FOLDERS, GITMESH_FOLDERS, 
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
-_DNS = 53
+_DNS_PORT = 53
 
 
 def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
@@ -23,7 +23,7 @@ def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
         if each.requirement.kind is ProviderKind.HOST and each.requirement.contract == "directory":
             directories.setdefault(each.consumer.node, []).append(each)
     for assignment in draft.demand.assignments:
-        for grant, at in _needed(mesh, assignment, bindings, directories.get(assignment.node, ())):
+        for grant, at in _required_grants(mesh, assignment, bindings, directories.get(assignment.node, ())):
             if grant not in assignment.grants:
                 yield Refusal(
                     Code.GRANT_MISSING,
@@ -32,12 +32,12 @@ def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
                     assignment.at.child("grants"),
                     f"no grant of `{grant}`",
                     related=(RelatedPlace(at, "needed here"),),
-                    answers=(_grant_it(assignment, grant),),
+                    answers=(_grant_fix(assignment, grant),),
                     root=f"grant {assignment.id} {grant}",
                 )
 
 
-def _grant_it(assignment: Assignment, grant: str) -> Fix:
+def _grant_fix(assignment: Assignment, grant: str) -> Fix:
     if assignment.spread is not None:
         return Fix(
             f"to allow this, set `grants: [{grant}]` in {assignment.at.file}",
@@ -52,12 +52,12 @@ def _grant_it(assignment: Assignment, grant: str) -> Fix:
 
 def possible_grants(module: Module) -> list[str]:
     """Return every grant that an assignment of `module` could need, whatever paths it uses."""
-    found = [grant for each in module.runs for grant, _ in _of_container(each)]
+    found = [grant for each in module.runs for grant, _ in _container_grants(each)]
     reached = [each for each in module.requires.values() if each.contract in ("device", "access")]
     return sorted({*found, *(f"{each.contract}:{each.name}" for each in reached)})
 
 
-def _needed(
+def _required_grants(
     mesh: Mesh,
     assignment: Assignment,
     bindings: Mapping[tuple[str, str], Binding],
@@ -66,7 +66,7 @@ def _needed(
     """Yield (grant, source location) for each needed grant. `directories` are all those on the node."""
     module = mesh.modules[assignment.module]
     for container in module.runs:
-        yield from _of_container(container)
+        yield from _container_grants(container)
     for requirement in module.requires.values():
         if requirement.kind is not ProviderKind.HOST or requirement.contract not in ("device", "access"):
             continue
@@ -79,29 +79,29 @@ def _needed(
         writes = requirement.asks.get("allow") == "write"
         others = (str(each.fields["location"]) for each in directories if each.consumer.id != assignment.id)
         if requirement.contract == "access" and (
-            _reaches_beyond(location) or (writes and _meets(location, others))
+            _is_sensitive_path(location) or (writes and _overlaps_any(location, others))
         ):
             yield f"access:{requirement.name}", requirement.at
 
 
-def _reaches_beyond(location: str) -> bool:
+def _is_sensitive_path(location: str) -> bool:
     """Return whether a path exposes the whole node, a socket, `/run` or gitmesh's own directories."""
     path = location.rstrip("/")
     return (
         path in ("", "/run", "/var/run")
         or path.endswith((".sock", ".socket"))
-        or _meets(path, GITMESH_FOLDERS)
+        or _overlaps_any(path, GITMESH_FOLDERS)
     )
 
 
-def _meets(location: str, folders: Iterable[str]) -> bool:
+def _overlaps_any(location: str, folders: Iterable[str]) -> bool:
     """Return whether `location` equals, is inside or contains any of `folders`."""
-    mine = f"{location.rstrip('/')}/"
-    theirs = (f"{each.rstrip('/')}/" for each in folders)
-    return any(mine.startswith(each) or each.startswith(mine) for each in theirs)
+    path = f"{location.rstrip('/')}/"
+    others = (f"{each.rstrip('/')}/" for each in folders)
+    return any(path.startswith(each) or each.startswith(path) for each in others)
 
 
-def _of_container(container: Container) -> Iterator[tuple[str, At]]:
+def _container_grants(container: Container) -> Iterator[tuple[str, At]]:
     plain = container.plain
     if plain.get("network") == "host":
         yield "host-network", container.at.child("network")
@@ -129,7 +129,7 @@ _PRIVATE = tuple(
 )
 
 
-def is_private(address: str) -> bool:
+def is_private_address(address: str) -> bool:
     """Return whether `address` is in a private network. A host name is assumed to be private."""
     try:
         parsed = ip_address(address)
@@ -143,7 +143,7 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
 
     This is not an error: earlier releases accepted it, and the hosting provider may have a firewall.
     """
-    public = {name for name, node in mesh.nodes.items() if not is_private(node.address)}
+    public = {name for name, node in mesh.nodes.items() if not is_private_address(node.address)}
     exposed: dict[str, list[str]] = {}
     for id_, each in sorted(mesh.assignments.items()):
         module = mesh.modules.get(each.module)
@@ -165,7 +165,7 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
         )
 
 
-def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
+def unsafe_place_warnings(mesh: Mesh) -> Iterator[Refusal]:
     """Yield warnings for directories placed at gitmesh's, system, temporary or malformed paths.
 
     These are not errors because earlier releases accepted them.
@@ -175,11 +175,11 @@ def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
         for name, place in each.place.items():
             if name not in requires or requires[name].contract != "directory":
                 continue
-            if _meets(str(place), GITMESH_FOLDERS):
+            if _overlaps_any(str(place), GITMESH_FOLDERS):
                 message = "this directory overlaps with gitmesh's own keys and state"
             elif is_system_folder(str(place)):
                 message = f"this directory would take over the whole system directory {place}"
-            elif _meets(str(place), CLEARED_FOLDERS):
+            elif _overlaps_any(str(place), CLEARED_FOLDERS):
                 message = (
                     f"the data would be lost, because the system clears {place} at boot or after some days"
                 )
@@ -196,7 +196,7 @@ def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:
     for id_, each in sorted(mesh.assignments.items()):
         for name, port in mesh.modules[each.module].requires.items():
             is_public = port.asks.get("reach") == "public" and (not port.optional or each.opts_into(name))
-            if is_public and each.place.get(name, port.asks.get("number")) == _DNS:
+            if is_public and each.place.get(name, port.asks.get("number")) == _DNS_PORT:
                 yield Refusal(
                     Code.PORT_HELD,
                     f"{id_}.{name}",
@@ -220,7 +220,7 @@ def _has_private_port(module: Module, assignment: Assignment) -> bool:
 def check_addresses(draft: ResolutionDraft) -> list[Refusal]:
     """Refuse traffic between nodes over a public address, unless its contract has TLS."""
     mesh = draft.mesh
-    public = {name for name, node in mesh.nodes.items() if not is_private(node.address)}
+    public = {name for name, node in mesh.nodes.items() if not is_private_address(node.address)}
     refused: dict[str, Refusal] = {}
     if not public:
         return []

@@ -17,27 +17,27 @@ def why_unwritable(resolution: Resolution, secret: str, value: str) -> str | Non
     assignment, _, requirement = secret.partition(".")
     if assignment not in resolution.mesh.assignments:
         return None
-    return next(_faults(resolution, assignment, Ref(requirement, "value"), value), None)
+    return next(_format_errors(resolution, assignment, Ref(requirement, "value"), value), None)
 
 
-def _faults(resolution: Resolution, id_: str, read: Ref, value: str) -> Iterator[str]:
+def _format_errors(resolution: Resolution, id_: str, read: Ref, value: str) -> Iterator[str]:
     """Yield the format errors for `value` at reference `read`, in assignment `id_` and its consumers."""
     mesh = resolution.mesh
     assignment = mesh.assignments[id_]
     module = mesh.modules[assignment.module]
-    for spot in module.texts:
-        if read not in references(spot.text) or (spot.used and not assignment.opts_into(spot.used)):
+    for usage in module.texts:
+        if read not in references(usage.text) or (usage.used and not assignment.opts_into(usage.used)):
             continue
         text = "".join(
-            each if isinstance(each, str) else value if each == read else "x" for each in spot.text
+            each if isinstance(each, str) else value if each == read else "x" for each in usage.text
         )
-        if spot.format is not None:
-            key = next(each for each in reversed(spot.at.keys) if isinstance(each, str))
+        if usage.format is not None:
+            key = next(each for each in reversed(usage.at.keys) if isinstance(each, str))
             try:
-                render(spot.format, {key: text})
+                render(usage.format, {key: text})
             except UnwritableError as fault:
-                yield f"{spot.at.file} uses the value in a format that cannot represent it ({fault})"
-        elif spot.served is not None and module.requires[read.requirement].contract == "secret":
+                yield f"{usage.at.file} uses the value in a format that cannot represent it ({fault})"
+        elif usage.served is not None and module.requires[read.requirement].contract == "secret":
             for (consumer, name), binding in resolution.bindings.items():
-                if (binding.by, binding.contract.name) == (id_, spot.each):
-                    yield from _faults(resolution, consumer, Ref(name, spot.served), text)
+                if (binding.by, binding.contract.name) == (id_, usage.each):
+                    yield from _format_errors(resolution, consumer, Ref(name, usage.served), text)

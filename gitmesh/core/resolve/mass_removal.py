@@ -11,7 +11,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, drop_fix
 from gitmesh.core.model.wording import first_and_more
 
-MANY = 3
+MIN_MASS_REMOVAL = 3
 """Fewer removals never count as most of the mesh."""
 
 
@@ -24,15 +24,15 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
     unread = any("@" in each or each.startswith(("spreads/", "nodes/")) for each in mesh.broken)
     if unread or not mesh.id:
         return
-    losing = _losing(mesh, record)
+    removed = _removed_by_node(mesh, record)
     dropped = {
-        name: [each for each in those if each not in refused]
-        for name, those in losing.items()
+        name: [each for each in ids if each not in refused]
+        for name, ids in removed.items()
         if name not in mesh.allow_drop
     }
-    massive = _massive(record, losing, dropped)
+    massive = _mass_removals(record, removed, dropped)
     if massive:
-        yield _unsaid(mesh, massive, sorted(massive.keys() & set(record.dropped)))
+        yield _mass_removal_refusal(mesh, massive, sorted(massive.keys() & set(record.dropped)))
     used = used_allowances(mesh, record)
     for number, name in enumerate(mesh.allow_drop):
         if name not in used:
@@ -40,7 +40,7 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
                 Code.DROP_LEFTOVER,
                 name,
                 f"the last deploy already used `{name}` in `allow: drop`, so it allows no further removal"
-                if name in losing
+                if name in removed
                 else f"`allow: drop` lists `{name}`, but this commit removes nothing that needs it",
                 mesh.at.child("allow", "drop", number),
                 answers=(drop_fix(f"remove `{name}` from `allow: drop` in mesh.yaml"),),
@@ -53,13 +53,12 @@ def removed_node_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
     This is not an error because the machine may no longer exist.
     """
     known = {*mesh.nodes, *(each.was for each in mesh.nodes.values())}
-    for name, those in _losing(mesh, record).items():
+    for name, ids in _removed_by_node(mesh, record).items():
         if name not in known:
             yield Refusal(
                 Code.NODE_UNKNOWN,
                 f"nodes/{name}",
-                "after this node is removed, it receives no more deploys and keeps running "
-                f"{', '.join(those)}",
+                f"after this node is removed, it receives no more deploys and keeps running {', '.join(ids)}",
                 mesh.at,
                 answers=(
                     Fix(
@@ -76,35 +75,35 @@ def used_allowances(mesh: Mesh, record: Record) -> tuple[str, ...]:
 
     A used entry stays valid while the same assignments are resolved again, as in every renewal.
     """
-    losing = _losing(mesh, record)
+    removed = _removed_by_node(mesh, record)
     again = record.assignments.keys() == mesh.assignments.keys()
     return tuple(
         sorted(
             name
             for name in set(mesh.allow_drop)
-            if (again and name in record.dropped) or (name in losing and name not in record.dropped)
+            if (again and name in record.dropped) or (name in removed and name not in record.dropped)
         )
     )
 
 
-def _losing(mesh: Mesh, record: Record) -> dict[str, list[str]]:
-    losing: dict[str, list[str]] = {}
+def _removed_by_node(mesh: Mesh, record: Record) -> dict[str, list[str]]:
+    removed: dict[str, list[str]] = {}
     for each in sorted(record.assignments.keys() - mesh.assignments.keys()):
-        losing.setdefault(node_of(each), []).append(each)
-    return losing
+        removed.setdefault(node_of(each), []).append(each)
+    return removed
 
 
-def _massive(
-    record: Record, losing: Mapping[str, list[str]], dropped: Mapping[str, list[str]]
+def _mass_removals(
+    record: Record, removed: Mapping[str, list[str]], dropped: Mapping[str, list[str]]
 ) -> dict[str, list[str]]:
     """Return the entries of `dropped` that empty a node, or all of them if most of the mesh is removed."""
-    count = sum(map(len, losing.values()))
-    most = count >= MANY and 2 * count > len(record.assignments)
+    count = sum(map(len, removed.values()))
+    most = count >= MIN_MASS_REMOVAL and 2 * count > len(record.assignments)
     had = Counter(node_of(each) for each in record.assignments) if dropped else Counter()
-    return {name: those for name, those in dropped.items() if those and (most or len(those) == had[name])}
+    return {name: ids for name, ids in dropped.items() if ids and (most or len(ids) == had[name])}
 
 
-def _unsaid(mesh: Mesh, massive: Mapping[str, list[str]], used_up: Sequence[str]) -> Refusal:
+def _mass_removal_refusal(mesh: Mesh, massive: Mapping[str, list[str]], used_up: Sequence[str]) -> Refusal:
     """Return the refusal of a mass removal. The last deploy spent the allowances of `used_up` nodes."""
     nodes = sorted(massive)
     dropped = [each for name in nodes for each in massive[name]]

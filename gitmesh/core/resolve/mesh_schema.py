@@ -36,7 +36,7 @@ def with_patterns(schema: Json) -> Json:
         for key, each in schema.items()
     }
     if result.get("format") in tuple(_FORMATS):
-        result["allOf"] = [*result.get("allOf", ()), _matching(*_FORMATS[result.pop("format")])]
+        result["allOf"] = [*result.get("allOf", ()), _pattern_schema(*_FORMATS[result.pop("format")])]
     return result
 
 
@@ -47,11 +47,11 @@ def rule_at(keys: Iterable[str], rule: Schema) -> Schema:
     return rule
 
 
-def _matching(pattern: str, message: str) -> Schema:
+def _pattern_schema(pattern: str, message: str) -> Schema:
     return {"pattern": pattern, "errorMessage": message}
 
 
-def _either(words: Iterable[str]) -> str:
+def _regex_alternation(words: Iterable[str]) -> str:
     # JavaScript refuses the `\-` that re.escape writes.
     escaped = [re.sub(r"[$()*+.?[\\\]^{|}]", r"\\\g<0>", each) for each in sorted(words)]
     return f"(?:{'|'.join(escaped)})" if escaped else "(?!)"
@@ -60,7 +60,7 @@ def _either(words: Iterable[str]) -> str:
 def one_of(words: Iterable[str], message: str) -> Schema:
     """Return a schema that allows and suggests `words`, and reports `message` for other values."""
     known = sorted(set(words))
-    return {"enum": known, "errorMessage": message} if known else _matching("(?!)", message)
+    return {"enum": known, "errorMessage": message} if known else _pattern_schema("(?!)", message)
 
 
 def _none_of(taken: Iterable[str | int], message: str) -> Schema:
@@ -69,20 +69,20 @@ def _none_of(taken: Iterable[str | int], message: str) -> Schema:
     return {"if": {"enum": known}, "then": {"type": "null", "errorMessage": message}} if known else {}
 
 
-def _names(requirement: Requirement) -> list[str]:
+def _current_and_previous_names(requirement: Requirement) -> list[str]:
     return [each for each in (requirement.name, requirement.was) if each is not None]
 
 
 # --- the mesh's own files ------------------------------------------------------------------------------
 
 
-def contract_names(mesh: Mesh) -> Schema:
+def contract_name_schema(mesh: Mesh) -> Schema:
     """Return a schema that allows the names of the mesh's contracts."""
     broken = (each.removeprefix("contracts/") for each in mesh.broken if each.startswith("contracts/"))
     return one_of((*mesh.contracts, *broken), "the mesh has no such contract")
 
 
-def choices(mesh: Mesh) -> Schema:
+def choose_schema(mesh: Mesh) -> Schema:
     """Return the schema of `choose`, which maps each contract to one of its providers."""
     providers: dict[str, list[str]] = {name: [] for name in mesh.contracts}
     for each in mesh.assignments.values():
@@ -92,7 +92,7 @@ def choices(mesh: Mesh) -> Schema:
     schemas = {
         name: one_of(ids, f"expected an assignment that provides `{name}`") for name, ids in providers.items()
     }
-    return {"propertyNames": contract_names(mesh), "properties": schemas}
+    return {"propertyNames": contract_name_schema(mesh), "properties": schemas}
 
 
 def secret_request_rules(mesh: Mesh) -> Schema:
@@ -103,7 +103,7 @@ def secret_request_rules(mesh: Mesh) -> Schema:
         f"{each.id}.{name}"
         for each in mesh.assignments.values()
         for requirement in mesh.modules[each.module].requires.values()
-        for name in _names(requirement)
+        for name in _current_and_previous_names(requirement)
     ]
     message = "no assignment has this requirement"
     nodes = {} if mesh.broken else one_of(mesh.nodes, "the mesh has no such node")
@@ -114,7 +114,7 @@ def secret_request_rules(mesh: Mesh) -> Schema:
     }
 
 
-def free_address(mesh: Mesh, node: str) -> Schema:
+def unique_address_rule(mesh: Mesh, node: str) -> Schema:
     """Return a rule for a node's file that rejects other nodes' addresses."""
     others = (each.address for each in mesh.nodes.values() if each.name != node)
     return rule_at(["address"], _none_of(others, "another node has this address"))
@@ -123,19 +123,19 @@ def free_address(mesh: Mesh, node: str) -> Schema:
 # --- assignments ---------------------------------------------------------------------------------------
 
 
-def provided_uses(mesh: Mesh, module: Module) -> Schema:
+def provided_uses_rule(mesh: Mesh, module: Module) -> Schema:
     """Return a rule that rejects `uses` entries which no assignment provides."""
     lacking = [
         name
         for each in module.requires.values()
         if each.optional and each.kind is ProviderKind.MODULE and not mesh.broken
         if each.contract not in module.provides and not candidates_of(mesh, each).able
-        for name in _names(each)
+        for name in _current_and_previous_names(each)
     ]
     return rule_at(["uses"], {"items": _none_of(lacking, "no assignment of the mesh provides this")})
 
 
-def free_names(mesh: Mesh, module: Module, others: Iterable[Assignment]) -> Iterator[Schema]:
+def unique_name_rules(mesh: Mesh, module: Module, others: Iterable[Assignment]) -> Iterator[Schema]:
     """Yield rules that reject the public names used by the assignments in `others` (B9)."""
     claims = [
         (each.contract, other.values.get(key))
@@ -151,7 +151,9 @@ def free_names(mesh: Mesh, module: Module, others: Iterable[Assignment]) -> Iter
             )
 
 
-def free_ports(mesh: Mesh, record: Record, own: Assignment, others: Iterable[Assignment]) -> Iterator[Schema]:
+def unique_port_rules(
+    mesh: Mesh, record: Record, own: Assignment, others: Iterable[Assignment]
+) -> Iterator[Schema]:
     """Yield rules that reject the fixed or recorded ports of `others`, which share the node of `own`."""
     requests = [
         PortRequest(other, each)
@@ -164,7 +166,7 @@ def free_ports(mesh: Mesh, record: Record, own: Assignment, others: Iterable[Ass
         numbers = (
             each.fixed() or record.of(each.assignment.id).ports.get(each.requirement.name)
             for each in requests
-            if each.meets(wanted) and set(each.protocols()) & set(wanted.protocols())
+            if each.shares_address(wanted) and set(each.protocols()) & set(wanted.protocols())
         )
         if rule := _none_of(filter(None, numbers), "another assignment has this port on the node"):
             yield _if_used(requirement, rule_at(["place", requirement.name], rule))
@@ -177,7 +179,9 @@ def _is_port(requirement: Requirement) -> bool:
 def _if_used(requirement: Requirement, rule: Schema) -> Schema:
     used = {
         "required": ["uses"],
-        **rule_at(["uses"], {"type": "array", "contains": {"enum": _names(requirement)}}),
+        **rule_at(
+            ["uses"], {"type": "array", "contains": {"enum": _current_and_previous_names(requirement)}}
+        ),
     }
     return {"if": used, "then": rule} if requirement.optional else rule
 
@@ -191,7 +195,7 @@ def _unique_key(mesh: Mesh, requirement: Requirement) -> str | None:
 # --- modules -------------------------------------------------------------------------------------------
 
 
-def known_reads(mesh: Mesh, module: Module, written: Mapping[str, Json]) -> Schema:
+def known_references_schema(mesh: Mesh, module: Module, written: Mapping[str, Json]) -> Schema:
     """Return a schema that limits a module's references, mounts and ports to its requirements.
 
     JSON Schema cannot refer to names elsewhere in a file. The schema is therefore built from the current
@@ -199,13 +203,15 @@ def known_reads(mesh: Mesh, module: Module, written: Mapping[str, Json]) -> Sche
     """
     text = {"$ref": "#/$defs/reads"}
     requires = module.requires.values()
-    places = _either(
+    places = _regex_alternation(
         each.name for each in requires if each.kind is ProviderKind.HOST and each.contract in _MOUNTED
     )
-    mount = _matching(f"^{places}(?:/|$)", "the module requires no such directory, volume, access or device")
+    mount = _pattern_schema(
+        f"^{places}(?:/|$)", "the module requires no such directory, volume, access or device"
+    )
     part = {
         **dict.fromkeys(("entrypoint", "command", "hostname", "files"), text),
-        "env": {"additionalProperties": {**_reads(mesh, module), **rule_at(["file"], text)}},
+        "env": {"additionalProperties": {**_reference_schema(mesh, module), **rule_at(["file"], text)}},
         "env-file": rule_at(["env"], text),
         "mounts": {"additionalProperties": {**mount, **rule_at(["from"], mount)}},
         "publish": {
@@ -221,13 +227,13 @@ def known_reads(mesh: Mesh, module: Module, written: Mapping[str, Json]) -> Sche
     }
     rules = {"requires": asks, "containers": running, "jobs": running, "provides": rule_at(["serves"], text)}
     return {
-        "if": _requires_as(written),
+        "if": _unchanged_requirements_schema(written),
         "then": {"properties": {key: {"additionalProperties": each} for key, each in rules.items()}},
-        "$defs": {"reads": {**_reads(mesh, module), "items": text, "additionalProperties": text}},
+        "$defs": {"reads": {**_reference_schema(mesh, module), "items": text, "additionalProperties": text}},
     }
 
 
-def _requires_as(written: Mapping[str, Json]) -> Schema:
+def _unchanged_requirements_schema(written: Mapping[str, Json]) -> Schema:
     """Return a schema that matches module files with no new or changed requirements since `written`."""
     kinds = ("module", "host", "mesh")
     same = {
@@ -244,11 +250,13 @@ def _requires_as(written: Mapping[str, Json]) -> Schema:
     }
 
 
-def _reads(mesh: Mesh, module: Module) -> Schema:
+def _reference_schema(mesh: Mesh, module: Module) -> Schema:
     forms = ["consumer:"]
     for name, each in module.requires.items():
         contract = contract_of(each, mesh.contracts)
-        fields = "" if contract is None else _either({*contract.fields, *contract.asks}) + r"\}"
+        fields = "" if contract is None else _regex_alternation({*contract.fields, *contract.asks}) + r"\}"
         forms.append(f"{name}:{fields}")
     pattern = r"^(?![\s\S]*(?<!\$)\$\{(?!" + "|".join(forms) + "))"
-    return _matching(pattern, "the value refers to a requirement or a field that the module does not have")
+    return _pattern_schema(
+        pattern, "the value refers to a requirement or a field that the module does not have"
+    )

@@ -18,7 +18,7 @@ from gitmesh.core.resolve.requirement_renames import (
     suspected_renames,
     undeclared_rename_refusal,
 )
-from gitmesh.core.resolve.upgrades import read_by
+from gitmesh.core.resolve.upgrades import image_data_versions
 
 
 def check_moves(
@@ -45,13 +45,13 @@ def check_moves(
         yield from _changed(mesh, record, each, kept, fresh)
         for name in previous_providers(mesh, kept, fresh) if counts else ():
             two = possible_data_holders(kept, name)
-            if two and fresh.providers[name] not in two and not each.begins_anew(name):
+            if two and fresh.providers[name] not in two and not each.is_fresh(name):
                 yield _third(mesh, each, name, two, name in kept.data_at)
         unused = unused_requirements(mesh.modules[each.module]) if counts else set()
         for lost in suspected_renames(each, kept, fresh, unused):
             renamed.setdefault((each.module, lost.name), []).append(lost)
         for name, old in {} if counts else previous_providers(mesh, kept, fresh).items():
-            if not (each.has_moved(name) or each.begins_anew(name)):
+            if not (each.has_moved(name) or each.is_fresh(name)):
                 emptied.setdefault((old, fresh.providers[name]), []).append((each, name))
     for (old, new), consumers in emptied.items():
         yield _emptied(mesh, old, new, consumers)
@@ -63,7 +63,7 @@ def _never_copied(each: Assignment, before: AssignmentRecord, after: AssignmentR
     """Without its `from` a database that is still outside the mesh would begin empty in it."""
     for name, where in before.awaited.items():
         if name in after.resources and not (
-            name in each.from_ or each.has_moved(name) or each.begins_anew(name)
+            name in each.from_ or each.has_moved(name) or each.is_fresh(name)
         ):
             assign = f"gitmesh assign {each.module} {each.node}"
             yield Refusal(
@@ -106,7 +106,7 @@ def _changed(
         if after.providers[name] != before.providers.get(name)
     ]
     moving += [name for name, where in after.places.items() if before.places.get(name, where) != where]
-    spent = [name for name in moving if name in before.fresh and each.begins_anew(name)]
+    spent = [name for name in moving if name in before.fresh and each.is_fresh(name)]
     if spent:
         event = f"the data of `{spent[0]}` is moving"
         yield _leftover(each, "fresh", event, "to start empty again, set `fresh` in a later commit")
@@ -116,10 +116,10 @@ def _both_words(mesh: Mesh, record: Record, each: Assignment, after: AssignmentR
     """`moved` is newly said of what `fresh` begins anew, so that nothing waits for it. Beside a `fresh` that
     has counted it may still speak of another version, or of a later move."""
     before = record.of(each.id)
-    of_version = before.earlier or before.versions != read_by(mesh.modules[each.module])
+    of_version = before.earlier or before.versions != image_data_versions(mesh.modules[each.module])
     for number, name in enumerate(() if isinstance(each.moved, bool) else each.moved):
         counted = name in before.fresh
-        if not each.begins_anew(name) or before.has_moved(name):
+        if not each.is_fresh(name) or before.has_moved(name):
             continue
         under_way = name in (*before.moving, *before.data_at) or _kept_of(before) != _kept_of(after)
         if counted and (of_version or under_way):
@@ -168,7 +168,7 @@ def _all_moved(
     have the other begin empty."""
     left = previous_providers(mesh, before, after)
     places = (name for name, where in after.places.items() if before.places.get(name, where) != where)
-    under_way = sorted({name for name in (*left, *before.moving, *places) if not each.begins_anew(name)})
+    under_way = sorted({name for name in (*left, *before.moving, *places) if not each.is_fresh(name)})
     if left and len(under_way) > 1:
         yield Refusal(
             Code.MOVE_UNSAID,

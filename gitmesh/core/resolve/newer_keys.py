@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from gitmesh.core.definition.provides import edge_apis
+from gitmesh.core.definition.provides import edge_api_locations
 from gitmesh.core.model.format_versions import V0_2, can_read, release_needed
 from gitmesh.core.model.mesh import ProviderKind
 from gitmesh.core.model.refusal import Fix, Refusal
@@ -21,14 +21,14 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
     if node := next((each for each in mesh.nodes.values() if each.wireguard), None):
         at = node.at.child("wireguard")
         yield release_needed(f"node {node.name}", "the node uses WireGuard", at, mesh.gitmesh)
-    say = Fix("or set both, such as `owner: '1000:1000', mode: '0750'`")
+    set_owner = Fix("or set both, such as `owner: '1000:1000', mode: '0750'`")
     for module in sorted({each.module for each in draft.demand.assignments}):
         for name, each in mesh.modules[module].requires.items():
             if each.kind is ProviderKind.HOST and each.contract == "directory" and "owner" not in each.asks:
                 message = f"`{name}` leaves its owner and mode to the image"
                 refusal = release_needed(f"{module}.{name}", message, each.at, mesh.gitmesh)
-                yield replace(refusal, answers=(*refusal.answers, say))
-        for at in edge_apis(mesh.modules[module], "directory"):
+                yield replace(refusal, answers=(*refusal.answers, set_owner))
+        for at in edge_api_locations(mesh.modules[module], "directory"):
             message = "the adapter `edge` uses a socket in a directory"
             yield release_needed(f"module {module}", message, at, mesh.gitmesh)
         for name, container in mesh.modules[module].containers.items():

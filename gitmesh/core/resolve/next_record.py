@@ -33,7 +33,7 @@ def with_content(module: Module, contracts: Mapping[str, Contract]) -> tuple[str
         or (
             each.kind is ProviderKind.MODULE
             and each.contract in contracts
-            and contracts[each.contract].may_begin_anew
+            and contracts[each.contract].supports_fresh
         )
     )
 
@@ -144,7 +144,7 @@ class RecordUpdate(Struct, frozen=True, dict=True):
         """Whether it says so of a requirement. Of a secret it has to name that, once it stands: `fresh: true`
         is of its beginning, which no older record counted, and would else have its data lose the key."""
         counts = name not in after.secrets or name in before.fresh or not before.as_
-        return assignment.begins_anew(name) and (counts or not isinstance(assignment.fresh, bool))
+        return assignment.is_fresh(name) and (counts or not isinstance(assignment.fresh, bool))
 
 
 def _never_used(unused: set[str], before: AssignmentRecord, after: AssignmentRecord) -> tuple[str, ...]:

@@ -11,26 +11,26 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.contract.values import MADE_LENGTH, generated_length
-from gitmesh.core.model.database_images import IMAGES, server_in
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
+from gitmesh.core.contract.values import DEFAULT_SECRET_LENGTH, generated_length
+from gitmesh.core.model.database_images import IMAGES, database_from_image
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import version_of
 from gitmesh.core.model.mesh import Json, RotationMode
 from gitmesh.core.model.record import FixedSecret, Record
 
-_Lasting = tuple[str, str, FixedSecret]
+_FixedSecretEntry = tuple[str, str, FixedSecret]
 """(assignment, requirement, generation settings)"""
-_ONCE = frozenset(each.value for each in RotationMode if each.once)
-_WORDS = (
-    *(f'"{each}"'.encode() for each in _ONCE),
+_FIXED_MODES = frozenset(each.value for each in RotationMode if each.once)
+_SEARCH_TERMS = (
+    *(f'"{each}"'.encode() for each in _FIXED_MODES),
     *(name.encode() for each in IMAGES for name in each.repositories),
 )
 
 
 def supplement_paths(record: Record) -> tuple[str, ...]:
     """Return the deploy's files that may complete `record`; none from 0.2.0 on."""
-    if can_read(record.formats or FIRST, V0_2):
+    if can_read(record.formats or FIRST_RELEASE, V0_2):
         return ()
     vault = record.holders.get("mesh-vault")
     slices = () if vault is None else (f"nodes/{vault.partition('@')[2]}/slice.json",)
@@ -40,7 +40,7 @@ def supplement_paths(record: Record) -> tuple[str, ...]:
 
 def is_supplement(blob: bytes) -> bool:
     """Return whether a file mentions a fixed secret or database image, and so is worth parsing."""
-    return any(each in blob for each in _WORDS)
+    return any(each in blob for each in _SEARCH_TERMS)
 
 
 def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
@@ -56,10 +56,10 @@ def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
         try:
             document = json.loads(blob)
             if path.endswith("/slice.json"):
-                for id_, name, secret in tuple(_lasting(record, document["secrets"])):
+                for id_, name, secret in tuple(_fixed_secrets(record, document["secrets"])):
                     secrets.setdefault(id_, {})[name] = secret
             else:
-                for id_, name, version in tuple(_versions(document["assignments"])):
+                for id_, name, version in tuple(_database_versions(document["assignments"])):
                     versions.setdefault(id_, {})[name] = version
         except (KeyError, TypeError, AttributeError, ValueError, RecursionError):
             continue
@@ -75,22 +75,22 @@ def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
     return replace(record, assignments=assignments)
 
 
-def _versions(assignments: Mapping[str, Mapping[str, Json]]) -> Iterator[tuple[str, str, str]]:
+def _database_versions(assignments: Mapping[str, Mapping[str, Json]]) -> Iterator[tuple[str, str, str]]:
     """Yield (assignment, container, version) for each database server in a declaration."""
     for id_, each in assignments.items():
         for name, container in each.get("containers", {}).items():
-            server = server_in(container["image"])
+            server = database_from_image(container["image"])
             version = None if server is None else version_of(container["image"], server.upgrade)
             if version is not None:
                 yield id_, name, version
 
 
-def _lasting(record: Record, secrets: Mapping[str, Mapping[str, Json]]) -> Iterator[_Lasting]:
+def _fixed_secrets(record: Record, secrets: Mapping[str, Mapping[str, Json]]) -> Iterator[_FixedSecretEntry]:
     """Yield the modules' own generated secrets in a slice that can never change."""
     for secret, each in secrets.items():
         id_, _, name = secret.partition(".")
         entry = record.assignments.get(id_)
         own = each["kind"] == "made" and "applier" not in each
-        if entry is not None and own and each["takes"] in _ONCE and name not in entry.providers:
-            length = generated_length(each["schema"], each.get("length") or MADE_LENGTH)
+        if entry is not None and own and each["takes"] in _FIXED_MODES and name not in entry.providers:
+            length = generated_length(each["schema"], each.get("length") or DEFAULT_SECRET_LENGTH)
             yield id_, name, FixedSecret(str(each["form"]), length)

@@ -265,7 +265,7 @@ def check_orphans(
     yield from _passed_over(mesh, before, after, taken)
     for id_, each in taken.items():
         assignment = mesh.assignments[each.assignment]
-        if assignment.begins_anew(each.requirement) and id_ not in mesh.purges:
+        if assignment.is_fresh(each.requirement) and id_ not in mesh.purges:
             yield _found(mesh, id_, each)
         elif id_ not in mesh.purges and _is_in_the_way(after.assignments[each.assignment], each):
             yield _in_the_way(mesh, id_, each, after.assignments[each.assignment].as_)
@@ -360,7 +360,7 @@ def _passed_over(
             for name, each in orphans_of(known, id_).items()
             if name in (kept.places if each.kind == "directory" else kept.resources)
             and (id_, name) not in has
-            and not assignment.begins_anew(name)
+            and not assignment.is_fresh(name)
         }
         if empty:
             had = reclaim_settings(mesh.modules[assignment.module], empty, kept.as_)

@@ -39,12 +39,12 @@ class PortRequest(Struct, frozen=True):
         """Return the port's protocols: `tcp`, `udp` or both."""
         return _PROTOCOLS[str(self.requirement.asks.get("protocol", "tcp"))]
 
-    def meets(self, other: PortRequest) -> bool:
+    def shares_address(self, other: PortRequest) -> bool:
         """Return whether both requests bind the same address, or either binds all addresses."""
-        reaches = {self._reach(), other._reach()}
+        reaches = {self._effective_reach(), other._effective_reach()}
         return len(reaches) == 1 or "public" in reaches
 
-    def _reach(self) -> Json:
+    def _effective_reach(self) -> Json:
         # Without `listens`, the software binds the port itself, possibly on every address.
         asks = self.requirement.asks
         return asks.get("reach", "mesh") if "listens" in asks else "public"
@@ -64,15 +64,16 @@ def allocate_ports(
     by_node: dict[str, list[PortRequest]] = {}
     for each in wanted:
         by_node.setdefault(each.assignment.node, []).append(each)
-    for name, mine in by_node.items():
-        _on_node(mesh.nodes[name], record, earlier, mine, given, refusals)
+    for name, requests in by_node.items():
+        _allocate_on_node(mesh.nodes[name], record, earlier, wanted=requests, given=given, refusals=refusals)
     return given, refusals
 
 
-def _on_node(
+def _allocate_on_node(
     node: Node,
     record: Record,
     earlier: Mesh | None,
+    *,
     wanted: list[PortRequest],
     given: dict[tuple[str, str], int],
     refusals: list[Refusal],
@@ -83,33 +84,33 @@ def _on_node(
     new: list[PortRequest] = []
     for each in wanted:
         fixed = each.fixed()
-        kept = record.of(each.assignment.id).ports.get(each.requirement.name)
-        if fixed is None and kept is not None:
-            turns[0].append((each, kept))
+        recorded = record.of(each.assignment.id).ports.get(each.requirement.name)
+        if fixed is None and recorded is not None:
+            turns[0].append((each, recorded))
         elif fixed is None:
             new.append(each)
         elif isinstance(fixed, int):
-            turns[kept != fixed].append((each, fixed))
-    turns[1].sort(key=lambda turn: not was_placed_so(earlier, turn[0].assignment, turn[0].requirement.name))
+            turns[recorded != fixed].append((each, fixed))
+    turns[1].sort(key=lambda turn: not had_same_place(earlier, turn[0].assignment, turn[0].requirement.name))
     for each, number in (*turns[0], *turns[1]):
-        _take(each, number, taken, given, refusals)
+        _claim_port(each, number, taken, given, refusals)
     unavailable = node.reserved | {number for number, _ in taken}
     free = (port for port in range(node.first, node.last + 1) if port not in unavailable)
     for each in new:
         port = next(free, None)
         if port is None:
-            refusals.append(_exhausted(node, each))
+            refusals.append(_ports_exhausted_refusal(node, each))
         else:
             given[each.key] = port
 
 
-def was_placed_so(earlier: Mesh | None, assignment: Assignment, name: str) -> bool:
+def had_same_place(earlier: Mesh | None, assignment: Assignment, name: str) -> bool:
     """Return whether the `earlier` mesh had the assignment with the same `place` for `name`."""
     was = None if earlier is None else earlier.assignments.get(assignment.id)
     return was is not None and was.place.get(name) == assignment.place.get(name)
 
 
-def _take(
+def _claim_port(
     each: PortRequest,
     number: int,
     taken: dict[tuple[int, str], list[PortRequest]],
@@ -119,15 +120,15 @@ def _take(
     """Record port `number` for the request in `taken` and `given`, or add a refusal if it is in use."""
     for protocol in each.protocols():
         others = taken.setdefault((number, protocol), [])
-        other = next((other for other in others if each.meets(other)), None)
+        other = next((other for other in others if each.shares_address(other)), None)
         if other is not None and other is not each:
-            refusals.append(_held(each, number, other))
+            refusals.append(_port_held_refusal(each, number, other))
             return
         others.append(each)
     given[each.key] = number
 
 
-def _held(each: PortRequest, number: int, other: PortRequest) -> Refusal:
+def _port_held_refusal(each: PortRequest, number: int, other: PortRequest) -> Refusal:
     name = each.requirement.name
     holder = f"{other.assignment.id}.{other.requirement.name}"
     answers = [place_fix(each.assignment, each.requirement, "choose another port")]
@@ -149,7 +150,7 @@ def _held(each: PortRequest, number: int, other: PortRequest) -> Refusal:
     )
 
 
-def _exhausted(node: Node, each: PortRequest) -> Refusal:
+def _ports_exhausted_refusal(node: Node, each: PortRequest) -> Refusal:
     wider = Put(node.at.child("ports", "to"), min(node.last + 100, 65535))
     return Refusal(
         Code.PORTS_EXHAUSTED,

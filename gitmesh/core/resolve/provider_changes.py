@@ -10,23 +10,23 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, RelatedPlace
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.choose import ImplicitProviderChange, cost_of_leaving, seat_of
-from gitmesh.core.resolve.seats import GUARDED
+from gitmesh.core.resolve.seats import GUARDED_SEATS
 
-_SHOWN = 30
+_MAX_LISTED_CONSUMERS = 30
 AssignmentRequirements = Iterable[tuple[Assignment, tuple[Requirement, ...]]]
 """Each cleanly loaded assignment with its active requirements."""
 
 
-def provider_changed(mesh: Mesh, unsaid: Iterable[ImplicitProviderChange]) -> Iterator[Refusal]:
+def provider_change_refusals(mesh: Mesh, changes: Iterable[ImplicitProviderChange]) -> Iterator[Refusal]:
     """Yield one refusal per pair of old and new provider, covering all affected consumers (G1)."""
     moves: dict[tuple[str, str], list[ImplicitProviderChange]] = {}
-    for each in unsaid:
+    for each in changes:
         moves.setdefault((each.recorded, each.choice.provider), []).append(each)
     for moved in moves.values():
-        yield _changed(mesh, moved)
+        yield _provider_change_refusal(mesh, moved)
 
 
-def _changed(mesh: Mesh, moved: list[ImplicitProviderChange]) -> Refusal:
+def _provider_change_refusal(mesh: Mesh, moved: list[ImplicitProviderChange]) -> Refusal:
     first = moved[0]
     old, new = first.recorded, first.choice
     subject = f"{first.consumer.id}.{first.requirement.name}"
@@ -42,11 +42,14 @@ def _changed(mesh: Mesh, moved: list[ImplicitProviderChange]) -> Refusal:
             RelatedPlace(mesh.assignments[new.provider].at, f"{new.provider} is assigned here"),
             RelatedPlace(first.requirement.at, "required here"),
         ),
-        answers=(_stay(first, also), _move(first, also, cost_of_leaving(mesh, first.requirement))),
+        answers=(
+            _keep_provider_fix(first, also),
+            _switch_provider_fix(first, also, cost_of_leaving(mesh, first.requirement)),
+        ),
     )
 
 
-def _stay(first: ImplicitProviderChange, also: list[str]) -> Fix:
+def _keep_provider_fix(first: ImplicitProviderChange, also: list[str]) -> Fix:
     old, seat = first.recorded, first.requirement.seat
     module, _, node = old.partition("@")
     if not first.able:
@@ -54,18 +57,18 @@ def _stay(first: ImplicitProviderChange, also: list[str]) -> Fix:
     if seat is not None:
         text = f"to keep using {old}, have it hold `{seat}` instead of {first.choice.provider}"
         return Fix(text, f"gitmesh assign {module} {node} --hold {seat}")
-    return Fix(f"keep using {old}", _pin(first, old, also))
+    return Fix(f"keep using {old}", _pin_command(first, old, also))
 
 
-def _move(first: ImplicitProviderChange, also: list[str], cost: Cost | None) -> Fix:
+def _switch_provider_fix(first: ImplicitProviderChange, also: list[str], cost: Cost | None) -> Fix:
     new = first.choice.provider
     text = f"move to {new}"
     if first.requirement.seat is not None:
         return Fix(text, f"gitmesh choose {first.requirement.contract} {new}", cost=cost)
-    return Fix(text, _pin(first, new, also), cost=cost)
+    return Fix(text, _pin_command(first, new, also), cost=cost)
 
 
-def _pin(first: ImplicitProviderChange, provider: str, also: list[str]) -> str:
+def _pin_command(first: ImplicitProviderChange, provider: str, also: list[str]) -> str:
     more = "".join(f" --also {each}" for each in also)
     return f"gitmesh pin {first.consumer.id} {first.requirement.name} {provider}{more}"
 
@@ -74,7 +77,7 @@ def provider_was_unassigned(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, recorded: str | None
 ) -> bool:
     """Return whether the recorded provider was removed while in use (see `check_unassigned`)."""
-    if recorded is None or recorded in mesh.assignments or seat_of(requirement) in GUARDED:
+    if recorded is None or recorded in mesh.assignments or seat_of(requirement) in GUARDED_SEATS:
         return False
     return consumer.pins.get(requirement.name, recorded) == recorded
 
@@ -95,7 +98,7 @@ def check_unassigned(mesh: Mesh, record: Record, needed: AssignmentRequirements)
                 continue
             left_for = entry.leaving.get(requirement.name, provider)
             waited_for = requirement.name in entry.resources
-            if waited_for and left_for is not None and _is_lost(mesh, requirement, left_for):
+            if waited_for and left_for is not None and _is_removed_unconfirmed(mesh, requirement, left_for):
                 left.setdefault(left_for, []).append(f"{consumer.id}.{requirement.name}")
     for provider, consumers in used.items():
         seats = {seat for seat, holder in record.holders.items() if holder == provider}
@@ -105,19 +108,19 @@ def check_unassigned(mesh: Mesh, record: Record, needed: AssignmentRequirements)
             for each in mesh.assignments.values()
             if each.module == module_of(provider) and each.id not in record.assignments
         ]
-        yield _in_use(mesh, provider, consumers, sorted(seats & mesh.seats.keys()), new)
+        yield _in_use_refusal(mesh, provider, consumers, sorted(seats & mesh.seats.keys()), new)
     for provider, names in left.items():
         if provider not in used:
-            yield _not_left(mesh, provider, names)
+            yield _unconfirmed_move_refusal(mesh, provider, names)
 
 
-def _is_lost(mesh: Mesh, requirement: Requirement, provider: str) -> bool:
+def _is_removed_unconfirmed(mesh: Mesh, requirement: Requirement, provider: str) -> bool:
     """Return whether `provider` was removed without `allow: drop`, ignoring guarded seats."""
-    gone = provider not in mesh.assignments and seat_of(requirement) not in GUARDED
+    gone = provider not in mesh.assignments and seat_of(requirement) not in GUARDED_SEATS
     return gone and node_of(provider) not in mesh.allow_drop
 
 
-def _in_use(
+def _in_use_refusal(
     mesh: Mesh,
     provider: str,
     consumers: list[tuple[Assignment, Requirement]],
@@ -135,7 +138,7 @@ def _in_use(
     return Refusal(
         Code.PROVIDER_IN_USE,
         provider,
-        f"this provider was unassigned but is still used by {first_and_more(names, _SHOWN)}",
+        f"this provider was unassigned but is still used by {first_and_more(names, _MAX_LISTED_CONSUMERS)}",
         consumers[0][0].at,
         "this consumer is still assigned",
         answers=(
@@ -163,7 +166,7 @@ def _in_use(
     )
 
 
-def _not_left(mesh: Mesh, provider: str, names: list[str]) -> Refusal:
+def _unconfirmed_move_refusal(mesh: Mesh, provider: str, names: list[str]) -> Refusal:
     module, _, node = provider.partition("@")
     consumer = mesh.assignments[assignment_of(names[0])]
     return Refusal(

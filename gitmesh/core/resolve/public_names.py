@@ -16,7 +16,7 @@ def default_names(mesh: Mesh, assignment: Assignment) -> dict[str, str]:
     `gitea.example.org` is preferred to `gitea-athens.example.org`. Further routes add their own name.
     """
     module = mesh.modules.get(assignment.module)
-    if mesh.domain is None or module is None or not _asks_name(mesh):
+    if mesh.domain is None or module is None or not _route_requires_name(mesh):
         return {}
     others = (each for each in mesh.assignments.values() if each.id != assignment.id)
     taken = {
@@ -33,7 +33,7 @@ def default_names(mesh: Mesh, assignment: Assignment) -> dict[str, str]:
     return found
 
 
-def _asks_name(mesh: Mesh) -> bool:
+def _route_requires_name(mesh: Mesh) -> bool:
     """Return whether the mesh's `route` contract, which may be customised, needs an operator's `name`."""
     asks = mesh.contracts["route"].asks if "route" in mesh.contracts else {}
     return "name" in asks and asks["name"].from_operator and not asks["name"].has_default

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from gitmesh.core.model.declaration import MESH, RegistrySpec, SecretHole, TextWithHoles, registry_of
+from gitmesh.core.model.declaration import MESH_MODULE, RegistrySpec, SecretHole, TextWithHoles, registry_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, Schema
 from gitmesh.core.resolve.bindings import ResolvedSecret
 
@@ -17,42 +17,44 @@ _CREDENTIAL: Schema = {"type": "string", "pattern": "[^:]+:.+"}
 """The schema of a registry login, `USER:PASSWORD`."""
 
 
-def credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, ResolvedSecret]:
+def registry_credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, ResolvedSecret]:
     """Return, by ID, one secret per node and registry credential that `assignments` need."""
     found = {}
     for each in assignments:
         for host, registry in mesh.registries.items():
-            if (name := registry.credential) is not None and host in _hosts(mesh.modules[each.module]):
-                found[_id(each.node, name)] = _credential(each.node, name)
+            if (name := registry.credential) is not None and host in _registry_hosts(
+                mesh.modules[each.module]
+            ):
+                found[_credential_id(each.node, name)] = _credential_secret(each.node, name)
     return dict(sorted(found.items()))
 
 
 def registries_of(mesh: Mesh, node: str, assignments: Iterable[str]) -> dict[str, RegistrySpec]:
     """Return the mirror and credential of each configured registry that the node uses, by host."""
     modules = {mesh.assignments[each].module for each in assignments}
-    pulled = {host for each in modules for host in _hosts(mesh.modules[each])}
+    pulled = {host for each in modules for host in _registry_hosts(mesh.modules[each])}
     found = {}
     for host, registry in sorted(mesh.registries.items()):
         if host in pulled and (registry.mirror is not None or registry.credential is not None):
             name = registry.credential
-            hole = None if name is None else TextWithHoles((SecretHole(_id(node, name)),))
+            hole = None if name is None else TextWithHoles((SecretHole(_credential_id(node, name)),))
             found[host] = RegistrySpec(registry.mirror, hole)
     return found
 
 
-def _hosts(module: Module) -> set[str]:
+def _registry_hosts(module: Module) -> set[str]:
     return {registry_of(each.image) for each in module.runs if each.image}
 
 
-def _id(node: str, name: str) -> str:
-    return f"{MESH}@{node}.{name}"
+def _credential_id(node: str, name: str) -> str:
+    return f"{MESH_MODULE}@{node}.{name}"
 
 
-def _credential(node: str, name: str) -> ResolvedSecret:
+def _credential_secret(node: str, name: str) -> ResolvedSecret:
     return ResolvedSecret(
-        id=_id(node, name),
+        id=_credential_id(node, name),
         kind="handed",
-        assignment=f"{MESH}@{node}",
+        assignment=f"{MESH_MODULE}@{node}",
         contract="secret",
         field="value",
         schema=_CREDENTIAL,

@@ -30,35 +30,35 @@ def apply_requirement_renames(mesh: Mesh, record: Record) -> Record:
         if module is not None:
             names = new_names(module.requires, entry)
             if names:
-                changed[id_] = rename_in_record(entry, names, first_names(module.requires, entry))
+                changed[id_] = rename_in_record(entry, names, original_names(module.requires, entry))
     return replace(record, assignments={**record.assignments, **changed}) if changed else record
 
 
 def new_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
     """Map the recorded names of renamed requirements to their current names."""
-    return {before: name for name, before in _before(requires, entry).items()}
+    return {before: name for name, before in _previous_names(requires, entry).items()}
 
 
-def first_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
+def original_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
     """Map each renamed requirement to its original name.
 
     A requirement that is back at its original name stays listed while it has a `was`, which would otherwise
     be mistaken for the original.
     """
-    before = _before(requires, entry)
+    before = _previous_names(requires, entry)
     lasts = {name: before.get(name, name) for name in requires if name in before or name in entry.was}
     originals = {name: entry.was.get(last, last) for name, last in lasts.items()}
     return {name: first for name, first in originals.items() if name != first or requires[name].was}
 
 
-def _before(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
+def _previous_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
     """Map each renamed requirement to its name in `entry`.
 
     `was` may give the original or the latest name. A return to the original name needs no `was`.
     """
     if not entry.was and not any(each.was for each in requires.values()):
         return {}
-    known = _known(entry)
+    known = _recorded_names(entry)
     gone = sorted(known - requires.keys())
     found = {}
     for name, each in requires.items():
@@ -70,7 +70,7 @@ def _before(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dic
     return found
 
 
-def _known(entry: AssignmentRecord) -> set[str]:
+def _recorded_names(entry: AssignmentRecord) -> set[str]:
     return {
         *entry.ports,
         *entry.providers,
@@ -122,12 +122,12 @@ def as_recorded(
     return tuple(
         each
         if each.name not in entry.resources and each.was == originals.get(each.name)
-        else replace(each, was=originals.get(each.name), made_as=_made_as(each, entry))
+        else replace(each, was=originals.get(each.name), made_as=_recorded_resource_name(each, entry))
         for each in requirements
     )
 
 
-def _made_as(requirement: Requirement, entry: AssignmentRecord) -> str | None:
+def _recorded_resource_name(requirement: Requirement, entry: AssignmentRecord) -> str | None:
     resource = entry.resources.get(requirement.name)
     return resource.as_ if resource is not None and resource.contract == requirement.contract else None
 
@@ -149,7 +149,7 @@ def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
         for name, each in requires.items():
             if {name, each.was} <= has_content and (assignment.module, name) not in seen:
                 seen.add((assignment.module, name))
-                yield _too_late(assignment, each)
+                yield _late_rename_refusal(assignment, each)
         for name, first in names.items():
             if name == first or (assignment.module, name) in seen:
                 continue
@@ -159,10 +159,10 @@ def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
                 feature = f"`{name}` is renamed from `{first}`"
                 yield release_needed(f"{assignment.module}.{name}", feature, at.child("was"), mesh.gitmesh)
             elif first in requires and first not in names:
-                yield _taken(assignment.module, requires[first], requires[name])
+                yield _name_reuse_refusal(assignment.module, requires[first], requires[name])
 
 
-def _too_late(assignment: Assignment, new: Requirement) -> Refusal:
+def _late_rename_refusal(assignment: Assignment, new: Requirement) -> Refusal:
     name, old = new.name, new.was
     return Refusal(
         Code.RENAME_REFUSED,
@@ -181,7 +181,7 @@ def _too_late(assignment: Assignment, new: Requirement) -> Refusal:
     )
 
 
-def _taken(module: str, new: Requirement, old: Requirement) -> Refusal:
+def _name_reuse_refusal(module: str, new: Requirement, old: Requirement) -> Refusal:
     return Refusal(
         Code.RENAME_REFUSED,
         f"{module}.{new.name}",
@@ -193,7 +193,7 @@ def _taken(module: str, new: Requirement, old: Requirement) -> Refusal:
     )
 
 
-def fallen_out_of_use(mesh: Mesh, record: Record) -> Iterator[Refusal]:
+def unused_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
     """Yield one warning per module for each deployed directory or key that is no longer used."""
     had = {
         (each.module, name)
@@ -233,15 +233,15 @@ def suspected_renames(
 ) -> Iterator[SuspectedRename]:
     """Yield each new directory, resource or fixed secret that may replace a removed or `unused` one."""
     found = (
-        *_directories(each, before, after, unused),
-        *_resources(each, before, after),
-        *_secrets(each, before, after, unused),
+        *_suspected_directory_renames(each, before, after, unused),
+        *_suspected_resource_renames(each, before, after),
+        *_suspected_secret_renames(each, before, after, unused),
     )
 
     def anew(name: str) -> bool:
         """Return whether `fresh` covers `name`. A secret must be listed explicitly."""
         named = name not in after.secrets or not isinstance(each.fresh, bool)
-        return each.begins_anew(name) and named
+        return each.is_fresh(name) and named
 
     return (
         replace(
@@ -254,7 +254,7 @@ def suspected_renames(
     )
 
 
-def _directories(
+def _suspected_directory_renames(
     each: Assignment, before: AssignmentRecord, after: AssignmentRecord, unused: Collection[str]
 ) -> Iterator[SuspectedRename]:
     had = {name: at for name, at in before.places.items() if name not in before.unused}
@@ -268,7 +268,7 @@ def _directories(
             yield SuspectedRename(each, name, gone, where)
 
 
-def _resources(
+def _suspected_resource_renames(
     each: Assignment, before: AssignmentRecord, after: AssignmentRecord
 ) -> Iterator[SuspectedRename]:
     for name, resource in after.resources.items():
@@ -282,7 +282,7 @@ def _resources(
             yield SuspectedRename(each, name, gone)
 
 
-def _secrets(
+def _suspected_secret_renames(
     each: Assignment, before: AssignmentRecord, after: AssignmentRecord, unused: Collection[str]
 ) -> Iterator[SuspectedRename]:
     had = [name for name in before.secrets if name not in before.unused]
@@ -297,25 +297,27 @@ def _is_new(name: str, recorded: Collection[str], before: AssignmentRecord, unus
     return name not in unused if name in before.unused else name not in recorded
 
 
-def undeclared_rename_refusal(mesh: Mesh, group: Sequence[SuspectedRename], counts: bool) -> Refusal:
+def undeclared_rename_refusal(
+    mesh: Mesh, group: Sequence[SuspectedRename], has_v0_2_formats: bool
+) -> Refusal:
     """Return one refusal for a suspected rename, covering all affected assignments of the module."""
     first, name = group[0].assignment, group[0].name
     requirement = mesh.modules[first.module].requires[name]
     had = ", ".join(f"`{old}` ({what})" for old, what in group[0].gone.items())
     more = f" (also for {len(group) - 1} more of the assignments of `{first.module}`)" if group[1:] else ""
     was, file = next(iter(group[0].gone)), requirement.at.file
-    standing = mesh.modules[first.module].requires.get(was)
+    existing = mesh.modules[first.module].requires.get(was)
     if group[0].is_deployed:
         third = f"to rename it, set `was: {was}` under a name that was never deployed"
         same = [Fix(f"if it is the same requirement, keep using `{was}` in {file}; {third}")]
-    elif standing is not None:
-        edits = Drop(standing.at), Put(requirement.at.child("was"), was)
+    elif existing is not None:
+        edits = Drop(existing.at), Put(requirement.at.child("was"), was)
         same = [
             Fix(
                 f"if it is the same requirement, remove `{was}` from {file} and set `was: {was}`", edits=edits
             )
         ]
-    elif counts:
+    elif has_v0_2_formats:
         same = [
             Fix(
                 f"if it is the same requirement, set `was: {was}` for it in {file}",
@@ -327,7 +329,7 @@ def undeclared_rename_refusal(mesh: Mesh, group: Sequence[SuspectedRename], coun
             Fix(f"if it is the same requirement, keep the name `{was}` in {file}"),
             raise_release_fix(mesh.gitmesh, f"set `was: {was}` for the requirement"),
         ]
-    if group[0].place is not None and standing is None and not group[0].is_deployed:
+    if group[0].place is not None and existing is None and not group[0].is_deployed:
         same.append(
             Fix(
                 "or point this assignment at the old path",
@@ -340,12 +342,12 @@ def undeclared_rename_refusal(mesh: Mesh, group: Sequence[SuspectedRename], coun
             0, Fix(f"{back}, deploy {file} with both requirements, and remove `{other}` in the next commit")
         )
     new = "was never used" if group[0].is_deployed else "is new"
-    since = "" if counts or not is_fixed_secret(requirement) else " (after that deploy)"
+    since = "" if has_v0_2_formats or not is_fixed_secret(requirement) else " (after that deploy)"
     return Refusal(
         Code.MOVE_UNSAID,
         f"{first.id}.{name}",
         f"`{name}` {new} and would start from scratch, while {had} is "
-        f"{'unused' if standing else 'gone'}{more}",
+        f"{'unused' if existing else 'gone'}{more}",
         first.at,
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(

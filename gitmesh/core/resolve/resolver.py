@@ -11,7 +11,7 @@ from operator import itemgetter
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read, formats_of, release_to_record
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read, formats_of, release_to_record
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Assignment, Contract, Mesh, ProviderKind, Requirement
 from gitmesh.core.model.record import AssignmentRecord, FixedSecret, Record, Resource
@@ -49,9 +49,9 @@ from gitmesh.core.resolve.orphans import (
     with_returns,
 )
 from gitmesh.core.resolve.ports import PortRequest, allocate_ports
-from gitmesh.core.resolve.provider_changes import provider_changed, provider_was_unassigned
-from gitmesh.core.resolve.registries import credentials
-from gitmesh.core.resolve.requirement_renames import apply_requirement_renames, as_recorded, first_names
+from gitmesh.core.resolve.provider_changes import provider_change_refusals, provider_was_unassigned
+from gitmesh.core.resolve.registries import registry_credentials
+from gitmesh.core.resolve.requirement_renames import apply_requirement_renames, as_recorded, original_names
 from gitmesh.core.resolve.resolution_draft import Demand, ResolutionDraft
 from gitmesh.core.resolve.seats import assign_seats, recorded_holders
 from gitmesh.core.resolve.spread import merge_spread_refusals
@@ -68,7 +68,7 @@ from gitmesh.core.resolve.undeclared_moves import (
     suspected_node_renames,
     undeclared_move_refusals,
 )
-from gitmesh.core.resolve.upgrades import check_held, with_versions
+from gitmesh.core.resolve.upgrades import check_pending_upgrades, with_versions
 
 
 class Resolution(Struct, frozen=True):
@@ -87,7 +87,7 @@ class Resolution(Struct, frozen=True):
     ports: Mapping[tuple[str, str], int] = field(default_factory=dict)
     taken_up: Mapping[str, ReclaimedOrphan] = field(default_factory=dict)
     """The orphans that assignments reclaim, by orphan ID (G8)."""
-    formats: str = FIRST
+    formats: str = FIRST_RELEASE
     """The release whose formats the deploy uses."""
     complete: bool = True
     """Whether every stage produced all its values, so that any refusals come from checks."""
@@ -106,32 +106,32 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
     (B10). `CHECKS` then validates the values.
     """
     # Apply renames and moves first, or a moved assignment would look like a removal and an addition.
-    mesh, of_nodes = check_renamed_nodes(mesh, record)
-    mesh, kept, names, of_moves = _follow_moves(mesh, record)
-    formats = formats_of(mesh.gitmesh, kept)
-    demand = _demand(mesh, kept)
+    mesh, node_refusals = check_renamed_nodes(mesh, record)
+    mesh, renamed_record, names, move_refusals = _follow_moves(mesh, record)
+    formats = formats_of(mesh.gitmesh, renamed_record)
+    demand = _collect_demand(mesh, renamed_record)
 
-    holders, of_seats = assign_seats(mesh)
-    ports, of_ports = allocate_ports(mesh, kept, _port_requests(demand), earlier)
-    local, of_local = _bind_locally(mesh, demand, ports, formats)
-    provided, of_providers = _answer_by_modules(mesh, kept, demand, holders)
+    holders, seat_refusals = assign_seats(mesh)
+    ports, port_refusals = allocate_ports(mesh, renamed_record, _port_requests(demand), earlier)
+    local, local_refusals = _bind_locally(mesh, demand, ports, formats)
+    provided, provider_refusals = _bind_providers(mesh, renamed_record, demand, holders)
     bindings = local | provided
-    secrets = _secrets(mesh, provided)
+    secrets = _resolve_secrets(mesh, provided)
 
-    entries = _entries(mesh, demand, bindings, ports, secrets)
-    baseline = _baseline(mesh, kept, entries)
+    entries = _build_record_entries(mesh, demand, bindings, ports, secrets)
+    baseline = _baseline_record(mesh, renamed_record, entries)
     next_record, taken_up = _next_record(
-        mesh, record, kept, baseline=baseline, names=names, holders=holders, entries=entries
+        mesh, record, renamed_record, baseline=baseline, names=names, holders=holders, entries=entries
     )
-    versioned, of_versions = with_versions(mesh, kept, next_record, taken_up, formats)
+    versioned, version_refusals = with_versions(mesh, renamed_record, next_record, taken_up, formats)
     on_todays_nodes = apply_node_renames(mesh, record)
-    of_versions += check_held(mesh, on_todays_nodes, versioned)
-    versioned, of_folders = with_folders(FieldReader(mesh, bindings), kept, versioned)
+    version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
+    versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
 
     draft = ResolutionDraft(
         mesh=mesh,
         earlier=earlier,
-        record=kept,
+        record=renamed_record,
         formats=formats,
         demand=demand,
         held=on_todays_nodes.holders,
@@ -144,49 +144,57 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         next_record=next_record,
         taken_up=taken_up,
     )
-    of_stages = [*of_nodes, *of_moves, *of_seats, *of_ports, *of_local, *of_providers, *of_versions]
-    refusals = [*of_stages, *of_folders, *(each for check in CHECKS for each in check(draft))]
+    stage_refusals = [
+        *node_refusals,
+        *move_refusals,
+        *seat_refusals,
+        *port_refusals,
+        *local_refusals,
+        *provider_refusals,
+        *version_refusals,
+    ]
+    refusals = [*stage_refusals, *folder_refusals, *(each for check in CHECKS for each in check(draft))]
     return Resolution(
         mesh=mesh,
         bindings=bindings,
-        secrets=secrets | credentials(mesh, demand.assignments),
+        secrets=secrets | registry_credentials(mesh, demand.assignments),
         holders=holders,
-        record=with_unassigned(kept, versioned),
+        record=with_unassigned(renamed_record, versioned),
         refusals=merge_spread_refusals(
             mesh, sort_refusals([relocate_refusal(each, mesh.dropped_in) for each in refusals])
         ),
         ports=ports,
         taken_up=taken_up,
         formats=formats,
-        complete=not of_stages,
+        complete=not stage_refusals,
     )
 
 
 def _follow_moves(mesh: Mesh, record: Record) -> tuple[Mesh, Record, dict[str, str], list[Refusal]]:
     """Return (mesh with suspected moves assumed, renamed record, new IDs by old ID, refusals)."""
-    kept, names = _followed(mesh, record)
-    unsaid = suspected_node_renames(mesh, apply_node_renames(mesh, record), names)
-    unsaid += suspected_moves(
+    kept, names = _apply_renames(mesh, record)
+    undeclared = suspected_node_renames(mesh, apply_node_renames(mesh, record), names)
+    undeclared += suspected_moves(
         mesh, kept, (each for each in mesh.assignments.values() if loaded_cleanly(mesh, each))
     )
-    if not unsaid:
+    if not undeclared:
         return mesh, kept, names, []
-    declared = assume_moves(mesh, kept, unsaid)
-    return declared, *_followed(declared, record), list(undeclared_move_refusals(mesh, kept, unsaid))
+    declared = assume_moves(mesh, kept, undeclared)
+    return declared, *_apply_renames(declared, record), list(undeclared_move_refusals(mesh, kept, undeclared))
 
 
-def _followed(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
+def _apply_renames(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
     """Return the record under current names, and the new IDs of moved assignments by old ID."""
     record = apply_node_renames(mesh, record)
     names = successors(mesh, record)
     return follow_renames(mesh, apply_requirement_renames(mesh, follow_moves(record, names))), names
 
 
-def _demand(mesh: Mesh, record: Record) -> Demand:
+def _collect_demand(mesh: Mesh, record: Record) -> Demand:
     assignments = [each for _, each in sorted(mesh.assignments.items()) if loaded_cleanly(mesh, each)]
     known = with_returning(record, assignments)
     originals = {
-        each.id: first_names(mesh.modules[each.module].requires, known.of(each.id)) for each in assignments
+        each.id: original_names(mesh.modules[each.module].requires, known.of(each.id)) for each in assignments
     }
     needed = [
         (each, as_recorded(used_requirements(mesh, each), record.of(each.id), originals[each.id]))
@@ -232,7 +240,7 @@ def _bind_locally(
     return bindings, refusals
 
 
-def _answer_by_modules(
+def _bind_providers(
     mesh: Mesh, record: Record, demand: Demand, holders: Mapping[str, str]
 ) -> tuple[dict[tuple[str, str], Binding], list[Refusal]]:
     """Choose a provider for each module requirement. Each unheld seat is refused once."""
@@ -242,7 +250,7 @@ def _answer_by_modules(
     # All assignments of a module have the same candidates.
     asked: dict[tuple[str, str], choosing.Candidates] = {}
     unheld: dict[str, list[tuple[Assignment, Requirement]]] = {}
-    unsaid: list[choosing.ImplicitProviderChange] = []
+    undeclared: list[choosing.ImplicitProviderChange] = []
     for consumer, requirements in demand.needed:
         providers = record.of(consumer.id).providers
         for requirement in requirements:
@@ -262,10 +270,12 @@ def _answer_by_modules(
             recorded = providers.get(requirement.name)
             if provider_was_unassigned(mesh, consumer, requirement, recorded):
                 continue
-            choice = choosing.choose(mesh, holders, consumer, requirement, asked[key], recorded)
+            choice = choosing.choose_provider(
+                mesh, holders, consumer, requirement=requirement, candidates=asked[key], recorded=recorded
+            )
             if isinstance(choice, choosing.ImplicitProviderChange):
                 if choice.able or loaded_cleanly(mesh, mesh.assignments[choice.recorded]):
-                    unsaid.append(choice)
+                    undeclared.append(choice)
             elif isinstance(choice, Refusal):
                 if not may_need_refused_file(mesh, choice, seat and holders[seat]):
                     refusals.append(choice)
@@ -274,15 +284,16 @@ def _answer_by_modules(
                     consumer, requirement, choice.provider, choice.rule, contract
                 )
     refusals += [
-        choosing.seat_unheld(mesh, seat, by)
+        choosing.seat_unheld_refusal(mesh, seat, by)
         for seat, by in sorted(unheld.items())
         # A holder that was removed while in use has its own refusal (B21).
-        if not may_be_held(mesh, seat) and not any(_is_of_gone(mesh, record, seat, *each) for each in by)
+        if not may_be_held(mesh, seat)
+        and not any(_seat_holder_was_removed(mesh, record, seat, *each) for each in by)
     ]
-    return bindings, [*refusals, *provider_changed(mesh, unsaid)]
+    return bindings, [*refusals, *provider_change_refusals(mesh, undeclared)]
 
 
-def _is_of_gone(
+def _seat_holder_was_removed(
     mesh: Mesh, record: Record, seat: str, consumer: Assignment, requirement: Requirement
 ) -> bool:
     """Return whether the requirement names `seat` and its recorded provider was unassigned."""
@@ -296,7 +307,7 @@ def _needs_vault(contract: Contract) -> bool:
     return contract.credential is not None
 
 
-def _secrets(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[str, ResolvedSecret]:
+def _resolve_secrets(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[str, ResolvedSecret]:
     secrets = {}
     # A module's own generated secret differs between assignments only in its ID and owner.
     own: dict[tuple[str, str], ResolvedSecret] = {}
@@ -312,7 +323,7 @@ def _secrets(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[st
     return secrets | {each.id: each for each in hashes}
 
 
-def _entries(
+def _build_record_entries(
     mesh: Mesh,
     demand: Demand,
     bindings: Mapping[tuple[str, str], Binding],
@@ -352,7 +363,7 @@ def _entries(
     }
 
 
-def _baseline(mesh: Mesh, before: Record, entries: Mapping[str, AssignmentRecord]) -> Record:
+def _baseline_record(mesh: Mesh, before: Record, entries: Mapping[str, AssignmentRecord]) -> Record:
     """Return the record with each current assignment's last state, even if it was unassigned since."""
     last = {
         id_: before.assignments.get(id_) or resumed_record(mesh, before, mesh.assignments[id_], each)
@@ -379,7 +390,7 @@ def _next_record(
     elsewhere = before.assignments.keys() - recorded.assignments.keys()
     update = RecordUpdate(mesh, can_read(formats, V0_2), frozenset(names.values()), elsewhere)
     kept = {id_: update.settled(id_, baseline.assignments[id_], each) for id_, each in entries.items()}
-    standing = Record(
+    current = Record(
         kept,
         holders=recorded_holders(before.holders, holders),
         dropped=used_allowances(mesh, before),
@@ -388,6 +399,6 @@ def _next_record(
         renamed=renamed_nodes(mesh) if update.counts else {},
     )
     record, taken = update_orphans(
-        mesh, before, standing, orphans_in_transit(apply_node_renames(mesh, recorded), names)
+        mesh, before, current, orphans_in_transit(apply_node_renames(mesh, recorded), names)
     )
     return with_returns(mesh, baseline, with_purged(mesh, before, record), taken), taken

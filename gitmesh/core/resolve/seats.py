@@ -8,7 +8,7 @@ from gitmesh.core.definition.checker import suggest
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace, drop_fix
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -16,9 +16,9 @@ def assign_seats(mesh: Mesh) -> tuple[dict[str, str], list[Refusal]]:
     """Return the holder's ID for each held seat, and refusals for invalid claims."""
     holders: dict[str, str] = {}
     refusals: list[Refusal] = []
-    for assignment in _in_order(mesh):
+    for assignment in _sorted_assignments(mesh):
         for number, seat in enumerate(assignment.holds):
-            refusal = _refuse(mesh, assignment, number, seat, holders)
+            refusal = _check_seat_claim(mesh, assignment, number, seat, holders)
             if refusal is None:
                 holders[seat] = assignment.id
             else:
@@ -26,11 +26,11 @@ def assign_seats(mesh: Mesh) -> tuple[dict[str, str], list[Refusal]]:
     return holders, refusals
 
 
-def _in_order(mesh: Mesh) -> list[Assignment]:
+def _sorted_assignments(mesh: Mesh) -> list[Assignment]:
     return [mesh.assignments[each] for each in sorted(mesh.assignments)]
 
 
-def _refuse(
+def _check_seat_claim(
     mesh: Mesh, assignment: Assignment, number: int, seat: str, holders: dict[str, str]
 ) -> Refusal | None:
     """Return a refusal if `holds[number]` is unknown, undeclared or already held, otherwise None."""
@@ -42,7 +42,7 @@ def _refuse(
             f"the mesh has no seat `{seat}`",
             at,
             answers=(suggest(seat, sorted(mesh.seats), "seat"),),
-            root=f"seat {nearest(seat, mesh.seats) or seat}",
+            root=f"seat {closest_match(seat, mesh.seats) or seat}",
         )
     module = mesh.modules.get(assignment.module)
     if module is not None and seat not in module.seats:
@@ -67,11 +67,11 @@ def _refuse(
     return None
 
 
-GUARDED = ("mesh-vault", "mesh-git", "mesh-controller", "mesh-broker")
+GUARDED_SEATS = ("mesh-vault", "mesh-git", "mesh-controller", "mesh-broker")
 """The seats that the whole mesh depends on. Editing an assignment cannot move them (B13)."""
 
 
-def check_guarded(draft: ResolutionDraft) -> Iterator[Refusal]:
+def check_guarded_seats(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse a move of a guarded seat, unless the previous holder's node is revoked.
 
     Filling a seat for the first time is not a move. The trust root decides where the vault is. An unsigned
@@ -79,13 +79,13 @@ def check_guarded(draft: ResolutionDraft) -> Iterator[Refusal]:
     the approval.
     """
     mesh = draft.mesh
-    for seat in GUARDED:
+    for seat in GUARDED_SEATS:
         before, after = draft.held.get(seat), draft.holders.get(seat)
         if seat == "mesh-vault" and mesh.vault is not None:
             if after is not None and mesh.assignments[after].node not in (mesh.vault, mesh.next_vault):
-                yield _elsewhere(mesh, mesh.assignments[after], mesh.vault)
+                yield _wrong_vault_node_refusal(mesh, mesh.assignments[after], mesh.vault)
             continue
-        if before is None or after is None or before == after or _is_revoked(mesh, before):
+        if before is None or after is None or before == after or _is_on_revoked_node(mesh, before):
             continue
         node, holder = node_of(before), mesh.assignments[after]
         yield Refusal(
@@ -94,7 +94,7 @@ def check_guarded(draft: ResolutionDraft) -> Iterator[Refusal]:
             f"`{seat}` is held by {before} and cannot be moved just by changing an assignment",
             holder.at.child("holds", holder.holds.index(seat)),
             answers=(
-                _leave(mesh, holder, seat, before),
+                _keep_seat_fix(mesh, holder, seat, before),
                 Fix(
                     f"if `{node}` is lost, set `state: revoked` in nodes/{node}.yaml, keep that file, and "
                     "follow the break-glass procedure",
@@ -113,7 +113,7 @@ def awaits_root(mesh: Mesh) -> str:
     return ""
 
 
-def _leave(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fix:
+def _keep_seat_fix(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fix:
     module, _, node = before.partition("@")
     if before not in mesh.assignments and module == holder.module:
         return Fix(f"keep the seat on {node}", f"gitmesh move {holder.id} {node}")
@@ -124,10 +124,10 @@ def _leave(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fix:
     )
 
 
-def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
+def _wrong_vault_node_refusal(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
     node = mesh.nodes.get(holder.node)
     answers = [
-        _leave(mesh, holder, "mesh-vault", f"{holder.module}@{vault}"),
+        _keep_seat_fix(mesh, holder, "mesh-vault", f"{holder.module}@{vault}"),
         Fix(
             f"to move the vault to {holder.node}, add a new trust root that names it in the same commit",
             "gitmesh explain seat-break-glass",
@@ -150,22 +150,22 @@ def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
 
 def recorded_holders(recorded: Mapping[str, str], holders: Mapping[str, str]) -> dict[str, str]:
     """Return the holders to record. A vacant guarded seat keeps its last one, to block two-step moves."""
-    return {seat: recorded[seat] for seat in GUARDED if seat in recorded} | dict(holders)
+    return {seat: recorded[seat] for seat in GUARDED_SEATS if seat in recorded} | dict(holders)
 
 
-def _is_revoked(mesh: Mesh, assignment: str) -> bool:
+def _is_on_revoked_node(mesh: Mesh, assignment: str) -> bool:
     node = mesh.nodes.get(node_of(assignment))
     return node is not None and node.state == "revoked"
 
 
-def seat_candidates(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
+def fill_seat_fixes(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
     """Return fixes for an unheld seat: give it to an assignment, or else assign a suitable module (B2)."""
     able = sorted(name for name, module in mesh.modules.items() if seat in module.seats)
-    standing = [each for each in _in_order(mesh) if each.module in able]
-    if standing:
+    assigned = [each for each in _sorted_assignments(mesh) if each.module in able]
+    if assigned:
         return tuple(
             Fix(f"give the seat to {each.id}", f"gitmesh assign {each.module} {each.node} --hold {seat}")
-            for each in standing
+            for each in assigned
         )
     if able:
         nodes = sorted(mesh.nodes)

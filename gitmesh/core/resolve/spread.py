@@ -16,14 +16,14 @@ def merge_spread_refusals(mesh: Mesh, refusals: Iterable[Refusal]) -> tuple[Refu
     groups: dict[object, list[Refusal]] = {}
     for each in refusals:
         assignment, _, rest = each.subject.partition(".")
-        standing = mesh.assignments.get(assignment)
-        spread = None if standing is None else standing.spread
+        existing = mesh.assignments.get(assignment)
+        spread = None if existing is None else existing.spread
         one = each if spread is None else (spread, each.code, each.at, rest, each.related)
         groups.setdefault(one, []).append(each)
-    return tuple(_counted(mesh, group) for group in groups.values())
+    return tuple(_merge_with_node_count(mesh, group) for group in groups.values())
 
 
-def _counted(mesh: Mesh, group: list[Refusal]) -> Refusal:
+def _merge_with_node_count(mesh: Mesh, group: list[Refusal]) -> Refusal:
     first, more = group[0], len(group) - 1
     if not more:
         return first

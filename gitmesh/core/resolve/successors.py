@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.model.confirmations import with_local_moves_said
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import node_of, renamed_id
 from gitmesh.core.model.mesh import Mesh
@@ -26,7 +26,7 @@ def follow_moves(record: Record, names: Mapping[str, str]) -> Record:
     assignments = {}
     for id_, entry in record.assignments.items():
         name = of(id_)
-        if node_of(name) != node_of(id_) and can_read(record.formats or FIRST, V0_2):
+        if node_of(name) != node_of(id_) and can_read(record.formats or FIRST_RELEASE, V0_2):
             entry = with_local_moves_said(id_, entry)
         entry = entry if name == id_ else _carried(id_, name, entry)
         assignments[name] = _served_by(entry, of)

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from gitmesh.core.model.confirmations import with_local_moves_said
-from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, can_read
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.ids import module_of, node_of, orphan_order
 from gitmesh.core.model.mesh import Assignment, Mesh
@@ -22,12 +22,12 @@ from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Reco
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal
 from gitmesh.core.resolve.next_record import has_arrived
 from gitmesh.core.resolve.orphans import ReclaimedOrphan, describe_orphan
-from gitmesh.core.resolve.requirement_renames import first_names, new_names, rename_in_record
+from gitmesh.core.resolve.requirement_renames import new_names, original_names, rename_in_record
 
 
 def with_unassigned(before: Record, after: Record) -> Record:
     """The record `after` with those that left since `before`, or earlier, and have orphaned data."""
-    if not can_read(after.formats or FIRST, V0_2):
+    if not can_read(after.formats or FIRST_RELEASE, V0_2):
         return after
     left = {
         entry.as_: _lasting(id_, entry)
@@ -74,7 +74,7 @@ def follow_renames(mesh: Mesh, record: Record) -> Record:
         module = mesh.modules.get(module_of(last.get(as_, "")))
         if module is not None and (new := new_names(module.requires, entry)):
             names[last[as_]] = new
-            unassigned[as_] = rename_in_record(entry, new, first_names(module.requires, entry))
+            unassigned[as_] = rename_in_record(entry, new, original_names(module.requires, entry))
     orphans = {id_: _called(each, names.get(each.assignment, {})) for id_, each in record.orphans.items()}
     return replace(record, unassigned=unassigned, orphans=orphans)
 
@@ -106,7 +106,7 @@ def resumed_record(
     providers = {
         name: at
         for name, at in still(left.providers).items()
-        if name in leaving or (_is_elsewhere(mesh, left, entry, name) and not assignment.begins_anew(name))
+        if name in leaving or (_is_elsewhere(mesh, left, entry, name) and not assignment.is_fresh(name))
     }
     moving = {
         name: origin
@@ -210,7 +210,7 @@ def check_older(
             last = f"in {origin.location} on {origin.node}"
         elif name in kept.resources and _is_elsewhere(mesh, left, kept, name):
             last = f"at {left.data_at.get(name) or left.providers[name]}"
-        if last and not (assignment.has_moved(name) or assignment.begins_anew(name)):
+        if last and not (assignment.has_moved(name) or assignment.is_fresh(name)):
             yield Refusal(
                 Code.ORPHAN_FOUND,
                 f"{each.assignment}.{name}",

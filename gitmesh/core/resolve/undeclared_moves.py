@@ -36,16 +36,16 @@ class SuspectedMove(Struct, frozen=True):
     """The names of the removed assignment's directories."""
 
 
-def suspected_moves(mesh: Mesh, record: Record, whole: Iterable[Assignment]) -> list[SuspectedMove]:
+def suspected_moves(mesh: Mesh, record: Record, loaded: Iterable[Assignment]) -> list[SuspectedMove]:
     """Return removed assignments that resemble new ones in `loaded`, once per renamed node or module."""
-    new = [each for each in whole if _begins(each, record)]
+    new = [each for each in loaded if _is_undeclared_new(each, record)]
     if not new:
         return []
     known = {node_of(id_) for id_ in record.assignments}
     found: dict[tuple[str, str] | str, SuspectedMove] = {}
     for id_, entry in sorted(record.assignments.items()):
         if id_ not in mesh.assignments and (entry.places or entry.resources):
-            each = _asked(mesh, new, known, id_, entry)
+            each = _find_successors(mesh, new, known, id_, entry)
             if each.like:
                 found.setdefault(each.renamed or id_, each)
     return list(found.values())
@@ -79,7 +79,7 @@ def left_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
     in_use |= {identity_of(each, None) for each in mesh.assignments.values()}
     left = {each.as_: each.assignment for each in record.orphans.values() if each.as_ in record.unassigned}
     for each in mesh.assignments.values() if left else ():
-        if not _begins(each, record) or identity_of(each, None) in left:
+        if not _is_undeclared_new(each, record) or identity_of(each, None) in left:
             continue
         for as_, gone in sorted(left.items()):
             if module_of(gone) == each.module and as_ not in in_use:
@@ -114,13 +114,13 @@ def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Ref
             )
 
 
-def _begins(each: Assignment, record: Record) -> bool:
+def _is_undeclared_new(each: Assignment, record: Record) -> bool:
     """Return whether the assignment is new and has no `fresh`, `as` or spread that explains it."""
     is_declared = each.fresh or each.as_ is not None or each.spread is not None
     return not is_declared and each.id not in record.assignments
 
 
-def _asked(
+def _find_successors(
     mesh: Mesh,
     new: Sequence[Assignment],
     known: Collection[str],
@@ -141,11 +141,11 @@ def _asked(
     return SuspectedMove(gone, tuple(fitting or beside), ("module", module))
 
 
-def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) -> Mesh:
+def assume_moves(mesh: Mesh, record: Record, suspected: Iterable[SuspectedMove]) -> Mesh:
     """Return the mesh as if each move's first candidate were declared the successor or a return."""
     names: dict[str, str] = {}
     nodes = dict(mesh.nodes)
-    for each in unsaid:
+    for each in suspected:
         first = each.like[0]
         if each.renamed == ("node", node_of(each.gone)):
             nodes[first.node] = replace(nodes[first.node], was=node_of(each.gone))
@@ -158,7 +158,7 @@ def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) ->
                 names[id_] = f"{first.module}@{node_of(id_)}"
     identities = {new: record.of(old).as_ for old, new in names.items()}
     for id_ in identities.keys() & mesh.assignments.keys():
-        if _comes_back(mesh.assignments[id_], record):
+        if _reclaim_data_fix(mesh.assignments[id_], record):
             identities[id_] = identity_of(mesh.assignments[id_], None)
     assignments = {
         id_: replace(
@@ -173,31 +173,31 @@ def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) ->
 
 
 def undeclared_move_refusals(
-    mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]
+    mesh: Mesh, record: Record, suspected: Iterable[SuspectedMove]
 ) -> Iterator[Refusal]:
     """Yield a refusal for each suspected move, with the commands that declare it."""
-    for each in unsaid:
+    for each in suspected:
         first = each.like[0]
         if each.moved:
-            yield _machine(each, first)
+            yield _removed_node_refusal(each, first)
             continue
         new = " and ".join(one.id for one in each.like) + (" is new" if len(each.like) == 1 else " are new")
         also = f" along with the {' '.join(each.renamed)}" if each.renamed else ""
-        anew = "".join(
+        fresh_flags = "".join(
             f" --fresh {name}" for name in with_content(mesh.modules[first.module], mesh.contracts)
         )
         same = tuple(
             Fix(
                 f"if {one.id} is the same service, keep its data",
-                _command(each, one),
+                _declare_move_command(each, one),
                 cost=None if each.renamed else Cost.NEEDS_DATA_MOVED,
             )
             for one in each.like
         )
-        back = _comes_back(first, record)
+        back = _reclaim_data_fix(first, record)
         other = Fix(
             f"if {first.id} is a different service, start empty",
-            f"gitmesh assign {first.module} {first.node}" + anew,
+            f"gitmesh assign {first.module} {first.node}" + fresh_flags,
         )
         yield Refusal(
             Code.MOVE_UNSAID,
@@ -210,7 +210,7 @@ def undeclared_move_refusals(
         )
 
 
-def _comes_back(new: Assignment, record: Record) -> Fix | None:
+def _reclaim_data_fix(new: Assignment, record: Record) -> Fix | None:
     """Return a fix that gives `new` its own orphaned data back, as after a revert, or None.
 
     The assignment cannot start empty while that data exists.
@@ -225,33 +225,33 @@ def _comes_back(new: Assignment, record: Record) -> Fix | None:
     )
 
 
-def _machine(unsaid: SuspectedMove, successor: Assignment) -> Refusal:
-    node = node_of(unsaid.gone)
+def _removed_node_refusal(suspected: SuspectedMove, successor: Assignment) -> Refusal:
+    node = node_of(suspected.gone)
     return Refusal(
         Code.MOVE_UNSAID,
         successor.id,
-        f"this assignment needs the data of {unsaid.gone}, whose node was removed or renamed",
+        f"this assignment needs the data of {suspected.gone}, whose node was removed or renamed",
         successor.at,
         answers=(
             Fix(
                 f"if {successor.node} is the same machine, run `git fetch` and rename the node",
-                _command(unsaid, successor),
+                _declare_move_command(suspected, successor),
             ),
             Fix(f"if it is a different machine, keep nodes/{node}.yaml until the data is copied"),
             Fix(
                 "if it is a different machine that already has the data, confirm the move",
                 f"gitmesh assign {successor.module} {successor.node}"
-                + "".join(f" --moved {name}" for name in unsaid.places),
+                + "".join(f" --moved {name}" for name in suspected.places),
             ),
         ),
     )
 
 
-def _command(unsaid: SuspectedMove, like: Assignment) -> str:
+def _declare_move_command(suspected: SuspectedMove, like: Assignment) -> str:
     """Return the command that declares `like` the successor, given the already edited files."""
-    module, _, node = unsaid.gone.partition("@")
-    if unsaid.renamed == ("node", node_of(unsaid.gone)):
+    module, _, node = suspected.gone.partition("@")
+    if suspected.renamed == ("node", node_of(suspected.gone)):
         return f"gitmesh node rename {node} {like.node}"
-    if unsaid.renamed:
+    if suspected.renamed:
         return f"gitmesh move {module} {like.module}"
-    return f"gitmesh move {unsaid.gone} {like.id}"
+    return f"gitmesh move {suspected.gone} {like.id}"

@@ -8,23 +8,23 @@ from collections.abc import Iterator
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.declaration import TextWithHoles
 from gitmesh.core.model.format_versions import V0_2, can_read
-from gitmesh.core.model.hostname import canonical
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Json, Mesh, ProviderKind
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
-from gitmesh.core.resolve.ports import was_placed_so
+from gitmesh.core.resolve.ports import had_same_place
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def normalise_name(value: Json) -> Json:
     """Normalise a public name's case, trailing dot, IDN encoding and default port for comparison."""
-    return canonical(value.removesuffix(":443")) if isinstance(value, str) else value
+    return canonical_hostname(value.removesuffix(":443")) if isinstance(value, str) else value
 
 
-def _compared(reader: FieldReader, binding: Binding, name: str) -> str:
+def _comparable_ask(reader: FieldReader, binding: Binding, name: str) -> str:
     """Return an ask's value as comparable text. Only host names are case-insensitive."""
     value = reader.ask(binding, name)
     if isinstance(value, str):
@@ -43,12 +43,12 @@ def check_names(draft: ResolutionDraft) -> Iterator[Refusal]:
     )
     for binding in sorted(asking, key=lambda each: _seniority(each, draft.record, draft.earlier)):
         try:
-            asked = [_compared(draft.reader, binding, name) for name in binding.contract.unique]
+            asked = [_comparable_ask(draft.reader, binding, name) for name in binding.contract.unique]
         except UnreadableFieldError:
             continue
         first = owners.setdefault((binding.contract.name, *asked), binding)
         if first is not binding:
-            yield _held(binding, first, asked)
+            yield _name_held_refusal(binding, first, asked)
 
 
 def _seniority(binding: Binding, record: Record, earlier: Mesh | None) -> tuple[bool, bool, str, str]:
@@ -59,15 +59,15 @@ def _seniority(binding: Binding, record: Record, earlier: Mesh | None) -> tuple[
     return changed, consumer.id not in record.assignments, consumer.id, binding.requirement.name
 
 
-def _held(binding: Binding, first: Binding, asked: list[str]) -> Refusal:
+def _name_held_refusal(binding: Binding, first: Binding, asked: list[str]) -> Refusal:
     name = _operator_key(binding)
     subject = f"{binding.consumer.id}.{binding.requirement.name}"
     return Refusal(
         Code.NAME_HELD,
         subject if name is None else f"{binding.consumer.id}.{name}",
         f"`{' '.join(asked)}` is already used by {first.consumer.id}",
-        _asked_at(binding).of_value(),
-        related=(RelatedPlace(_asked_at(first), "already used here"),),
+        _unique_ask_location(binding).of_value(),
+        related=(RelatedPlace(_unique_ask_location(first), "already used here"),),
         answers=(
             Fix("change the value for one of the two consumers")
             if name is None
@@ -88,33 +88,33 @@ def _operator_key(binding: Binding) -> str | None:
     return next((f"{binding.requirement.name}.{each}" for each in keys), None)
 
 
-def _asked_at(binding: Binding) -> At:
+def _unique_ask_location(binding: Binding) -> At:
     name = _operator_key(binding)
     return binding.requirement.at if name is None else binding.consumer.at.child("values", name)
 
 
 def check_places(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse directories on one node that are identical or nested."""
-    for places in _directories(draft).values():
+    for places in _directories_by_node(draft).values():
         places.sort(key=lambda each: (each[0], each[1].consumer.id, each[1].requirement.name))
         outer, first = places[0]
         for inner, second in places[1:]:
             if not inner.startswith(outer):
                 outer, first = inner, second
-            elif _claim(draft, second) > _claim(draft, first):
-                yield _overlap(second, first, "contains")
+            elif _claim_priority(draft, second) > _claim_priority(draft, first):
+                yield _overlap_refusal(second, first, "contains")
             else:
-                yield _overlap(first, second)
+                yield _overlap_refusal(first, second)
 
 
-def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
+def check_vacated_places(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse a new directory at a path that another assignment's data has not left yet.
 
     This applies only from 0.2.0 formats, because `audit` must still resolve the deploys of 0.1.0.
     """
     entries = {**draft.record.assignments, **draft.next_record.assignments}  # includes removed assignments
     left = [(id_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
-    by_node = _directories(draft) if left and can_read(draft.formats, V0_2) else {}
+    by_node = _directories_by_node(draft) if left and can_read(draft.formats, V0_2) else {}
     for id_, name, origin in left:
         old = origin.location.rstrip("/") + "/"
         for place, new in by_node.get(origin.node, ()):
@@ -131,12 +131,12 @@ def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
                     new.consumer.at.child("place", new.requirement.name).of_value(),
                     answers=(
                         place_fix(new.consumer, new.requirement, "choose another path"),
-                        _later(draft, id_),
+                        _use_path_later_fix(draft, id_),
                     ),
                 )
 
 
-def _later(draft: ResolutionDraft, holder: str) -> Fix:
+def _use_path_later_fix(draft: ResolutionDraft, holder: str) -> Fix:
     if holder not in draft.mesh.assignments:
         return Fix(f"or first deploy the removal of {holder}, then purge or reuse its data")
     return Fix(
@@ -145,7 +145,7 @@ def _later(draft: ResolutionDraft, holder: str) -> Fix:
     )
 
 
-def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]:
+def _directories_by_node(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]:
     """Return (path with trailing slash, binding) for every directory, by node."""
     by_node: dict[str, list[tuple[str, Binding]]] = {}
     for binding in draft.bindings.values():
@@ -155,10 +155,10 @@ def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]
     return by_node
 
 
-def _claim(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool, bool]:
+def _claim_priority(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool, bool]:
     """Rank a claim to a path: deployed, then unchanged, then at its default path. The higher wins."""
     name, owner = directory.requirement.name, directory.consumer
-    return _is_deployed(draft, directory), was_placed_so(draft.earlier, owner, name), name not in owner.place
+    return _is_deployed(draft, directory), had_same_place(draft.earlier, owner, name), name not in owner.place
 
 
 def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
@@ -167,7 +167,7 @@ def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
     return was.rstrip("/") == str(directory.fields["location"]).rstrip("/")
 
 
-def _overlap(first: Binding, second: Binding, how: str = "is inside") -> Refusal:
+def _overlap_refusal(first: Binding, second: Binding, how: str = "is inside") -> Refusal:
     name, other = second.requirement.name, first.requirement.name
     answers = [place_fix(second.consumer, second.requirement, "choose another path")]
     if name in second.consumer.place and second.consumer.id != first.consumer.id:

@@ -7,7 +7,7 @@ refuses it if it has started one of them (`host.apply.started_upgrades`).
 
 from __future__ import annotations
 
-from gitmesh.core.model.image_versions import compare
+from gitmesh.core.model.image_versions import compare_versions
 from gitmesh.core.model.record import AssignmentRecord, UpgradeAttempt
 
 
@@ -29,7 +29,7 @@ def next_attempt(
     if last and last.images.get(image) == version == before.versions[container]:
         return last
     known = {**(last.images if last else {}), image: version}
-    images = {name: reads for name, reads in known.items() if compare(reads, previous) > 0}
+    images = {name: reads for name, reads in known.items() if compare_versions(reads, previous) > 0}
     return UpgradeAttempt(previous, images) if images else None
 
 
@@ -39,6 +39,6 @@ def upgrade_images(entry: AssignmentRecord, *, abandoned: bool) -> tuple[str, ..
         image
         for container, attempt in entry.upgrades.items()
         for image, version in attempt.images.items()
-        if (compare(version, entry.versions[container]) > 0) == abandoned
+        if (compare_versions(version, entry.versions[container]) > 0) == abandoned
     }
     return tuple(sorted(found))

@@ -13,13 +13,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.database_images import POSTGRESQL, server_in
-from gitmesh.core.model.format_versions import FIRST, V0_2, V0_3, can_read
+from gitmesh.core.model.database_images import POSTGRESQL, database_from_image
+from gitmesh.core.model.format_versions import FIRST_RELEASE, V0_2, V0_3, can_read
 from gitmesh.core.model.ids import node_of, orphan_order
 from gitmesh.core.model.image_versions import (
     can_read_data,
     collation_differs,
-    compare,
+    compare_versions,
     repository,
     tag_of,
     version_of,
@@ -34,15 +34,15 @@ from gitmesh.core.resolve.bindings import default_place
 from gitmesh.core.resolve.orphans import ReclaimedOrphan
 from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
 
-_MOST = 8
-_RECIPE = "docs/how-to/upgrade-database.md"
-REBUILT = (
+_MAX_FIXES = 8
+_UPGRADE_GUIDE = "docs/how-to/upgrade-database.md"
+REINDEX_NOTE = (
     "the new base system sorts text differently, so the indexes must be rebuilt "
     "(docs/how-to/upgrade-database.md)"
 )
 
 
-def with_upgrade(module: Module) -> dict[str, Container]:
+def versioned_containers(module: Module) -> dict[str, Container]:
     """Return the module's containers that have versioned data, each with its `upgrade` rule set.
 
     Known database images get a default rule. If several containers share such an image, only the first with a
@@ -51,7 +51,7 @@ def with_upgrade(module: Module) -> dict[str, Container]:
     found = {name: each for name, each in module.containers.items() if each.upgrade is not None}
     seen = {repository(each.image) for each in found.values()}
     for name, each in module.containers.items():
-        server = server_in(each.image)
+        server = database_from_image(each.image)
         keeps = any(not mount.read_only for mount in each.mounts.values())
         if server is not None and repository(each.image) not in seen and keeps:
             seen.add(repository(each.image))
@@ -59,13 +59,13 @@ def with_upgrade(module: Module) -> dict[str, Container]:
     return found
 
 
-def read_by(module: Module) -> dict[str, str]:
+def image_data_versions(module: Module) -> dict[str, str]:
     """Return the data version that each container's image reads, if known."""
-    found = {name: _version(each) for name, each in with_upgrade(module).items()}
+    found = {name: _image_data_version(each) for name, each in versioned_containers(module).items()}
     return {name: version for name, version in found.items() if version is not None}
 
 
-def _version(container: Container) -> str | None:
+def _image_data_version(container: Container) -> str | None:
     return None if container.upgrade is None else version_of(container.image, container.upgrade)
 
 
@@ -102,7 +102,7 @@ class VersionChange(Struct, frozen=True):
     def needs_consent(self) -> bool:
         """Whether the software would migrate the data but a commit must allow that first."""
         upgrade = self.container.upgrade
-        return upgrade is not None and upgrade.confirmed and compare(self.old, self.new) < 0
+        return upgrade is not None and upgrade.confirmed and compare_versions(self.old, self.new) < 0
 
     @property
     def is_refused(self) -> bool:
@@ -123,27 +123,27 @@ def version_changes(
         earlier = before.of(id_)
         had = {**orphaned.get(id_, {}), **earlier.versions}
         if earlier.not_started and _tracks_attempts(after, entry):
-            reads = read_by(mesh.modules[mesh.assignments[id_].module])
+            reads = image_data_versions(mesh.modules[mesh.assignments[id_].module])
             changed = (name for name, version in earlier.versions.items() if reads.get(name) != version)
             had |= {name: data_version(earlier, name) for name in changed}
         if had:
-            yield from _changes(mesh, mesh.assignments[id_], earlier, entry, had)
+            yield from _assignment_version_changes(mesh, mesh.assignments[id_], earlier, entry, had)
 
 
 def _tracks_attempts(record: Record, entry: AssignmentRecord) -> bool:
     """Return whether the node can verify a revert, which it cannot if the service ran on another node."""
-    return can_read(record.formats or FIRST, V0_3) and not entry.ran_as
+    return can_read(record.formats or FIRST_RELEASE, V0_3) and not entry.ran_as
 
 
-def _attempts(
+def _next_upgrade_attempts(
     mesh: Mesh, assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord
 ) -> dict[str, UpgradeAttempt]:
     """Return `AssignmentRecord.upgrades` for the next record."""
     module, found = mesh.modules[assignment.module], {}
-    for name, container in with_upgrade(module).items():
-        version = _version(container)
+    for name, container in versioned_containers(module).items():
+        version = _image_data_version(container)
         if version and name in before.versions and container.upgrade and not container.upgrade.manual:
-            data = _kept_by(mesh, _directories(module, container), after)
+            data = _data_requirements(mesh, _writable_directories(module, container), after)
             replaced = _newly_moved(assignment, before, data) or _newly_fresh(before, after, data)
             if attempt := next_attempt(before, name, container.image, version, replaced=replaced):
                 found[name] = attempt
@@ -168,7 +168,7 @@ def _outside_volumes(mesh: Mesh, assignment: Assignment, name: str, where: str) 
     return default_place(mesh.nodes[assignment.node], module.name, module.requires[name])
 
 
-def _changes(
+def _assignment_version_changes(
     mesh: Mesh,
     assignment: Assignment,
     before: AssignmentRecord,
@@ -177,18 +177,18 @@ def _changes(
 ) -> Iterator[VersionChange]:
     """Yield one assignment's version changes. `had` is the data's version by container."""
     module = mesh.modules[assignment.module]
-    containers, returned = with_upgrade(module), _returned(assignment.node, before, after)
-    for name, new in read_by(module).items():
+    containers, returned = versioned_containers(module), _is_move_reverted(assignment.node, before, after)
+    for name, new in image_data_versions(module).items():
         old, earlier = had.get(name), before.earlier.get(name)
         if returned and earlier is not None:
             old = earlier
-        elif earlier is not None and not compare(earlier, new):
+        elif earlier is not None and not compare_versions(earlier, new):
             # The image matches the unmigrated data, which is still at its old path.
             continue
-        if old is not None and compare(old, new):
+        if old is not None and compare_versions(old, new):
             container = containers[name]
-            kept_in = _directories(module, container)
-            data = _kept_by(mesh, kept_in, after)
+            kept_in = _writable_directories(module, container)
+            data = _data_requirements(mesh, kept_in, after)
             if _newly_fresh(before, after, data):
                 continue  # fresh data has no version
             yield VersionChange(
@@ -211,17 +211,17 @@ def _changes(
                 ),
                 data=data,
                 is_revert=name in before.upgrades
-                and compare(before.upgrades[name].previous, new) <= 0 < compare(old, new),
+                and compare_versions(before.upgrades[name].previous, new) <= 0 < compare_versions(old, new),
             )
 
 
-def _kept_by(mesh: Mesh, directories: Iterable[str], entry: AssignmentRecord) -> tuple[str, ...]:
+def _data_requirements(mesh: Mesh, directories: Iterable[str], entry: AssignmentRecord) -> tuple[str, ...]:
     """Return `directories` plus the requirements whose providers store the assignment's data."""
     contracts = ((name, mesh.contracts.get(resource.contract)) for name, resource in entry.resources.items())
     return (*directories, *(name for name, each in contracts if each is None or each.keeps_content))
 
 
-def _returned(node: str, before: AssignmentRecord, after: AssignmentRecord) -> bool:
+def _is_move_reverted(node: str, before: AssignmentRecord, after: AssignmentRecord) -> bool:
     """Return whether a pending directory move was reverted to the data's original location."""
     return any(
         (origin.node, origin.location) == (node, after.places.get(name))
@@ -229,7 +229,7 @@ def _returned(node: str, before: AssignmentRecord, after: AssignmentRecord) -> b
     )
 
 
-def _directories(module: Module, container: Container) -> list[str]:
+def _writable_directories(module: Module, container: Container) -> list[str]:
     mounts = (each for each in container.mounts.values() if not each.read_only)
     found = (module.requires.get(each.requirement) for each in mounts)
     return [
@@ -247,19 +247,23 @@ def versions_to_migrate(module: Module, entry: AssignmentRecord, record: Record)
     found = {
         directory: version
         for name, version in entry.earlier.items()
-        for directory in _directories(module, module.containers[name])
+        for directory in _writable_directories(module, module.containers[name])
         if directory in entry.moving
     }
-    for name, container in with_upgrade(module).items():
+    for name, container in versioned_containers(module).items():
         if name in entry.versions and container.upgrade is not None and container.upgrade.manual:
-            for directory in _directories(module, container):
-                version = _left_last(record, entry.as_, directory).get(name)
-                if directory not in entry.moving and version and compare(version, entry.versions[name]):
+            for directory in _writable_directories(module, container):
+                version = _newest_orphan_versions(record, entry.as_, directory).get(name)
+                if (
+                    directory not in entry.moving
+                    and version
+                    and compare_versions(version, entry.versions[name])
+                ):
                     found[directory] = version
     return found
 
 
-def _left_last(record: Record, as_: str, directory: str) -> Mapping[str, str]:
+def _newest_orphan_versions(record: Record, as_: str, directory: str) -> Mapping[str, str]:
     """Return the data versions of the directory's newest orphan, or an empty mapping."""
     left = {**record.orphans, **record.purging}
     ids = [id_ for id_, each in left.items() if (each.as_, each.requirement) == (as_, directory)]
@@ -273,14 +277,14 @@ def with_versions(
 
     Formats before 0.2.0 store no versions. The first newer record takes them from the modules.
     """
-    before = _as_called_now(mesh, before, after)
+    before = _apply_container_renames(mesh, before, after)
     changes = list(version_changes(mesh, before, after, taken))
-    refused = list(_refusals([each for each in changes if each.is_refused]))
+    refused = list(_upgrade_refusals([each for each in changes if each.is_refused]))
     if not can_read(formats, V0_2):
         orphans, purging = without_versions(after.orphans), without_versions(after.purging)
         return replace(after, orphans=orphans, purging=purging), refused
-    by_module = {name: read_by(module) for name, module in mesh.modules.items()}
-    by_hand = {name for name, module in mesh.modules.items() if _is_upgraded_by_hand(module)}
+    by_module = {name: image_data_versions(module) for name, module in mesh.modules.items()}
+    by_hand = {name for name, module in mesh.modules.items() if _has_manual_upgrade(module)}
     assignments = dict(after.assignments)
     for id_, entry in after.assignments.items():
         assignment = mesh.assignments[id_]
@@ -290,9 +294,11 @@ def with_versions(
             assignments[id_] = replace(
                 entry,
                 versions=versions,
-                earlier=_earlier(before.of(id_), entry, versions),
-                upgrades=_attempts(mesh, assignment, before.of(id_), entry) if tracked else {},
-                addresses=_addresses(mesh, assignment, entry) if assignment.module in by_hand else {},
+                earlier=_unmigrated_versions(before.of(id_), entry, versions),
+                upgrades=_next_upgrade_attempts(mesh, assignment, before.of(id_), entry) if tracked else {},
+                addresses=_addresses_to_record(mesh, assignment, entry)
+                if assignment.module in by_hand
+                else {},
             )
     for each in changes:
         entry = assignments[each.assignment.id]
@@ -301,31 +307,31 @@ def with_versions(
             assignments[each.assignment.id] = replace(entry, earlier=earlier)
     known = before.orphans.keys() | before.purging.keys()
     orphans = {
-        id_: each if id_ in known else replace(each, versions=_of_orphan(before, each))
+        id_: each if id_ in known else replace(each, versions=_orphan_versions(before, each))
         for id_, each in after.orphans.items()
     }
     return replace(after, assignments=assignments, orphans=orphans), refused
 
 
-def _is_upgraded_by_hand(module: Module) -> bool:
-    return any(each.upgrade and each.upgrade.manual for each in with_upgrade(module).values())
+def _has_manual_upgrade(module: Module) -> bool:
+    return any(each.upgrade and each.upgrade.manual for each in versioned_containers(module).values())
 
 
-def _addresses(mesh: Mesh, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
+def _addresses_to_record(mesh: Mesh, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
     """Return `AssignmentRecord.addresses`, recorded early because an upgrade commit may change them."""
     nodes = dict.fromkeys(entry.ports, assignment.node)
     nodes |= {name: node_of(each) for name, each in entry.providers.items() if name in entry.resources}
     return {name: mesh.nodes[node].address for name, node in nodes.items() if node in mesh.nodes}
 
 
-def _as_called_now(mesh: Mesh, before: Record, after: Record) -> Record:
+def _apply_container_renames(mesh: Mesh, before: Record, after: Record) -> Record:
     """Return `before` with versions renamed if exactly one versioned container replaced another."""
     found = dict(before.assignments)
     for id_ in after.assignments:
         entry = before.of(id_)
         module = mesh.modules[mesh.assignments[id_].module]
         gone = entry.versions.keys() - module.containers.keys()
-        new = read_by(module).keys() - entry.versions.keys() if gone else set()
+        new = image_data_versions(module).keys() - entry.versions.keys() if gone else set()
         if len(gone) == len(new) == 1:
             names = dict(zip(gone, new, strict=True))
             versions, earlier = (
@@ -341,7 +347,7 @@ def without_versions(orphans: Mapping[str, Orphan]) -> dict[str, Orphan]:
     return {id_: replace(each, versions={}) if each.versions else each for id_, each in orphans.items()}
 
 
-def _earlier(
+def _unmigrated_versions(
     before: AssignmentRecord, after: AssignmentRecord, versions: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the versions that still need migrating, by container, while a directory is moving."""
@@ -350,11 +356,11 @@ def _earlier(
     return {
         name: each
         for name, each in before.earlier.items()
-        if name in versions and compare(each, versions[name])
+        if name in versions and compare_versions(each, versions[name])
     }
 
 
-def _of_orphan(before: Record, orphan: Orphan) -> Mapping[str, str]:
+def _orphan_versions(before: Record, orphan: Orphan) -> Mapping[str, str]:
     """Return the data versions that the orphan's assignment had at the orphan's location."""
     entry = before.of(orphan.assignment)
     is_origin = orphan.kind == "directory" and orphan.where not in entry.places.values()
@@ -364,24 +370,24 @@ def _of_orphan(before: Record, orphan: Orphan) -> Mapping[str, str]:
 # --- refusals ---------------------------------------------------------------------------------------
 
 
-def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
+def check_pending_upgrades(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
     """Refuse changes that would break an old version which must run until its data is migrated.
 
     The old version receives no updates meanwhile, so its name, ports and providers' addresses must not
     change. `before` is the last record with current node names.
     """
     called = {each.as_: id_ for id_, each in before.assignments.items()}
-    for id_, kept in now.assignments.items():
-        old_id, node = called.get(kept.as_, ""), node_of(id_)
-        awaited = [name for name, origin in kept.moving.items() if origin.node == node]
-        if not (kept.earlier and awaited) or node_of(old_id) != node:
+    for id_, entry in now.assignments.items():
+        old_id, node = called.get(entry.as_, ""), node_of(id_)
+        awaited = [name for name, origin in entry.moving.items() if origin.node == node]
+        if not (entry.earlier and awaited) or node_of(old_id) != node:
             continue
-        lost = list(_cut_off(mesh, before, before.of(old_id), now, kept))
+        lost = list(_stale_endpoints(mesh, before, before.of(old_id), now, entry))
         if old_id != id_:
             lost = [f"would be stopped with {old_id}"]
         if lost:
             each, moved = mesh.assignments[id_], "".join(f" --moved {name}" for name in awaited)
-            version = min(kept.earlier.values())
+            version = min(entry.earlier.values())
             yield Refusal(
                 Code.UPGRADE_UNSAID,
                 id_,
@@ -390,7 +396,8 @@ def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
                 answers=(
                     Fix(f"make this change first, with the image and the path of version {version}"),
                     Fix(
-                        f"or finish the upgrade first ({_RECIPE}), and confirm that the data is migrated",
+                        f"or finish the upgrade first ({_UPGRADE_GUIDE}), "
+                        "and confirm that the data is migrated",
                         f"gitmesh assign {each.module} {node}{moved}",
                         cost=Cost.NEEDS_DATA_MOVED,
                     ),
@@ -398,29 +405,29 @@ def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
             )
 
 
-def _cut_off(
-    mesh: Mesh, before: Record, was: AssignmentRecord, now: Record, kept: AssignmentRecord
+def _stale_endpoints(
+    mesh: Mesh, before: Record, was: AssignmentRecord, now: Record, entry: AssignmentRecord
 ) -> Iterator[str]:
     """Describe each port or address that a service frozen at `was` would keep using after it changes."""
     for name, port in was.ports.items():
-        if kept.ports.get(name, port) != port:
+        if entry.ports.get(name, port) != port:
             yield f"would keep listening on port {port}"
-    for name in sorted(kept.resources.keys() & was.providers.keys()):
-        old, new = was.providers[name], kept.providers[name]
+    for name in sorted(entry.resources.keys() & was.providers.keys()):
+        old, new = was.providers[name], entry.providers[name]
         if node_of(old) != node_of(new):
             yield f"would keep looking for its `{name}` on {node_of(old)}"
         elif before.of(old).as_ == now.of(new).as_:
             had, has = before.of(old).ports, now.of(new).ports
-            unused = _not_served(mesh, new, kept.resources[name].contract, has)
+            unused = _unserved_ports(mesh, new, entry.resources[name].contract, has)
             for port in sorted({had[each] for each in had.keys() - unused} - set(has.values())):
                 yield f"would keep looking for its `{name}` on port {port}"
     for name, address in sorted(was.addresses.items()):
-        if kept.addresses.get(name, address) != address:
+        if entry.addresses.get(name, address) != address:
             what = "listening" if name in was.ports else f"looking for its `{name}`"
             yield f"would keep {what} at {address}"
 
 
-def _not_served(mesh: Mesh, provider: str, contract: str, ports: Iterable[str]) -> set[str]:
+def _unserved_ports(mesh: Mesh, provider: str, contract: str, ports: Iterable[str]) -> set[str]:
     """Return the provider's `ports` that no field of `contract` exposes to consumers."""
     provision = mesh.modules[mesh.assignments[provider].module].provides.get(contract)
     if provision is None or provision.answers:  # an answer may name any port
@@ -428,16 +435,16 @@ def _not_served(mesh: Mesh, provider: str, contract: str, ports: Iterable[str]) 
     return set(ports) - {each.requirement for text in provision.serves.values() for each in references(text)}
 
 
-def _refusals(changes: Iterable[VersionChange]) -> Iterator[Refusal]:
+def _upgrade_refusals(changes: Iterable[VersionChange]) -> Iterator[Refusal]:
     """Yield one refusal per module container, covering all of the module's assignments."""
     groups: dict[tuple[str, str], list[VersionChange]] = {}
     for each in changes:
         groups.setdefault((each.assignment.module, each.container.name), []).append(each)
     for group in groups.values():
-        yield _refusal(group)
+        yield _upgrade_refusal(group)
 
 
-def _refusal(group: list[VersionChange]) -> Refusal:
+def _upgrade_refusal(group: list[VersionChange]) -> Refusal:
     first, others = group[0], [each.assignment.id for each in group[1:]]
     also = f" (also for {first_and_more(others)})" if others else ""
     reads_ = f"reads only version {first.new}{'' if first.manual else ' and earlier'}"
@@ -450,17 +457,17 @@ def _refusal(group: list[VersionChange]) -> Refusal:
         first.container.place("image"),
         f"version {first.new}",
         related=(RelatedPlace(first.assignment.at, "the data belongs to this assignment"),),
-        answers=tuple(_answers(group)),
+        answers=tuple(_upgrade_fixes(group)),
     )
 
 
-def _answers(group: list[VersionChange]) -> Iterator[Fix]:
-    for each in group[:_MOST]:
-        yield _bring_over(each)
-        if each.manual and each.directory is not None and compare(each.new, each.old) < 0:
-            yield _never_brought(each)
-    if len(group) > _MOST:
-        yield Fix(f"repeat for the {len(group) - _MOST} remaining")
+def _upgrade_fixes(group: list[VersionChange]) -> Iterator[Fix]:
+    for each in group[:_MAX_FIXES]:
+        yield _migration_fix(each)
+        if each.manual and each.directory is not None and compare_versions(each.new, each.old) < 0:
+            yield _unmigrated_data_fix(each)
+    if len(group) > _MAX_FIXES:
+        yield Fix(f"repeat for the {len(group) - _MAX_FIXES} remaining")
     if any(each.is_revert for each in group):
         yield Fix(
             f"if the image of version {group[0].old} could not be downloaded, try again after the node has "
@@ -469,13 +476,16 @@ def _answers(group: list[VersionChange]) -> Iterator[Fix]:
     yield Fix(f"or keep version {group[0].old}")
 
 
-def _bring_over(change: VersionChange) -> Fix:
+def _migration_fix(change: VersionChange) -> Fix:
     """Return the fix that declares a migration. A manual one uses a new directory to keep the old data."""
     id_, file = change.assignment.id, change.assignment.at.file
     if change.manual and change.directory is not None:
         name, where = change.directory
         place = f"{where.rstrip('/').removesuffix(f'-{change.old}')}-{change.new}"
-        text = f"migrate the data to a new directory; the new version waits until that is done ({_RECIPE})"
+        text = (
+            "migrate the data to a new directory; "
+            f"the new version waits until that is done ({_UPGRADE_GUIDE})"
+        )
         return Fix(text, f"gitmesh place {id_} {name} {place}", cost=Cost.NEEDS_DATA_MOVED)
     if change.again:
         once = "backed up" if change.needs_consent else f"migrated to version {change.new}"
@@ -485,12 +495,12 @@ def _bring_over(change: VersionChange) -> Fix:
         )
     text = f"if the data is already at version {change.new}, for example from a backup, confirm it"
     if change.needs_consent:
-        text = f"back up the data, then confirm the upgrade ({_RECIPE})"
+        text = f"back up the data, then confirm the upgrade ({_UPGRADE_GUIDE})"
     moved = "".join(f" --moved {name}" for name in change.data)
     return Fix(text, f"gitmesh assign {change.assignment.module} {change.assignment.node}{moved}")
 
 
-def _never_brought(change: VersionChange) -> Fix:
+def _unmigrated_data_fix(change: VersionChange) -> Fix:
     """Return the fix for a `moved` set on unmigrated data, which the newer image cannot even dump."""
     each = change.assignment
     condition = f"if the data of {each.id} was never migrated and is still at version {change.new}"
@@ -519,39 +529,47 @@ def upgrade_steps(
             continue
         assignment = new.assignments[id_]
         containers = old.modules[earlier.module].containers
-        for name, container in with_upgrade(new.modules[assignment.module]).items():
+        for name, container in versioned_containers(new.modules[assignment.module]).items():
             if container.upgrade is None or name not in containers:
                 continue
             had = old_entry.versions.get(name) or version_of(containers[name].image, container.upgrade)
             has = version_of(container.image, container.upgrade)
             if had != has and name in entry.upgrades:
                 had = entry.upgrades[name].previous
-            if had is not None and has is not None and compare(had, has):
-                data = _kept_by(new, _directories(new.modules[assignment.module], container), entry)
+            if had is not None and has is not None and compare_versions(had, has):
+                data = _data_requirements(
+                    new, _writable_directories(new.modules[assignment.module], container), entry
+                )
                 migrates = can_read_data(had, has, container.upgrade)
                 if not migrates and _newly_moved(assignment, earlier, data):
-                    fate = f"`moved` confirms that the data is already at version {has}"
+                    outcome = f"`moved` confirms that the data is already at version {has}"
                 else:
-                    fate = _fate(container, entry, assignment, had, has)
-                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (f"{had} to {has}", fate))
+                    outcome = _describe_migration(container, entry, assignment, had, has)
+                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (f"{had} to {has}", outcome))
             elif container.upgrade.manual and collation_differs(containers[name].image, container.image):
                 tags = f"{tag_of(containers[name].image)} to {tag_of(container.image)}"
-                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (tags, REBUILT))
+                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (tags, REINDEX_NOTE))
 
 
-def _fate(container: Container, entry: AssignmentRecord, assignment: Assignment, old: str, new: str) -> str:
+def _describe_migration(
+    container: Container, entry: AssignmentRecord, assignment: Assignment, old: str, new: str
+) -> str:
     if container.upgrade is not None and container.upgrade.manual:
         nodes = {each.node for each in entry.moving.values()}
-        fate = "keeps running" if nodes == {assignment.node} else "is stopped, and the service is down"
-        if nodes == {assignment.node} and server_in(container.image) is POSTGRESQL and compare(old, new) < 0:
+        outcome = "keeps running" if nodes == {assignment.node} else "is stopped, and the service is down"
+        if (
+            nodes == {assignment.node}
+            and database_from_image(container.image) is POSTGRESQL
+            and compare_versions(old, new) < 0
+        ):
             return (
-                f"{old} {fate} until `gitmesh pull --upgrade {assignment.module}` on the node migrates the "
-                "data"
+                f"{old} {outcome} until `gitmesh pull --upgrade {assignment.module}` on the node migrates "
+                "the data"
             )
         if not nodes:
             return (
                 f"the data is not migrated; `fresh` deletes nothing, and version {new} does not start on "
                 f"data from version {old}"
             )
-        return f"{old} {fate} until you migrate the data"
+        return f"{old} {outcome} until you migrate the data"
     return "at the next start, irreversibly"

@@ -10,7 +10,7 @@ import amqp
 from amqp.method_framing import frame_handler
 
 from gitmesh.host.adapters.base import (
-    LIMIT,
+    RESPONSE_TIMEOUT_SECONDS,
     BackendDownError,
     BackendTimeoutError,
     RejectedError,
@@ -21,7 +21,13 @@ from gitmesh.trust.secret import Secret
 
 
 def sign_in(
-    address: str, port: int, login: str, secret: Secret, vhost: str, *, limit: float = LIMIT
+    address: str,
+    port: int,
+    login: str,
+    secret: Secret,
+    vhost: str,
+    *,
+    limit: float = RESPONSE_TIMEOUT_SECONDS,
 ) -> amqp.Connection:
     """Return a connection to `vhost` as `login`, which the caller must close.
 
@@ -51,15 +57,17 @@ def sign_in(
         connection.connect()
     except amqp.AMQPError as error:
         reply = redact((secret,), str(error.reply_text))
-        failure = (SessionLimitError if _FULL.search(reply) else RejectedError)(f"{login}: {reply}")
+        failure = (SessionLimitError if _CONNECTION_LIMIT.search(reply) else RejectedError)(
+            f"{login}: {reply}"
+        )
     except TimeoutError:
         failure = (
             BackendTimeoutError("the broker did not respond in time")
             if taken
-            else BackendDownError(_UNREACHED)
+            else BackendDownError(_UNREACHABLE)
         )
     except OSError:
-        failure = BackendDownError("the connection to the broker was lost" if taken else _UNREACHED)
+        failure = BackendDownError("the connection to the broker was lost" if taken else _UNREACHABLE)
     except Exception:  # a non-AMQP server can cause any exception
         failure = RejectedError(f"{login}: the server is not an AMQP broker")
     else:
@@ -68,8 +76,8 @@ def sign_in(
     raise failure
 
 
-_UNREACHED = "the broker is unreachable"
-_FULL = re.compile(r"connection limit \([1-9]")
+_UNREACHABLE = "the broker is unreachable"
+_CONNECTION_LIMIT = re.compile(r"connection limit \([1-9]")
 """The error for a full virtual host, user or broker, which is sent only after authentication.
 
 A limit of 0 does not match, because it denies access permanently.

@@ -26,7 +26,7 @@ IDENTITY = re.compile(r"[a-z][a-z0-9_]{0,17}", re.ASCII)
 ADMIN_SOCKET = "admin.sock"
 """The backend's socket, in the directory that the provisioner's `at` specifies."""
 
-LIMIT = 30.0
+RESPONSE_TIMEOUT_SECONDS = 30.0
 """The timeout for one server response. Creating a database is the slowest request."""
 
 Answers = Mapping[str, Json]
@@ -219,7 +219,7 @@ class Adapter(Protocol):
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Disable the login in `slot`, keeping all data that it used or created (D5).
 
-        `at_once` closes its sessions. Otherwise they continue if the backend allows it, and the login is
+        `cut_off` closes its sessions. Otherwise they continue if the backend allows it, and the login is
         `lingering` until they end.
         """
         ...
@@ -292,7 +292,7 @@ class ServerAdapter(ABC):
 
     rotation: Rotation = "two"
 
-    def __init__(self, limit: float = LIMIT) -> None:
+    def __init__(self, limit: float = RESPONSE_TIMEOUT_SECONDS) -> None:
         self._limit = limit
 
     @abstractmethod
@@ -323,14 +323,14 @@ def server_address(adapter: str, backend: Backend) -> tuple[str, int]:
     return backend.address, backend.port
 
 
-def administrator(adapter: str, backend: Backend) -> tuple[str, Secret]:
+def admin_credentials(adapter: str, backend: Backend) -> tuple[str, Secret]:
     """Return the administrator's login and password, or raise `RejectedError` if either is unset."""
     if backend.login is None or backend.admin is None:
         raise RejectedError(f"the adapter {adapter} needs `login:` and `admin:`")
     return backend.login, backend.admin
 
 
-def own_login(server: str, consumer: Consumer, credential: Credential) -> str:
+def checked_login(server: str, consumer: Consumer, credential: Credential) -> str:
     """Return the credential's login, or raise `RejectedError` if the module adds a prefix or suffix."""
     login = login_of(consumer, credential.slot)
     if credential.login != login:
@@ -351,10 +351,10 @@ def parse_login(name: str) -> Login | None:
     return Login(name[:-2], slot) if name.endswith(f"_{slot}") else None
 
 
-def foreign_user(consumer: Consumer, login: str, removal: str) -> RejectedError:
+def foreign_user_error(consumer: Consumer, login: str, removal: str) -> RejectedError:
     """Return the error for an unmanaged user named `login`. `removal` is the command that deletes users."""
-    there = f"the user {login} already exists and is not a login of {consumer.as_}"
-    return RejectedError(f"{there}; if the user is no longer needed, run: {removal} {login}")
+    problem = f"the user {login} already exists and is not a login of {consumer.as_}"
+    return RejectedError(f"{problem}; if the user is no longer needed, run: {removal} {login}")
 
 
 def redact(secrets: tuple[Secret | None, ...], text: str) -> str:

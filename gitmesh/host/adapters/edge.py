@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 from cryptography import x509
 
-from gitmesh.core.model.hostname import canonical
+from gitmesh.core.model.hostname import canonical_hostname
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.fsops import RootDir
@@ -36,26 +36,26 @@ from gitmesh.host.adapters.base import (
     server_address,
 )
 from gitmesh.host.adapters.edge_routes import (
-    DELAY,
+    STREAM_CLOSE_DELAY,
     Routes,
     https_port,
-    owners,
+    route_owners,
     with_routes,
     without_delay,
 )
 from gitmesh.host.adapters.http_api import request_json
 from gitmesh.trust.secret import Secret
 
-LIMIT = 30.0
+RESPONSE_TIMEOUT_SECONDS = 30.0
 """Caddy responds only once the new configuration is running."""
 
 _T = TypeVar("_T")
 _TRIES = 5
 """The number of attempts after a concurrent configuration change or a dropped connection."""
-_CHANGED = 412
+_PRECONDITION_FAILED = 412
 """The HTTP status for a configuration that changed since it was read."""
-_STREAMS_LAST = "24h"
-_UNREADABLE = re.compile(r"(\S+): caching certificate")
+_STREAM_GRACE_PERIOD = "24h"
+_UNREADABLE_CERTIFICATE = re.compile(r"(\S+): caching certificate")
 _UPSTREAM = re.compile(r"([a-z0-9.-]+):([0-9]{1,5})", re.ASCII)
 _NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", re.ASCII)
 
@@ -76,12 +76,12 @@ class CaddyEdge:
 
     rotation: Rotation = "two"
 
-    def __init__(self, limit: float = LIMIT) -> None:
+    def __init__(self, limit: float = RESPONSE_TIMEOUT_SECONDS) -> None:
         self._limit = limit
 
     def inventory(self, backend: Backend) -> Inventory:
         """Return the identities that have a route."""
-        return Inventory(resources=owners(self._look(backend)[0]))
+        return Inventory(resources=route_owners(self._read_config(backend)[0]))
 
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
@@ -90,37 +90,37 @@ class CaddyEdge:
         routes = {}
         for each in consumers:
             with suppress(RejectedError):  # `ensure` reports the reason
-                routes[each.as_] = route_of(backend, each)
-        others = owners(self._look(backend)[0]) - {each.as_ for each in consumers}.union(beside)
-        port = self._change(backend, routes, others)
+                routes[each.as_] = build_route(backend, each)
+        others = route_owners(self._read_config(backend)[0]) - {each.as_ for each in consumers}.union(beside)
+        port = self._update_routes(backend, routes, others)
         done = []
         for each in consumers:
             if each.as_ in routes:
                 with suppress(RejectedError, NotReadyError):
-                    self._visit(backend, port, each)
+                    self._check_certificate(backend, port, each)
                     done.append(each.as_)
         return done
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or update the consumer's route. It has no answers: the mesh derives every field."""
-        route = route_of(backend, consumer)
-        is_new = consumer.as_ not in owners(self._look(backend)[0])
-        self._change(backend, {consumer.as_: route}, ())
+        route = build_route(backend, consumer)
+        is_new = consumer.as_ not in route_owners(self._read_config(backend)[0])
+        self._update_routes(backend, {consumer.as_: route}, ())
         return EnsureResult(made=is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
         """Check that Caddy has the consumer's route and serves a certificate for its name."""
-        config, _ = self._look(backend)
-        if with_routes(config, {consumer.as_: route_of(backend, consumer)}) != config:
+        config, _ = self._read_config(backend)
+        if with_routes(config, {consumer.as_: build_route(backend, consumer)}) != config:
             raise RejectedError(f"{consumer.to}: Caddy has no such route")
-        self._visit(backend, https_port(config), consumer)
+        self._check_certificate(backend, https_port(config), consumer)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Do nothing: a route has no credential."""
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
         """Delete the consumer's route, which leaves no orphan."""
-        self._change(backend, {}, [consumer.as_])
+        self._update_routes(backend, {}, [consumer.as_])
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Delete the consumer's route."""
@@ -132,60 +132,62 @@ class CaddyEdge:
 
     # --- Caddy's configuration -------------------------------------------------------------------------
 
-    def _change(self, backend: Backend, routes: Routes, gone: Collection[str]) -> int:
+    def _update_routes(self, backend: Backend, routes: Routes, removed: Collection[str]) -> int:
         """Set `routes` and delete those of `removed` in at most one reload. Return Caddy's HTTPS port."""
         for _ in range(_TRIES):
-            config, mark = self._look(backend)
-            if with_routes(config, routes, gone) == config:
+            config, etag = self._read_config(backend)
+            if with_routes(config, routes, removed) == config:
                 return https_port(config)
-            status, why = self._load(backend, with_routes(config, routes, gone, anew=True), mark)
-            if DELAY in why:
+            status, message = self._write_config(
+                backend, with_routes(config, routes, removed, rewrite=True), etag
+            )
+            if STREAM_CLOSE_DELAY in message:
                 older = {owner: without_delay(each) for owner, each in routes.items()}
-                status, why = self._load(backend, with_routes(config, older, gone, anew=True), mark)
+                status, message = self._write_config(
+                    backend, with_routes(config, older, removed, rewrite=True), etag
+                )
             if status < 400:
                 return https_port(config)
-            if status != _CHANGED:
-                raise RejectedError(f"Caddy returned an error: {why}{_way_out(why)}")
+            if status != _PRECONDITION_FAILED:
+                raise RejectedError(f"Caddy returned an error: {message}{_fix_hint(message)}")
         raise RejectedError("another client keeps changing Caddy's configuration")
 
-    def _look(self, backend: Backend) -> tuple[Any, str]:
+    def _read_config(self, backend: Backend) -> tuple[Any, str]:
         """Return Caddy's configuration and its ETag."""
-        status, config, mark = self._ask(backend, "GET")
+        status, config, etag = self._request(backend, "GET")
         if status >= 400:
-            raise RejectedError(f"Caddy returned an error: {_why(config) or status}")
-        return config, mark
+            raise RejectedError(f"Caddy returned an error: {_error_message(config) or status}")
+        return config, etag
 
-    def _load(self, backend: Backend, config: Json, mark: str) -> tuple[int, str]:
+    def _write_config(self, backend: Backend, config: Json, etag: str) -> tuple[int, str]:
         """Load `config` if `etag` is still current, and return the HTTP status and error message."""
-        status, body, _ = self._ask(backend, "POST", config, mark)
-        return status, _why(body) or (str(status) if status >= 400 else "")
+        status, body, _ = self._request(backend, "POST", config, etag)
+        return status, _error_message(body) or (str(status) if status >= 400 else "")
 
-    def _ask(
-        self, backend: Backend, method: str, config: Json = None, mark: str = ""
+    def _request(
+        self, backend: Backend, method: str, config: Json = None, etag: str = ""
     ) -> tuple[int, Any, str]:
         """Call Caddy's configuration API, and return (status, JSON body, ETag)."""
 
         def once() -> tuple[int, Any, str]:
             with _api_address(backend) as at:
-                return request_json(
-                    "Caddy", at, method, "/config/", config, unless_changed=mark, limit=self._limit
-                )
+                return request_json("Caddy", at, method, "/config/", config, if_match=etag, limit=self._limit)
 
         return _retry(once, BackendDownError)
 
-    def _visit(self, backend: Backend, port: int, consumer: Consumer) -> None:
+    def _check_certificate(self, backend: Backend, port: int, consumer: Consumer) -> None:
         """Check through a TLS handshake that Caddy serves a current certificate for the consumer."""
-        name, port = canonical(str(consumer.asks["name"])), backend.ports.get(port, port)
+        name, port = canonical_hostname(str(consumer.asks["name"])), backend.ports.get(port, port)
 
         def certificate() -> x509.Certificate:
             with (
                 socket.create_connection((backend.address or "127.0.0.1", port), self._limit) as plain,
-                _VISITOR.wrap_socket(plain, server_hostname=name) as visit,
+                _TLS_CONTEXT.wrap_socket(plain, server_hostname=name) as visit,
             ):
                 return x509.load_der_x509_certificate(visit.getpeercert(binary_form=True) or b"")
 
         try:
-            shown = _retry(certificate, ConnectionResetError)
+            served = _retry(certificate, ConnectionResetError)
         except (ssl.SSLError, ValueError):
             raise NotReadyError(f"the certificate of {name}") from None
         except OSError:
@@ -193,15 +195,15 @@ class CaddyEdge:
                 f"{consumer.to}: no server accepts HTTPS connections on port {port} of this machine"
             ) from None
         # Caddy keeps serving a certificate that it failed to renew.
-        if shown.not_valid_after_utc < datetime.now(UTC):
-            ended = f"{shown.not_valid_after_utc:%Y-%m-%d}"
+        if served.not_valid_after_utc < datetime.now(UTC):
+            ended = f"{served.not_valid_after_utc:%Y-%m-%d}"
             raise NotReadyError(f"the certificate of {name} to be renewed (expired on {ended})")
         # A certificate file of an unmanaged catch-all site may be served instead.
-        if not _is_for(shown, name):
+        if not _covers_name(served, name):
             raise NotReadyError(f"the certificate of {name} (Caddy serves a certificate for another name)")
 
 
-def _is_for(certificate: x509.Certificate, name: str) -> bool:
+def _covers_name(certificate: x509.Certificate, name: str) -> bool:
     """Return whether the certificate covers `name`, exactly or through a wildcard."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -210,10 +212,10 @@ def _is_for(certificate: x509.Certificate, name: str) -> bool:
     return any(str(each.value).lower() in (name, f"*.{name.partition('.')[2]}") for each in names)
 
 
-def _retry(attempt: Callable[[], _T], hung_up: type[Exception]) -> _T:
+def _retry(attempt: Callable[[], _T], retry_on: type[Exception]) -> _T:
     """Call `attempt`, retrying on `retry_on`, because Caddy drops connections during a reload."""
     for _ in range(_TRIES):
-        with suppress(hung_up):
+        with suppress(retry_on):
             return attempt()
     return attempt()
 
@@ -239,25 +241,25 @@ def _api_address(backend: Backend) -> Iterator[tuple[str, int] | str]:
         yield address
 
 
-def _visitor() -> ssl.SSLContext:
+def _unverified_tls_context() -> ssl.SSLContext:
     """Return a TLS context that accepts any issuer, because trust is the decision of a site's clients."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
 
 
-_VISITOR = _visitor()
+_TLS_CONTEXT = _unverified_tls_context()
 
 
-def _why(body: Any) -> str:
+def _error_message(body: Any) -> str:
     """Return the error in a Caddy response, or "" if there is none."""
     # The cause comes last, after context that may list every site.
     return str(body["error"])[-300:] if isinstance(body, dict) and "error" in body else ""
 
 
-def _way_out(why: str) -> str:
+def _fix_hint(message: str) -> str:
     """Return a suffix with the fix for a known Caddy error, or ""."""
-    if found := _UNREADABLE.search(why):
+    if found := _UNREADABLE_CERTIFICATE.search(message):
         return (
             f"; to get a new certificate, remove the folder {found[1]} under caddy/certificates in Caddy's "
             "data directory"
@@ -265,13 +267,13 @@ def _way_out(why: str) -> str:
     return ""
 
 
-def route_of(backend: Backend, consumer: Consumer) -> dict[str, Json]:
+def build_route(backend: Backend, consumer: Consumer) -> dict[str, Json]:
     """Return the consumer's route in Caddy's format, without an ID. Raises `RejectedError`.
 
     The route must point to the consumer's own node. Otherwise a module could expose any port that Caddy
     reaches, including the admin API.
     """
-    name, upstream = canonical(str(consumer.asks.get("name", ""))), consumer.asks.get("upstream")
+    name, upstream = canonical_hostname(str(consumer.asks.get("name", ""))), consumer.asks.get("upstream")
     found = _UPSTREAM.fullmatch(upstream) if isinstance(upstream, str) else None
     if found is None or not _NAME.fullmatch(name):
         raise RejectedError(
@@ -290,6 +292,6 @@ def route_of(backend: Backend, consumer: Consumer) -> dict[str, Json]:
         "handler": "reverse_proxy",
         "upstreams": [{"dial": f"{at}:{port}"}],
         **_TRANSPORTS[scheme],
-        DELAY: _STREAMS_LAST,
+        STREAM_CLOSE_DELAY: _STREAM_GRACE_PERIOD,
     }
     return {"match": [{"host": [name]}], "handle": [proxy], "terminal": True}

@@ -16,47 +16,49 @@ from gitmesh.core.model.mesh import Json
 Routes = Mapping[str, Mapping[str, Json]]
 """Routes without IDs, by consumer identity."""
 
-_MARK = "gitmesh-"
-OWN = "gitmesh"
+_ID_PREFIX = "gitmesh-"
+OWN_SERVER = "gitmesh"
 """The server that is added if no server listens on all addresses."""
-DELAY = "stream_close_delay"
+STREAM_CLOSE_DELAY = "stream_close_delay"
 """The setting for how long streams survive a reload, supported since Caddy 2.7."""
 
 
-def owners(config: Any) -> frozenset[str]:
+def route_owners(config: Any) -> frozenset[str]:
     """Return the identities that have a managed route."""
-    found = (_owner(each) for server in _servers(config).values() for each in server.get("routes") or ())
+    found = (
+        _route_owner(each) for server in _servers(config).values() for each in server.get("routes") or ()
+    )
     return frozenset(each for each in found if each)
 
 
 def https_port(config: Any) -> int:
     """Return the port on which Caddy accepts HTTPS."""
-    return int(_below(config, "apps", "http").get("https_port", 443))
+    return int(_nested_object(config, "apps", "http").get("https_port", 443))
 
 
-def with_routes(config: Any, routes: Routes, gone: Collection[str] = (), *, anew: bool = False) -> Any:
+def with_routes(config: Any, routes: Routes, removed: Collection[str] = (), *, rewrite: bool = False) -> Any:
     """Return a copy of `config` with `routes` and without the routes of the `removed` identities.
 
     An existing route that differs only in `STREAM_CLOSE_DELAY` is kept unless `rewrite` is set.
     """
     config = copy.deepcopy(config)
     port = https_port(config)
-    hosts = {name: [*_hosts(each, port)] for name, each in _servers(config).items()}
-    whole = next((name for name, at in hosts.items() if any(map(_is_everywhere, at))), None)
-    if whole is None and routes:
+    hosts = {name: [*_listen_addresses(each, port)] for name, each in _servers(config).items()}
+    main_server = next((name for name, at in hosts.items() if any(map(_is_wildcard_address, at))), None)
+    if main_server is None and routes:
         server: dict[str, Json] = {"listen": [f":{port}"]}
         if any(hosts.values()):
             # Before 2.7, Caddy cannot serve HTTP/3 on both the wildcard and a specific address.
             server["protocols"] = ["h1", "h2"]
-        whole, hosts[OWN] = OWN, [""]
+        main_server, hosts[OWN_SERVER] = OWN_SERVER, [""]
         config = _with_server(config, server)
     for name, found in _servers(config).items():
-        beside = "" if name == whole else f".{name}"  # IDs must be unique
+        suffix = "" if name == main_server else f".{name}"  # IDs must be unique
         reached = not all(map(_is_loopback, hosts[name]))
-        ids = {owner: f"{_MARK}{owner}{beside}" for owner in routes if reached}
+        ids = {owner: f"{_ID_PREFIX}{owner}{suffix}" for owner in routes if reached}
         before = found.get("routes") or []
-        here = {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}
-        after = [*_placed(before, here, {*routes, *gone}, anew=anew)]
+        desired = {id_: {"@id": id_, **routes[owner]} for owner, id_ in ids.items()}
+        after = [*_merge_routes(before, desired, {*routes, *removed}, rewrite=rewrite)]
         if after != before:
             found["routes"] = after
     return config
@@ -66,34 +68,34 @@ def without_delay(route: Mapping[str, Json]) -> dict[str, Any]:
     """Return a copy of `route` without `STREAM_CLOSE_DELAY`, for Caddy before 2.7."""
     bare: dict[str, Any] = copy.deepcopy(dict(route))
     for each in bare.get("handle") or ():
-        each.pop(DELAY, None)
+        each.pop(STREAM_CLOSE_DELAY, None)
     return bare
 
 
-def _placed(
-    before: list[Any], here: Mapping[str, Mapping[str, Json]], ours: Collection[str], *, anew: bool
+def _merge_routes(
+    before: list[Any], desired: Mapping[str, Mapping[str, Json]], ours: Collection[str], *, rewrite: bool
 ) -> Iterator[Any]:
     """Yield a server's updated routes. New routes come first, so no catch-all site hides them."""
-    there = {each.get("@id") for each in before}
-    yield from (route for id_, route in here.items() if id_ not in there)
+    existing_ids = {each.get("@id") for each in before}
+    yield from (route for id_, route in desired.items() if id_ not in existing_ids)
     for each in before:
-        wanted = here.get(each.get("@id"))
+        wanted = desired.get(each.get("@id"))
         if wanted is not None:
-            yield wanted if anew or without_delay(each) != without_delay(wanted) else each
-        elif _owner(each) not in ours:
+            yield wanted if rewrite or without_delay(each) != without_delay(wanted) else each
+        elif _route_owner(each) not in ours:
             yield each
 
 
-def _owner(route: Mapping[str, Any]) -> str:
+def _route_owner(route: Mapping[str, Any]) -> str:
     """Return the identity that owns a route, or "" for an unmanaged route."""
     id_ = str(route.get("@id", ""))
-    return id_.removeprefix(_MARK).partition(".")[0] if id_.startswith(_MARK) else ""
+    return id_.removeprefix(_ID_PREFIX).partition(".")[0] if id_.startswith(_ID_PREFIX) else ""
 
 
 # --- servers -------------------------------------------------------------------------------------------
 
 
-def _hosts(server: Mapping[str, Any], port: int) -> Iterator[str]:
+def _listen_addresses(server: Mapping[str, Any], port: int) -> Iterator[str]:
     """Yield the addresses at which a server listens on `port`."""
     for each in server.get("listen") or ():
         network, _, address = str(each).rpartition("/")
@@ -102,7 +104,7 @@ def _hosts(server: Mapping[str, Any], port: int) -> Iterator[str]:
             yield host.strip("[]")
 
 
-def _is_everywhere(host: str) -> bool:
+def _is_wildcard_address(host: str) -> bool:
     return host in ("", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
 
 
@@ -114,10 +116,10 @@ def _is_loopback(host: str) -> bool:
 
 
 def _servers(config: Any) -> dict[str, Any]:
-    return _below(config, "apps", "http", "servers")
+    return _nested_object(config, "apps", "http", "servers")
 
 
-def _below(config: Any, *path: str) -> dict[str, Any]:
+def _nested_object(config: Any, *path: str) -> dict[str, Any]:
     for name in path:
         config = (config or {}).get(name)
     return config or {}
@@ -128,5 +130,5 @@ def _with_server(config: Any, server: Mapping[str, Json]) -> Any:
     config = inner = config or {}
     for name in ("apps", "http", "servers"):
         inner[name] = inner = inner.get(name) or {}
-    inner[OWN] = server
+    inner[OWN_SERVER] = server
     return config

@@ -42,31 +42,35 @@ from gitmesh.host.adapters.hangs import hung_containers
 from gitmesh.host.runtimes.container_exec import ContainerShell, NotRunningError
 from gitmesh.trust.secret import Secret
 
-LIMIT = 60.0
-AFTER_A_HANG = 10.0
+CALL_TIMEOUT_SECONDS = 60.0
+TIMEOUT_AFTER_HANG_SECONDS = 10.0
 """The timeout once another container's program hung in this pull. After two hangs, no program is called."""
-AGAIN = 900
+HANG_RETRY_SECONDS = 900
 """The delay before a hung call is retried, so that not every pull waits for the timeout."""
-REPEAT = 86400
+REPEAT_SECONDS = 86400
 """The interval for revoking a credential again, as a database can be restored while its service runs."""
-NOT_READY = 75
+EXIT_NOT_READY = 75
 """EX_TEMPFAIL from sysexits.h: the program's server cannot respond yet."""
-LOST = 66
+EXIT_RESOURCE_GONE = 66
 """EX_NOINPUT: the consumer's resource no longer exists."""
-LOCKED_OUT = 77
+EXIT_LOCKED_OUT = 77
 """EX_NOPERM: the server rejects the administrator's secret."""
 
-_LONGEST = 1 << 16
+_MAX_ANSWER_BYTES = 1 << 16
 _HUNG = "the provisioner program timed out"
 _NO_TIME = "this pull has no time left to run the provisioner program"
-_SHOWN = 200
-_DEEPEST = 8
+_MAX_MESSAGE_CHARS = 200
+_MAX_CLEANUP_DEPTH = 8
 """A limit on cleanup after a call, because the container can nest directories arbitrarily."""
-_PODMANS_OWN = 125
-_ERRORS = {NOT_READY: BackendDownError, _PODMANS_OWN: BackendDownError, LOCKED_OUT: AdministratorError}
+_EXIT_PODMAN_FAILED = 125
+_ERRORS = {
+    EXIT_NOT_READY: BackendDownError,
+    _EXIT_PODMAN_FAILED: BackendDownError,
+    EXIT_LOCKED_OUT: AdministratorError,
+}
 """The error for each exit status that is not a plain rejection."""
 
-_Given = Mapping[str, str | Secret]
+_Inputs = Mapping[str, str | Secret]
 
 
 class Exec:
@@ -78,7 +82,7 @@ class Exec:
 
     rotation: Rotation = "two"
 
-    def __init__(self, limit: float = LIMIT, *, once: bool = False) -> None:
+    def __init__(self, limit: float = CALL_TIMEOUT_SECONDS, *, once: bool = False) -> None:
         self._limit = limit
         self._once = once
 
@@ -97,18 +101,20 @@ class Exec:
         """
         first = backend.options.get("first")
         if isinstance(first, str) and backend.admin is not None:
-            self._call(backend, "apply", _administrator(backend, backend.admin, Secret(first)))
+            self._call_program(backend, "apply", _admin_inputs(backend, backend.admin, Secret(first)))
         try:
-            known = _given(backend, replace(consumer, begins=False), credential)
-            return EnsureResult(self._call(backend, "ensure", known))
+            known = _consumer_inputs(backend, replace(consumer, begins=False), credential)
+            return EnsureResult(self._call_program(backend, "ensure", known))
         except ResourceGoneError:
             if not consumer.begins:
                 raise
-        return EnsureResult(self._call(backend, "ensure", _given(backend, consumer, credential)), made=True)
+        return EnsureResult(
+            self._call_program(backend, "ensure", _consumer_inputs(backend, consumer, credential)), made=True
+        )
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
         """Run the program's `confirm` verb."""
-        self._call(backend, "confirm", _given(backend, consumer, credential))
+        self._call_program(backend, "confirm", _consumer_inputs(backend, consumer, credential))
 
     def issue(self, backend: Backend, consumer: Consumer, slot: Slot, login: str) -> IssuedSecret:
         """Run the program's `ensure` verb, and take the issued secret from its answers."""
@@ -122,24 +128,24 @@ class Exec:
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Run the program's `retire` verb for the login in `slot`."""
         gone = Credential(slot, login_of(consumer, slot), Secret(""))
-        self._call(backend, "retire", _given(backend, consumer, gone))
+        self._call_program(backend, "retire", _consumer_inputs(backend, consumer, gone))
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
         """Retire both logins, then run the program's `remove` verb."""
         self.retire(backend, consumer, "a")
         self.retire(backend, consumer, "b")
-        self._call(backend, "remove", _given(backend, consumer, None))
+        self._call_program(backend, "remove", _consumer_inputs(backend, consumer, None))
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Remove the consumer, then run the program's `purge` verb."""
         self.remove(backend, consumer)
-        self._call(backend, "purge", _given(backend, consumer, None))
+        self._call_program(backend, "purge", _consumer_inputs(backend, consumer, None))
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Run the program's `apply` verb to change the administrator's secret to `value`."""
-        self._call(backend, "apply", _administrator(backend, value, backend.admin or Secret("")))
+        self._call_program(backend, "apply", _admin_inputs(backend, value, backend.admin or Secret("")))
 
-    def _call(self, backend: Backend, verb: str, given: _Given) -> Answers:
+    def _call_program(self, backend: Backend, verb: str, inputs: _Inputs) -> Answers:
         container, command = backend.options.get("in"), backend.options.get("command")
         if backend.enter is None:
             raise BackendDownError("this node does not run containers")
@@ -148,11 +154,11 @@ class Exec:
         try:
             with backend.enter(container) as inside:
                 call = _Call(inside, backend.reads_as, self._limit, self._once)
-                return call.run([*map(str, command), verb], given)
-        except NotRunningError as wrong:
-            raise BackendDownError(str(wrong)) from None
-        except OSError as wrong:
-            raise RejectedError(f"{wrong.filename}: {wrong.strerror}") from None
+                return call.run([*map(str, command), verb], inputs)
+        except NotRunningError as error:
+            raise BackendDownError(str(error)) from None
+        except OSError as error:
+            raise RejectedError(f"{error.filename}: {error.strerror}") from None
 
 
 class _Call(Struct, frozen=True):
@@ -163,35 +169,35 @@ class _Call(Struct, frozen=True):
     limit: float
     once: bool
 
-    def run(self, command: list[str], given: _Given) -> Answers:
+    def run(self, command: list[str], inputs: _Inputs) -> Answers:
         """Write `inputs` to files, run `command` on them and return its answers.
 
         Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` and OSError.
         """
         root, folder = self.inside.root, f"{self.inside.memory}/gitmesh-call"
         # The hang is recorded in the container, so a restarted or fixed program is tried immediately.
-        hung = f"{self.inside.memory}/gitmesh-hung.{given.get('as', '')}.{command[-1]}"
-        call = repr((command, given.get("as"), given.get("slot")))
+        hung = f"{self.inside.memory}/gitmesh-hung.{inputs.get('as', '')}.{command[-1]}"
+        call = repr((command, inputs.get("as"), inputs.get("slot")))
         done, hangs = f"{self.inside.memory}/gitmesh-done.{zlib.crc32(call.encode())}", hung_containers()
-        if self.once and _is_younger(root, done, REPEAT):
+        if self.once and _modified_within(root, done, REPEAT_SECONDS):
             return {}
-        if self.inside.command in hangs or _is_younger(root, hung, AGAIN):
+        if self.inside.command in hangs or _modified_within(root, hung, HANG_RETRY_SECONDS):
             raise HungBeforeError(f"{_HUNG}: {command[-1]}")
         if len(hangs) > 1:
             raise BackendDownError(_NO_TIME)
-        limit = min(self.limit, AFTER_A_HANG) if hangs else self.limit
-        _clear(root, folder)  # left by an interrupted call
+        limit = min(self.limit, TIMEOUT_AFTER_HANG_SECONDS) if hangs else self.limit
+        _remove_tree(root, folder)  # left by an interrupted call
         try:
             root.make_directory(folder, 0o700, self.owner)
             root.make_directory(f"{folder}/answer", 0o700, self.owner)
-            for name, value in given.items():
+            for name, value in inputs.items():
                 content = value.reveal() if isinstance(value, Secret) else value.encode()
                 root.write(f"{folder}/{name}", content, 0o600, self.owner)
-            secrets = tuple(each for each in given.values() if isinstance(each, Secret))
-            self._start([*command, folder], secrets, limit)
+            secrets = tuple(each for each in inputs.values() if isinstance(each, Secret))
+            self._run_process([*command, folder], secrets, limit)
             if self.once:
                 root.write(done, b"")
-            return _answers(root, folder)
+            return _read_answers(root, folder)
         except BackendTimeoutError:
             hangs.add(self.inside.command)
             if limit < self.limit:
@@ -199,13 +205,13 @@ class _Call(Struct, frozen=True):
             root.write(hung, b"")
             raise
         finally:
-            _clear(root, folder)
+            _remove_tree(root, folder)
 
-    def _start(self, command: list[str], secrets: tuple[Secret, ...], limit: float) -> None:
+    def _run_process(self, command: list[str], secrets: tuple[Secret, ...], limit: float) -> None:
         """Run `command` in the container, and raise an adapter error for a timeout or failure."""
         verb = command[-2]
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 [*self.inside.command, *command],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -216,47 +222,47 @@ class _Call(Struct, frozen=True):
         except subprocess.TimeoutExpired:
             subprocess.run(self.inside.end, check=False)
             raise BackendTimeoutError(f"{_HUNG}: {verb}") from None
-        if done.returncode:
-            detail = _last_line(redact(secrets, done.stderr.decode(errors="replace")))
-            if verb == "ensure" and done.returncode == LOST:
+        if result.returncode:
+            detail = _last_line(redact(secrets, result.stderr.decode(errors="replace")))
+            if verb == "ensure" and result.returncode == EXIT_RESOURCE_GONE:
                 raise ResourceGoneError(detail or "a resource")
-            why = f"{verb} exited with status {done.returncode}" + (f": {detail}" if detail else "")
-            raise _ERRORS.get(done.returncode, RejectedError)(why)
+            why = f"{verb} exited with status {result.returncode}" + (f": {detail}" if detail else "")
+            raise _ERRORS.get(result.returncode, RejectedError)(why)
 
 
-def _is_younger(root: RootDir, path: str, seconds: int) -> bool:
+def _modified_within(root: RootDir, path: str, seconds: int) -> bool:
     found = root.stat(path)
     return found is not None and 0 <= time.time() - found.st_mtime < seconds
 
 
-def _given(backend: Backend, consumer: Consumer, credential: Credential | None) -> _Given:
+def _consumer_inputs(backend: Backend, consumer: Consumer, credential: Credential | None) -> _Inputs:
     """Return the input files for a call about a consumer, by name. An unset value is an empty file."""
-    given: dict[str, str | Secret] = {"as": consumer.as_, "slot": "", "login": "", "secret": ""}
+    inputs: dict[str, str | Secret] = {"as": consumer.as_, "slot": "", "login": "", "secret": ""}
     if credential is not None:
-        given |= {"slot": credential.slot, "login": credential.login, "secret": credential.secret}
-    given["begins"] = "yes" if consumer.begins else "no"
-    given |= {f"asks/{name}": _text(value) for name, value in consumer.asks.items()}
-    given |= {f"answered/{name}": _text(value) for name, value in consumer.answered.items()}
-    given |= {f"serves/{name}": text for name, text in consumer.serves.items()}
+        inputs |= {"slot": credential.slot, "login": credential.login, "secret": credential.secret}
+    inputs["begins"] = "yes" if consumer.begins else "no"
+    inputs |= {f"asks/{name}": _as_text(value) for name, value in consumer.asks.items()}
+    inputs |= {f"answered/{name}": _as_text(value) for name, value in consumer.answered.items()}
+    inputs |= {f"serves/{name}": text for name, text in consumer.serves.items()}
     if backend.admin is not None:
-        given |= _administrator(backend, backend.admin, Secret(""))
-    return given
+        inputs |= _admin_inputs(backend, backend.admin, Secret(""))
+    return inputs
 
 
-def _administrator(backend: Backend, value: Secret, previous: Secret) -> _Given:
+def _admin_inputs(backend: Backend, value: Secret, previous: Secret) -> _Inputs:
     return {"admin/login": backend.login or "", "admin/value": value, "admin/previous": previous}
 
 
-def _text(value: Json) -> str:
+def _as_text(value: Json) -> str:
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
 
 
-def _answers(root: RootDir, folder: str) -> Answers:
+def _read_answers(root: RootDir, folder: str) -> Answers:
     """Return the fields in `answer/`: `<field>` holds text, and `<field>.json` any other value."""
     answers: dict[str, Json] = {}
     for name in root.entries(f"{folder}/answer"):
         try:
-            text = root.read(f"{folder}/answer/{name}", _LONGEST).decode().removesuffix("\n")
+            text = root.read(f"{folder}/answer/{name}", _MAX_ANSWER_BYTES).decode().removesuffix("\n")
             answers[name.removesuffix(".json")] = json.loads(text) if name.endswith(".json") else text
         except (ValueError, RecursionError):
             raise RejectedError(
@@ -265,14 +271,14 @@ def _answers(root: RootDir, folder: str) -> Answers:
     return answers
 
 
-def _clear(root: RootDir, path: str, depth: int = 0) -> None:
+def _remove_tree(root: RootDir, path: str, depth: int = 0) -> None:
     """Remove a directory recursively, failing if it is nested deeper than `_MAX_CLEANUP_DEPTH`."""
     found = root.stat(path)
     if found is None:
         return
-    if stat.S_ISDIR(found.st_mode) and depth < _DEEPEST:
+    if stat.S_ISDIR(found.st_mode) and depth < _MAX_CLEANUP_DEPTH:
         for name in root.entries(path):
-            _clear(root, f"{path}/{name}", depth + 1)
+            _remove_tree(root, f"{path}/{name}", depth + 1)
         root.remove_directory(path)
     else:
         root.remove(path)
@@ -281,4 +287,4 @@ def _clear(root: RootDir, path: str, depth: int = 0) -> None:
 def _last_line(text: str) -> str:
     """Return the last line of `text`, truncated and without control characters."""
     lines = text.strip().splitlines()
-    return "".join(each for each in lines[-1] if each.isprintable())[:_SHOWN] if lines else ""
+    return "".join(each for each in lines[-1] if each.isprintable())[:_MAX_MESSAGE_CHARS] if lines else ""

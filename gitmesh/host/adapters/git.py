@@ -27,7 +27,7 @@ PUSH_LIMIT, VAULT_LIMIT = "16m", "256m"
 
 _NODE = re.compile(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _PATH = re.compile(r"(/[A-Za-z0-9_+][A-Za-z0-9._+-]*)+", re.ASCII)
-_LIMIT = 16 << 20
+_MAX_KEYS_FILE_BYTES = 16 << 20
 
 
 def grant(root: RootDir, repo: str, accounts: AccountsSpec, hook: bytes) -> bool:
@@ -37,14 +37,14 @@ def grant(root: RootDir, repo: str, accounts: AccountsSpec, hook: bytes) -> bool
     cannot give a node's key more access. Raises `RejectedError` and OSError.
     """
     lines = [account_line(repo, node, account) for node, account in sorted(accounts.nodes.items())]
-    _check_keys(accounts)
+    _check_keys_unique(accounts)
     if not root.exists(f"{repo}/HEAD"):
         raise RejectedError(
             f"there is no bare repository at {repo}; create it with: git init --bare --object-format=sha1 "
             f"{repo}"
         )
-    changed = _put_hook(root, f"{repo}/{HOOKS}/pre-receive", hook)
-    return _put_lines(root, accounts.keys, lines) or changed
+    changed = _install_hook(root, f"{repo}/{HOOKS}/pre-receive", hook)
+    return _update_authorized_keys(root, accounts.keys, lines) or changed
 
 
 def account_line(repo: str, node: str, account: AccountSpec) -> str:
@@ -60,19 +60,19 @@ def account_line(repo: str, node: str, account: AccountSpec) -> str:
     limit = VAULT_LIMIT if account.vault else PUSH_LIMIT
     settings = f"-c core.hooksPath={hooks} -c receive.fsckObjects=true -c receive.maxInputSize={limit}"
     settings += f" {AS_RECEIVER}"
-    named = f"GITMESH_NODE={node}" + " GITMESH_VAULT=1" * account.vault
+    environment = f"GITMESH_NODE={node}" + " GITMESH_VAULT=1" * account.vault
     command = (
         # Protocol 2 sends a node only its own refs. Force it, because sshd may not pass GIT_PROTOCOL.
         f"case ${{SSH_ORIGINAL_COMMAND%% *}} in "
         f"git-upload-pack) exec env GIT_PROTOCOL=version=2 git upload-pack --strict {repo} ;; "
         f"git-receive-pack) test -x {hooks}/pre-receive && "
-        f"exec env {named} git {settings} receive-pack {repo} ;; esac; "
+        f"exec env {environment} git {settings} receive-pack {repo} ;; esac; "
         f"echo 'gitmesh: this key opens one git repository, and no shell' >&2; exit 1"
     )
-    return f'restrict,command="{command}" {_key(node, account)} {node}'
+    return f'restrict,command="{command}" {_parse_key(node, account)} {node}'
 
 
-def _key(node: str, account: AccountSpec) -> SshKey:
+def _parse_key(node: str, account: AccountSpec) -> SshKey:
     try:
         key = SshKey.parse(account.key)
     except InvalidKeyError:
@@ -84,16 +84,16 @@ def _key(node: str, account: AccountSpec) -> SshKey:
     return key
 
 
-def _check_keys(accounts: AccountsSpec) -> None:
+def _check_keys_unique(accounts: AccountsSpec) -> None:
     """Raise `RejectedError` if two nodes share a key, which would let one impersonate the other."""
     owners: dict[bytes, str] = {}
     for node, account in sorted(accounts.nodes.items()):
-        first = owners.setdefault(_key(node, account).raw, node)
+        first = owners.setdefault(_parse_key(node, account).raw, node)
         if first != node:
             raise RejectedError(f"{first} and {node} have the same git key; enrol one of them again")
 
 
-def _put_hook(root: RootDir, path: str, hook: bytes) -> bool:
+def _install_hook(root: RootDir, path: str, hook: bytes) -> bool:
     """Write the executable hook if it differs, and return whether it changed."""
     found = root.stat(path)
     if found is not None and stat.S_IMODE(found.st_mode) == 0o755 and root.read(path) == hook:
@@ -102,11 +102,11 @@ def _put_hook(root: RootDir, path: str, hook: bytes) -> bool:
     return True
 
 
-def _put_lines(root: RootDir, folder: str, lines: list[str]) -> bool:
+def _update_authorized_keys(root: RootDir, folder: str, lines: list[str]) -> bool:
     """Write `lines` as gitmesh's block of authorized_keys, and return whether the file changed."""
     file = str(PurePosixPath(folder) / FILE)
-    above, found = root.stat(folder), root.stat(file)
-    if above is None:
+    parent, found = root.stat(folder), root.stat(file)
+    if parent is None:
         raise RejectedError(
             f"the folder {folder} does not exist; create it with mode 0700 for the user that owns the "
             "repository"
@@ -115,13 +115,13 @@ def _put_lines(root: RootDir, folder: str, lines: list[str]) -> bool:
         raise RejectedError(
             f"{file} is not a regular file or has several hard links; replace it with a regular file"
         )
-    before = b"" if found is None else root.read(file, _LIMIT)
+    before = b"" if found is None else root.read(file, _MAX_KEYS_FILE_BYTES)
     content = _with_block(file, before, lines)
     if content == before:
         return False
-    like = found or above
+    owner_source = found or parent
     mode = 0o600 if found is None else (found.st_mode & 0o644) | 0o600
-    if not root.write(file, content, mode, (like.st_uid, like.st_gid)):
+    if not root.write(file, content, mode, (owner_source.st_uid, owner_source.st_gid)):
         raise RejectedError(f"{file} was written, but its owner could not be set; pull as the root user")
     return True
 

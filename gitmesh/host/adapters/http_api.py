@@ -12,7 +12,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.host.adapters.base import BackendDownError, BackendTimeoutError, RejectedError
 from gitmesh.trust.secret import Secret
 
-_LONGEST = 64 << 20
+_MAX_RESPONSE_BYTES = 64 << 20
 """The limit that keeps an untrusted server from exhausting memory."""
 
 
@@ -40,13 +40,13 @@ class _ResponseWithTrailers(HTTPResponse):
 
 def request_json(
     server: str,
-    at: tuple[str, int] | str,
+    address: tuple[str, int] | str,
     method: str,
     path: str,
     value: Json = None,
     *,
-    signed_in: tuple[str, Secret] | None = None,
-    unless_changed: str = "",
+    basic_auth: tuple[str, Secret] | None = None,
+    if_match: str = "",
     limit: float,
 ) -> tuple[int, Any, str]:
     """Send a request to `server`, and return (status, JSON body or None, ETag or "").
@@ -58,15 +58,19 @@ def request_json(
     client frames, whose locals contain the password (S53).
     """
     headers = {"Content-Type": "application/json"}
-    if signed_in is not None:
-        login, secret = signed_in
+    if basic_auth is not None:
+        login, secret = basic_auth
         headers["Authorization"] = f"Basic {b64encode(login.encode() + b':' + secret.reveal()).decode()}"
-    if unless_changed:
-        headers["If-Match"] = unless_changed
-    if isinstance(at, str):
+    if if_match:
+        headers["If-Match"] = if_match
+    if isinstance(address, str):
         # On a socket, Caddy 2.6 accepts only an empty Host, and later versions accept it too.
         headers["Host"] = ""
-    connection = _UnixConnection(at, limit) if isinstance(at, str) else HTTPConnection(*at, timeout=limit)
+    connection = (
+        _UnixConnection(address, limit)
+        if isinstance(address, str)
+        else HTTPConnection(*address, timeout=limit)
+    )
     connection.response_class = _ResponseWithTrailers
     failure: Exception = BackendDownError(f"{server} is unreachable")
     try:
@@ -74,7 +78,7 @@ def request_json(
         failure = BackendDownError(f"the connection to {server} was lost")
         connection.request(method, path, None if value is None else json.dumps(value), headers)
         response = connection.getresponse()
-        content = response.read(_LONGEST)
+        content = response.read(_MAX_RESPONSE_BYTES)
         failure = RejectedError(f"the response is not from the {server} API")
         return (
             response.status,

@@ -26,23 +26,23 @@ from gitmesh.host.adapters.base import (
     RejectedError,
     ResourceGoneError,
     ServerAdapter,
-    administrator,
-    foreign_user,
+    admin_credentials,
+    checked_login,
+    foreign_user_error,
     login_of,
-    own_login,
     require_credential,
     server_address,
 )
-from gitmesh.host.adapters.mariadb_session import MariadbSession, PasswordExpiredError, digest
+from gitmesh.host.adapters.mariadb_session import MariadbSession, PasswordExpiredError, password_hash
 from gitmesh.trust.secret import Secret
 
-_LOCKED = 5.0
+_LOCK_TIMEOUT_SECONDS = 5.0
 """A short timeout, so that one consumer's lock does not delay the other consumers."""
 _NO_LIMIT = 2**64 - 1
-_CLOSED = "IDENTIFIED VIA mysql_native_password USING 'invalid' ACCOUNT LOCK"
-_FOR_GOOD = "PASSWORD EXPIRE NEVER"
+_DISABLED_ACCOUNT = "IDENTIFIED VIA mysql_native_password USING 'invalid' ACCOUNT LOCK"
+_NEVER_EXPIRE = "PASSWORD EXPIRE NEVER"
 """The exemption from the server's password expiry, because the mesh rotates its own passwords."""
-_OWN_DATABASES = frozenset({"information_schema", "mysql", "performance_schema", "sys"})
+_SYSTEM_DATABASES = frozenset({"information_schema", "mysql", "performance_schema", "sys"})
 
 
 class MariaDB(ServerAdapter):
@@ -50,12 +50,12 @@ class MariaDB(ServerAdapter):
 
     def inventory(self, backend: Backend) -> Inventory:
         """Return the managed logins and databases: users `<db>_a` and `<db>_b` with privileges on `<db>`."""
-        with self._administration(backend) as session:
+        with self._admin_session(backend) as session:
             rows = session.run(_LOGINS)
             databases = frozenset(str(row[0]) for row in session.run("SHOW DATABASES"))
-            databases -= _being_loaded(session)
+            databases -= _partly_loaded_databases(session)
             read_only = session.run(_READ_ONLY)
-            remarks = (*_everybodys(session), *_cuts_dumps(session))
+            remarks = (*_public_grant_warnings(session), *_select_limit_warnings(session))
         found = {
             Login(str(login)[:-2], "a" if str(login).endswith("a") else "b"): (bool(locked), bool(busy))
             for login, locked, busy in rows
@@ -76,24 +76,24 @@ class MariaDB(ServerAdapter):
         The other slot's login is created too, locked, because a restored backup may use it as a definer.
         """
         credential = require_credential(consumer, credential)
-        _check(consumer)
-        login = own_login("MariaDB", consumer, credential)
+        _check_identity(consumer)
+        login = checked_login("MariaDB", consumer, credential)
         other = login_of(consumer, "a" if credential.slot == "b" else "b")
-        with self._users(backend) as session:
+        with self._user_admin_session(backend) as session:
             for each in (login, other):
-                _check_own(session, consumer, each)
+                _managed_login_exists(session, consumer, each)
                 # Keep the login locked until it has privileges, in case this call is interrupted.
-                session.set_password(f"CREATE USER IF NOT EXISTS {each} {_CLOSED}")
-                session.run(f"GRANT ALL PRIVILEGES ON {_pattern(consumer)} TO {each}")
-            stored = digest(credential.secret)
+                session.set_password(f"CREATE USER IF NOT EXISTS {each} {_DISABLED_ACCOUNT}")
+                session.run(f"GRANT ALL PRIVILEGES ON {_grant_target(consumer)} TO {each}")
+            stored = password_hash(credential.secret)
             session.set_password(
-                f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK {_FOR_GOOD}", stored
+                f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK {_NEVER_EXPIRE}", stored
             )
             # Query first: `IF NOT EXISTS` would block behind a waiting `ALTER TABLE`.
             is_new = not session.run(
                 "SELECT 1 FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = %s", consumer.as_
             )
-            if not consumer.begins and (is_new or consumer.as_ in _being_loaded(session)):
+            if not consumer.begins and (is_new or consumer.as_ in _partly_loaded_databases(session)):
                 raise ResourceGoneError(f"the database {consumer.as_}")
             if is_new:
                 session.run(f"CREATE DATABASE IF NOT EXISTS `{consumer.as_}` CHARACTER SET utf8mb4")
@@ -107,14 +107,14 @@ class MariaDB(ServerAdapter):
         try:
             session = MariadbSession(address, port, login, secret, consumer.as_, limit=self._limit)
         except RejectedError:
-            self._check_barred(backend, login)
+            self._check_login_restrictions(backend, login)
             raise
         with session:
             granted = [str(row[0]) for row in session.run("SHOW GRANTS")]
-            expires = _expires(session)
+            expires = _password_expires(session)
             definers = _definers(session, consumer)
-        its_own = f"GRANT ALL PRIVILEGES ON {_pattern(consumer)} TO"
-        if not any(each.startswith(its_own) for each in granted):
+        own_grant = f"GRANT ALL PRIVILEGES ON {_grant_target(consumer)} TO"
+        if not any(each.startswith(own_grant) for each in granted):
             raise RejectedError(
                 f"{login} can sign in, but lacks some privileges on the database {consumer.as_}"
             )
@@ -122,26 +122,26 @@ class MariaDB(ServerAdapter):
             raise BrokenResourceError(f"the password of {login} is set to expire")
         for each in granted:
             right, to, _ = each.partition(f" TO `{login}`@")
-            if to and not each.startswith((its_own, "GRANT USAGE ON *.*")):
-                taken = f"REVOKE {right.removeprefix('GRANT ')} FROM {login}"
+            if to and not each.startswith((own_grant, "GRANT USAGE ON *.*")):
+                revoke = f"REVOKE {right.removeprefix('GRANT ')} FROM {login}"
                 raise BrokenResourceError(
-                    f"the consumer has access beyond its own data; revoke it with: {taken}"
+                    f"the consumer has access beyond its own data; revoke it with: {revoke}"
                 )
         if others := definers - {f"{login}@%"}:
             self._check_definers(backend, consumer, others)
 
-    def _check_barred(self, backend: Backend, login: str) -> None:
+    def _check_login_restrictions(self, backend: Backend, login: str) -> None:
         """Raise `RejectedError` if a TLS requirement or connection limit blocks `login`.
 
         The server's own error misleadingly blames the password or too many sessions. The check is skipped if
         the administrator cannot sign in.
         """
         try:
-            with self._administration(backend) as session:
-                bars = session.run(_BARS, login)
+            with self._admin_session(backend) as session:
+                restrictions = session.run(_RESTRICTIONS, login)
         except RejectedError:
             return
-        for needs_tls, has_no_room in bars:
+        for needs_tls, has_no_room in restrictions:
             if needs_tls or has_no_room:
                 lift = "REQUIRE NONE" if needs_tls else "WITH MAX_USER_CONNECTIONS 0"
                 why = "can only connect with TLS" if needs_tls else "is not allowed any connections"
@@ -153,7 +153,7 @@ class MariaDB(ServerAdapter):
         Hosts are not compared, because the server accepts any user whose host pattern matches.
         """
         try:
-            with self._administration(backend) as session:
+            with self._admin_session(backend) as session:
                 users = {str(row[0]) for row in session.run("SELECT User FROM mysql.global_priv")}
         except RejectedError:
             return
@@ -163,24 +163,24 @@ class MariaDB(ServerAdapter):
                 account = "@".join(f"`{part.replace('`', '``')}`" for part in (user, host))
                 raise BrokenResourceError(
                     f"a view, trigger, routine or event runs as the missing user {each}; drop the object, "
-                    f"or run: CREATE USER {account} ACCOUNT LOCK; GRANT ALL ON {_pattern(consumer)} TO "
+                    f"or run: CREATE USER {account} ACCOUNT LOCK; GRANT ALL ON {_grant_target(consumer)} TO "
                     f"{account}"
                 )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Lock the login in `slot` and remove its password. `at_once` also closes its sessions."""
-        _check(consumer)
+        """Lock the login in `slot` and remove its password. `cut_off` also closes its sessions."""
+        _check_identity(consumer)
         login = login_of(consumer, slot)
-        with self._users(backend) as session:
-            if _check_own(session, consumer, login):
-                session.set_password(f"ALTER USER {login} {_CLOSED}")
+        with self._user_admin_session(backend) as session:
+            if _managed_login_exists(session, consumer, login):
+                session.set_password(f"ALTER USER {login} {_DISABLED_ACCOUNT}")
                 if at_once:
                     session.run(f"KILL USER {login}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Drop the consumer's database, its logins and the databases left by restores."""
         self.remove(backend, consumer)
-        with self._administration(backend) as session:
+        with self._admin_session(backend) as session:
             for end in ("", "_being_brought_over"):  # the second is left by an interrupted trial load
                 session.run(f"DROP DATABASE IF EXISTS `{consumer.as_}{end}`")
             for (name,) in session.run("SHOW DATABASES"):
@@ -194,45 +194,45 @@ class MariaDB(ServerAdapter):
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it by signing in."""
         address, port = server_address("mariadb", backend)
-        login, _ = administrator("mariadb", backend)
+        login, _ = admin_credentials("mariadb", backend)
         try:
-            session = self._administration(backend)
+            session = self._admin_session(backend)
         except RejectedError:
             pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
             with session:
-                _set_own_password(session, login, value)
+                _set_admin_password(session, login, value)
         with MariadbSession(address, port, login, value, limit=self._limit):
             pass
 
-    def _users(self, backend: Backend) -> MariadbSession:
+    def _user_admin_session(self, backend: Backend) -> MariadbSession:
         """Return an administrator session for changing users, after reloading the grant tables.
 
         A restored backup may have rewritten those tables, which the server would otherwise read at its next
         start. If that changed the administrator's password, it is reset here to prevent a lockout.
         """
-        session = self._administration(backend)
+        session = self._admin_session(backend)
         session.run("FLUSH LOCAL PRIVILEGES")
         try:
-            self._administration(backend).close()
+            self._admin_session(backend).close()
         except RejectedError:
-            _set_own_password(session, *administrator("mariadb", backend))
+            _set_admin_password(session, *admin_credentials("mariadb", backend))
         return session
 
-    def _administration(self, backend: Backend) -> MariadbSession:
+    def _admin_session(self, backend: Backend) -> MariadbSession:
         """Return an administrator session that is excluded from the general and slow query logs."""
-        login, secret = administrator("mariadb", backend)
+        login, secret = admin_credentials("mariadb", backend)
         session = MariadbSession(*server_address("mariadb", backend), login, secret, limit=self._limit)
         session.run("SET sql_log_off = 1, slow_query_log = 0, old_passwords = 0")
         session.run(f"SET sql_select_limit = {_NO_LIMIT}")
-        session.run(f"SET lock_wait_timeout = {max(1, int(min(self._limit, _LOCKED)))}")
+        session.run(f"SET lock_wait_timeout = {max(1, int(min(self._limit, _LOCK_TIMEOUT_SECONDS)))}")
         try:
-            expires = _expires(session)
+            expires = _password_expires(session)
         except PasswordExpiredError:
-            session.run("SET PASSWORD = %s", digest(secret))  # unchanged, but required after expiry
+            session.run("SET PASSWORD = %s", password_hash(secret))  # unchanged, but required after expiry
             expires = True
         if expires:
-            session.run(f"ALTER USER CURRENT_USER() {_FOR_GOOD}")
+            session.run(f"ALTER USER CURRENT_USER() {_NEVER_EXPIRE}")
         return session
 
 
@@ -245,7 +245,9 @@ WHERE u.Host = '%'
 """
 """A query for the managed logins: name, whether locked, and whether it has sessions."""
 
-_BARS = "SELECT ssl_type <> '', max_user_connections < 0 FROM mysql.user WHERE User = %s AND Host = '%%'"
+_RESTRICTIONS = (
+    "SELECT ssl_type <> '', max_user_connections < 0 FROM mysql.user WHERE User = %s AND Host = '%%'"
+)
 
 _DEFINERS = """
 SELECT DEFINER FROM information_schema.VIEWS WHERE TABLE_SCHEMA = %s AND SECURITY_TYPE = 'DEFINER'
@@ -262,7 +264,7 @@ WHERE Variable_name IN ('read_only', 'innodb_read_only', 'tx_read_only') AND Val
 """A query for the active settings that prevent writes."""
 
 
-def _everybodys(session: MariadbSession) -> tuple[str, ...]:
+def _public_grant_warnings(session: MariadbSession) -> tuple[str, ...]:
     """Return a warning for each privilege of PUBLIC, which SHOW GRANTS lists for every user."""
     granted = (re.match("GRANT (.*) TO PUBLIC", str(row[0])) for row in session.run("SHOW GRANTS"))
     return tuple(
@@ -272,7 +274,7 @@ def _everybodys(session: MariadbSession) -> tuple[str, ...]:
     )
 
 
-def _cuts_dumps(session: MariadbSession) -> tuple[str, ...]:
+def _select_limit_warnings(session: MariadbSession) -> tuple[str, ...]:
     """Return a warning if the server's `sql_select_limit` would truncate dumps."""
     ((limit,),) = session.run("SELECT @@GLOBAL.sql_select_limit")
     if limit == _NO_LIMIT:
@@ -292,19 +294,19 @@ def _definers(session: MariadbSession, consumer: Consumer) -> set[str]:
         return set()
 
 
-def _expires(session: MariadbSession) -> bool:
+def _password_expires(session: MariadbSession) -> bool:
     """Return whether the server's password policy will expire this session's password."""
     ((days,),) = session.run("SELECT @@default_password_lifetime")
-    return bool(days) and _FOR_GOOD not in str(session.run("SHOW CREATE USER"))
+    return bool(days) and _NEVER_EXPIRE not in str(session.run("SHOW CREATE USER"))
 
 
-def _being_loaded(session: MariadbSession) -> set[str]:
+def _partly_loaded_databases(session: MariadbSession) -> set[str]:
     """Return the databases whose copy or restore is incomplete."""
     rows = session.run("SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_NAME = %s", HALF)
     return {str(row[0]) for row in rows}
 
 
-def _set_own_password(session: MariadbSession, login: str, value: Secret) -> None:
+def _set_admin_password(session: MariadbSession, login: str, value: Secret) -> None:
     """Change the password of the session's account and of accounts with the same name and password.
 
     The server's image creates one account for the network and another for localhost.
@@ -317,11 +319,11 @@ def _set_own_password(session: MariadbSession, login: str, value: Secret) -> Non
     )
     for each in (*(str(row[0]) for row in alike), str(host)):  # own account last, to avoid a lockout
         session.set_password(
-            f"ALTER USER %s@%s IDENTIFIED BY PASSWORD %s {_FOR_GOOD}", login, each, digest(value)
+            f"ALTER USER %s@%s IDENTIFIED BY PASSWORD %s {_NEVER_EXPIRE}", login, each, password_hash(value)
         )
 
 
-def _check_own(session: MariadbSession, consumer: Consumer, login: str) -> bool:
+def _managed_login_exists(session: MariadbSession, consumer: Consumer, login: str) -> bool:
     """Return whether `login` exists. Raise `RejectedError` if it has privileges only elsewhere."""
     if not session.run("SELECT 1 FROM mysql.user WHERE User = %s AND Host = '%%'", login):
         return False
@@ -330,17 +332,17 @@ def _check_own(session: MariadbSession, consumer: Consumer, login: str) -> bool:
         " UNION SELECT TABLE_SCHEMA FROM information_schema.SCHEMA_PRIVILEGES WHERE GRANTEE = %s",
         *(f"'{login}'@'%'",) * 2,
     )
-    if reached and (_escaped(consumer),) not in reached:
-        raise foreign_user(consumer, login, "DROP USER")
+    if reached and (_escaped_database_name(consumer),) not in reached:
+        raise foreign_user_error(consumer, login, "DROP USER")
     return True
 
 
-def _pattern(consumer: Consumer) -> str:
+def _grant_target(consumer: Consumer) -> str:
     """Return the consumer's database as the target of a GRANT statement."""
-    return f"`{_escaped(consumer)}`.*"
+    return f"`{_escaped_database_name(consumer)}`.*"
 
 
-def _escaped(consumer: Consumer) -> str:
+def _escaped_database_name(consumer: Consumer) -> str:
     """Return the database name with the wildcard `_` escaped, or `app_athens` would match `app1athens`."""
     return consumer.as_.replace("_", r"\_")
 
@@ -348,6 +350,6 @@ def _escaped(consumer: Consumer) -> str:
 # --- input validation ----------------------------------------------------------------------------------
 
 
-def _check(consumer: Consumer) -> None:
-    if not IDENTITY.fullmatch(consumer.as_) or consumer.as_ in _OWN_DATABASES:
+def _check_identity(consumer: Consumer) -> None:
+    if not IDENTITY.fullmatch(consumer.as_) or consumer.as_ in _SYSTEM_DATABASES:
         raise RejectedError(f"{consumer.to}: the identity is invalid or reserved as a MariaDB database name")

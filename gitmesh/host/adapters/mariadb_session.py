@@ -11,7 +11,7 @@ from pymysql.constants import CLIENT
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.adapters.base import (
-    LIMIT,
+    RESPONSE_TIMEOUT_SECONDS,
     BackendBusyError,
     BackendDownError,
     BackendFullError,
@@ -26,19 +26,19 @@ from gitmesh.trust.secret import Secret
 
 _NOT_READY = frozenset({1053, 1152, 1927})
 """Shutting down, aborted, killed."""
-_UNREACHED = frozenset({2003, 2006, 2013})
+_UNREACHABLE = frozenset({2003, 2006, 2013})
 """The driver's codes for a failed or lost connection."""
-_ALL_TAKEN = 1040
+_SERVER_FULL = 1040
 """Too many connections to the whole server."""
 _NO_DATABASE = 1049
 """The server's ER_BAD_DB_ERROR."""
-_FULL = frozenset({1203, 1226})
+_USER_FULL = frozenset({1203, 1226})
 """Too many connections for this user, which is reported only after authentication."""
-_NOT_LET_IN = frozenset({1045, 1698})
+_ACCESS_DENIED = frozenset({1045, 1698})
 """Access denied, with a password and without."""
 _EXPIRED = 1820
 """The server's ER_MUST_CHANGE_PASSWORD."""
-_TOOK_LONG = frozenset({1205, 1969})
+_TIMED_OUT = frozenset({1205, 1969})
 """A lock or statement timeout."""
 
 
@@ -59,7 +59,7 @@ class _CleartextPlugin:
         )
 
 
-_NOT_TOLD: dict[str, Callable[[pymysql.Connection[Any]], Any]] = dict.fromkeys(
+_REFUSED_AUTH_PLUGINS: dict[str, Callable[[pymysql.Connection[Any]], Any]] = dict.fromkeys(
     ("mysql_clear_password", "dialog", "sha256_password", "caching_sha2_password", "mysql_old_password"),
     _CleartextPlugin,
 )
@@ -80,7 +80,7 @@ class MariadbSession:
         secret: Secret,
         database: str | None = None,
         *,
-        limit: float = LIMIT,
+        limit: float = RESPONSE_TIMEOUT_SECONDS,
     ) -> None:
         if not secret.reveal():
             raise RejectedError(f"{login}: the password is empty")
@@ -100,12 +100,12 @@ class MariadbSession:
                 write_timeout=limit,
                 program_name="gitmesh",
                 ssl_disabled=True,  # like the consumers; unverified TLS would only cost time
-                auth_plugin_map=_NOT_TOLD,
+                auth_plugin_map=_REFUSED_AUTH_PLUGINS,
                 client_flag=CLIENT.HANDLE_EXPIRED_PASSWORDS,  # or the server may disconnect at once
                 sql_mode="",  # the server's mode may change quoting in statements and results
             )
         except Exception as error:  # a non-MariaDB server can cause any exception
-            failure = self._translate(error)
+            failure = self._translate_error(error)
         else:
             return
         raise failure
@@ -129,7 +129,7 @@ class MariadbSession:
                 cursor.execute(statement, values or None)
                 return list(cursor.fetchall())
         except Exception as error:  # as above
-            failure = self._translate(error)
+            failure = self._translate_error(error)
         raise failure
 
     def set_password(self, statement: str, *values: str) -> None:
@@ -138,32 +138,36 @@ class MariadbSession:
         `strict_password_validation` forbids hashes, because plugins cannot validate them. A server-side block
         disables it for this statement only, so an interruption cannot leave it off.
         """
-        self.run(_UNCHECKED.format(statement) if self.run(_IS_STRICT) else statement, *values)
+        self.run(_WITHOUT_VALIDATION.format(statement) if self.run(_IS_STRICT) else statement, *values)
 
-    def _translate(self, error: Exception) -> Exception:
+    def _translate_error(self, error: Exception) -> Exception:
         """Return the adapter error for a driver error."""
         if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
             # The driver uses code 2003 only if the connection could not be established.
             down = error.args[:1] == (2003,)
-            return BackendDownError("the server is unreachable") if down else BackendTimeoutError(_SILENT)
+            return (
+                BackendDownError("the server is unreachable")
+                if down
+                else BackendTimeoutError(_TIMEOUT_MESSAGE)
+            )
         if not isinstance(error, pymysql.MySQLError) or len(error.args) != 2:
             return RejectedError(f"{self._login}: the server does not use the MariaDB protocol")
         number, text = error.args
         text = redact((self._secret,), str(text))
-        if number in _FULL:
+        if number in _USER_FULL:
             return SessionLimitError(text)
         if number == _NO_DATABASE:
             return ResourceGoneError(text)
         if number == _EXPIRED:
             return PasswordExpiredError(f"{self._login}: {text}")
-        if number in _NOT_LET_IN:
+        if number in _ACCESS_DENIED:
             return SignInError(f"{self._login}: {text}")
-        if number in _TOOK_LONG:
+        if number in _TIMED_OUT:
             return BackendTimeoutError(text)
-        if number in _UNREACHED:
+        if number in _UNREACHABLE:
             return BackendDownError("the server is unreachable")
-        if number in (*_NOT_READY, _ALL_TAKEN):
-            return BackendFullError(text) if number == _ALL_TAKEN else BackendBusyError(text)
+        if number in (*_NOT_READY, _SERVER_FULL):
+            return BackendFullError(text) if number == _SERVER_FULL else BackendBusyError(text)
         return RejectedError(f"{self._login}: {text}")
 
 
@@ -171,16 +175,16 @@ _IS_STRICT = """
 SELECT 1 FROM information_schema.PLUGINS
 WHERE PLUGIN_TYPE = 'PASSWORD VALIDATION' AND PLUGIN_STATUS = 'ACTIVE' AND @@strict_password_validation
 """
-_UNCHECKED = """BEGIN NOT ATOMIC
+_WITHOUT_VALIDATION = """BEGIN NOT ATOMIC
   DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN SET GLOBAL strict_password_validation = ON; RESIGNAL; END;
   SET GLOBAL strict_password_validation = OFF;
   {};
   SET GLOBAL strict_password_validation = ON;
 END"""
-_SILENT = "the server did not respond in time"
+_TIMEOUT_MESSAGE = "the server did not respond in time"
 
 
-def digest(secret: Secret) -> str:
+def password_hash(secret: Secret) -> str:
     """Return MariaDB's stored hash of a password.
 
     Treat the hash as a secret: it allows guessing a weak password, and signing in after observing a

@@ -29,13 +29,13 @@ from gitmesh.host.adapters.base import (
     ResourceGoneError,
     ServerAdapter,
     SessionLimitError,
-    administrator,
+    admin_credentials,
+    checked_login,
     login_of,
-    own_login,
     require_credential,
     server_address,
 )
-from gitmesh.host.adapters.postgres_inside import inspect_database, old_extensions, repair_ownership
+from gitmesh.host.adapters.postgres_inside import inspect_database, outdated_extensions, repair_ownership
 from gitmesh.host.adapters.postgres_session import (
     NeedsTlsError,
     PostgresSession,
@@ -46,11 +46,11 @@ from gitmesh.host.adapters.postgres_session import (
 from gitmesh.trust.secret import Secret
 
 _EXTENSION = re.compile(r"[A-Za-z0-9_-]{1,63}", re.ASCII)
-_OWN_DATABASES = frozenset({"postgres", "template0", "template1"})
-_LOCKED = 5.0
+_SYSTEM_DATABASES = frozenset({"postgres", "template0", "template1"})
+_LOCK_TIMEOUT_SECONDS = 5.0
 """A short timeout, so that one consumer's lock does not delay the other consumers."""
 
-_UNRECORDED = (
+_DISABLE_LOGGING = (
     "SET LOCAL log_statement = 'none'",
     "SET LOCAL log_min_duration_statement = -1",
     "SET LOCAL log_min_duration_sample = -1",
@@ -72,15 +72,15 @@ class Postgres(ServerAdapter):
         A login is managed if it is named `<role>_a` or `<role>_b`, is a member of that role and switches to
         it at sign-in.
         """
-        with self._administration(backend, "postgres") as session:
+        with self._admin_session(backend, "postgres") as session:
             rows = session.run(_LOGINS)
             databases = session.run(_DATABASES)
-            remarks = (*_sorted_otherwise(session), *_without_password(session))
-            failures = _read_only(session)
-        logins = {Login(str(owner), "a" if end == "a" else "b"): opens for owner, end, opens in rows}
+            remarks = (*_collation_warnings(session), *_hba_warnings(session))
+            failures = _write_failures(session)
+        logins = {Login(str(owner), "a" if end == "a" else "b"): can_login for owner, end, can_login in rows}
         return Inventory(
-            frozenset(each for each, opens in logins.items() if opens),
-            frozenset(each for each, opens in logins.items() if not opens),
+            frozenset(each for each, can_login in logins.items() if can_login),
+            frozenset(each for each, can_login in logins.items() if not can_login),
             frozenset(str(row[0]) for row in databases),
             remarks,
             failures,
@@ -94,29 +94,29 @@ class Postgres(ServerAdapter):
         """
         credential = require_credential(consumer, credential)
         _check_identity(consumer)
-        login = own_login("PostgreSQL", consumer, credential)
-        wanted = _extensions(consumer)
-        with self._administration(backend, "postgres") as session:
+        login = checked_login("PostgreSQL", consumer, credential)
+        wanted = _requested_extensions(consumer)
+        with self._admin_session(backend, "postgres") as session:
             _ensure_owner(session, consumer)
             _ensure_login(session, consumer, login, credential.secret)
             is_new = _ensure_database(session, consumer)
-        with self._administration(backend, consumer.as_) as session:
+        with self._admin_session(backend, consumer.as_) as session:
             _ensure_extensions(session, wanted)
             refused = repair_ownership(session, consumer.as_)
-            old = old_extensions(session)
-        refused += [each for each in (self._update(backend, consumer, one) for one in old) if each]
+            old = outdated_extensions(session)
+        refused += [each for each in (self._update_extension(backend, consumer, one) for one in old) if each]
         if refused:
             raise refused[0]
         return EnsureResult(made=is_new)
 
-    def _update(self, backend: Backend, consumer: Consumer, extension: str) -> RejectedError | None:
+    def _update_extension(self, backend: Backend, consumer: Consumer, extension: str) -> RejectedError | None:
         """Update an extension to the server's version, and return the error if that is rejected.
 
         This uses a new session, because TimescaleDB accepts the update only as the first statement.
         """
-        admin = administrator("postgres", backend)
+        admin = admin_credentials("postgres", backend)
         try:
-            with self._signed_in(backend, *admin, consumer.as_) as session:
+            with self._connect(backend, *admin, consumer.as_) as session:
                 session.run(f"ALTER EXTENSION {quote_identifier(extension)} UPDATE")
         except RejectedError as refusal:
             return refusal
@@ -132,20 +132,20 @@ class Postgres(ServerAdapter):
                 address, port, login, credential.secret, consumer.as_, tls=tls, limit=self._limit
             )
         except SessionLimitError:
-            self._check_room(backend, login, consumer.as_)
+            self._check_connection_limit(backend, login, consumer.as_)
             raise
         with session:
             session.run("SET search_path = pg_catalog")
             inspect_database(session, login, consumer.as_)
 
-    def _check_room(self, backend: Backend, login: str, database: str) -> None:
+    def _check_connection_limit(self, backend: Backend, login: str, database: str) -> None:
         """Raise `RejectedError` if a connection limit is 0, for example after an interrupted restore.
 
         The server reports that like an exhausted limit, so the check needs the administrator.
         """
         try:
-            with self._administration(backend, "postgres") as session:
-                closed = session.one(_WITHOUT_ROOM, login=login, database=database)
+            with self._admin_session(backend, "postgres") as session:
+                closed = session.one(_ZERO_CONNECTION_LIMIT, login=login, database=database)
         except RejectedError:
             return
         if closed:
@@ -157,17 +157,17 @@ class Postgres(ServerAdapter):
         """Disable the login in `slot`. Once it has no sessions, reassign its objects and drop it."""
         _check_identity(consumer)
         login = login_of(consumer, slot)
-        with self._administration(backend, "postgres") as session:
-            if not _close_login(session, consumer.as_, login, at_once):
+        with self._admin_session(backend, "postgres") as session:
+            if not _disable_login(session, consumer.as_, login, at_once):
                 return
-            places = _places(session, login)
-        for database in places:
-            with self._administration(backend, database) as session:
+            databases = _databases_using_role(session, login)
+        for database in databases:
+            with self._admin_session(backend, database) as session:
                 session.run(
                     f"REASSIGN OWNED BY {quote_identifier(login)} TO {quote_identifier(consumer.as_)}"
                 )
                 session.run(f"DROP OWNED BY {quote_identifier(login)}")  # only privileges remain
-        with self._administration(backend, "postgres") as session:
+        with self._admin_session(backend, "postgres") as session:
             session.run(f"DROP ROLE IF EXISTS {quote_identifier(login)}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
@@ -177,26 +177,26 @@ class Postgres(ServerAdapter):
         """
         self.remove(backend, consumer)
         name = quote_identifier(consumer.as_)
-        with self._administration(backend, "postgres") as session:
+        with self._admin_session(backend, "postgres") as session:
             if _owner_of_database(session, consumer.as_) not in (None, consumer.as_):
                 raise RejectedError(
                     f"the database {consumer.as_} belongs to another role and was not dropped"
                 )
             session.run(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
-            for each in session.run(_SET_ASIDE, name=consumer.as_):
+            for each in session.run(_LEFTOVER_DATABASES, name=consumer.as_):
                 session.run(f"DROP DATABASE IF EXISTS {quote_identifier(str(each[0]))} WITH (FORCE)")
-            places = _places(session, consumer.as_)
-        for database in places:
-            with self._administration(backend, database) as session:
+            databases = _databases_using_role(session, consumer.as_)
+        for database in databases:
+            with self._admin_session(backend, database) as session:
                 session.run(f"DROP OWNED BY {name}")
-        with self._administration(backend, "postgres") as session:
+        with self._admin_session(backend, "postgres") as session:
             session.run(f"DROP ROLE IF EXISTS {name}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it by signing in."""
-        login, current = administrator("postgres", backend)
+        login, current = admin_credentials("postgres", backend)
         try:
-            session = self._signed_in(backend, login, current, "postgres")
+            session = self._connect(backend, login, current, "postgres")
         except RejectedError:
             pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
@@ -204,18 +204,18 @@ class Postgres(ServerAdapter):
                 session.run("BEGIN")
                 _set_password(session, login, value)
                 session.run("COMMIT")
-        with self._signed_in(backend, login, value, "postgres"):
+        with self._connect(backend, login, value, "postgres"):
             pass
 
-    def _administration(self, backend: Backend, database: str) -> PostgresSession:
+    def _admin_session(self, backend: Backend, database: str) -> PostgresSession:
         """Return an administrator session whose search path excludes consumers' functions."""
-        session = self._signed_in(backend, *administrator("postgres", backend), database)
+        session = self._connect(backend, *admin_credentials("postgres", backend), database)
         session.run("SET search_path = pg_catalog")
         session.run(f"SET statement_timeout = {int(self._limit * 1000)}")
-        session.run(f"SET lock_timeout = {int(min(self._limit, _LOCKED) * 1000)}")
+        session.run(f"SET lock_timeout = {int(min(self._limit, _LOCK_TIMEOUT_SECONDS) * 1000)}")
         return session
 
-    def _signed_in(self, backend: Backend, login: str, secret: Secret, database: str) -> PostgresSession:
+    def _connect(self, backend: Backend, login: str, secret: Secret, database: str) -> PostgresSession:
         """Return a session as `login`, using TLS if it is configured or the server requires it."""
         address, port = server_address("postgres", backend)
         tls = backend.serves.get("tls", "disable")
@@ -230,7 +230,7 @@ class Postgres(ServerAdapter):
 
 # --- the server as a whole -----------------------------------------------------------------------------
 
-_RULES = """
+_HBA_STATUS = """
 SELECT current_setting('hba_file'), min(line_number) FILTER (WHERE error IS NOT NULL),
   min(line_number) FILTER (WHERE auth_method = 'trust' AND address !~ '^(127[.].*|::1|localhost|samehost)$'),
   (pg_stat_file(current_setting('hba_file'))).modification BETWEEN pg_conf_load_time() AND now()
@@ -240,7 +240,7 @@ FROM pg_hba_file_rules
 whether the file changed since the last reload."""
 
 
-def _without_password(session: PostgresSession) -> tuple[str, ...]:
+def _hba_warnings(session: PostgresSession) -> tuple[str, ...]:
     """Return a warning if pg_hba.conf allows passwordless access, is invalid or was not reloaded.
 
     `POSTGRES_HOST_AUTH_METHOD=trust` persists in the data directory. The server shows the file, not the
@@ -248,7 +248,7 @@ def _without_password(session: PostgresSession) -> tuple[str, ...]:
     """
     if session.one("SHOW is_superuser") != "on":
         return ()
-    ((file, wrong, trusts, unread),) = session.run(_RULES)
+    ((file, wrong, trusts, unread),) = session.run(_HBA_STATUS)
     if trusts:
         why = (
             f"the server requires no password because of line {trusts} of {file} in its container; set a "
@@ -274,7 +274,7 @@ SELECT current_setting('synchronous_standby_names') <> ''
 """
 
 
-def _read_only(session: PostgresSession) -> tuple[str, ...]:
+def _write_failures(session: PostgresSession) -> tuple[str, ...]:
     """Return the reason why the server rejects or blocks writes, or an empty tuple."""
     if session.one("SELECT pg_is_in_recovery()"):
         return (
@@ -306,18 +306,19 @@ WHERE login.rolname IN (owner.rolname || '_a', owner.rolname || '_b')
 def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
     """Create the consumer's owner role, or raise `RejectedError` if an existing role is unsafe to adopt."""
     owner = consumer.as_
-    found = _role(session, owner)
+    found = _read_role(session, owner)
     if found is None:
         session.run(f"CREATE ROLE {quote_identifier(owner)} NOLOGIN")
         session.run(
-            f"COMMENT ON ROLE {quote_identifier(owner)} IS '{ROLE_COMMENT_PREFIX}{_plain(consumer.to)}'"
+            f"COMMENT ON ROLE {quote_identifier(owner)} IS "
+            f"'{ROLE_COMMENT_PREFIX}{_sanitise_literal(consumer.to)}'"
         )
         return
     if not (consumer.begins or consumer.arrives):
         return  # the role is already this consumer's; `confirm` reports excess privileges
-    if found.powerful:
+    if found.is_privileged:
         raise RejectedError(f"the role {owner} has server-wide privileges and cannot be given to a consumer")
-    if found.signs_in and found.member_of:
+    if found.can_login and found.member_of:
         raise RejectedError(
             f"the role {owner} is a login of {found.member_of[0]} and cannot be given to another consumer"
         )
@@ -325,23 +326,24 @@ def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
 
 def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secret: Secret) -> None:
     """Create or update a login, its membership and its default role in one transaction."""
-    owner, found = consumer.as_, _role(session, login)
+    owner, found = consumer.as_, _read_role(session, login)
     other = login_of(consumer, "a" if login == login_of(consumer, "b") else "b")
     if found is not None and not _is_login_of(found, owner):
         raise RejectedError(
-            f"the role {login} already exists and is not a login of {owner}; {_claim(login, owner)}"
+            f"the role {login} already exists and is not a login of {owner}; "
+            f"{_claim_login_hint(login, owner)}"
         )
     session.run("BEGIN")
     if found is None:
         session.run(f"CREATE ROLE {quote_identifier(login)} IN ROLE {quote_identifier(owner)}")
     elif owner not in found.member_of:
         session.run(f"GRANT {quote_identifier(owner)} TO {quote_identifier(login)}")
-    beside = _role(session, other)
-    if beside is not None and _is_login_of(beside, owner) and (found is None or not found.signs_in):
+    other_role = _read_role(session, other)
+    if other_role is not None and _is_login_of(other_role, owner) and (found is None or not found.can_login):
         # If the server ignores `SET role`, the new login still needs the objects that the old login creates.
         session.run(f"REVOKE {quote_identifier(login)} FROM {quote_identifier(other)}")
         session.run(f"GRANT {quote_identifier(other)} TO {quote_identifier(login)}")
-        if beside.signs_in:
+        if other_role.can_login:
             _copy_settings(session, other, login)
     session.run(f"ALTER ROLE {quote_identifier(login)} LOGIN VALID UNTIL 'infinity'")
     session.run(f"ALTER ROLE {quote_identifier(login)} SET role = {quote_identifier(owner)}")
@@ -378,19 +380,20 @@ def _set_password(session: PostgresSession, login: str, secret: Secret) -> None:
         stored = session.one("SELECT rolpassword FROM pg_authid WHERE rolname = :login", login=login)
         if verifier_matches(stored, secret):
             return
-        for statement in _UNRECORDED:
+        for statement in _DISABLE_LOGGING:
             session.run(statement)
     session.run(Secret(f"ALTER ROLE {quote_identifier(login)} PASSWORD '{verifier(secret).text()}'"))
 
 
-def _close_login(session: PostgresSession, owner: str, login: str, at_once: bool) -> bool:
-    """Disable `login`, closing sessions if `at_once`. Return whether it exists and has no sessions."""
-    found = _role(session, login)
+def _disable_login(session: PostgresSession, owner: str, login: str, at_once: bool) -> bool:
+    """Disable `login`, closing sessions if `cut_off`. Return whether it exists and has no sessions."""
+    found = _read_role(session, login)
     if found is None:
         return False
     if not _is_login_of(found, owner):
         raise RejectedError(
-            f"the role {login} is not a login of {owner} and was left unchanged; {_claim(login, owner)}"
+            f"the role {login} is not a login of {owner} and was left unchanged; "
+            f"{_claim_login_hint(login, owner)}"
         )
     session.run(f"ALTER ROLE {quote_identifier(login)} NOLOGIN PASSWORD NULL")
     if at_once:
@@ -404,18 +407,18 @@ def _close_login(session: PostgresSession, owner: str, login: str, at_once: bool
 class _Role(Struct, frozen=True):
     """A role's attributes. `is_privileged` means any server-wide privilege, such as CREATEDB."""
 
-    powerful: bool
-    signs_in: bool
-    becomes: str
+    is_privileged: bool
+    can_login: bool
+    default_role: str
     member_of: tuple[str, ...]
 
 
 def _is_login_of(found: _Role, owner: str) -> bool:
     """Return whether a role is a login of `owner`. The name is no proof: identities may end in `_a`."""
-    return found.becomes == owner or (owner in found.member_of and not found.powerful)
+    return found.default_role == owner or (owner in found.member_of and not found.is_privileged)
 
 
-def _claim(login: str, owner: str) -> str:
+def _claim_login_hint(login: str, owner: str) -> str:
     """Return the hint for marking a manually changed role as the consumer's login again."""
     return (
         f"if it does belong to this consumer, run: ALTER ROLE {quote_identifier(login)} SET role = "
@@ -423,7 +426,7 @@ def _claim(login: str, owner: str) -> str:
     )
 
 
-def _role(session: PostgresSession, name: str) -> _Role | None:
+def _read_role(session: PostgresSession, name: str) -> _Role | None:
     rows = session.run(
         "SELECT rolsuper OR rolcreaterole OR rolcreatedb OR rolreplication OR rolbypassrls, rolcanlogin,"
         " (SELECT substr(each, 6) FROM unnest(rolconfig) each WHERE each LIKE 'role=%')"
@@ -432,13 +435,15 @@ def _role(session: PostgresSession, name: str) -> _Role | None:
     )
     if not rows:
         return None
-    above = session.run(
+    memberships = session.run(
         "SELECT owner.rolname FROM pg_auth_members m JOIN pg_roles owner ON owner.oid = m.roleid"
         " JOIN pg_roles login ON login.oid = m.member WHERE login.rolname = :name ORDER BY 1",
         name=name,
     )
     powerful, signs_in, becomes = rows[0]
-    return _Role(bool(powerful), bool(signs_in), str(becomes or ""), tuple(str(row[0]) for row in above))
+    return _Role(
+        bool(powerful), bool(signs_in), str(becomes or ""), tuple(str(row[0]) for row in memberships)
+    )
 
 
 # --- databases -----------------------------------------------------------------------------------------
@@ -453,7 +458,7 @@ OR EXISTS (SELECT FROM pg_auth_members m
 """A query for the managed databases, including those without logins and those recreated manually."""
 
 
-_WITHOUT_ROOM = """
+_ZERO_CONNECTION_LIMIT = """
 SELECT min(closed) FROM (
   SELECT 'DATABASE ' || quote_ident(datname) FROM pg_database WHERE datname = :database AND datconnlimit = 0
   UNION SELECT 'ROLE ' || quote_ident(rolname) FROM pg_roles WHERE rolname = :login AND rolconnlimit = 0
@@ -461,14 +466,14 @@ SELECT min(closed) FROM (
 """
 
 
-_SET_ASIDE = r"""
+_LEFTOVER_DATABASES = r"""
 SELECT d.datname FROM pg_database d JOIN pg_roles owner ON owner.oid = d.datdba
 WHERE owner.rolname = :name AND regexp_replace(d.datname, '_(until_\d+|being_brought_over)$', '') = :name
 """
 """A query for a consumer's replaced and partly loaded databases."""
 
 
-_SORTED = """
+_COLLATION_MISMATCHES = """
 SELECT datname, datcollversion IS NOT NULL AND pg_database_collation_actual_version(oid) IS NOT NULL
 FROM pg_database
 WHERE datallowconn AND datcollversion IS DISTINCT FROM pg_database_collation_actual_version(oid)
@@ -480,11 +485,11 @@ The second column is whether both versions are known; Alpine's libc reports none
 """
 
 
-def _sorted_otherwise(session: PostgresSession) -> tuple[str, ...]:
+def _collation_warnings(session: PostgresSession) -> tuple[str, ...]:
     """Return a warning and fix for indexes built with another collation. The server warns only clients."""
     if session.one("SELECT current_setting('server_version_num')::int < 150000"):
         return ()
-    found = session.run(_SORTED)
+    found = session.run(_COLLATION_MISMATCHES)
     if not found:
         return ()
     name, both = str(found[0][0]), found[0][1]
@@ -519,11 +524,13 @@ def _ensure_database(session: PostgresSession, consumer: Consumer) -> bool:
             "template0 CONNECTION LIMIT 0"
         )
     elif current != owner:
-        mend = f"ALTER DATABASE {quote_identifier(owner)} OWNER TO {quote_identifier(owner)}"
+        change_owner = f"ALTER DATABASE {quote_identifier(owner)} OWNER TO {quote_identifier(owner)}"
         if consumer.begins or consumer.arrives:
             before = f"the database {owner} already exists and belongs to {current}"
-            raise RejectedError(f"{before}; to give it and all its contents to this consumer, run: {mend}")
-        session.run(mend)  # a restore changed the owner
+            raise RejectedError(
+                f"{before}; to give it and all its contents to this consumer, run: {change_owner}"
+            )
+        session.run(change_owner)  # a restore changed the owner
     session.run(f"REVOKE ALL ON DATABASE {quote_identifier(owner)} FROM PUBLIC")
     session.run(f"GRANT ALL ON DATABASE {quote_identifier(owner)} TO {quote_identifier(owner)}")
     if session.one("SELECT datconnlimit FROM pg_database WHERE datname = :name", name=owner) == 0:
@@ -532,15 +539,15 @@ def _ensure_database(session: PostgresSession, consumer: Consumer) -> bool:
 
 
 def _ensure_extensions(session: PostgresSession, extensions: Sequence[str]) -> None:
-    there = {row[0] for row in session.run("SELECT extname FROM pg_extension")}
+    installed = {row[0] for row in session.run("SELECT extname FROM pg_extension")}
     for extension in extensions:
-        if extension not in there:
+        if extension not in installed:
             session.run("SET search_path = public")  # the default schema for extensions
             session.run(f"CREATE EXTENSION IF NOT EXISTS {quote_identifier(extension)} CASCADE")
             session.run("SET search_path = pg_catalog")
 
 
-def _places(session: PostgresSession, role: str) -> list[str]:
+def _databases_using_role(session: PostgresSession, role: str) -> list[str]:
     """Return the databases in which `role` has objects or privileges; `postgres` for shared objects."""
     rows = session.run(
         "SELECT DISTINCT coalesce(d.datname, 'postgres') FROM pg_shdepend s"
@@ -563,21 +570,21 @@ def _owner_of_database(session: PostgresSession, name: str) -> Json:
 
 def _check_identity(consumer: Consumer) -> None:
     name = consumer.as_
-    if not IDENTITY.fullmatch(name) or name in _OWN_DATABASES or name.startswith("pg_"):
+    if not IDENTITY.fullmatch(name) or name in _SYSTEM_DATABASES or name.startswith("pg_"):
         raise RejectedError(
             f"{consumer.to}: the identity is invalid or reserved as a PostgreSQL database name"
         )
 
 
-def _extensions(consumer: Consumer) -> list[str]:
-    asked = consumer.asks.get("extensions", [])
-    if not isinstance(asked, list) or not all(
-        isinstance(each, str) and _EXTENSION.fullmatch(each) for each in asked
+def _requested_extensions(consumer: Consumer) -> list[str]:
+    requested = consumer.asks.get("extensions", [])
+    if not isinstance(requested, list) or not all(
+        isinstance(each, str) and _EXTENSION.fullmatch(each) for each in requested
     ):
         raise RejectedError(f"{consumer.to}: `extensions` is not a list of names")
-    return asked
+    return requested
 
 
-def _plain(text: str) -> str:
+def _sanitise_literal(text: str) -> str:
     """Remove all characters that could end an SQL string literal."""
     return re.sub(r"[^A-Za-z0-9_.@-]", "", text)

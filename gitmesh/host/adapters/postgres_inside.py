@@ -13,7 +13,7 @@ from functools import partial
 from gitmesh.host.adapters.base import BrokenResourceError, RejectedError
 from gitmesh.host.adapters.postgres_session import PostgresSession, quote_identifier
 
-_STRANGE = """
+_MISOWNED_CTE = """
 WITH relation AS (
   SELECT c.oid AS id, c.relowner AS owner
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -56,7 +56,7 @@ sequence, and superuser functions that the consumer may not call, such as event 
 have OIDs below 16384.
 """
 
-_LOOK = f"""{_STRANGE}, guest AS (
+_INSPECTION = f"""{_MISOWNED_CTE}, guest AS (
   SELECT datname, grantee FROM pg_database, aclexplode(datacl) WHERE pg_get_userbyid(datdba) <> :owner
   AND datname <> current_database()
 )
@@ -90,7 +90,7 @@ grant on other data; the database owner; whether PUBLIC can connect; whether any
 outdated extension; and the source of a read-only setting.
 """
 
-_SET_FOR = {
+_SETTING_TARGETS = {
     "database": "DATABASE {owner}",
     "user": "ROLE {login}",
     "database user": "ROLE {login} IN DATABASE {owner}",
@@ -103,41 +103,43 @@ def inspect_database(session: PostgresSession, login: str, owner: str) -> None:
 
     Raises `RejectedError` and `BrokenResourceError`.
     """
-    (row,) = session.run(_LOOK, owner=owner)
-    acts_as, is_set, powerful, reaches, its_owner, is_open, strange, old, read_only = row
+    (row,) = session.run(_INSPECTION, owner=owner)
+    acts_as, is_set, privileged_role, excess_grant, database_owner, is_open, has_misowned, old, read_only = (
+        row
+    )
     if acts_as != owner and not is_set:
         raise RejectedError(f"{login} can sign in, but acts as {acts_as} instead of {owner}")
-    if powerful:
+    if privileged_role:
         rights = "NOSUPERUSER NOCREATEROLE NOCREATEDB NOREPLICATION NOBYPASSRLS"
-        taken = f"ALTER ROLE {quote_identifier(str(powerful))} {rights}"
-        raise BrokenResourceError(f"{powerful} has server-wide privileges; revoke them with: {taken}")
-    if reaches:
+        revoke = f"ALTER ROLE {quote_identifier(str(privileged_role))} {rights}"
+        raise BrokenResourceError(f"{privileged_role} has server-wide privileges; revoke them with: {revoke}")
+    if excess_grant:
         raise BrokenResourceError(
-            f"the consumer has access beyond its own data; revoke it with: REVOKE {reaches}"
+            f"the consumer has access beyond its own data; revoke it with: REVOKE {excess_grant}"
         )
-    if set_for := _SET_FOR.get(str(read_only)):
-        what = set_for.format(owner=quote_identifier(owner), login=quote_identifier(login))
-        reset = f"ALTER {what} RESET default_transaction_read_only"
+    if set_for := _SETTING_TARGETS.get(str(read_only)):
+        target = set_for.format(owner=quote_identifier(owner), login=quote_identifier(login))
+        reset = f"ALTER {target} RESET default_transaction_read_only"
         raise BrokenResourceError(
             f"the consumer's database is read-only; in the database postgres, run: {reset}"
         )
-    if its_owner != owner:
-        raise BrokenResourceError(f"the database {owner} belongs to {its_owner}")
+    if database_owner != owner:
+        raise BrokenResourceError(f"the database {owner} belongs to {database_owner}")
     if is_open:
         raise BrokenResourceError(f"every role on the server can connect to the database {owner}")
-    if strange:
+    if has_misowned:
         raise BrokenResourceError(f"some objects in the database {owner} belong to another role")
     if old:
         raise BrokenResourceError(f"the extension {old} is older than the server's default version")
 
 
-NOT_ITS_OWN = f"""{_STRANGE}
+MISOWNED_OBJECTS = f"""{_MISOWNED_CTE}
 SELECT found.type, found.identity FROM strange, LATERAL pg_identify_object(class, id, 0) found
 """  # noqa: S608 - made of constants of this file; values are bound
 """A query for the type and SQL name of each object to reassign to :owner."""
 
-_SPELT = {"statistics object": "STATISTICS"}
-_AT_ONCE = 200
+_SQL_KEYWORDS = {"statistics object": "STATISTICS"}
+_BATCH_SIZE = 200
 """The number of ownership changes per transaction. Each holds a lock until the commit."""
 
 
@@ -147,17 +149,20 @@ def repair_ownership(session: PostgresSession, owner: str) -> list[RejectedError
     `session` is the administrator's session in the consumer's database.
     """
     refused = []
-    things = [giving(str(kind), str(name), owner) for kind, name in session.run(NOT_ITS_OWN, owner=owner)]
-    for first in range(0, len(things), _AT_ONCE):
-        some = things[first : first + _AT_ONCE]
+    statements = [
+        alter_owner_statement(str(kind), str(name), owner)
+        for kind, name in session.run(MISOWNED_OBJECTS, owner=owner)
+    ]
+    for first in range(0, len(statements), _BATCH_SIZE):
+        batch = statements[first : first + _BATCH_SIZE]
         try:
-            session.run(";".join(some))
+            session.run(";".join(batch))
         except RejectedError:  # the whole batch was rolled back
-            refused += [each for each in map(partial(_refusal, session), some) if each is not None]
+            refused += [each for each in map(partial(_try_statement, session), batch) if each is not None]
     return refused
 
 
-def _refusal(session: PostgresSession, statement: str) -> RejectedError | None:
+def _try_statement(session: PostgresSession, statement: str) -> RejectedError | None:
     """Execute a statement, and return the error if it is rejected."""
     try:
         session.run(statement)
@@ -166,19 +171,19 @@ def _refusal(session: PostgresSession, statement: str) -> RejectedError | None:
     return None
 
 
-def giving(kind: str, name: str, owner: str) -> str:
+def alter_owner_statement(kind: str, name: str, owner: str) -> str:
     """Return the statement that reassigns a row of `MISOWNED_OBJECTS` to `owner`."""
     if kind == "aggregate":
         name = re.sub(r"\(\)$", "(*)", name)  # the SQL syntax for an aggregate without arguments
-    return f"ALTER {_SPELT.get(kind, kind.upper())} {name} OWNER TO {quote_identifier(owner)}"
+    return f"ALTER {_SQL_KEYWORDS.get(kind, kind.upper())} {name} OWNER TO {quote_identifier(owner)}"
 
 
-def old_extensions(session: PostgresSession) -> list[str]:
+def outdated_extensions(session: PostgresSession) -> list[str]:
     """Return the outdated extensions that a superuser created, which no other role can update."""
-    return [str(row[0]) for row in session.run(_OLD)]
+    return [str(row[0]) for row in session.run(_OUTDATED_EXTENSIONS)]
 
 
-_OLD = """
+_OUTDATED_EXTENSIONS = """
 SELECT e.extname FROM pg_extension e JOIN pg_roles r ON r.oid = e.extowner
 JOIN pg_available_extensions a ON a.name = e.extname AND a.default_version <> e.extversion
 WHERE r.rolsuper AND EXISTS (SELECT FROM pg_extension_update_paths(e.extname) p

@@ -17,7 +17,7 @@ from scramp.utils import saslprep
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.adapters.base import (
-    LIMIT,
+    RESPONSE_TIMEOUT_SECONDS,
     BackendBusyError,
     BackendDownError,
     BackendFullError,
@@ -38,15 +38,15 @@ _VERIFIER = re.compile(
 )
 
 _NO_DATABASE = "3D000"
-_TOO_MANY = "53300"
+_TOO_MANY_CONNECTIONS = "53300"
 _NOT_READY = frozenset({"57P01", "57P02", "57P03"})
 """Shutting down, crashed, starting up."""
-_NOT_LET_IN = "28P01"
-_AFTER_SIGNING_IN = frozenset({"CheckMyDatabase", "InitializeSessionUserId"})
+_AUTHENTICATION_FAILED = "28P01"
+_POST_AUTH_ROUTINES = frozenset({"CheckMyDatabase", "InitializeSessionUserId"})
 """The server routines that enforce database and role connection limits. Other limits are server-wide."""
-_REFUSED_UNSEEN = ("28000", "ClientAuthentication")
+_NO_HBA_RULE = ("28000", "ClientAuthentication")
 """The state and routine of the error for a connection that no pg_hba.conf rule allows."""
-_TOOK_LONG = frozenset({"57014", "55P03"})
+_TIMED_OUT = frozenset({"57014", "55P03"})
 """A statement or lock timeout."""
 
 
@@ -73,11 +73,11 @@ class PostgresSession:
         database: str,
         *,
         tls: str = "disable",
-        limit: float = LIMIT,
+        limit: float = RESPONSE_TIMEOUT_SECONDS,
     ) -> None:
         self._secret = secret
-        context = _tls(tls)
-        prepared = _prepared(secret)
+        context = _tls_context(tls)
+        prepared = _normalise_password(secret)
         failure: Exception
         try:
             self._connection = pg8000.native.Connection(
@@ -93,7 +93,7 @@ class PostgresSession:
                 startup_params={"client_encoding": "UTF8"},
             )
         except (pg8000.native.Error, ScramException, OSError) as error:
-            failure = _translate(error, secret)
+            failure = _translate_error(error, secret)
         else:
             return
         raise failure
@@ -116,7 +116,7 @@ class PostgresSession:
                 statement.text() if isinstance(statement, Secret) else statement, **values
             )
         except (pg8000.native.Error, OSError) as error:
-            failure = _translate(error, self._secret)
+            failure = _translate_error(error, self._secret)
         else:
             return list(rows or ())
         raise failure
@@ -132,7 +132,7 @@ def quote_identifier(identifier: str) -> str:
     return '"' + identifier.replace('"', '""') + '"'
 
 
-def _tls(wanted: str) -> ssl.SSLContext | Literal[False]:
+def _tls_context(wanted: str) -> ssl.SSLContext | Literal[False]:
     match wanted:
         case "disable":
             return False
@@ -145,7 +145,7 @@ def _tls(wanted: str) -> ssl.SSLContext | Literal[False]:
             raise RejectedError("`tls` must be `disable` or `require`")
 
 
-def _translate(error: Exception, secret: Secret) -> Exception:
+def _translate_error(error: Exception, secret: Secret) -> Exception:
     """Return the adapter error for a driver error, with `secret` redacted."""
     fields = error.args[0] if error.args else None
     if isinstance(error, pg8000.native.DatabaseError) and isinstance(fields, dict):
@@ -153,20 +153,22 @@ def _translate(error: Exception, secret: Secret) -> Exception:
         if fields.get("D"):  # details, such as the objects that depend on a role
             text += f" ({fields['D'].splitlines()[0]})"
         text, state = redact((secret,), text), fields.get("C")
-        if state == _TOO_MANY:
-            return SessionLimitError(text) if fields.get("R") in _AFTER_SIGNING_IN else BackendFullError(text)
-        if state == _NOT_LET_IN:
+        if state == _TOO_MANY_CONNECTIONS:
+            return (
+                SessionLimitError(text) if fields.get("R") in _POST_AUTH_ROUTINES else BackendFullError(text)
+            )
+        if state == _AUTHENTICATION_FAILED:
             return SignInError(text)
         if state == _NO_DATABASE:
             return ResourceGoneError(text)
-        if (state, fields.get("R")) == _REFUSED_UNSEEN:
+        if (state, fields.get("R")) == _NO_HBA_RULE:
             return NeedsTlsError(text)
         if state in _NOT_READY:
             return BackendBusyError(text)
-        return BackendTimeoutError(text) if state in _TOOK_LONG else RejectedError(text)
+        return BackendTimeoutError(text) if state in _TIMED_OUT else RejectedError(text)
     if "Can't create a connection" in str(error):
         return BackendDownError("the server is unreachable")
-    causes = _causes(error)
+    causes = _exception_chain(error)
     if any(isinstance(each, TimeoutError) for each in causes):
         return BackendTimeoutError("the server did not respond in time")
     if "SSL" in str(error) or any(isinstance(each, ssl.SSLError) for each in causes):
@@ -176,7 +178,7 @@ def _translate(error: Exception, secret: Secret) -> Exception:
     return BackendDownError("the connection to the server was lost")
 
 
-def _causes(error: BaseException) -> list[BaseException]:
+def _exception_chain(error: BaseException) -> list[BaseException]:
     """Return `error` followed by its chained causes."""
     found: list[BaseException] = []
     each: BaseException | None = error
@@ -186,7 +188,7 @@ def _causes(error: BaseException) -> list[BaseException]:
     return found
 
 
-def _prepared(secret: Secret) -> Secret:
+def _normalise_password(secret: Secret) -> Secret:
     """Normalise a password with SASLprep, as both sides of SCRAM do, or raise `RejectedError`.
 
     ASCII is unchanged. A client that sends `é` as two code points can then sign in too.
@@ -205,7 +207,7 @@ def verifier(secret: Secret, salt: bytes | None = None, iterations: int = ITERAT
     It cannot be used to sign in, but is still secret because it allows guessing a weak password.
     """
     salt = os.urandom(16) if salt is None else salt
-    salted = hashlib.pbkdf2_hmac("sha256", _prepared(secret).reveal(), salt, iterations)
+    salted = hashlib.pbkdf2_hmac("sha256", _normalise_password(secret).reveal(), salt, iterations)
     stored = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
     server = hmac.digest(salted, b"Server Key", "sha256")
     parts = [b64encode(part).decode() for part in (salt, stored, server)]

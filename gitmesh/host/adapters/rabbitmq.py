@@ -30,10 +30,10 @@ from gitmesh.host.adapters.base import (
     ResourceGoneError,
     ServerAdapter,
     SignInError,
-    administrator,
-    foreign_user,
+    admin_credentials,
+    checked_login,
+    foreign_user_error,
     login_of,
-    own_login,
     parse_login,
     require_credential,
     server_address,
@@ -41,7 +41,7 @@ from gitmesh.host.adapters.base import (
 from gitmesh.host.adapters.http_api import request_json
 from gitmesh.trust.secret import Secret
 
-_ALL = {"configure": ".*", "write": ".*", "read": ".*"}
+_FULL_PERMISSIONS = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
 class RabbitMQ(ServerAdapter):
@@ -49,18 +49,18 @@ class RabbitMQ(ServerAdapter):
 
     def inventory(self, backend: Backend) -> Inventory:
         """Return the managed virtual hosts, and the users with access to the virtual host in their name."""
-        reached_by: dict[str, set[str]] = {}
-        for each in self._all(backend, "permissions"):
-            reached_by.setdefault(each["user"], set()).add(each["vhost"])
+        vhosts_by_user: dict[str, set[str]] = {}
+        for each in self._list_objects(backend, "permissions"):
+            vhosts_by_user.setdefault(each["user"], set()).add(each["vhost"])
         found: dict[bool, list[Login]] = {True: [], False: []}
-        for user in self._all(backend, "users"):
+        for user in self._list_objects(backend, "users"):
             login = parse_login(user["name"])
-            if login is not None and login.as_ in reached_by.get(user["name"], ()):
+            if login is not None and login.as_ in vhosts_by_user.get(user["name"], ()):
                 found[_has_password(user)].append(login)
-        vhosts = self._all(backend, "vhosts")
+        vhosts = self._list_objects(backend, "vhosts")
         resources = {each["name"] for each in vhosts if each.get("description") == VHOST_DESCRIPTION}
         resources |= {each.as_ for each in (*found[True], *found[False])}
-        alarms = (self._ask(backend, "GET", "health/checks/alarms") or {}).get("alarms", ())
+        alarms = (self._request(backend, "GET", "health/checks/alarms") or {}).get("alarms", ())
         lacks = sorted({each["resource"] for each in alarms})
         return Inventory(
             frozenset(found[True]),
@@ -72,15 +72,17 @@ class RabbitMQ(ServerAdapter):
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create the virtual host and user. There are no answers: the mesh derives every field."""
         credential = require_credential(consumer, credential)
-        login = own_login("RabbitMQ", consumer, credential)
-        self._check_own(backend, consumer, login)
-        is_new = self._ask(backend, "GET", f"vhosts/{consumer.as_}") is None
+        login = checked_login("RabbitMQ", consumer, credential)
+        self._managed_login_exists(backend, consumer, login)
+        is_new = self._request(backend, "GET", f"vhosts/{consumer.as_}") is None
         if is_new and not consumer.begins:
             raise ResourceGoneError(f"the virtual host {consumer.as_}")
         if is_new:
-            self._ask(backend, "PUT", f"vhosts/{consumer.as_}", {"description": VHOST_DESCRIPTION})
-        self._ask(backend, "PUT", f"users/{login}", {**hashed(credential.secret), "tags": ""})
-        self._ask(backend, "PUT", f"permissions/{consumer.as_}/{login}", _ALL)
+            self._request(backend, "PUT", f"vhosts/{consumer.as_}", {"description": VHOST_DESCRIPTION})
+        self._request(
+            backend, "PUT", f"users/{login}", {**password_hash_fields(credential.secret), "tags": ""}
+        )
+        self._request(backend, "PUT", f"permissions/{consumer.as_}/{login}", _FULL_PERMISSIONS)
         return EnsureResult(made=is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
@@ -88,10 +90,10 @@ class RabbitMQ(ServerAdapter):
         credential = require_credential(consumer, credential)
         login, serves = credential.login, consumer.serves
         try:
-            tags, granted = self._rights(backend, login) or ([], {})
+            tags, granted = self._read_permissions(backend, login) or ([], {})
         except RejectedError:
-            tags, granted = [], {consumer.as_: _ALL}
-        if granted.pop(consumer.as_, None) != _ALL:
+            tags, granted = [], {consumer.as_: _FULL_PERMISSIONS}
+        if granted.pop(consumer.as_, None) != _FULL_PERMISSIONS:
             raise BrokenResourceError(f"{login} lacks full permissions on the virtual host {consumer.as_}")
         if not serves.get("port", "").isdecimal() or "host" not in serves:
             raise RejectedError(
@@ -103,77 +105,85 @@ class RabbitMQ(ServerAdapter):
         if tags:
             raise BrokenResourceError(f"{login} has the tag {tags[0]}")
         if granted:
-            taken = shlex.join(["rabbitmqctl", "clear_permissions", "-p", min(granted), login])
-            raise BrokenResourceError(f"the consumer has access beyond its own data; revoke it with: {taken}")
+            revoke = shlex.join(["rabbitmqctl", "clear_permissions", "-p", min(granted), login])
+            raise BrokenResourceError(
+                f"the consumer has access beyond its own data; revoke it with: {revoke}"
+            )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Delete the user in `slot`, which closes its sessions.
 
-        Without `at_once`, remove only the password, and delete the user in a later call that finds no
+        Without `cut_off`, remove only the password, and delete the user in a later call that finds no
         sessions. The first call cannot check, because the server lists new sessions with a delay.
         """
         login = login_of(consumer, slot)
-        if not self._check_own(backend, consumer, login):
+        if not self._managed_login_exists(backend, consumer, login):
             return
         if not at_once:
-            if _has_password(self._ask(backend, "GET", f"users/{login}") or {}):
-                self._ask(backend, "PUT", f"users/{login}", {"password_hash": "", "tags": ""})
+            if _has_password(self._request(backend, "GET", f"users/{login}") or {}):
+                self._request(backend, "PUT", f"users/{login}", {"password_hash": "", "tags": ""})
                 return
-            if any(each.get("user") == login for each in self._ask(backend, "GET", "connections") or ()):
+            if any(each.get("user") == login for each in self._request(backend, "GET", "connections") or ()):
                 return
-        self._ask(backend, "DELETE", f"users/{login}")
+        self._request(backend, "DELETE", f"users/{login}")
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Delete the consumer's users and virtual host."""
         self.remove(backend, consumer)
-        self._ask(backend, "DELETE", f"vhosts/{consumer.as_}")
+        self._request(backend, "DELETE", f"vhosts/{consumer.as_}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change the administrator's password to `value`, and verify it with a request."""
-        login, _ = administrator("rabbitmq", backend)
+        login, _ = admin_credentials("rabbitmq", backend)
         try:
-            user = self._ask(backend, "GET", f"users/{login}")
+            user = self._request(backend, "GET", f"users/{login}")
         except RejectedError:
             pass  # an interrupted call may have set `value` already; the request below checks that
         else:
-            self._ask(backend, "PUT", f"users/{login}", {**hashed(value), "tags": user["tags"]})
-        self._ask(backend, "GET", "whoami", secret=value)
+            self._request(
+                backend, "PUT", f"users/{login}", {**password_hash_fields(value), "tags": user["tags"]}
+            )
+        self._request(backend, "GET", "whoami", secret=value)
 
-    def _check_own(self, backend: Backend, consumer: Consumer, login: str) -> bool:
+    def _managed_login_exists(self, backend: Backend, consumer: Consumer, login: str) -> bool:
         """Return whether `login` exists. Raise `RejectedError` if it has permissions only elsewhere."""
         if not IDENTITY.fullmatch(consumer.as_):
             raise RejectedError(f"{consumer.to}: the identity is invalid as a RabbitMQ virtual host name")
-        rights = self._rights(backend, login)
+        rights = self._read_permissions(backend, login)
         if rights is None:
             return False
         tags, granted = rights
         if (tags or granted) and consumer.as_ not in granted:
-            raise foreign_user(consumer, login, "rabbitmqctl delete_user")
+            raise foreign_user_error(consumer, login, "rabbitmqctl delete_user")
         return True
 
-    def _rights(self, backend: Backend, login: str) -> tuple[list[str], dict[str, dict[str, str]]] | None:
+    def _read_permissions(
+        self, backend: Backend, login: str
+    ) -> tuple[list[str], dict[str, dict[str, str]]] | None:
         """Return a user's tags and its permissions by virtual host, or None if it does not exist."""
-        user = self._ask(backend, "GET", f"users/{login}")
+        user = self._request(backend, "GET", f"users/{login}")
         if user is None:
             return None
-        permissions = self._ask(backend, "GET", f"users/{login}/permissions") or ()
-        return user["tags"], {each["vhost"]: {name: each[name] for name in _ALL} for each in permissions}
+        permissions = self._request(backend, "GET", f"users/{login}/permissions") or ()
+        return user["tags"], {
+            each["vhost"]: {name: each[name] for name in _FULL_PERMISSIONS} for each in permissions
+        }
 
-    def _all(self, backend: Backend, what: str) -> list[Any]:
+    def _list_objects(self, backend: Backend, kind: str) -> list[Any]:
         """Return all objects of a kind, such as `users`, from the management API."""
-        reply = self._ask(backend, "GET", what)
+        reply = self._request(backend, "GET", kind)
         if not isinstance(reply, list):
             raise RejectedError("the port named by `at` does not serve the RabbitMQ management API")
         return reply
 
-    def _ask(
+    def _request(
         self, backend: Backend, method: str, path: str, value: Json = None, secret: Secret | None = None
     ) -> Any:
         """Call the management API as the administrator, and return the JSON body, or None for a 404."""
-        login, current = administrator("rabbitmq", backend)
+        login, current = admin_credentials("rabbitmq", backend)
         status, reply, _ = request_json(
             "RabbitMQ", server_address("rabbitmq", backend), method, f"/api/{path}", value,
-            signed_in=(login, secret or current), limit=self._limit,
+            basic_auth=(login, secret or current), limit=self._limit,
         )  # fmt: skip
         if status == 404:
             return None
@@ -194,10 +204,13 @@ def _has_password(user: dict[str, Json]) -> bool:
     return bool(user.get("has_password", user.get("password_hash")))
 
 
-def hashed(secret: Secret) -> dict[str, Json]:
+def password_hash_fields(secret: Secret) -> dict[str, Json]:
     """Return the API fields that set a user's password as a salted hash."""
     if not secret.reveal():
         raise RejectedError("the password is empty")
     salt = os.urandom(4)
-    kept = salt + hashlib.sha256(salt + secret.reveal()).digest()
-    return {"password_hash": b64encode(kept).decode(), "hashing_algorithm": "rabbit_password_hashing_sha256"}
+    salted_hash = salt + hashlib.sha256(salt + secret.reveal()).digest()
+    return {
+        "password_hash": b64encode(salted_hash).decode(),
+        "hashing_algorithm": "rabbit_password_hashing_sha256",
+    }

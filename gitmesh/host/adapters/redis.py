@@ -26,10 +26,10 @@ from gitmesh.host.adapters.base import (
     RejectedError,
     ResourceGoneError,
     ServerAdapter,
-    administrator,
-    foreign_user,
+    admin_credentials,
+    checked_login,
+    foreign_user_error,
     login_of,
-    own_login,
     parse_login,
     require_credential,
     server_address,
@@ -37,18 +37,18 @@ from gitmesh.host.adapters.base import (
 from gitmesh.host.adapters.redis_session import RedisSession
 from gitmesh.trust.secret import Secret
 
-NUMBERS = "gitmesh:databases"
+DATABASE_NUMBERS_KEY = "gitmesh:databases"
 """The key, in database 0, that holds each consumer's database number."""
 
-_EVERYBODYS = ("SCRIPT FLUSH", "SCRIPT KILL", "SCRIPT DEBUG NO", "MEMORY PURGE")
+_SERVER_WIDE_COMMANDS = ("SCRIPT FLUSH", "SCRIPT KILL", "SCRIPT DEBUG NO", "MEMORY PURGE")
 """Commands that affect the whole server but are in neither `@dangerous` nor `@admin`."""
 _COMMANDS = (
     *("+@all", "-@admin", "-@dangerous", "+info", "+keys", "+sort", "+sort_ro", "-function", "-select"),
-    *("-" + "|".join(each.lower().split()[:2]) for each in _EVERYBODYS),
+    *("-" + "|".join(each.lower().split()[:2]) for each in _SERVER_WIDE_COMMANDS),
 )
 """The rules that allow only commands on a user's own keys. Functions are server-wide and excluded."""
 _FORBIDDEN = (
-    *_EVERYBODYS,
+    *_SERVER_WIDE_COMMANDS,
     "FLUSHALL",
     "SWAPDB 0 1",
     "CONFIG SET x y",
@@ -58,7 +58,7 @@ _FORBIDDEN = (
 )
 """Commands that are dry-run to test a user, because each server version prints rules differently."""
 _SELECT = "+select|"
-_RESTORED = "after a restore, see docs/how-to/restore-database.md"
+_RESTORE_HINT = "after a restore, see docs/how-to/restore-database.md"
 _NO_FILE = "not configured to use an ACL file"
 
 
@@ -68,16 +68,18 @@ class Redis(ServerAdapter):
     def inventory(self, backend: Backend) -> Inventory:
         """Return the managed logins and key spaces, recognised by their ACL rules."""
         try:
-            session = self._administration(backend)
+            session = self._admin_session(backend)
         except RejectedError as rejected:
-            raise type(rejected)(f"{rejected} ({_RESTORED})") from None
+            raise type(rejected)(f"{rejected} ({_RESTORE_HINT})") from None
         with session:
-            users, numbers = _users(session), _numbers(session)
+            users, numbers = _managed_users(session), _read_database_numbers(session)
             signing_in = (each for each in users.values() if each.signs_in)
             used = {each.as_: each.number for each in signing_in if each.number is not None}
             lost = {as_: number for as_, number in sorted(used.items()) if as_ not in numbers}
-            remarks = _without_password(session, users)
-            failures = _refuses_writes(session) + ((_emptied(lost),) if lost and _persists(session) else ())
+            remarks = _passwordless_warnings(session, users)
+            failures = _write_failures(session) + (
+                (_lost_keys_message(lost),) if lost and _is_persistent(session) else ()
+            )
         return Inventory(
             frozenset(Login(each.as_, each.slot) for each in users.values() if each.signs_in),
             frozenset(Login(each.as_, each.slot) for each in users.values() if not each.signs_in),
@@ -89,93 +91,95 @@ class Redis(ServerAdapter):
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
         """Create or reset the consumer's user, and answer `db` with its database number."""
         credential = require_credential(consumer, credential)
-        _check(consumer)
-        login = own_login("Redis", consumer, credential)
-        with self._administration(backend) as session:
-            if _check_own(session, consumer, login):
-                _check_keys(consumer, login, _rules(session, login) or [])
-            kept, users = _numbers(session), _users(session).values()
-            numbers = kept | {each.as_: each.number for each in users if each.number is not None}
+        _check_consumer(consumer)
+        login = checked_login("Redis", consumer, credential)
+        with self._admin_session(backend) as session:
+            if _managed_login_exists(session, consumer, login):
+                _check_key_patterns(consumer, login, _acl_rules(session, login) or [])
+            recorded, users = _read_database_numbers(session), _managed_users(session).values()
+            numbers = recorded | {each.as_: each.number for each in users if each.number is not None}
             # Leave a lost number unrecorded, so `inventory` reports it until an operator confirms the loss.
-            is_missed = consumer.as_ in numbers.keys() - kept and not consumer.begins and _persists(session)
+            is_lost = (
+                consumer.as_ in numbers.keys() - recorded and not consumer.begins and _is_persistent(session)
+            )
             if consumer.as_ not in numbers and not consumer.begins:
-                numbers |= _found(session, consumer)
+                numbers |= _find_database_by_keys(session, consumer)
             is_new = consumer.as_ not in numbers
-            if is_new and not consumer.begins and _persists(session):
+            if is_new and not consumer.begins and _is_persistent(session):
                 raise ResourceGoneError(f"the keys of {consumer.as_}")
-            number = _free(session, consumer, numbers) if is_new else numbers[consumer.as_]
+            number = _allocate_database(session, consumer, numbers) if is_new else numbers[consumer.as_]
             # Avoid needless writes, which fail if the server is full or cannot save.
-            if kept.get(consumer.as_) != number and not is_missed:
-                session.run("HSET", NUMBERS, consumer.as_, number)
+            if recorded.get(consumer.as_) != number and not is_lost:
+                session.run("HSET", DATABASE_NUMBERS_KEY, consumer.as_, number)
             keys = (f"~{consumer.as_}:*", f"&{consumer.as_}:*")
             session.run(
                 # The server's defaults may give a new user all channels.
-                "ACL", "SETUSER", login, "reset", "resetchannels", "on", _digest(credential.secret), *keys,
-                *_COMMANDS, f"+select|{number}",
+                "ACL", "SETUSER", login, "reset", "resetchannels", "on", _password_rule(credential.secret),
+                *keys, *_COMMANDS, f"+select|{number}",
             )  # fmt: skip
-            _save(session)
+            _save_acl(session)
         return EnsureResult({"db": number}, is_new)
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
         """Sign in as the consumer, and check its ACL rules if the administrator can sign in."""
         credential = require_credential(consumer, credential)
-        with self._session(backend, credential.login, credential.secret) as session:
+        with self._connect(backend, credential.login, credential.secret) as session:
             session.run("EXISTS", f"{consumer.as_}:")
         try:
-            session = self._administration(backend)
+            session = self._admin_session(backend)
         except RejectedError:
             return
         with session:
             _check_rules(session, consumer, credential)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Delete the user in `slot`. Without `at_once`, only disable it while it has sessions."""
-        _check(consumer)
+        """Delete the user in `slot`. Without `cut_off`, only disable it while it has sessions."""
+        _check_consumer(consumer)
         login = login_of(consumer, slot)
-        with self._administration(backend) as session:
+        with self._admin_session(backend) as session:
             clients = () if at_once else str(session.run("CLIENT", "LIST")).splitlines()
-            if _check_own(session, consumer, login):
+            if _managed_login_exists(session, consumer, login):
                 if any(f"user={login}" in each.split() for each in clients):
                     session.run("ACL", "SETUSER", login, "off", "resetpass")  # keeps open sessions
                 else:
                     session.run("ACL", "DELUSER", login)  # closes its sessions
-            _save(session)
+            _save_acl(session)
 
     def purge(self, backend: Backend, consumer: Consumer) -> None:
         """Delete the consumer's users, and its keys in every database."""
         self.remove(backend, consumer)
-        with self._administration(backend) as session:
-            for each in _with_keys(session):
+        with self._admin_session(backend) as session:
+            for each in _non_empty_databases(session):
                 session.run("SELECT", each)
-                for keys in _scan(session, consumer):
+                for keys in _scan_keys(session, consumer):
                     session.run("UNLINK", *keys)
             session.run("SELECT", 0)
-            session.run("HDEL", NUMBERS, consumer.as_)
+            session.run("HDEL", DATABASE_NUMBERS_KEY, consumer.as_)
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Change and save the administrator's password, and verify it by signing in."""
         address, port = server_address("redis", backend)
-        login, current = administrator("redis", backend)
+        login, current = admin_credentials("redis", backend)
         try:
             session = RedisSession(address, port, login, current, limit=self._limit)
         except RejectedError:
             pass  # an interrupted call may have set `value` already; the sign-in below checks that
         else:
             with session:
-                session.run("ACL", "SETUSER", login, "resetpass", _digest(value))
+                session.run("ACL", "SETUSER", login, "resetpass", _password_rule(value))
                 try:
-                    _save(session)
+                    _save_acl(session)
                 except RejectedError:
                     # Roll back: the node keeps using the old password, and a restart would restore it.
-                    session.run("ACL", "SETUSER", login, "resetpass", _digest(current))
+                    session.run("ACL", "SETUSER", login, "resetpass", _password_rule(current))
                     raise
         with RedisSession(address, port, login, value, limit=self._limit) as session:
-            _save(session)  # an earlier call may have been interrupted before saving
+            _save_acl(session)  # an earlier call may have been interrupted before saving
 
-    def _administration(self, backend: Backend) -> RedisSession:
-        return self._session(backend, *administrator("redis", backend))
+    def _admin_session(self, backend: Backend) -> RedisSession:
+        return self._connect(backend, *admin_credentials("redis", backend))
 
-    def _session(self, backend: Backend, login: str, secret: Secret) -> RedisSession:
+    def _connect(self, backend: Backend, login: str, secret: Secret) -> RedisSession:
         address, port = server_address("redis", backend)
         return RedisSession(address, port, login, secret, limit=self._limit)
 
@@ -192,7 +196,7 @@ class _User(Struct, frozen=True):
     signs_in: bool
 
 
-def _users(session: RedisSession) -> dict[str, _User]:
+def _managed_users(session: RedisSession) -> dict[str, _User]:
     """Return the consumers' logins, by name."""
     found = {}
     for line in session.run("ACL", "LIST"):
@@ -200,11 +204,11 @@ def _users(session: RedisSession) -> dict[str, _User]:
         login = parse_login(name)
         if login is not None and _is_login_of(login.as_, rules):
             signs_in = "on" in rules and any(each.startswith("#") or each == "nopass" for each in rules)
-            found[name] = _User(login.as_, login.slot, _number(rules), signs_in)
+            found[name] = _User(login.as_, login.slot, _allowed_database(rules), signs_in)
     return found
 
 
-def _without_password(session: RedisSession, consumers: Collection[str]) -> tuple[str, ...]:
+def _passwordless_warnings(session: RedisSession, consumers: Collection[str]) -> tuple[str, ...]:
     """Return a warning for each passwordless user with key access. `consumers` are repaired instead."""
     users = (str(line).split()[1:] for line in session.run("ACL", "LIST"))
     return tuple(
@@ -220,66 +224,66 @@ def _is_login_of(as_: str, rules: list[str]) -> bool:
     return f"~{as_}:*" in rules or f"&{as_}:*" in rules
 
 
-def _number(rules: list[str]) -> int | None:
+def _allowed_database(rules: list[str]) -> int | None:
     """Return the only database that `rules` allows selecting, or None if there is not exactly one."""
     numbers = [each.removeprefix(_SELECT) for each in rules if each.startswith(_SELECT)]
     return int(numbers[0]) if len(numbers) == 1 and numbers[0].isdecimal() else None
 
 
-def _check_keys(consumer: Consumer, login: str, rules: list[str]) -> None:
+def _check_key_patterns(consumer: Consumer, login: str, rules: list[str]) -> None:
     """Raise `BrokenResourceError` if `login` can access other keys.
 
     An operator must revoke that access, because the application may have data there.
     """
     own = f"~{consumer.as_}:*"
     if any(each[0] in "~%(" and each != own for each in rules):
-        taken = f"ACL SETUSER {login} clearselectors resetkeys {own}"
-        raise BrokenResourceError(f"the consumer has access beyond its own data; revoke it with: {taken}")
+        revoke = f"ACL SETUSER {login} clearselectors resetkeys {own}"
+        raise BrokenResourceError(f"the consumer has access beyond its own data; revoke it with: {revoke}")
 
 
 def _check_rules(session: RedisSession, consumer: Consumer, credential: Credential) -> None:
     """Raise `BrokenResourceError` if the user's passwords or permissions were changed."""
     login = credential.login
-    rules = _rules(session, login) or []
-    _check_keys(consumer, login, rules)
-    if [each for each in rules if each.startswith("#")] != [_digest(credential.secret)]:
+    rules = _acl_rules(session, login) or []
+    _check_key_patterns(consumer, login, rules)
+    if [each for each in rules if each.startswith("#")] != [_password_rule(credential.secret)]:
         raise BrokenResourceError(f"{login} can sign in without its own password")
     for each in _FORBIDDEN:
-        if _may(session, login, each):
+        if _can_run(session, login, each):
             raise BrokenResourceError(f"{login} can run a command that affects all consumers: {each}")
-    number = _number(rules)
+    number = _allowed_database(rules)
     if number is None:
         raise BrokenResourceError(f"{login} is not restricted to one database")
     if not _has_database(session, number):
         raise BrokenResourceError(
             f"the server has no database {number}; start it with `databases {number + 1}` or more"
         )
-    if not _may(session, login, f"SET {consumer.as_}: x"):
+    if not _can_run(session, login, f"SET {consumer.as_}: x"):
         raise BrokenResourceError(f"{login} cannot write its own keys")
 
 
-def _may(session: RedisSession, login: str, call: str) -> bool:
+def _can_run(session: RedisSession, login: str, call: str) -> bool:
     try:
         return bool(session.run("ACL", "DRYRUN", login, *call.split()) == "OK")
     except RejectedError:  # the command is disabled on this server
         return False
 
 
-def _rules(session: RedisSession, login: str) -> list[str] | None:
+def _acl_rules(session: RedisSession, login: str) -> list[str] | None:
     """Return a user's ACL rules, or None if the user does not exist."""
     users = (str(line).split() for line in session.run("ACL", "LIST"))
     return next((words[2:] for words in users if words[1:2] == [login]), None)
 
 
-def _check_own(session: RedisSession, consumer: Consumer, login: str) -> bool:
+def _managed_login_exists(session: RedisSession, consumer: Consumer, login: str) -> bool:
     """Return whether `login` exists. Raise `RejectedError` if it does not belong to the consumer."""
-    rules = _rules(session, login)
+    rules = _acl_rules(session, login)
     if rules is not None and not _is_login_of(consumer.as_, rules):
-        raise foreign_user(consumer, login, "ACL DELUSER")
+        raise foreign_user_error(consumer, login, "ACL DELUSER")
     return rules is not None
 
 
-def _save(session: RedisSession) -> None:
+def _save_acl(session: RedisSession) -> None:
     """Save the users to the ACL file. Without such a file, a pull recreates them after a restart."""
     try:
         session.run("ACL", "SAVE")
@@ -288,20 +292,20 @@ def _save(session: RedisSession) -> None:
             raise
 
 
-def _digest(secret: Secret) -> str:
+def _password_rule(secret: Secret) -> str:
     return f"#{hashlib.sha256(secret.reveal()).hexdigest()}"
 
 
 # --- databases -----------------------------------------------------------------------------------------
 
 
-def _numbers(session: RedisSession) -> dict[str, int]:
+def _read_database_numbers(session: RedisSession) -> dict[str, int]:
     """Return the recorded database number of each current or former consumer."""
-    reply = session.run("HGETALL", NUMBERS)
+    reply = session.run("HGETALL", DATABASE_NUMBERS_KEY)
     return {str(as_): int(number) for as_, number in reply.items()}
 
 
-def _emptied(lost: Mapping[str, int]) -> str:
+def _lost_keys_message(lost: Mapping[str, int]) -> str:
     """Return the message for consumers whose users exist but whose database numbers were deleted.
 
     The consumers keep running on the remaining data, so withholding their logins would not help.
@@ -310,20 +314,20 @@ def _emptied(lost: Mapping[str, int]) -> str:
     return (
         f"the server has lost the keys of {', '.join(lost)} (as after FLUSHALL), or only their database "
         "numbers in database 0; restore its data, or if the keys still exist or were deleted on purpose, "
-        f"run in database 0: HSET {NUMBERS} {pairs}"
+        f"run in database 0: HSET {DATABASE_NUMBERS_KEY} {pairs}"
     )
 
 
-def _refuses_writes(session: RedisSession) -> tuple[str, ...]:
+def _write_failures(session: RedisSession) -> tuple[str, ...]:
     """Return the reason, if any, why the server rejects writes: full, unable to save, or a replica."""
     try:
-        session.run("SET", f"{NUMBERS}:none", "", "XX")  # XX on a missing key changes nothing
+        session.run("SET", f"{DATABASE_NUMBERS_KEY}:none", "", "XX")  # XX on a missing key changes nothing
     except RejectedError as rejected:
         return (f"the server rejects writes: {str(rejected).partition(': ')[2]}",)
     return ()
 
 
-def _free(session: RedisSession, consumer: Consumer, numbers: Mapping[str, int]) -> int:
+def _allocate_database(session: RedisSession, consumer: Consumer, numbers: Mapping[str, int]) -> int:
     """Return the consumer's database number from before a rebuild, or else the least used number.
 
     Database 0 is a last resort, because every session starts there.
@@ -331,7 +335,7 @@ def _free(session: RedisSession, consumer: Consumer, numbers: Mapping[str, int])
     before = consumer.answered.get("db")
     if isinstance(before, int) and _has_database(session, before):
         return before
-    used, filled = Counter(numbers.values()), _with_keys(session)
+    used, filled = Counter(numbers.values()), _non_empty_databases(session)
     best = sorted(range(1, 16), key=lambda each: (used[each], each in filled, each))
     return next((each for each in best if _has_database(session, each)), 0)
 
@@ -346,37 +350,37 @@ def _has_database(session: RedisSession, number: int) -> bool:
     return True
 
 
-def _with_keys(session: RedisSession) -> list[int]:
+def _non_empty_databases(session: RedisSession) -> list[int]:
     return [int(each.removeprefix("db")) for each in session.run("INFO", "keyspace")]
 
 
-def _persists(session: RedisSession) -> bool:
+def _is_persistent(session: RedisSession) -> bool:
     """Return whether data should survive a restart. A server that may evict any key is a cache."""
-    told = session.run("INFO")
-    if told["maxmemory_policy"].startswith("allkeys") and told["maxmemory"]:
+    info = session.run("INFO")
+    if info["maxmemory_policy"].startswith("allkeys") and info["maxmemory"]:
         return False
     try:
-        return bool(told["aof_enabled"] or session.run("CONFIG", "GET", "save")[1])
+        return bool(info["aof_enabled"] or session.run("CONFIG", "GET", "save")[1])
     except RejectedError:  # CONFIG is disabled; snapshots are on by default
         return True
 
 
-def _found(session: RedisSession, consumer: Consumer) -> dict[str, int]:
+def _find_database_by_keys(session: RedisSession, consumer: Consumer) -> dict[str, int]:
     """Return {identity: number} for the database that has the consumer's keys, or an empty dict.
 
     Copied keys come without a recorded number. The previous database is searched first, and database 0 last.
     """
     before, found = consumer.answered.get("db"), {}
-    for number in sorted(_with_keys(session), key=lambda each: (each != before, each == 0)):
+    for number in sorted(_non_empty_databases(session), key=lambda each: (each != before, each == 0)):
         session.run("SELECT", number)
-        if any(_scan(session, consumer)):
+        if any(_scan_keys(session, consumer)):
             found[consumer.as_] = number
             break
     session.run("SELECT", 0)
     return found
 
 
-def _scan(session: RedisSession, consumer: Consumer) -> Iterator[list[bytes]]:
+def _scan_keys(session: RedisSession, consumer: Consumer) -> Iterator[list[bytes]]:
     """Yield the consumer's keys in the selected database, in batches."""
     cursor = "0"
     while True:
@@ -390,7 +394,7 @@ def _scan(session: RedisSession, consumer: Consumer) -> Iterator[list[bytes]]:
 # --- input validation ----------------------------------------------------------------------------------
 
 
-def _check(consumer: Consumer) -> None:
+def _check_consumer(consumer: Consumer) -> None:
     """Raise `RejectedError` if the consumer's identity or key prefix is invalid."""
     if not IDENTITY.fullmatch(consumer.as_):
         raise RejectedError(f"{consumer.to}: the identity is invalid as a Redis user name")

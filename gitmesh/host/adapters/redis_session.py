@@ -11,7 +11,7 @@ from redis.client import NEVER_DECODE
 from redis.retry import Retry
 
 from gitmesh.host.adapters.base import (
-    LIMIT,
+    RESPONSE_TIMEOUT_SECONDS,
     BackendBusyError,
     BackendDownError,
     BackendFullError,
@@ -31,7 +31,14 @@ class RedisSession:
     """
 
     def __init__(
-        self, address: str, port: int, login: str, secret: Secret, number: int = 0, *, limit: float = LIMIT
+        self,
+        address: str,
+        port: int,
+        login: str,
+        secret: Secret,
+        number: int = 0,
+        *,
+        limit: float = RESPONSE_TIMEOUT_SECONDS,
     ) -> None:
         try:
             password = secret.text()
@@ -54,7 +61,7 @@ class RedisSession:
         del password
         # Only authenticate: a server that cannot save rejects PING like a write.
         pool = self._client.connection_pool
-        self._tried(lambda: pool.release(pool.get_connection()))
+        self._call_translating_errors(lambda: pool.release(pool.get_connection()))
 
     def __enter__(self) -> Self:
         return self
@@ -65,17 +72,19 @@ class RedisSession:
     def run(self, *command: str | bytes | int, raw: bool = False) -> Any:
         """Execute a command and return the reply, as undecoded bytes if `raw`."""
         execute: Callable[..., Any] = self._client.execute_command
-        return self._tried(lambda: execute(*command, **({NEVER_DECODE: True} if raw else {})))
+        return self._call_translating_errors(
+            lambda: execute(*command, **({NEVER_DECODE: True} if raw else {}))
+        )
 
-    def _tried(self, ask: Callable[[], Any]) -> Any:
+    def _call_translating_errors(self, call: Callable[[], Any]) -> Any:
         failure: Exception
         try:
-            return ask()
+            return call()
         except (redis.RedisError, OSError) as error:
-            failure = self._translate(error)
+            failure = self._translate_error(error)
         raise failure
 
-    def _translate(self, error: Exception) -> Exception:
+    def _translate_error(self, error: Exception) -> Exception:
         """Return the adapter error for a client error."""
         text = redact((self._secret,), str(error))
         match error:

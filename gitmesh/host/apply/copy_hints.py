@@ -32,7 +32,7 @@ def describe_marker(marker: Marker, mesh: str | None = None) -> str:
 
 
 def with_earlier_places(
-    root: RootDir, id_: str, name: str, each: FilledDirectory, location: str, why: str
+    root: RootDir, id_: str, name: str, *, each: FilledDirectory, location: str, why: str
 ) -> str:
     """`why` a directory at `location` waits, after the earlier places that its data may still be at."""
     node, ways = node_of(id_), []
@@ -207,7 +207,14 @@ def upgrade_hint(version: str, id_: str = "") -> str:
 
 
 def copy_hint(
-    root: RootDir, id_: str, name: str, origin: DataOrigin, location: str, older: bool, each: FilledDirectory
+    root: RootDir,
+    id_: str,
+    name: str,
+    *,
+    origin: DataOrigin,
+    location: str,
+    older: bool,
+    each: FilledDirectory,
 ) -> str:
     """Where the data of a directory is that comes from another node, and how to bring it to `location`, where
     it takes the place of an `older` copy: files that were deleted since must not be back. From a node that is

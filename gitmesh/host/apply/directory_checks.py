@@ -493,7 +493,7 @@ class Directories(Struct, frozen=True):
     # --- what there is to say --------------------------------------------------------------------------
 
     def _since(self, folder: MarkedFolder) -> str:
-        return f"since {clock.in_utc(waits_since(self.root, folder.kept, self.now))}"
+        return f"since {clock.format_utc(waits_since(self.root, folder.kept, self.now))}"
 
     def _mismatch_message(
         self,

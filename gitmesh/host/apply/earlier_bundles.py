@@ -27,7 +27,7 @@ class EarlierBundles(Struct, frozen=True):
     trusted: TrustedRoot
     node: str
     fill: Callable[[Declaration], FilledDeclaration]
-    _read: dict[str, Declaration | None] = field(default_factory=dict)
+    _cache: dict[str, Declaration | None] = field(default_factory=dict)
 
     def assignment(self, bundle: str, id_: str) -> FilledAssignment | None:
         """Return the filled assignment `id_` from the named bundle.
@@ -35,15 +35,15 @@ class EarlierBundles(Struct, frozen=True):
         Return None if the bundle is missing, damaged or no longer approved, if it lacks the assignment, or if
         a required value is no longer delivered.
         """
-        if bundle not in self._read:
-            self._read[bundle] = self._declaration(bundle)
-        declared = self._read[bundle]
+        if bundle not in self._cache:
+            self._cache[bundle] = self._load_verified_declaration(bundle)
+        declared = self._cache[bundle]
         if declared is None or id_ not in declared.assignments:
             return None
         only = replace(declared, assignments={id_: declared.assignments[id_]})
         return self.fill(only).assignments.get(id_)
 
-    def _declaration(self, bundle: str) -> Declaration | None:
+    def _load_verified_declaration(self, bundle: str) -> Declaration | None:
         try:
             files = self.state.accepted(bundle)
             if files is None:

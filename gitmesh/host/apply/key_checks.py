@@ -15,12 +15,12 @@ from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import WithheldValue, assign_command
 from gitmesh.host.node.state import KEYS, KnownKey, StateStore
-from gitmesh.host.providers.peer_reports import Reports
+from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.trust.vault_index import KeyOrigin
 
 
-def without_other_keys(
-    state: StateStore, bundle: OpenedBundle, reports: Reports
+def withhold_mismatched_keys(
+    state: StateStore, bundle: OpenedBundle, reports: PeerReports
 ) -> tuple[OpenedBundle, list[WithheldValue]]:
     """Return the bundle without keys that may not match existing data, and a reason for each such key.
 
@@ -30,15 +30,15 @@ def without_other_keys(
     known = state.keys() if release_to_record(bundle.declaration.gitmesh) else {}
     applied, withheld = state.applied().assignments, {}
     for secret, key in sorted(bundle.keys.items()):
-        id_, had = bundle.declaration.secrets[secret].assignment, known.get(key.identity)
+        id_, known_key = bundle.declaration.secrets[secret].assignment, known.get(key.identity)
         why = ""
-        if had is not None and not key.follows(had.made):
-            why = _ways_out(bundle, secret, had.secret, bundle.declaration.node)
-        elif had is None or had.secret != secret or id_ not in applied or not applied[id_].digest:
+        if known_key is not None and not key.follows(known_key.made):
+            why = _mismatch_message(bundle, secret, known_key.secret, bundle.declaration.node)
+        elif known_key is None or known_key.secret != secret or id_ not in applied or not applied[id_].digest:
             # Skipped for running services, which must never depend on reaching origin.
-            why = _against_former_nodes(bundle, secret, key, had, reports)
-        if not why and had is None and key.restored:
-            why = _if_forgotten(bundle, secret)
+            why = _former_node_problem(bundle, secret, key, known_key, reports)
+        if not why and known_key is None and key.restored:
+            why = _regenerated_key_problem(bundle, secret)
         if why:
             withheld[secret] = WithheldValue(id_, VAULT, secret, why)
         else:
@@ -52,34 +52,34 @@ def without_other_keys(
     return allowed, list(withheld.values())
 
 
-def _against_former_nodes(
-    bundle: OpenedBundle, secret: str, key: KeyOrigin, had: KnownKey | None, reports: Reports
+def _former_node_problem(
+    bundle: OpenedBundle, secret: str, key: KeyOrigin, known_key: KnownKey | None, reports: PeerReports
 ) -> str:
     """Return why the service's former nodes block `key`, or an empty string.
 
     Missing reports are ignored if this node or any former node has used exactly this key.
     """
     spec = bundle.declaration.assignments[bundle.declaration.secrets[secret].assignment]
-    seen, silent = had is not None and had.made == key.made, ""
-    for id_, report in reports.of_former(spec.ran_as):
+    seen, unreported_node = known_key is not None and known_key.made == key.made, ""
+    for id_, report in reports.former_reports(spec.ran_as):
         node = node_of(id_)
         made = None if report is None else (report.keys or {}).get(key.identity)
         if made is not None and not key.follows(made):
-            ways = _ways_out(bundle, secret, id_, node)
-            return f"{ways}; if {node} is lost or compromised: gitmesh node revoke {node}"
+            message = _mismatch_message(bundle, secret, id_, node)
+            return f"{message}; if {node} is lost or compromised: gitmesh node revoke {node}"
         seen = seen or made == key.made
         # A restored git host may serve reports that predate the key.
         if report is None or report.deploy_seq < bundle.verified.deploy.seq:
-            silent = node
-    if seen or not silent:
+            unreported_node = node
+    if seen or not unreported_node:
         return ""
     return (
-        f"{silent} has not yet reported which value it used; let {silent} pull; if that machine is "
-        f"permanently gone: gitmesh node revoke {silent}"
+        f"{unreported_node} has not yet reported which value it used; let {unreported_node} pull; "
+        f"if that machine is permanently gone: gitmesh node revoke {unreported_node}"
     )
 
 
-def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
+def _regenerated_key_problem(bundle: OpenedBundle, secret: str) -> str:
     """Return why an unknown key that the vault generated after a restore is withheld.
 
     The result is empty for an administrator password, because its server can check the value.
@@ -93,11 +93,11 @@ def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
     )
 
 
-def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
+def _mismatch_message(bundle: OpenedBundle, secret: str, used_by: str, node: str) -> str:
     """Explain how to recover the original key, which `node` holds under the name `used_by`."""
     give_up = _fresh_command(bundle, secret) or f"remove /{KEYS} on {node}"
     return (
-        f"the vault's value differs from the one that {before} used and that its data needs; revert any "
+        f"the vault's value differs from the one that {used_by} used and that its data needs; revert any "
         f"move or rename, let {node} pull, and run gitmesh vault recover "
         f"(docs/how-to/recover-vault.md#recover-newer-secrets); if no data needs the old value: {give_up}"
     )

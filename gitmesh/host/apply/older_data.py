@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.database_images import POSTGRESQL, server_in
+from gitmesh.core.model.database_images import POSTGRESQL, database_from_image
 from gitmesh.core.model.image_versions import version_in, version_of
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.fsops import RootDir
@@ -18,7 +18,7 @@ from gitmesh.host.fill.result import FilledAssignment, FilledDeclaration, Filled
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import AppliedAssignment
 from gitmesh.host.runtimes.data_versions import cluster_versions
-from gitmesh.host.runtimes.images import variables_of
+from gitmesh.host.runtimes.images import image_environment
 
 
 def with_older_data(
@@ -59,9 +59,9 @@ def _unreadable_version(found: set[str], filled: FilledAssignment, location: str
 
 def _version_read_by(image: str) -> str | None:
     """One that is not known by its name tells it once it is here."""
-    if server_in(image) is POSTGRESQL:
+    if database_from_image(image) is POSTGRESQL:
         return version_of(image, POSTGRESQL.upgrade)
     try:
-        return version_in(variables_of(image).get(POSTGRESQL.version, ""), POSTGRESQL.upgrade)
+        return version_in(image_environment(image).get(POSTGRESQL.version, ""), POSTGRESQL.upgrade)
     except ContainerError:
         return None

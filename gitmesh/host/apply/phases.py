@@ -20,8 +20,8 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.dependencies import sort_by_dependency
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.partial_struct import PartialStruct
-from gitmesh.core.model.paths import holds_any, is_at_or_below
-from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide
+from gitmesh.core.model.paths import contains_any_path, is_at_or_below
+from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide_container_action
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.directory_checks import Directories
 from gitmesh.host.apply.placement import (
@@ -48,7 +48,7 @@ from gitmesh.host.node.state import (
     ManagedDirectory,
     StateStore,
 )
-from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime, RuntimeFile, files_of
+from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime, RuntimeFile, container_files
 
 LEFT = "left"
 
@@ -102,7 +102,7 @@ def apply(
     Raises `DamagedStateError`, and OSError before any change if the state cannot be written.
     """
     state = StateStore(root)
-    before = _of_user(state.applied())
+    before = _for_current_user(state.applied())
     order = start_order(filled.assignments)
     runs = [
         _AssignmentRun(root, runtime, filled.assignments[each], before.assignments.get(each), now)
@@ -117,7 +117,7 @@ def apply(
             why_=why_,
             now=now,
         )
-        for each, why_ in sorted(filled.resting.items())
+        for each, why_ in sorted(filled.awaiting_data.items())
     ]
     # Compare modules, because containers may still run under the node's previous name.
     started = {module_of(id_) for id_, each in before.assignments.items() if each.containers}
@@ -126,20 +126,22 @@ def apply(
     for run in reversed(runs):
         run.take_over()
     runs, on_hold = [each for each in runs if not each.held], [each for each in runs if each.held]
-    gone = _gone(before.assignments, filled, [each.id for each in runs])
+    gone = _removed_ids(before.assignments, filled, [each.id for each in runs])
     left = [_RemovedAssignment(root, runtime, each, before.assignments[each]) for each in gone] + resting
     booted = not root.exists(APPLIED_SINCE_BOOT)
     for run in runs:
-        run.look(booted)
+        run.detect_drift(booted)
         record_upgrade(state, filled.assignments[run.id])
     # Record planned files first, so that a killed run leaves no untracked file.
-    ahead = dict(before.assignments) | {run.id: run.ahead(now) for run in runs if run.is_new()}
+    ahead = dict(before.assignments) | {
+        run.id: run.write_ahead_record(now) for run in runs if run.has_changes()
+    }
     state.save_applied(AppliedState(ahead, os.geteuid()))
     for run in runs:
         run.place(booted)
-    missing = {location: why_ for run in runs + on_hold for location, why_ in run.gone.items()}
+    missing = {location: why_ for run in runs + on_hold for location, why_ in run.blocked.items()}
     for run in runs:
-        run.miss(missing)
+        run.fail_blocked_mounts(missing)
     for leaving in left:
         leaving.stop()
     for run in reversed(runs):
@@ -164,12 +166,12 @@ def apply(
     return (*(each.outcome(in_use) for each in left), *(each.outcome() for each in runs + on_hold))
 
 
-def _gone(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
+def _removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
     """Return the ids of applied assignments that are no longer declared.
 
     After a node rename, an old id is kept until its module is ready to run under the new name.
     """
-    still_waits = filled.declared - filled.resting.keys() - set(runs)
+    still_waits = filled.declared - filled.awaiting_data.keys() - set(runs)
     modules = {module_of(each) for each in still_waits}
     return [each for each in sorted(set(before) - filled.declared) if module_of(each) not in modules]
 
@@ -198,11 +200,14 @@ def container_order(filled: FilledAssignment) -> list[str]:
     """Return the assignment's container names in start order, honouring `after`."""
     containers = filled.containers
     return sort_by_dependency(
-        {name: [each for each in _after(one) if each in containers] for name, one in containers.items()}
+        {
+            name: [each for each in _start_dependencies(one) if each in containers]
+            for name, one in containers.items()
+        }
     )
 
 
-def _of_user(applied: AppliedState) -> AppliedState:
+def _for_current_user(applied: AppliedState) -> AppliedState:
     """Forget failures to set owners if the user has changed, because the new user may succeed."""
     if applied.user == os.geteuid():
         return applied
@@ -230,9 +235,11 @@ class _AssignmentRun:
         self._before = before or AppliedAssignment(APPLIED)
         self._placement = Placement()
         self._directories = directories_of(root, runtime, filled, now)
-        self._items: dict[str, RuntimeFile] = files_of(filled) | dict(runtime.items(filled))
-        self._there: dict[str, str] = {}
-        self._seen = self._try("its containers", lambda: self._there.update(runtime.observe(self.id)))
+        self._items: dict[str, RuntimeFile] = container_files(filled) | dict(runtime.items(filled))
+        self._observed: dict[str, str] = {}
+        self._was_observed = self._try(
+            "its containers", lambda: self._observed.update(runtime.observe(self.id))
+        )
         self._edited = set(self._before.edited)
         self._decisions: dict[str, Decision] = {}
         self._running: dict[str, ContainerFingerprint] = {}
@@ -261,18 +268,18 @@ class _AssignmentRun:
         if not self.held:
             self._prepare(self._runtime.take_over)
 
-    def _prepare(self, how: Callable[[FilledAssignment, str], None]) -> None:
+    def _prepare(self, action: Callable[[FilledAssignment, str], None]) -> None:
         """Run `action` for each new or changed container, and set `held` if any call fails."""
         for name, container in self._filled.containers.items():
-            if self._seen and self._there.get(name) != container.identity:
-                ready = self._try(_subject(name), partial(how, self._filled, name))
+            if self._was_observed and self._observed.get(name) != container.identity:
+                ready = self._try(_container_subject(name), partial(action, self._filled, name))
                 self.held = self.held or not ready
 
-    def look(self, booted: bool) -> None:
+    def detect_drift(self, booted: bool) -> None:
         """Record containers whose files drifted. Secrets that are missing after a boot are not drift."""
         self._edited |= check_placed_files(self._root, self._items, self._before, self._placement, booted)
 
-    def is_new(self) -> bool:
+    def has_changes(self) -> bool:
         """Return whether files must be written, or a container recreated because of drift."""
         return (
             not self._known
@@ -282,7 +289,7 @@ class _AssignmentRun:
             or self._before.files != {path: item.mark for path, item in self._items.items()}
         )
 
-    def ahead(self, now: int) -> AppliedAssignment:
+    def write_ahead_record(self, now: int) -> AppliedAssignment:
         """Return the write-ahead record, which lists existing and planned files in case of a crash."""
         files = {path: item.mark for path, item in self._items.items()} | dict(self._before.files)
         edited = tuple(sorted(self._edited))
@@ -300,15 +307,15 @@ class _AssignmentRun:
         return self._items.keys()
 
     @property
-    def gone(self) -> Mapping[str, str]:
+    def blocked(self) -> Mapping[str, str]:
         """The reason why no container may start on a directory, by location."""
-        return self._placement.gone
+        return self._placement.blocked
 
-    def miss(self, gone: Mapping[str, str]) -> None:
+    def fail_blocked_mounts(self, blocked: Mapping[str, str]) -> None:
         """Fail each mount that is inside another assignment's blocked directory."""
         for container in self._filled.containers.values():
             for mount in container.spec.mounts.values():
-                for location, why_ in gone.items() - self.gone.items():
+                for location, why_ in blocked.items() - self.blocked.items():
                     if is_at_or_below(mount.location, location):
                         shown = self._root.shown(mount.location)
                         self._placement.failed[shown] = f"is in {self._root.shown(location)}: {why_}"
@@ -316,31 +323,35 @@ class _AssignmentRun:
 
     def stop(self) -> None:
         """Decide each container's action, then stop removed and changed containers, last started first."""
-        self._decisions = {name: self._decide(name) for name in self._order()}
-        left = sorted(self._there.keys() - self._filled.containers.keys())
-        anew = [name for name in reversed(self._order()) if self._is_anew(name)]
-        for name in (*left, *anew):
-            if self._try(_subject(name), partial(self._runtime.stop, self.id, name)):
+        self._decisions = {name: self._decide(name) for name in self._container_order()}
+        left = sorted(self._observed.keys() - self._filled.containers.keys())
+        changed = [name for name in reversed(self._container_order()) if self._must_stop(name)]
+        for name in (*left, *changed):
+            if self._try(_container_subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)
 
-    def note(self, wrong: Mapping[str, str]) -> None:
+    def add_failures(self, failures: Mapping[str, str]) -> None:
         """Add node-wide failures to this assignment's failures."""
-        self._placement.failed |= wrong
+        self._placement.failed |= failures
 
     def start(self, *, patient: bool) -> None:
         """Start or reload containers as decided, skipping any that lack a file or directory."""
         for name in tuple(self.to_start):
             starts = self._decisions[name].fate in (ContainerAction.START, ContainerAction.RECREATE)
-            if not self._seen or _subject(name) in self._placement.failed or self._lacks(name):
-                self._keep(name)
+            if (
+                not self._was_observed
+                or _container_subject(name) in self._placement.failed
+                or self._lacks_paths(name)
+            ):
+                self._keep_previous_fingerprint(name)
             elif patient and starts and self._runtime.awaits_job(self._filled, name):
                 return
-            elif self._try(_subject(name), partial(self._carry_out, name)):
+            elif self._try(_container_subject(name), partial(self._run_container_action, name)):
                 self._running[name] = self._filled.containers[name].marks
                 self._edited.discard(name)
             self.to_start.remove(name)
 
-    def _carry_out(self, name: str) -> None:
+    def _run_container_action(self, name: str) -> None:
         match self._decisions[name].fate:
             case ContainerAction.KEEP:
                 self._runtime.refresh(self._filled, name)
@@ -357,7 +368,7 @@ class _AssignmentRun:
                 self._unstarted.remove(name)
                 self._started.append(name)
                 if not resumed and self._before.containers.get(name) == self._filled.containers[name].marks:
-                    self._placement.drifted.append(_subject(name))
+                    self._placement.drifted.append(_container_subject(name))
             case other:
                 assert_never(other)
 
@@ -408,7 +419,7 @@ class _AssignmentRun:
             why={
                 name: each.why
                 for name, each in self._decisions.items()
-                if self._carried_out(name) and each.why
+                if self._was_started_or_reloaded(name) and each.why
             },
             unset_owners=tuple(placement.unset),
             not_run=self._runtime.not_run(self._filled),
@@ -416,33 +427,33 @@ class _AssignmentRun:
             reasons=dict(placement.reasons),
         )
 
-    def _carried_out(self, name: str) -> bool:
+    def _was_started_or_reloaded(self, name: str) -> bool:
         return name in self._started or name in self._reloaded
 
-    def _order(self) -> list[str]:
+    def _container_order(self) -> list[str]:
         return container_order(self._filled)
 
     def _decide(self, name: str) -> Decision:
         """Choose a container's action by comparing its running, declared and recorded identities."""
-        container, was = self._filled.containers[name], self._before.containers.get(name)
-        identity = self._there.get(name)
+        container, previous = self._filled.containers[name], self._before.containers.get(name)
+        identity = self._observed.get(name)
         if identity is None:
-            there, drifted = None, False
+            observed, drifted = None, False
         elif identity == container.identity:
-            there, drifted = container.marks, name in self._edited and was == container.marks
-        elif was is not None and identity == was.identity:
-            there, drifted = was, name in self._edited
+            observed, drifted = container.marks, name in self._edited and previous == container.marks
+        elif previous is not None and identity == previous.identity:
+            observed, drifted = previous, name in self._edited
         else:
-            there, drifted = container.marks, True
+            observed, drifted = container.marks, True
         reloads = "reload" in container.spec.plain
-        return decide(there, container.marks, reloads=reloads, drifted=drifted)
+        return decide_container_action(observed, container.marks, reloads=reloads, drifted=drifted)
 
-    def _is_anew(self, name: str) -> bool:
-        if self._placement.outdated and name in self._there and self._lacks(name):
+    def _must_stop(self, name: str) -> bool:
+        if self._placement.outdated and name in self._observed and self._lacks_paths(name):
             return True  # it starts again when the current data arrives
-        return self._decisions[name].fate is ContainerAction.RECREATE and not self._lacks(name)
+        return self._decisions[name].fate is ContainerAction.RECREATE and not self._lacks_paths(name)
 
-    def _lacks(self, name: str) -> bool:
+    def _lacks_paths(self, name: str) -> bool:
         """Return whether any of the container's files or mounted directories could not be placed."""
         failed = self._placement.failed
         mounts = (each.location for each in self._filled.containers[name].spec.mounts.values())
@@ -453,7 +464,7 @@ class _AssignmentRun:
             needed.append(self._root.shown(mount))
         return any(each in failed for each in needed)
 
-    def _keep(self, name: str) -> None:
+    def _keep_previous_fingerprint(self, name: str) -> None:
         running = self._before.containers.get(name)
         if running is not None and name not in self._stopped:
             self._running[name] = running
@@ -469,7 +480,7 @@ class _AssignmentRun:
 
     def _try(self, subject: str, step: Callable[[], None]) -> bool:
         """Run `step` and return whether it succeeded, recording any failure under `subject`."""
-        return _tried(self._placement, subject, step)
+        return _try_step(self._placement, subject, step)
 
 
 class _RemovedAssignment:
@@ -485,10 +496,12 @@ class _RemovedAssignment:
 
     def stop(self) -> None:
         """Stop and remove the assignment's containers."""
-        there: list[str] = []
-        _tried(self._placement, "its containers", lambda: there.extend(self._runtime.observe(self.id)))
-        for name in sorted(there):
-            if _tried(self._placement, _subject(name), partial(self._runtime.stop, self.id, name)):
+        observed: list[str] = []
+        _try_step(self._placement, "its containers", lambda: observed.extend(self._runtime.observe(self.id)))
+        for name in sorted(observed):
+            if _try_step(
+                self._placement, _container_subject(name), partial(self._runtime.stop, self.id, name)
+            ):
                 self._stopped.append(name)
 
     def prune(self, taken_over: Collection[str]) -> None:
@@ -525,7 +538,7 @@ class _RemovedAssignment:
         Directories with a path `in_use` are omitted: after a node rename, the service still uses them.
         """
         locations = (each.location for each in self._before.directories.values())
-        paths = (self._root.shown(each) for each in locations if not holds_any(each, in_use))
+        paths = (self._root.shown(each) for each in locations if not contains_any_path(each, in_use))
         return ApplyResult(
             self.id,
             FAILED if self._placement.failed else LEFT,
@@ -544,6 +557,7 @@ class _StoppedAssignment(_RemovedAssignment):
         root: RootDir,
         runtime: Runtime,
         id_: str,
+        *,
         before: AppliedAssignment,
         why_: Mapping[str, str],
         now: int,
@@ -551,7 +565,7 @@ class _StoppedAssignment(_RemovedAssignment):
         super().__init__(root, runtime, id_, before)
         rested = before.failed.keys() == why_.keys()
         self._since = before.since if rested else now
-        self._why = {name: f"since {clock.in_utc(self._since)} {each}" for name, each in why_.items()}
+        self._why = {name: f"since {clock.format_utc(self._since)} {each}" for name, each in why_.items()}
 
     def stop(self) -> None:
         """Stop the containers. On failure, drop the copy instructions, because writes may continue."""
@@ -580,12 +594,12 @@ class _StoppedAssignment(_RemovedAssignment):
 def _reload_units(runtime: Runtime, runs: Collection[_AssignmentRun]) -> None:
     """Reload the runtime's units, and record a failure in every run."""
     placement = Placement()
-    _tried(placement, "units", runtime.reload_units)
+    _try_step(placement, "units", runtime.reload_units)
     for run in runs:
-        run.note(placement.failed)
+        run.add_failures(placement.failed)
 
 
-def _tried(placement: Placement, subject: str, step: Callable[[], None]) -> bool:
+def _try_step(placement: Placement, subject: str, step: Callable[[], None]) -> bool:
     """Run `step` and return whether it succeeded, recording any failure in `placement`."""
     try:
         step()
@@ -598,10 +612,10 @@ def _tried(placement: Placement, subject: str, step: Callable[[], None]) -> bool
     return False
 
 
-def _subject(container: str) -> str:
+def _container_subject(container: str) -> str:
     return f"container {container}"
 
 
-def _after(container: FilledContainer) -> list[str]:
+def _start_dependencies(container: FilledContainer) -> list[str]:
     after = container.spec.plain.get("after", [])
     return after if isinstance(after, list) else []

@@ -50,18 +50,18 @@ class Placement(Struct):
     failed: dict[str, str] = field(default_factory=dict)
     reasons: dict[str, Reason] = field(default_factory=dict)
     """Status reasons for the entries of `failed` that have a specific cause."""
-    fitting: dict[str, bool] = field(default_factory=dict)
+    matching: dict[str, bool] = field(default_factory=dict)
     """Whether each file matched the declaration. Unreadable files are omitted."""
     cleared: set[str] = field(default_factory=set)
     """Obsolete files that were removed early to make room for new paths."""
-    gone: dict[str, str] = field(default_factory=dict)
+    blocked: dict[str, str] = field(default_factory=dict)
     """The reason why no container may start on a directory, by location."""
     outdated: bool = False
     """Whether a blocked directory is a stale copy from a move, so running containers must stop too."""
 
 
 def awaits_upgrade(
-    directories: Directories, before: AppliedAssignment, placement: Placement, runs_on: bool
+    directories: Directories, before: AppliedAssignment, placement: Placement, has_containers: bool
 ) -> bool:
     """Return whether the assignment must stay unchanged until an operator upgrades its data (G8).
 
@@ -79,14 +79,14 @@ def awaits_upgrade(
             missing[name] = error_reason(error)
     for name in upgraded:
         try:
-            why = directories.await_upgrade(name, runs_on and not missing)
+            why = directories.await_upgrade(name, has_containers and not missing)
         except (OSError, PathEscapeError) as error:
             why = error_reason(error)
         if why:
             awaited[name] = why
     for name, why in (missing | awaited if awaited else {}).items():
         shown = directories.root.shown(all_[name].location)
-        placement.failed[shown] = placement.gone[all_[name].location] = why
+        placement.failed[shown] = placement.blocked[all_[name].location] = why
         placement.reasons[shown] = Reason.DATA_MISSING
     return bool(awaited)
 
@@ -106,7 +106,11 @@ def place_directories(
         try:
             origin = None if each.moving is None or each.moving.node == node else each.moving
             if origin is not None:
-                if directories.was_awaited(name) and name not in before.directories and _is_new(root, each):
+                if (
+                    directories.was_awaited(name)
+                    and name not in before.directories
+                    and _is_new_location(root, each)
+                ):
                     directories.outdate(name)  # copied for a move that was reverted
                 directories.await_content(name)
                 directories.check_free(name)
@@ -121,7 +125,7 @@ def place_directories(
                     directories.check_latest(name, before.directories.get(name))
                 directories.await_content(name)
                 raise ContentGoneError(
-                    str(each.unstopped or _upgrade_it(filled.id, name, each.moving, each.earlier))
+                    str(each.unstopped or _upgrade_instructions(filled.id, name, each.moving, each.earlier))
                 )
             if directories.missed_its_move(name):
                 directories.await_content(name)
@@ -130,14 +134,24 @@ def place_directories(
             allowed = [] if origin is not None else directories.check(name, before.directories)
             for key, location in wanted.items():
                 shown = root.shown(location)
-                directory = _wanted(root, runtime, filled, each, location, before.directories.get(key))
+                directory = _desired_directory(
+                    root,
+                    runtime,
+                    filled,
+                    directory=each,
+                    location=location,
+                    before=before.directories.get(key),
+                )
                 if each.owner is None and origin is None and not root.exists(location):
                     runtime.populate(filled, location, (directory.owner, directory.mode))
                 _place_directory(root, key, directory, before, placement)
             shown = root.shown(each.location)
             if origin is not None:
                 older = directories.has_older(name)
-                how = str(each.unstopped or copy_hint(root, filled.id, name, origin, shown, older, each))
+                how = str(
+                    each.unstopped
+                    or copy_hint(root, filled.id, name, origin=origin, location=shown, older=older, each=each)
+                )
                 raise OlderCopyError(how) if older else ContentGoneError(how)
             placement.drifted += map(root.shown, directories.keep(allowed))
         except (OSError, PathEscapeError, ContainerError) as error:
@@ -152,20 +166,22 @@ def place_directories(
                     why = last_place(root, each, last) + copies_aside(root, each) + why
                 with suppress(OSError, PathEscapeError):
                     if each.unconfirmed and each.unstopped is None and is_awaited(root, each):
-                        why = with_earlier_places(root, filled.id, name, each, root.shown(each.location), why)
+                        why = with_earlier_places(
+                            root, filled.id, name, each=each, location=root.shown(each.location), why=why
+                        )
                 placement.failed[shown] = why
-                placement.gone[each.location] = error_reason(error)
+                placement.blocked[each.location] = error_reason(error)
                 placement.reasons[shown] = Reason.DATA_MISSING
                 placement.outdated = placement.outdated or isinstance(error, OlderCopyError)
 
 
-def _is_new(root: RootDir, directory: FilledDirectory) -> bool:
+def _is_new_location(root: RootDir, directory: FilledDirectory) -> bool:
     """Return whether no applied assignment uses this location, even under a name from before a rename."""
     applied = StateStore(root).applied().assignments.values()
     return all(one.location != directory.location for each in applied for one in each.directories.values())
 
 
-def _upgrade_it(id_: str, name: str, origin: DataOrigin, version: str) -> str:
+def _upgrade_instructions(id_: str, name: str, origin: DataOrigin, version: str) -> str:
     return (
         f"its data in {origin.location} on {origin.node} {upgrade_hint(version)}; the service does not "
         "start, even at boot, until you do that or revert the upgrade; then confirm the move: "
@@ -173,10 +189,11 @@ def _upgrade_it(id_: str, name: str, origin: DataOrigin, version: str) -> str:
     )
 
 
-def _wanted(
+def _desired_directory(
     root: RootDir,
     runtime: Runtime,
     filled: FilledAssignment,
+    *,
     directory: FilledDirectory,
     location: str,
     before: ManagedDirectory | None,
@@ -189,10 +206,10 @@ def _wanted(
         return ManagedDirectory(location, directory.owner, directory.mode)
     found = root.stat(location)
     if found is not None and stat.S_ISDIR(found.st_mode):
-        there = ManagedDirectory(location, (found.st_uid, found.st_gid), stat.S_IMODE(found.st_mode))
+        existing = ManagedDirectory(location, (found.st_uid, found.st_gid), stat.S_IMODE(found.st_mode))
         # An unrecorded, empty, root-owned directory is a new disk or the remainder of a killed pull.
-        if found.st_uid or there == before or holds_anything(root, location):
-            return there
+        if found.st_uid or existing == before or holds_anything(root, location):
+            return existing
     return ManagedDirectory(location, *runtime.ownership(filled, location))
 
 
@@ -201,8 +218,8 @@ def _place_directory(
 ) -> None:
     shown = root.shown(wanted.location)
     found = root.stat(wanted.location)
-    keeps_owner = _unset_before(root, before, wanted.location)
-    if found is None or not _directory_fits(found, wanted, keeps_owner):
+    keeps_owner = _chown_failed_before(root, before, wanted.location)
+    if found is None or not _directory_matches(found, wanted, keeps_owner):
         was_ours = any(each.location == wanted.location for each in before.directories.values())
         if found is not None and not was_ours and is_in_systems_use(root, wanted.location):
             owner = ":".join(map(str, wanted.owner))
@@ -223,7 +240,7 @@ def _place_directory(
     placement.directories[key] = wanted
 
 
-def _directory_fits(found: os.stat_result, wanted: ManagedDirectory, keeps_owner: bool) -> bool:
+def _directory_matches(found: os.stat_result, wanted: ManagedDirectory, keeps_owner: bool) -> bool:
     owned = keeps_owner or (found.st_uid, found.st_gid) == wanted.owner
     return stat.S_ISDIR(found.st_mode) and stat.S_IMODE(found.st_mode) == wanted.mode and owned
 
@@ -239,9 +256,9 @@ def check_placed_files(
     edited = set()
     for path, item in items.items():
         with suppress(OSError, PathEscapeError):
-            fits = _file_fits(root, path, item, _unset_before(root, before, path))
-            placement.fitting[path] = fits
-            if not fits and not item.applied and _is_drift(root, path, item, before, booted):
+            matches = _file_matches(root, path, item, _chown_failed_before(root, before, path))
+            placement.matching[path] = matches
+            if not matches and not item.applied and _is_drift(root, path, item, before, booted):
                 edited.add(item.unit)
     return frozenset(edited)
 
@@ -250,10 +267,10 @@ def remove_obstacles(
     root: RootDir, items: Mapping[str, RuntimeFile], before: AppliedAssignment, placement: Placement
 ) -> None:
     """Remove obsolete files that block a new file or folder. Other obsolete files are pruned last."""
-    gone = before.files.keys() - items.keys()
-    folders = {above for path in items for above in _above(path)} if gone else set()
-    for path in sorted(gone):
-        if path in folders or not items.keys().isdisjoint(_above(path)):
+    obsolete = before.files.keys() - items.keys()
+    folders = {above for path in items for above in _parent_folders(path)} if obsolete else set()
+    for path in sorted(obsolete):
+        if path in folders or not items.keys().isdisjoint(_parent_folders(path)):
             placement.cleared.add(path)
             with suppress(NotADirectoryError):  # a killed run already wrote the replacement
                 found = root.stat(path)
@@ -261,7 +278,7 @@ def remove_obstacles(
                     prune(root, {path: before.files[path]}, placement)
 
 
-def _above(path: str) -> Iterator[str]:
+def _parent_folders(path: str) -> Iterator[str]:
     while path := path.rpartition("/")[0]:
         yield path
 
@@ -280,7 +297,7 @@ def place_files(
     """
     for path, item in sorted(items.items()):
         try:
-            _place_file(root, path, item, before, placement, booted)
+            _place_file(root, path, item, before=before, placement=placement, booted=booted)
         except (OSError, PathEscapeError) as error:
             placement.failed[root.shown(path)] = f"cannot be written: {error_reason(error)}"
             # The previous file still exists, so keep tracking it for removal.
@@ -289,15 +306,25 @@ def place_files(
 
 
 def _place_file(
-    root: RootDir, path: str, item: RuntimeFile, before: AppliedAssignment, placement: Placement, booted: bool
+    root: RootDir,
+    path: str,
+    item: RuntimeFile,
+    *,
+    before: AppliedAssignment,
+    placement: Placement,
+    booted: bool,
 ) -> None:
     shown, secret = root.shown(path), path.startswith(f"{SECRETS}/")
-    keeps_owner = _unset_before(root, before, path)
-    fits = placement.fitting[path] if path in placement.fitting else _file_fits(root, path, item, keeps_owner)
-    if not fits or before.result == APPLYING or shown in before.failed:
-        is_drift = not fits and _is_drift(root, path, item, before, booted)
+    keeps_owner = _chown_failed_before(root, before, path)
+    matches = (
+        placement.matching[path]
+        if path in placement.matching
+        else _file_matches(root, path, item, keeps_owner)
+    )
+    if not matches or before.result == APPLYING or shown in before.failed:
+        is_drift = not matches and _is_drift(root, path, item, before, booted)
         if secret:
-            _make_secrets(root)
+            _ensure_secrets_directory(root)
         keeps_owner = not root.write(path, item.content, item.mode, item.owner)
         placement.changed.append(shown)
         if is_drift:
@@ -313,13 +340,13 @@ def _is_drift(root: RootDir, path: str, item: RuntimeFile, before: AppliedAssign
     return known and root.shown(path) not in before.failed and not (path.startswith(f"{SECRETS}/") and booted)
 
 
-def _make_secrets(root: RootDir) -> None:
+def _ensure_secrets_directory(root: RootDir) -> None:
     found = root.stat(SECRETS)
     if found is None or stat.S_IMODE(found.st_mode) != 0o700:
         root.make_directory(SECRETS, 0o700)
 
 
-def _file_fits(root: RootDir, path: str, item: RuntimeFile, keeps_owner: bool) -> bool:
+def _file_matches(root: RootDir, path: str, item: RuntimeFile, keeps_owner: bool) -> bool:
     found = root.stat(path)
     if found is None or not stat.S_ISREG(found.st_mode) or stat.S_IMODE(found.st_mode) != item.mode:
         return False
@@ -329,25 +356,25 @@ def _file_fits(root: RootDir, path: str, item: RuntimeFile, keeps_owner: bool) -
     return found.st_size == len(item.content) and root.read(path) == item.content
 
 
-def _unset_before(root: RootDir, before: AppliedAssignment, path: str) -> bool:
+def _chown_failed_before(root: RootDir, before: AppliedAssignment, path: str) -> bool:
     """Return whether the current user previously failed to set the owner of `path`."""
     return root.shown(path) in before.unset
 
 
-def prune(root: RootDir, gone: Mapping[str, str], placement: Placement) -> None:
+def prune(root: RootDir, obsolete: Mapping[str, str], placement: Placement) -> None:
     """Remove obsolete generated files and any folders that become empty (G12)."""
-    for path, mark in sorted(gone.items()):
+    for path, mark in sorted(obsolete.items()):
         shown = root.shown(path)
         try:
             if root.remove(path):
                 placement.removed.append(shown)
-            _prune_folders(root, path)
+            _remove_empty_parents(root, path)
         except (OSError, PathEscapeError) as error:
             placement.failed[shown] = f"cannot be removed: {error_reason(error)}"
             placement.files[path] = mark
 
 
-def _prune_folders(root: RootDir, path: str) -> None:
+def _remove_empty_parents(root: RootDir, path: str) -> None:
     folder = path.rpartition("/")[0]
     while folder not in (FILES, SECRETS) and folder.startswith((f"{FILES}/", f"{SECRETS}/")):
         if not root.remove_directory(folder) and root.exists(folder):

@@ -34,7 +34,7 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import AppliedState
 
-_OWN = (f"/{HOME}", "/run/gitmesh", "/etc/gitmesh")
+_GITMESH_PATHS = (f"/{HOME}", "/run/gitmesh", "/etc/gitmesh")
 _ESCAPED = re.compile(rb"\\([0-3][0-7]{2})")
 
 
@@ -50,7 +50,8 @@ def purge(
     root: RootDir,
     declaration: Declaration,
     applied: AppliedState,
-    before: tuple[str, ...],
+    *,
+    already_purged: tuple[str, ...],
     awaited: Callable[[str], bool] = lambda _: False,
     containers: Callable[[], Iterable[RunningContainer]] = tuple,
 ) -> PurgeResult:
@@ -64,24 +65,24 @@ def purge(
     for id_, orphan in sorted(declaration.purging.items()):
         if orphan.kind != "directory":
             continue
-        if id_ not in before:
+        if id_ not in already_purged:
             try:
-                _check(root, orphan.where, dict(_used(declaration, applied)))
+                _check_purgeable(root, orphan.where, dict(_paths_in_use(declaration, applied)))
                 if root.stat(orphan.where) is not None:
-                    _leave_to_containers(root, orphan, declaration, containers())
+                    _disown_if_mounted(root, orphan, declaration, containers())
                 if awaited(orphan.assignment) and holds_anything(root, orphan.where):
                     raise OSError(
                         f"it may be the only copy, so it is kept until {orphan.assignment} is healthy at "
                         "its new location; copy the data there, or remove the directory manually if it is "
                         "not needed"
                     )
-                if not _is_its_own(root, orphan, declaration) and holds_anything(root, orphan.where):
+                if not _belongs_to_orphan(root, orphan, declaration) and holds_anything(root, orphan.where):
                     raise OSError(
                         f"no marker shows that its content belonged to {orphan.assignment}; remove the "
                         "directory manually if it is not needed, otherwise revert the purge commit"
                     )
                 forget(root, orphan.where, declaration)
-                if _remove(root, orphan.where):
+                if _delete_directory(root, orphan.where):
                     purged.done.append(f"purged {id_}: {root.shown(orphan.where)}")
             except (OSError, PathEscapeError, ContainerError) as error:
                 purged.failed[id_] = f"{root.shown(orphan.where)} was not purged: {error_reason(error)}"
@@ -90,7 +91,7 @@ def purge(
     return purged
 
 
-def _is_its_own(root: RootDir, orphan: Orphan, declaration: Declaration) -> bool:
+def _belongs_to_orphan(root: RootDir, orphan: Orphan, declaration: Declaration) -> bool:
     """Return whether the directory's content is known to belong to the orphan.
 
     A mistyped path also becomes an orphan, although nothing ran there. An orphan without an identity predates
@@ -107,7 +108,7 @@ def _is_its_own(root: RootDir, orphan: Orphan, declaration: Declaration) -> bool
     return not declared and isinstance(expected_in(root, folder), FreshStart)
 
 
-def _remove(root: RootDir, where: str) -> bool:
+def _delete_directory(root: RootDir, where: str) -> bool:
     """Delete a directory and return whether it existed. The marker goes last, so a purge can resume."""
     for path in (f"{where}/{name}" for name in root.entries(where) if name != MARKER):
         found = root.stat(path)
@@ -115,9 +116,9 @@ def _remove(root: RootDir, where: str) -> bool:
     return root.remove_tree(where)
 
 
-def _used(declaration: Declaration, applied: AppliedState) -> Iterator[tuple[str, str]]:
+def _paths_in_use(declaration: Declaration, applied: AppliedState) -> Iterator[tuple[str, str]]:
     """Yield (path, user) for each path that gitmesh or an assignment needs."""
-    yield from ((path, "gitmesh") for path in _OWN)
+    yield from ((path, "gitmesh") for path in _GITMESH_PATHS)
     for id_, spec in declaration.assignments.items():
         yield from ((each.location, id_) for each in spec.directories.values())
         for container in spec.runs:
@@ -126,27 +127,27 @@ def _used(declaration: Declaration, applied: AppliedState) -> Iterator[tuple[str
         yield from ((each.location, id_) for each in was.directories.values())
 
 
-def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
+def _check_purgeable(root: RootDir, where: str, used: Mapping[str, str]) -> None:
     """Raise OSError if the directory is in use, contains a mount point or is on an unmounted disk."""
     for path, by in used.items():
         if path.startswith("/") and (_is_within(root, path, where) or _is_within(root, where, path)):
             raise OSError(f"{by} uses {root.shown(path)}; revert the purge commit")
     whole = root.shown(where)
-    mounted = next((each for each in _mounts() if is_at_or_below(each, whole)), None)
+    mounted = next((each for each in _mount_points() if is_at_or_below(each, whole)), None)
     if mounted is not None:
         raise OSError(f"a file system is mounted at {mounted}; unmount it first")
     # An unmounted disk would look like a manually deleted directory, and the purge would never be retried.
     for point in _fstab_mount_points(root):
         if not point or not where.startswith(f"{point}/"):
             continue  # do not probe it: an offline network disk may hang
-        if os.path.realpath(root.shown(point)) not in _mounts() and not holds_anything(root, where):
+        if os.path.realpath(root.shown(point)) not in _mount_points() and not holds_anything(root, where):
             raise OSError(
                 f"its disk is not mounted at {point}; mount the disk, or remove it from /etc/fstab if it no "
                 "longer exists"
             )
 
 
-def _leave_to_containers(
+def _disown_if_mounted(
     root: RootDir, orphan: Orphan, declaration: Declaration, containers: Iterable[RunningContainer]
 ) -> None:
     """Raise OSError and give up ownership if a foreign container mounts the orphan.
@@ -154,13 +155,13 @@ def _leave_to_containers(
     An adopted service may have returned to Compose. Mounts of parent folders are ignored, because they serve
     monitoring or backups.
     """
-    for each in (each for each in containers if not each.is_of_gitmesh):
+    for each in (each for each in containers if not each.is_managed):
         # The mount source may be a symlink.
         if any(
             _is_within(root, os.path.realpath(mount.source), orphan.where) for mount in each.mounts.values()
         ):
             # If the marker remained, the data would be purged after the next `compose down`.
-            if _is_its_own(root, orphan, declaration):
+            if _belongs_to_orphan(root, orphan, declaration):
                 forget(root, orphan.where, declaration)
                 root.remove(f"{orphan.where}/{MARKER}")
             raise OSError(
@@ -176,10 +177,10 @@ def _is_within(root: RootDir, inner: str, outer: str) -> bool:
     )
 
 
-def _mounts() -> list[str]:
+def _mount_points() -> list[str]:
     """Return the current mount points (proc(5)). Raises OSError."""
     lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
-    return [_unescaped(line.split()[4]) for line in lines]
+    return [_decode_octal_escapes(line.split()[4]) for line in lines]
 
 
 def _fstab_mount_points(root: RootDir) -> list[str]:
@@ -188,8 +189,12 @@ def _fstab_mount_points(root: RootDir) -> list[str]:
         lines = [line.split() for line in root.read("etc/fstab").splitlines()]
     except (OSError, PathEscapeError):
         return []
-    return [_unescaped(each[1]).rstrip("/") for each in lines if each[1:] and not each[0].startswith(b"#")]
+    return [
+        _decode_octal_escapes(each[1]).rstrip("/")
+        for each in lines
+        if each[1:] and not each[0].startswith(b"#")
+    ]
 
 
-def _unescaped(path: bytes) -> str:
+def _decode_octal_escapes(path: bytes) -> str:
     return os.fsdecode(_ESCAPED.sub(lambda found: bytes([int(found[1], 8)]), path))

@@ -13,7 +13,7 @@ from contextlib import suppress
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import UNDER_WAY, Condition, Reason
+from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason
 from gitmesh.core.model.health import (
     AssignmentHealth,
     Health,
@@ -33,13 +33,13 @@ from gitmesh.host.node.expectations import allow_commands
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import FAILED, AppliedAssignment, FailedDeclaration, RunHistory, StateStore
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime
-from gitmesh.host.runtimes.podman_state import AT_ONCE
+from gitmesh.host.runtimes.podman_state import MAX_PARALLEL_PROBES
 
 EarlierLookup = Callable[[str, str], FilledAssignment | None]
 """A lookup from (bundle name, assignment id) to the assignment, or None if unavailable. It fills in current
 values, so no old secret returns (G6)."""
 
-REMEMBERED = 8
+MAX_REMEMBERED_FAILURES = 8
 """The number of failed declarations remembered per assignment."""
 
 
@@ -51,8 +51,8 @@ class FailingAssignment(Struct, frozen=True):
     deploy: int
     why: str
     since: int
-    put_back: bool
-    stays: str = ""
+    rolled_back: bool
+    no_rollback_reason: str = ""
 
 
 class ApplySummary(PartialStruct, frozen=True):
@@ -74,7 +74,7 @@ class ApplySummary(PartialStruct, frozen=True):
     """The error of each job whose last run failed, by assignment and job."""
     job_lines: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
     """The last output lines of each failed job, by (assignment, job)."""
-    unwell: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
+    unhealthy: Mapping[str, tuple[HealthSample, ...]] = field(default_factory=dict)
     """The containers that were not healthy during this pull, by assignment."""
     paused: Mapping[str, str] = field(default_factory=dict)
     """The reason for each assignment that an operator paused or stopped on this node."""
@@ -103,37 +103,39 @@ def apply_or_roll_back(
     Raises the same errors as `apply`.
     """
     state = StateStore(root)
-    tried = {id_: _until(now, each) for id_, each in state.tried().items()}
+    histories = {id_: _clamp_to_now(now, each) for id_, each in state.run_histories().items()}
     if not root.exists(APPLIED_SINCE_BOOT):
-        tried = {id_: _after_boot(each, now) for id_, each in tried.items()}
-    paused = _overruled(runtime, newest, state.applied().assignments) | dict(paused or {})
+        histories = {id_: _restart_health_watch(each, now) for id_, each in histories.items()}
+    paused = _manual_overrides(runtime, newest, state.applied().assignments) | dict(paused or {})
     paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared}
-    tried |= {id_: _after_boot(tried[id_], now) for id_ in paused.keys() & tried.keys()}
+    histories |= {id_: _restart_health_watch(histories[id_], now) for id_ in paused.keys() & histories.keys()}
     halted = [each for id_, each in newest.assignments.items() if id_ in paused]
-    newest = _without(newest, paused)
+    newest = _exclude_paused(newest, paused)
     outcomes: dict[str, ApplyResult] = {}
     failed: set[str] | None = None
     while failed is None or failed:
-        chosen = _choose(newest, earlier, state.applied().assignments, tried, on_hold, bundle)
+        chosen = _choose_versions(
+            newest, earlier, state.applied().assignments, histories=histories, on_hold=on_hold, bundle=bundle
+        )
         for done in apply(root, chosen.filled, runtime, now=now, bundle=bundle, earlier=chosen.bundles):
             if failed is None or done.assignment in failed:
                 outcomes[done.assignment] = done
-        looks = _look(runtime, chosen.runs, outcomes)
+        samples = _sample_health(runtime, chosen.runs, outcomes)
         seen = now if clock is None else clock()
-        before, tried = tried, _looked(chosen, looks, tried, seen, bundle)
-        state.save_tried(tried)
-        for id_ in looks.keys() & chosen.filled.assignments.keys() & tried.keys():
-            if tried[id_].stands.state is AssignmentHealth.WORKS and not _is_hindered(looks[id_]):
+        before, histories = histories, _update_histories(chosen, samples, histories, seen, bundle)
+        state.save_run_histories(histories)
+        for id_ in samples.keys() & chosen.filled.assignments.keys() & histories.keys():
+            if histories[id_].stands.state is AssignmentHealth.WORKS and not _is_start_blocked(samples[id_]):
                 with suppress(OSError):  # the next pull detects a full or broken disk again
                     directories_of(root, runtime, chosen.runs[id_], now).mark_working()
                 with suppress(OSError, ContainerError):
                     runtime.catch_up(chosen.runs[id_])
         failed = {
-            id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
+            id_ for id_, each in histories.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }
     with suppress(OSError):  # the next pull detects a full or broken disk again
         allow_commands(root, (why_ for each in outcomes.values() for why_ in each.failed.values()))
-    for id_ in chosen.runs.keys() & chosen.filled.alone & chosen.stays.keys():
+    for id_ in chosen.runs.keys() & chosen.filled.untouched & chosen.no_rollback_reasons.keys():
         with suppress(ContainerError):
             runtime.keep_trying(chosen.runs[id_])
     jobs = {id_: found for id_, each in chosen.runs.items() if (found := _failed_jobs(runtime, each))}
@@ -142,24 +144,24 @@ def apply_or_roll_back(
         lines = {(id_, job): runtime.last_lines(chosen.runs[id_], job) for id_ in jobs for job in jobs[id_]}
         remarks = [f"{id_}: {one}" for id_, each in chosen.runs.items() for one in runtime.remarks(each)]
         obstacles = list(runtime.obstacles([*chosen.runs.values(), *halted]))
-    unwell = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in looks.items()}
+    unhealthy = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in samples.items()}
     return replace(
-        _summary(newest, chosen, outcomes, {id_: tried[id_] for id_ in tried.keys() - paused}),
+        _build_summary(newest, chosen, outcomes, {id_: histories[id_] for id_ in histories.keys() - paused}),
         failed_jobs=jobs,
         job_lines=lines,
-        unwell=unwell,
+        unhealthy=unhealthy,
         paused=paused,
         replaced=frozenset(
             id_
-            for id_, each in tried.items()
-            if unwell.get(id_) and each.worked not in ("", chosen.bundles.get(id_, bundle))
+            for id_, each in histories.items()
+            if unhealthy.get(id_) and each.worked not in ("", chosen.bundles.get(id_, bundle))
         ),
-        remarks=(*_manual_rollbacks(chosen, earlier, tried, unwell, bundle), *remarks),
+        remarks=(*_manual_rollback_remarks(chosen, earlier, histories, unhealthy, bundle), *remarks),
         obstacles=tuple(obstacles),
     )
 
 
-def _overruled(
+def _manual_overrides(
     runtime: Runtime, newest: FilledDeclaration, applied: Mapping[str, AppliedAssignment]
 ) -> dict[str, str]:
     """Return a reason for each assignment that an operator stopped outside gitmesh.
@@ -167,16 +169,16 @@ def _overruled(
     An assignment that was stopped for a data move is resumed instead, and starts when its data arrives.
     """
     found = {}
-    for id_ in sorted(applied.keys() & newest.declared - newest.resting.keys()):
+    for id_ in sorted(applied.keys() & newest.declared - newest.awaiting_data.keys()):
         with suppress(ContainerError, OSError):  # applying the assignment reports this error
-            if _moves(newest.assignments.get(id_), applied[id_]):
+            if _has_moved_directory(newest.assignments.get(id_), applied[id_]):
                 runtime.resume(id_)
             elif why_ := runtime.overruled(id_):
                 found[id_] = f"left unchanged: {why_}"
     return found
 
 
-def _moves(new: FilledAssignment | None, was: AppliedAssignment) -> bool:
+def _has_moved_directory(new: FilledAssignment | None, was: AppliedAssignment) -> bool:
     places = {} if new is None else new.directories
     return any(
         name in was.directories and was.directories[name].location != each.location
@@ -184,12 +186,12 @@ def _moves(new: FilledAssignment | None, was: AppliedAssignment) -> bool:
     )
 
 
-def _without(newest: FilledDeclaration, paused: Collection[str]) -> FilledDeclaration:
+def _exclude_paused(newest: FilledDeclaration, paused: Collection[str]) -> FilledDeclaration:
     return replace(
         newest,
         assignments={id_: each for id_, each in newest.assignments.items() if id_ not in paused},
-        resting={id_: each for id_, each in newest.resting.items() if id_ not in paused},
-        alone=newest.alone.union(paused),
+        awaiting_data={id_: each for id_, each in newest.awaiting_data.items() if id_ not in paused},
+        untouched=newest.untouched.union(paused),
     )
 
 
@@ -197,13 +199,13 @@ def _has_failed(history: RunHistory | None) -> bool:
     return history is not None and history.stands.state is AssignmentHealth.FAILED
 
 
-def _until(now: int, history: RunHistory) -> RunHistory:
+def _clamp_to_now(now: int, history: RunHistory) -> RunHistory:
     """Return the history with a future start time reset to `now`, after a clock correction."""
     watch = history.stands
     return history if watch.since <= now else replace(history, stands=replace(watch, since=now))
 
 
-def _after_boot(history: RunHistory, now: int) -> RunHistory:
+def _restart_health_watch(history: RunHistory, now: int) -> RunHistory:
     """Return the history with a new health timeout for a failed or starting version, as after a boot."""
     if history.stands.state is AssignmentHealth.WORKS:
         return history
@@ -213,14 +215,16 @@ def _after_boot(history: RunHistory, now: int) -> RunHistory:
 
 def forget_failures(state: StateStore, now: int) -> None:
     """Clear recorded failures, so that failed declarations are tried again."""
-    tried = {id_: replace(_after_boot(each, now), bad={}) for id_, each in state.tried().items()}
-    state.save_tried(tried)
+    histories = {
+        id_: replace(_restart_health_watch(each, now), bad={}) for id_, each in state.run_histories().items()
+    }
+    state.save_run_histories(histories)
 
 
 # --- Choosing versions ---
 
 
-class _Candidate(Struct):
+class _ChosenVersions(Struct):
     """The version chosen for each assignment.
 
     `filled` is the declaration to apply, and `bundles` names the source of each earlier version. `runs` holds
@@ -231,139 +235,148 @@ class _Candidate(Struct):
     held: list[str] = field(default_factory=list)
     bundles: dict[str, str] = field(default_factory=dict)
     runs: dict[str, FilledAssignment] = field(default_factory=dict)
-    stays: dict[str, str] = field(default_factory=dict)
+    no_rollback_reasons: dict[str, str] = field(default_factory=dict)
 
 
-def _choose(
+def _choose_versions(
     newest: FilledDeclaration,
     earlier: EarlierLookup,
     applied: Mapping[str, AppliedAssignment],
-    tried: Mapping[str, RunHistory],
+    *,
+    histories: Mapping[str, RunHistory],
     on_hold: Collection[str],
     bundle: str,
-) -> _Candidate:
+) -> _ChosenVersions:
     """Choose whether each assignment runs its newest version, runs an earlier one or is left unchanged."""
-    chosen = _Candidate(newest)
-    assignments, alone = dict(newest.assignments), set(newest.alone)
-    resting = {id_: why_ for id_, why_ in newest.resting.items() if id_ not in on_hold}
-    for id_ in sorted((newest.declared & applied.keys()) - resting.keys() - newest.alone):
-        new, was, known = newest.assignments.get(id_), applied[id_], tried.get(id_)
-        name = _instead(new, was, known, id_ in on_hold)
+    chosen = _ChosenVersions(newest)
+    assignments, alone = dict(newest.assignments), set(newest.untouched)
+    resting = {id_: why_ for id_, why_ in newest.awaiting_data.items() if id_ not in on_hold}
+    for id_ in sorted((newest.declared & applied.keys()) - resting.keys() - newest.untouched):
+        new, was, history = newest.assignments.get(id_), applied[id_], histories.get(id_)
+        name = _fallback_bundle(new, was, history, id_ in on_hold)
         if name is None:
             continue
-        back = None if name in ("", bundle) else earlier(name, id_)
-        if new is not None and known is not None and new.digest in known.bad:
-            chosen.stays[id_] = _why_it_stays(back, new, known, bundle)
-        elif new is not None and (back is None or back.digest != new.digest):
+        previous = None if name in ("", bundle) else earlier(name, id_)
+        if new is not None and history is not None and new.digest in history.bad:
+            chosen.no_rollback_reasons[id_] = _no_rollback_reason(previous, new, history, bundle)
+        elif new is not None and (previous is None or previous.digest != new.digest):
             chosen.held.append(id_)
-        if back is None or chosen.stays.get(id_):
+        if previous is None or chosen.no_rollback_reasons.get(id_):
             assignments.pop(id_, None)
             alone.add(id_)
-            for each in (new, back, None if was.bundle in ("", bundle) else earlier(was.bundle, id_)):
+            for each in (new, previous, None if was.bundle in ("", bundle) else earlier(was.bundle, id_)):
                 if each is not None and each.digest == was.digest:
                     chosen.runs[id_] = each
-        elif new is None or back.digest != new.digest:
-            assignments[id_] = back
+        elif new is None or previous.digest != new.digest:
+            assignments[id_] = previous
             chosen.bundles[id_] = name
     chosen.runs |= assignments
-    chosen.filled = replace(newest, assignments=assignments, alone=frozenset(alone), resting=resting)
+    chosen.filled = replace(
+        newest, assignments=assignments, untouched=frozenset(alone), awaiting_data=resting
+    )
     return chosen
 
 
-def _instead(
-    new: FilledAssignment | None, was: AppliedAssignment, known: RunHistory | None, on_hold: bool
+def _fallback_bundle(
+    new: FilledAssignment | None, was: AppliedAssignment, history: RunHistory | None, on_hold: bool
 ) -> str | None:
     """Return the name of the bundle to run instead of the newest, or None to run the newest."""
     if new is None:
         return was.bundle
-    if known is not None and new.digest in known.bad:
-        return known.worked
+    if history is not None and new.digest in history.bad:
+        return history.worked
     return was.bundle if on_hold and was.bundle and new.digest != was.digest else None
 
 
-def _why_it_stays(
-    back: FilledAssignment | None, new: FilledAssignment, known: RunHistory, bundle: str
+def _no_rollback_reason(
+    previous: FilledAssignment | None, new: FilledAssignment, history: RunHistory, bundle: str
 ) -> str:
     """Return why `new` cannot be rolled back to `previous`, or an empty string if it can."""
-    if known.worked in ("", bundle) or (back is not None and back.digest == new.digest):
+    if history.worked in ("", bundle) or (previous is not None and previous.digest == new.digest):
         return "there is no earlier working version"
-    if back is None:
+    if previous is None:
         return "the last working version is no longer available"
-    if back.digest in known.bad:
+    if previous.digest in history.bad:
         return "the last working version also fails"
-    return rollback_obstacle(back.spec, new.spec) or ""
+    return rollback_obstacle(previous.spec, new.spec) or ""
 
 
 # --- Checking health ---
 
 
-def _looked(
-    chosen: _Candidate,
-    looks: Mapping[str, Collection[HealthSample]],
-    tried: Mapping[str, RunHistory],
+def _update_histories(
+    chosen: _ChosenVersions,
+    samples: Mapping[str, Collection[HealthSample]],
+    histories: Mapping[str, RunHistory],
     now: int,
     bundle: str,
 ) -> dict[str, RunHistory]:
     """Return the run histories updated with new health samples, dropping removed assignments."""
-    found = {id_: each for id_, each in tried.items() if id_ in chosen.filled.declared}
-    for id_, seen in looks.items():
-        if _is_hindered(seen):
+    found = {id_: each for id_, each in histories.items() if id_ in chosen.filled.declared}
+    for id_, seen in samples.items():
+        if _is_start_blocked(seen):
             continue
-        digest, known = chosen.runs[id_].digest, tried.get(id_)
-        watch = assess_health(None if known is None else known.stands, digest, seen, now)
-        worked, bad = ("", {}) if known is None else (known.worked, dict(known.bad))
+        digest, history = chosen.runs[id_].digest, histories.get(id_)
+        watch = assess_health(None if history is None else history.stands, digest, seen, now)
+        worked, bad = ("", {}) if history is None else (history.worked, dict(history.bad))
         name = chosen.bundles.get(id_, bundle)
         if watch.state is AssignmentHealth.WORKS:
-            if id_ not in chosen.filled.alone and (not worked or _lasts(watch, seen, now)):
+            if id_ not in chosen.filled.untouched and (not worked or _is_stable(watch, seen, now)):
                 worked = name
             bad.pop(digest, None)
         elif watch.state is AssignmentHealth.FAILED and digest not in bad:
             bad[digest] = FailedDeclaration(int(name.partition("-")[0] or 0), watch.why, now)
-        lately = sorted(bad.items(), key=lambda item: item[1].since)[-REMEMBERED:]
+        lately = sorted(bad.items(), key=lambda item: item[1].since)[-MAX_REMEMBERED_FAILURES:]
         found[id_] = RunHistory(watch, worked, dict(lately))
     return found
 
 
-def _is_hindered(looks: Collection[HealthSample]) -> bool:
+def _is_start_blocked(samples: Collection[HealthSample]) -> bool:
     """Return whether a container awaits a job or address, which suspends its timeout and rollback."""
-    return any(each.health.reason in (Reason.AWAITS_JOB, Reason.ADDRESS_MISSING) for each in looks)
+    return any(each.health.reason in (Reason.AWAITS_JOB, Reason.ADDRESS_MISSING) for each in samples)
 
 
-def _lasts(watch: HealthWatch, looks: Collection[HealthSample], now: int) -> bool:
+def _is_stable(watch: HealthWatch, samples: Collection[HealthSample], now: int) -> bool:
     """Return whether the version stayed healthy long enough to be a rollback target; some crash late."""
-    return all(each.health.state is HealthState.NONE or now - watch.since >= each.within for each in looks)
+    return all(each.health.state is HealthState.NONE or now - watch.since >= each.within for each in samples)
 
 
-def _look(
+def _sample_health(
     runtime: Runtime, runs: Mapping[str, FilledAssignment], outcomes: Mapping[str, ApplyResult]
 ) -> dict[str, list[HealthSample]]:
     """Return health samples by assignment, taken in parallel so that a hung container blocks no other.
 
     An assignment that lacks a file or image is skipped: it never started and will be retried.
     """
-    asked = []
-    looks: dict[str, list[HealthSample]] = {}
+    checks = []
+    samples: dict[str, list[HealthSample]] = {}
     for id_, filled in runs.items():
         done = outcomes.get(id_)
-        unstarted = {} if done is None else {name: _unstarted(done, name) for name in done.unstarted}
+        unstarted = (
+            {} if done is None else {name: _start_failure_health(done, name) for name in done.unstarted}
+        )
         if done is None or len(done.failed) == len(unstarted):
-            looks[id_] = []
-            asked += [(filled, name, unstarted.get(name)) for name in filled.containers]
-    with ThreadPoolExecutor(AT_ONCE) as several:
+            samples[id_] = []
+            checks += [(filled, name, unstarted.get(name)) for name in filled.containers]
+    with ThreadPoolExecutor(MAX_PARALLEL_PROBES) as pool:
         # The first check runs alone, so that the others can reuse its container listing.
-        first = [_health(runtime, *each) for each in asked[:1]]
-        seen = [*first, *several.map(lambda each: _health(runtime, *each), asked[1:])]
-        for (filled, name, _), health in zip(asked, seen, strict=True):
-            looks[filled.id].append(HealthSample(name, health, health_timeout(filled.containers[name].spec)))
-    return looks
+        first = [_container_health(runtime, *each) for each in checks[:1]]
+        seen = [*first, *pool.map(lambda each: _container_health(runtime, *each), checks[1:])]
+        for (filled, name, _), health in zip(checks, seen, strict=True):
+            samples[filled.id].append(
+                HealthSample(name, health, health_timeout(filled.containers[name].spec))
+            )
+    return samples
 
 
-def _unstarted(done: ApplyResult, container: str) -> Health:
+def _start_failure_health(done: ApplyResult, container: str) -> Health:
     what = f"container {container}"
     return Health(HealthState.UNHEALTHY, done.failed[what], done.reasons.get(what, Reason.START_FAILED))
 
 
-def _health(runtime: Runtime, filled: FilledAssignment, container: str, unstarted: Health | None) -> Health:
+def _container_health(
+    runtime: Runtime, filled: FilledAssignment, container: str, unstarted: Health | None
+) -> Health:
     if unstarted is not None:
         return unstarted
     try:
@@ -382,20 +395,22 @@ def _failed_jobs(runtime: Runtime, filled: FilledAssignment) -> Mapping[str, str
 # --- Summarising ---
 
 
-def _manual_rollbacks(
-    chosen: _Candidate,
+def _manual_rollback_remarks(
+    chosen: _ChosenVersions,
     earlier: EarlierLookup,
-    tried: Mapping[str, RunHistory],
-    unwell: Mapping[str, Collection[HealthSample]],
+    histories: Mapping[str, RunHistory],
+    unhealthy: Mapping[str, Collection[HealthSample]],
     bundle: str,
 ) -> Iterator[str]:
     """Yield a remark for each failing change that will not be rolled back automatically.
 
     It appears with the first failure, so that nobody waits out the health timeout for a rollback.
     """
-    for id_ in sorted(unwell.keys() & tried.keys()):
-        history, running = tried[id_], chosen.runs[id_]
-        fails = any(each.health.reason not in (Reason.STARTING, *UNDER_WAY) for each in unwell[id_])
+    for id_ in sorted(unhealthy.keys() & histories.keys()):
+        history, running = histories[id_], chosen.runs[id_]
+        fails = any(
+            each.health.reason not in (Reason.STARTING, *IN_PROGRESS_REASONS) for each in unhealthy[id_]
+        )
         if history.worked in ("", bundle) or not (fails or _has_failed(history)):
             continue
         last = earlier(history.worked, id_)
@@ -406,16 +421,16 @@ def _manual_rollbacks(
             )
 
 
-def _summary(
+def _build_summary(
     newest: FilledDeclaration,
-    chosen: _Candidate,
+    chosen: _ChosenVersions,
     outcomes: Mapping[str, ApplyResult],
-    tried: Mapping[str, RunHistory],
+    histories: Mapping[str, RunHistory],
 ) -> ApplySummary:
     failing, starting, works = [], {}, {}
-    for id_, known in sorted(tried.items()):
-        new, watch = newest.assignments.get(id_), known.stands
-        bad = known.bad.get(watch.digest if new is None else new.digest)
+    for id_, history in sorted(histories.items()):
+        new, watch = newest.assignments.get(id_), history.stands
+        bad = history.bad.get(watch.digest if new is None else new.digest)
         if bad is not None:
             failing.append(
                 FailingAssignment(
@@ -423,8 +438,8 @@ def _summary(
                     deploy=bad.deploy,
                     why=bad.why,
                     since=bad.since,
-                    put_back=id_ in chosen.bundles,
-                    stays=chosen.stays.get(id_, ""),
+                    rolled_back=id_ in chosen.bundles,
+                    no_rollback_reason=chosen.no_rollback_reasons.get(id_, ""),
                 )
             )
         if watch.state is AssignmentHealth.STARTING:
@@ -433,13 +448,13 @@ def _summary(
             done = outcomes.get(id_)
             if done is None or done.result != FAILED:  # after a failed apply, the health is outdated
                 works[id_] = watch.since
-    there = {id_ for id_, each in outcomes.items() if each.result != LEFT} | chosen.filled.alone
-    there -= chosen.filled.resting.keys()
+    present = {id_ for id_, each in outcomes.items() if each.result != LEFT} | chosen.filled.untouched
+    present -= chosen.filled.awaiting_data.keys()
     return ApplySummary(
         outcomes=tuple(outcomes.values()),
         failing=tuple(failing),
         starting=starting,
         held=tuple(chosen.held),
-        running=frozenset(there),
+        running=frozenset(present),
         works=works,
     )

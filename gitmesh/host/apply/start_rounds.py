@@ -9,7 +9,7 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Protocol
 
-PATIENCE = 30
+JOB_WAIT_SECONDS = 30
 """The total idle time that a pull spends on jobs. Most finish in time for their containers to start in the
 same pull."""
 
@@ -27,8 +27,8 @@ class Startable(Protocol):
 
 def start_in_rounds(assignments: Sequence[Startable]) -> None:
     """Start assignments in order, deferring those that wait for their own or a provider's job."""
-    waiting, left = list(assignments), float(PATIENCE)
-    while waiting and left > 0:
+    waiting, seconds_left = list(assignments), float(JOB_WAIT_SECONDS)
+    while waiting and seconds_left > 0:
         began, before = time.monotonic(), sum(len(each.to_start) for each in waiting)
         turn, waiting = waiting, []
         for each in turn:
@@ -38,6 +38,6 @@ def start_in_rounds(assignments: Sequence[Startable]) -> None:
                 waiting.append(each)
         if waiting and before == sum(len(each.to_start) for each in waiting):
             time.sleep(0.5)
-            left -= time.monotonic() - began
+            seconds_left -= time.monotonic() - began
     for each in waiting:
         each.start(patient=False)

@@ -24,7 +24,7 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError
 
-PATIENCE = 20
+QUERY_TIMEOUT_SECONDS = 20
 
 
 class Verdict(StrEnum):
@@ -94,13 +94,13 @@ def examine(context: DoctorContext, checks: Mapping[str, Check]) -> Iterator[Fin
     """Run `checks`, which are keyed by subject, and yield their findings without repeating a message."""
     printed = set()
     for subject, check in checks.items():
-        for finding in _made(subject, check, context):
+        for finding in _run_check(subject, check, context):
             if finding.message not in printed:
                 yield finding
             printed.add(finding.message)
 
 
-def _made(subject: str, check: Check, context: DoctorContext) -> Iterator[Finding]:
+def _run_check(subject: str, check: Check, context: DoctorContext) -> Iterator[Finding]:
     """Yield the check's findings, converting any exception to a finding."""
     try:
         yield from check(context)
@@ -109,7 +109,7 @@ def _made(subject: str, check: Check, context: DoctorContext) -> Iterator[Findin
     except InvalidKeyError as why:
         yield wrong(subject, why.message, why.fix or "")
     except DamagedStateError as why:
-        yield wrong(subject, f"{why}; {why.way_out}")
+        yield wrong(subject, f"{why}; {why.fix}")
     except RepoError as why:
         yield wrong(subject, why.message, why.command or "")
     except VerificationError as why:
@@ -131,7 +131,7 @@ def run_query(*arguments: str) -> ProgramOutput:
             capture_output=True,
             encoding="utf-8",
             errors="replace",
-            timeout=PATIENCE,
+            timeout=QUERY_TIMEOUT_SECONDS,
             env={**os.environ, "LC_ALL": "C.UTF-8"},
             check=False,
         )

@@ -17,21 +17,21 @@ from gitmesh.host.node.isolation import is_local_address
 from gitmesh.host.runtimes import podman_state
 from gitmesh.host.runtimes.dns import DnsFailure, failed_lookups
 
-GENERATORS = tuple(
+QUADLET_GENERATORS = tuple(
     Path(folder) / "systemd/system-generators/podman-system-generator"
     for folder in ("/usr/lib", "/lib", "/usr/local/lib", "/etc")
 )
 """Possible paths of the Quadlet generator, which podman includes since 4.4."""
 CGROUP = Path("/sys/fs/cgroup")
-_WANTED = ("cpu", "memory", "pids")
+_CGROUP_CONTROLLERS = ("cpu", "memory", "pids")
 SELINUX = Path("/sys/fs/selinux/enforce")
-_OLDEST = (4, 3)
+_MIN_PODMAN_VERSION = (4, 3)
 """The podman version in Debian 12."""
 _RELOAD = "podman network reload --all"
-_NAME_SERVER = "sudo apt-get install netavark aardvark-dns  # then restart the containers"
-_MOST_NAMES = 5
+_INSTALL_DNS = "sudo apt-get install netavark aardvark-dns  # then restart the containers"
+_MAX_LOOKUPS = 5
 """A limit on node name lookups, because an unresponsive resolver delays each lookup."""
-_ANEW = "sudo gitmesh enrol --timer"
+_REINSTALL_TIMER = "sudo gitmesh enrol --timer"
 
 
 def check_time(_: DoctorContext) -> Iterator[Finding]:
@@ -47,27 +47,27 @@ def check_time(_: DoctorContext) -> Iterator[Finding]:
 
 def check_timer(context: DoctorContext) -> Iterator[Finding]:
     """Check that the pull timer is enabled and that the last pull succeeded."""
-    timer = _shown(TIMER, "LoadState", "ActiveState", "UnitFileState", "LastTriggerUSec")
+    timer = _unit_properties(TIMER, "LoadState", "ActiveState", "UnitFileState", "LastTriggerUSec")
     if timer is None:
         yield wrong(
             "timer", "systemd is not responding, so pulls do not run automatically", "systemctl status"
         )
         return
     if timer["LoadState"] != "loaded":
-        yield wrong("timer", f"{TIMER} is not installed, so pulls do not run automatically", _ANEW)
+        yield wrong("timer", f"{TIMER} is not installed, so pulls do not run automatically", _REINSTALL_TIMER)
         return
     if timer["ActiveState"] != "active" or timer["UnitFileState"] != "enabled":
         state = f"{timer['ActiveState']} and {timer['UnitFileState'] or 'not enabled'}"
         yield wrong("timer", f"{TIMER} is {state}", f"sudo systemctl enable --now {TIMER}")
         return
     yield ok("timer", f"pulls run every minute; last run: {timer['LastTriggerUSec'] or 'not yet'}")
-    yield from _last_pull()
-    yield from _own_units(context)
+    yield from _check_last_pull()
+    yield from _check_unit_files(context)
 
 
-def _own_units(context: DoctorContext) -> Iterator[Finding]:
+def _check_unit_files(context: DoctorContext) -> Iterator[Finding]:
     """Check that the installed units start this gitmesh installation and match its templates."""
-    texts = {name: _text(context.root / UNITS / name) for name in (SERVICE, TIMER)}
+    texts = {name: _read_text_or_empty(context.root / UNITS / name) for name in (SERVICE, TIMER)}
     ours = unit_texts()
     if program_in(texts[SERVICE]) != program_in(ours[SERVICE]):
         program = program_in(texts[SERVICE])
@@ -75,11 +75,13 @@ def _own_units(context: DoctorContext) -> Iterator[Finding]:
             "timer", f"the timer runs a different gitmesh installation: {program}", f"{program} doctor"
         )
     elif texts != ours:
-        yield doubtful("timer", "the units were edited or come from an older gitmesh version", _ANEW)
+        yield doubtful(
+            "timer", "the units were edited or come from an older gitmesh version", _REINSTALL_TIMER
+        )
 
 
-def _last_pull() -> Iterator[Finding]:
-    last = _shown(SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp")
+def _check_last_pull() -> Iterator[Finding]:
+    last = _unit_properties(SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp")
     if last is None or not last["ExecMainExitTimestamp"]:
         return
     log = "journalctl -t gitmesh -n 20"  # the unit's log is mostly systemd's messages
@@ -96,7 +98,7 @@ def _last_pull() -> Iterator[Finding]:
         yield ok("last pull", f"succeeded, {when}")
 
 
-def _shown(unit: str, *properties: str) -> Mapping[str, str] | None:
+def _unit_properties(unit: str, *properties: str) -> Mapping[str, str] | None:
     """Return a unit's systemd properties, or None if systemctl fails."""
     reply = run_query("systemctl", "show", unit, f"--property={','.join(properties)}")
     if reply.code != 0:
@@ -106,7 +108,7 @@ def _shown(unit: str, *properties: str) -> Mapping[str, str] | None:
     )
 
 
-def _text(path: Path) -> str:
+def _read_text_or_empty(path: Path) -> str:
     return path.read_text("utf-8") if path.exists() else ""
 
 
@@ -140,9 +142,9 @@ def check_podman(context: DoctorContext) -> Iterator[Finding]:
     if reply.code != 0 or version is None:
         yield wrong("podman", f"fails to start: {reply.error.rpartition(chr(10))[2]}", "podman version")
         return
-    quadlet = any(each.exists() for each in GENERATORS)
+    quadlet = any(each.exists() for each in QUADLET_GENERATORS)
     how = "with Quadlet" if quadlet else "without Quadlet, so containers run as plain units"
-    if (int(version[1]), int(version[2])) < _OLDEST:
+    if (int(version[1]), int(version[2])) < _MIN_PODMAN_VERSION:
         yield wrong("podman", f"{reply.out} is too old; 4.3 or later is required", "apt-get install podman")
     else:
         yield ok("podman", f"{reply.out}, {how}")
@@ -153,16 +155,18 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
     declaration = context.declaration()
     specs = () if declaration is None else declaration.assignments.values()
     ports = [port for each in specs for one in each.containers.values() for port in one.publish]
-    say = wrong if any(each.reach != "local" for each in ports) else doubtful
+    make_finding = wrong if any(each.reach != "local" for each in ports) else doubtful
     found = blocking_rules(doubts=True)
     for each in found:
-        if each.cuts_off and specs:
+        if each.blocks_outbound and specs:
             yield wrong(
-                "firewall", f"{each.whose} blocks traffic between containers and other machines", each.command
+                "firewall",
+                f"{each.firewall} blocks traffic between containers and other machines",
+                each.command,
             )
         elif not each.traffic:
             message = (
-                f"{each.whose} drops traffic by default, and no rule clearly allows incoming traffic to "
+                f"{each.firewall} drops traffic by default, and no rule clearly allows incoming traffic to "
                 "podman's ports"
             )
             yield doubtful("firewall", message, each.command)
@@ -171,12 +175,12 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
             how = wrong if any(port.reach == "public" for port in ports) else doubtful
             yield how(
                 "firewall",
-                f"{each.whose} drops incoming traffic on {each.by} to podman's ports",
+                f"{each.firewall} drops incoming traffic on {each.by} to podman's ports",
                 each.command,
             )
         else:
-            message = f"{each.whose} drops incoming traffic to podman's ports"
-            yield say("firewall", message, each.command)
+            message = f"{each.firewall} drops incoming traffic to podman's ports"
+            yield make_finding("firewall", message, each.command)
     if not found:
         yield ok("firewall", "no rule clearly drops incoming traffic to podman's ports")
 
@@ -186,11 +190,13 @@ def check_name_server(context: DoctorContext) -> Iterator[Finding]:
     declaration = context.declaration()
     if declaration is None or shutil.which("podman") is None:
         return
-    running = [each for each in podman_state.containers(declaration.mesh) if each.runs]
-    found = failed_lookups(podman_state.lookups(running, podman_state.inspect_containers(running)).values())
+    running = [each for each in podman_state.list_containers(declaration.mesh) if each.runs]
+    found = failed_lookups(
+        podman_state.dns_lookups(running, podman_state.inspect_containers(running)).values()
+    )
     if not podman_state.has_name_server():
         message = "podman has no DNS server, so containers cannot resolve each other's names"
-        yield (wrong if found else doubtful)("name server", message, _NAME_SERVER)
+        yield (wrong if found else doubtful)("name server", message, _INSTALL_DNS)
     elif DnsFailure.FOREIGN in found.values():
         message = "another program listens on port 53 of podman's networks; bind it to another address"
         yield wrong("name server", message, f"ss -ulpn 'sport = :53'  # afterwards: sudo {_RELOAD}")
@@ -217,7 +223,7 @@ def check_boot(_: DoctorContext) -> Iterator[Finding]:
 
 def check_selinux(_: DoctorContext) -> Iterator[Finding]:
     """Report enforcing SELinux, because gitmesh targets Debian and does not label mounts."""
-    if _text(SELINUX).strip() == "1":
+    if _read_text_or_empty(SELINUX).strip() == "1":
         message = "enforcing mode denies containers access to their files; gitmesh is designed for Debian"
         yield wrong("SELinux", message, "sudo setenforce permissive")
 
@@ -225,12 +231,12 @@ def check_selinux(_: DoctorContext) -> Iterator[Finding]:
 def check_limits(_: DoctorContext) -> Iterator[Finding]:
     """Check that the kernel has the cgroup controllers for container limits."""
     unified = CGROUP / "cgroup.controllers"
-    there = (
+    available = (
         unified.read_text().split()
         if unified.exists()
-        else [each for each in _WANTED if (CGROUP / each).exists()]
+        else [each for each in _CGROUP_CONTROLLERS if (CGROUP / each).exists()]
     )
-    lacking = [each for each in _WANTED if each not in there]
+    lacking = [each for each in _CGROUP_CONTROLLERS if each not in available]
     if lacking:
         yield doubtful(
             "limits",
@@ -256,12 +262,14 @@ def check_names(context: DoctorContext) -> Iterator[Finding]:
             "ip -brief address",
         )
     others = {
-        name: each for name, each in _some_names(declaration).items() if _address(name) not in (None, each)
+        name: each
+        for name, each in _sample_hosts(declaration).items()
+        if _resolve_host(name) not in (None, each)
     }
     for name, address in others.items():
         yield doubtful(
             "names",
-            f"{name} resolves to {_address(name)} on this machine, but to {address} in the mesh",
+            f"{name} resolves to {_resolve_host(name)} on this machine, but to {address} in the mesh",
             f"getent hosts {name}",
         )
     if not others:
@@ -275,23 +283,23 @@ def check_wireguard(context: DoctorContext) -> Iterator[Finding]:
         return
     if package := wireguard.missing_package():
         yield wrong("WireGuard", f"{package} is not installed", f"sudo apt-get install {package}")
-    elif (heard := wireguard.heard_peers(context.now)) is None:
+    elif (heard := wireguard.connected_peers(context.now)) is None:
         yield wrong("WireGuard", "the interface is not up", f"sudo journalctl --unit {wireguard.SERVICE}")
-    elif silent := list(wireguard.silent_tunnels(declaration.node, spec, heard)):
+    elif silent := list(wireguard.tunnel_conditions(declaration.node, spec, heard)):
         look = f"sudo wg show {wireguard.INTERFACE}"
         yield from (wrong("WireGuard", f"{each.subject} {each.message}", look) for each in silent)
     else:
         yield ok("WireGuard", f"listening on UDP port {spec.port}, with no unresponsive peers")
 
 
-def _some_names(declaration: Declaration) -> dict[str, str]:
+def _sample_hosts(declaration: Declaration) -> dict[str, str]:
     """Return a few mesh host names with their addresses, preferring the nodes of required providers."""
     needed = {need.rpartition("@")[2] for each in declaration.assignments.values() for need in each.needs}
     first = sorted(declaration.hosts, key=lambda name: (name.partition(".")[0] not in needed, name))
-    return {name: declaration.hosts[name] for name in first[:_MOST_NAMES]}
+    return {name: declaration.hosts[name] for name in first[:_MAX_LOOKUPS]}
 
 
-def _address(name: str) -> str | None:
+def _resolve_host(name: str) -> str | None:
     try:
         return str(socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)[0][4][0])
     except OSError:

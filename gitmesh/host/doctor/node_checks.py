@@ -33,7 +33,7 @@ from gitmesh.vault.sops import SopsEncryptError
 from gitmesh.vault.store import Store
 
 _DAY = 86400
-_LITTLE, _LEAST = 1 << 30, 100 << 20
+_LOW_BYTES, _CRITICAL_BYTES = 1 << 30, 100 << 20
 """The free disk space below which doctor reports a warning and an error, respectively."""
 
 
@@ -43,7 +43,7 @@ def check_enrolled(context: DoctorContext) -> Iterator[Finding]:
     yield ok("enrolled", f"this is node {installation.node} of {without_credentials(installation.origin)}")
 
 
-def check_own_files(context: DoctorContext) -> Iterator[Finding]:
+def check_config_files(context: DoctorContext) -> Iterator[Finding]:
     """Check that the node's policy and settings files are valid."""
     read_policy(context.root)
     read_settings(context.root)
@@ -98,21 +98,23 @@ def check_disk(context: DoctorContext) -> Iterator[Finding]:
         if found.f_fsid in seen:
             continue
         seen.add(found.f_fsid)
-        yield _room(str(path), found.f_bavail * found.f_frsize, found.f_favail, found.f_files)
+        yield _disk_space_finding(str(path), found.f_bavail * found.f_frsize, found.f_favail, found.f_files)
 
 
-def _room(path: str, free: int, files: int, most: int) -> Finding:
+def _disk_space_finding(path: str, free_bytes: int, free_inodes: int, total_inodes: int) -> Finding:
     quoted = shlex.quote(path)
     show = f"du -xh --max-depth=2 {quoted} | sort -h | tail"
-    if free < _LEAST:
-        return wrong("disk", f"{path} has {free >> 20} MB left", show)
-    if most and files < most // 100:
+    if free_bytes < _CRITICAL_BYTES:
+        return wrong("disk", f"{path} has {free_bytes >> 20} MB left", show)
+    if total_inodes and free_inodes < total_inodes // 100:
         return wrong(
-            "disk", f"{path} can hold {files} more files", f"du -x --inodes -d2 {quoted} | sort -n | tail"
+            "disk",
+            f"{path} can hold {free_inodes} more files",
+            f"du -x --inodes -d2 {quoted} | sort -n | tail",
         )
-    if free < _LITTLE:
-        return doubtful("disk", f"{path} has {free >> 20} MB left", show)
-    return ok("disk", f"{path} has {free >> 30} GB left")
+    if free_bytes < _LOW_BYTES:
+        return doubtful("disk", f"{path} has {free_bytes >> 20} MB left", show)
+    return ok("disk", f"{path} has {free_bytes >> 30} GB left")
 
 
 def check_secrets(context: DoctorContext) -> Iterator[Finding]:
@@ -207,7 +209,7 @@ def check_vault(context: DoctorContext) -> Iterator[Finding]:
         return  # no pull yet; `check_accepted` reports this
     if not is_vault(root, read_installation(context.root).node):
         return
-    vault = Vault.of(context.root, root)
+    vault = Vault.load(context.root, root)
     place = store_location(context.root, context.accepted())
     if place is None:
         yield doubtful("vault", "the approval declares no vault store on this node", "gitmesh vault status")
@@ -227,7 +229,7 @@ def check_vault(context: DoctorContext) -> Iterator[Finding]:
 
 CHECKS: Mapping[str, Check] = {
     "enrolled": check_enrolled,
-    "settings": check_own_files,
+    "settings": check_config_files,
     "keys": check_keys,
     "clock": check_clock,
     "disk": check_disk,

@@ -36,13 +36,13 @@ from gitmesh.core.model.declaration import (
     sole_secret,
 )
 from gitmesh.core.model.dependencies import Dependency
-from gitmesh.core.model.format_versions import FIRST, GROWN, can_read
+from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES, can_read
 from gitmesh.core.model.ids import node_of, renamed_id
 from gitmesh.core.model.marker import marker_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.core.model.rotation import Phase, Slot
-from gitmesh.core.plan.compare import container_fingerprint, is_applied
+from gitmesh.core.plan.compare import container_fingerprint, has_only_applied_secrets
 from gitmesh.fsops import Owner
 from gitmesh.host.fill.result import (
     FilledAssignment,
@@ -59,7 +59,7 @@ from gitmesh.vault.handed_secrets import text_problem, value_problem
 
 VAULT = "mesh-vault"
 
-Plain = str | Secret
+FilledText = str | Secret
 """Filled text, wrapped in `Secret` if it contains a secret."""
 
 _Parsed = TypeVar("_Parsed")
@@ -90,9 +90,9 @@ class Values(Struct, frozen=True):
 class UnfilledHoleError(Exception):
     """A hole has no usable value. `problem` names the provider and requirement."""
 
-    def __init__(self, found: Dependency | WithheldValue) -> None:
-        super().__init__(f"{found.assignment} waits on {found.on} for {found.requirement}")
-        self.found = found
+    def __init__(self, problem: Dependency | WithheldValue) -> None:
+        super().__init__(f"{problem.assignment} waits on {problem.on} for {problem.requirement}")
+        self.problem = problem
 
 
 def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
@@ -106,23 +106,23 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
     withheld: list[WithheldValue] = []
     resting = {}
     for id_, spec in sorted(declaration.assignments.items()):
-        found = filler.missing(id_, assignment_holes(spec))
-        if spec.moving and not found:
+        problems = filler.find_problems(id_, assignment_holes(spec))
+        if spec.moving and not problems:
             # The service keeps using the old provider until the new provider is ready.
-            resting[id_] = {name: _bring_over(declaration, id_, name) for name in spec.moving}
+            resting[id_] = {name: _move_instructions(declaration, id_, name) for name in spec.moving}
             continue
-        if left := _left_behind(declaration, values, id_):
+        if left := _stale_login_messages(declaration, values, id_):
             resting[id_] = left
             continue
-        if not found:
-            filled = filler.assignment(id_, spec)
+        if not problems:
+            filled = filler.fill_assignment(id_, spec)
             if isinstance(filled, FilledAssignment):
                 done[id_] = filled
                 continue
-            found = (filled,)
-        waiting += [each for each in found if isinstance(each, Dependency)]
-        withheld += [each for each in found if isinstance(each, WithheldValue)]
-    return FilledDeclaration(done, tuple(waiting), tuple(withheld), resting=resting)
+            problems = (filled,)
+        waiting += [each for each in problems if isinstance(each, Dependency)]
+        withheld += [each for each in problems if isinstance(each, WithheldValue)]
+    return FilledDeclaration(done, tuple(waiting), tuple(withheld), awaiting_data=resting)
 
 
 _COPY = "copy the data to the new provider, or restore a backup there"
@@ -160,7 +160,7 @@ def awaiting_stamp_message(provider: str | None, spec: AssignmentSpec, name: str
     )
 
 
-def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
+def _stale_login_messages(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
     """Return a stop message for each moved requirement whose login is still for the old provider.
 
     The service must stop, because further writes there would be missing from the copy.
@@ -173,7 +173,7 @@ def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str
     return found
 
 
-def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
+def _move_instructions(declaration: Declaration, id_: str, name: str) -> str:
     """Explain how to copy and confirm data that is at another provider or outside the mesh."""
     spec = declaration.assignments[id_]
     how, secret = copy_instructions(spec, name), declaration.secrets.get(f"{id_}.{name}")
@@ -206,23 +206,27 @@ class Filler(Struct, frozen=True):
     declaration: Declaration
     values: Values
 
-    def text(self, assignment: str, text: FillableText) -> Plain:
+    def fill_text(self, assignment: str, text: FillableText) -> FilledText:
         """Return the filled text, or raise `UnfilledHoleError` for the first unusable hole."""
-        found = self.missing(assignment, holes(text))
+        found = self.find_problems(assignment, holes(text))
         if found:
             raise UnfilledHoleError(found[0])
         try:
-            return self._text(text)
+            return self._render_text(text)
         except formats.UnwritableError as unwritable:
-            wrong = WithheldValue(assignment, self._whose(holes(text)), assignment, str(unwritable))
-        raise UnfilledHoleError(wrong)
+            problem = WithheldValue(
+                assignment, self._first_provider(holes(text)), assignment, str(unwritable)
+            )
+        raise UnfilledHoleError(problem)
 
-    def missing(self, assignment: str, found: Iterable[Hole]) -> tuple[Dependency | WithheldValue, ...]:
+    def find_problems(
+        self, assignment: str, required: Iterable[Hole]
+    ) -> tuple[Dependency | WithheldValue, ...]:
         """Return the distinct missing or invalid values among the given holes, in order."""
-        against = (self._against(assignment, hole) for hole in dict.fromkeys(found))
-        return tuple(dict.fromkeys(each for each in against if each is not None))
+        problems = (self._hole_problem(assignment, hole) for hole in dict.fromkeys(required))
+        return tuple(dict.fromkeys(each for each in problems if each is not None))
 
-    def assignment(self, id_: str, spec: AssignmentSpec) -> FilledAssignment | WithheldValue:
+    def fill_assignment(self, id_: str, spec: AssignmentSpec) -> FilledAssignment | WithheldValue:
         """Fill an assignment whose values are all available.
 
         Return a `WithheldValue` if a value cannot be written to its destination.
@@ -231,31 +235,33 @@ class Filler(Struct, frozen=True):
             return FilledAssignment(
                 id=id_,
                 spec=spec,
-                directories={name: self._directory(id_, spec, name) for name in spec.directories},
-                containers={name: self._container(each) for name, each in spec.containers.items()},
-                jobs={name: FilledJob(each, self._container(each.spec)) for name, each in spec.jobs.items()},
+                directories={name: self._fill_directory(id_, spec, name) for name in spec.directories},
+                containers={name: self._fill_container(each) for name, each in spec.containers.items()},
+                jobs={
+                    name: FilledJob(each, self._fill_container(each.spec)) for name, each in spec.jobs.items()
+                },
                 digest=self._digest(
                     [codec.encode(each) for each in (spec.directories, spec.containers, spec.jobs)],
                     assignment_holes(spec),
                 ),
             )
         except formats.UnwritableError as unwritable:
-            return WithheldValue(id_, self._whose(assignment_holes(spec)), id_, str(unwritable))
+            return WithheldValue(id_, self._first_provider(assignment_holes(spec)), id_, str(unwritable))
 
-    def _directory(self, id_: str, spec: AssignmentSpec, name: str) -> FilledDirectory:
+    def _fill_directory(self, id_: str, spec: AssignmentSpec, name: str) -> FilledDirectory:
         each, marker = spec.directories[name], marker_of(self.declaration.mesh, spec, name)
-        counts = can_read(self.declaration.gitmesh or FIRST, GROWN[0])
+        supports_fresh = can_read(self.declaration.gitmesh or FIRST_RELEASE, FORMAT_RELEASES[0])
         # The vault's store moves between nodes through its backup; the old node's files are not read.
         elsewhere = each.moving is not None and each.moving.node != node_of(id_)
         nodes = (host.partition(".")[0] for host in self.declaration.hosts)
         return FilledDirectory(
             location=each.location,
-            owner=_parsed(parse_owner, each.owner, each.location) if each.owner else None,
-            mode=_parsed(mode, each.mode, each.location) if each.mode else None,
+            owner=_parse_for_path(parse_owner, each.owner, each.location) if each.owner else None,
+            mode=_parse_for_path(parse_mode, each.mode, each.location) if each.mode else None,
             subs=each.subs,
             moving=None if marker is None and elsewhere else each.moving,
             marker=marker,
-            fresh=assign_command(id_, f"--fresh {name}") if counts else "",
+            fresh=assign_command(id_, f"--fresh {name}") if supports_fresh else "",
             lost=each.lost,
             moved=each.moved,
             earlier=each.earlier,
@@ -267,16 +273,16 @@ class Filler(Struct, frozen=True):
 
     # Validation
 
-    def _against(self, assignment: str, hole: Hole) -> Dependency | WithheldValue | None:
+    def _hole_problem(self, assignment: str, hole: Hole) -> Dependency | WithheldValue | None:
         match hole:
             case SecretHole() | LoginHole():
-                return self._against_secret(assignment, hole)
+                return self._secret_problem(assignment, hole)
             case AnswerHole():
-                return self._against_answer(assignment, hole)
+                return self._answer_problem(assignment, hole)
             case _:
                 assert_never(hole)
 
-    def _against_secret(
+    def _secret_problem(
         self, assignment: str, hole: SecretHole | LoginHole
     ) -> Dependency | WithheldValue | None:
         spec = self.declaration.secrets.get(hole.secret)
@@ -288,11 +294,11 @@ class Filler(Struct, frozen=True):
             # A value for the previous provider belongs to the previous declaration (D9).
             return Dependency(assignment, on, hole.secret)
         if isinstance(hole, LoginHole):
-            login = self._login(hole.secret)
-            wrong = login is None or formats.breaks_a_line(login)
+            login = self._login_name(hole.secret)
+            problem = login is None or formats.has_line_break_or_control(login)
             return (
                 WithheldValue(assignment, on, hole.secret, "the secret was delivered without a valid login")
-                if wrong
+                if problem
                 else None
             )
         if value_problem(spec.schema, given.value) is not None:
@@ -305,7 +311,7 @@ class Filler(Struct, frozen=True):
             )
         return None
 
-    def _against_answer(self, assignment: str, hole: AnswerHole) -> Dependency | WithheldValue | None:
+    def _answer_problem(self, assignment: str, hole: AnswerHole) -> Dependency | WithheldValue | None:
         spec = self.declaration.answers.get(hole.to)
         if spec is None or spec.by != hole.by or hole.field not in spec.fields:
             return WithheldValue(
@@ -323,14 +329,14 @@ class Filler(Struct, frozen=True):
                 f"{hole.by} returned fields that differ from the contract's fields: {expected}",
             )
         for name, schema in sorted(spec.fields.items()):
-            wrong = check_value(schema, given[name])
-            if wrong is not None:
+            problem = check_value(schema, given[name])
+            if problem is not None:
                 return WithheldValue(
-                    assignment, hole.by, hole.to, f"{hole.by} returned an invalid {name}: {wrong}"
+                    assignment, hole.by, hole.to, f"{hole.by} returned an invalid {name}: {problem}"
                 )
         return None
 
-    def _whose(self, found: Iterable[Hole]) -> str:
+    def _first_provider(self, found: Iterable[Hole]) -> str:
         """Return the first hole's provider, to name when a valid value cannot be written."""
         for hole in found:
             if isinstance(hole, AnswerHole):
@@ -340,10 +346,10 @@ class Filler(Struct, frozen=True):
 
     # Text
 
-    def _login(self, secret: str) -> str | None:
+    def _login_name(self, secret: str) -> str | None:
         return self.declaration.secrets[secret].login(self.values.secrets[secret].slot)
 
-    def _hole(self, hole: Hole) -> str:
+    def _render_hole(self, hole: Hole) -> str:
         match hole:
             case SecretHole():
                 given = self.values.secrets[hole.secret].value
@@ -353,7 +359,7 @@ class Filler(Struct, frozen=True):
                     )
                 value = given.text()
             case LoginHole():
-                value = self._login(hole.secret) or ""
+                value = self._login_name(hole.secret) or ""
             case AnswerHole():
                 answered = self.values.answers[hole.to][hole.field]
                 if answered is None or isinstance(answered, list | Mapping):
@@ -365,54 +371,54 @@ class Filler(Struct, frozen=True):
                 assert_never(hole)
         return quote(value, safe="") if hole.url else value
 
-    def _text(self, text: FillableText) -> Plain:
+    def _render_text(self, text: FillableText) -> FilledText:
         if isinstance(text, str):
             return text
-        joined = "".join(each if isinstance(each, str) else self._hole(each) for each in text.pieces)
+        joined = "".join(each if isinstance(each, str) else self._render_hole(each) for each in text.pieces)
         return Secret(joined) if _has_secret(text) else joined
 
-    def _open_text(self, text: FillableText, where: str) -> str:
+    def _render_public_text(self, text: FillableText, where: str) -> str:
         """Fill text that other users can read, rejecting secrets even if they were approved (A5)."""
-        filled = self._text(text)
+        filled = self._render_text(text)
         if isinstance(filled, Secret):
             raise formats.UnwritableError(f"{where}: a secret can only be passed to a container as a file")
         if "\0" in filled:
             raise formats.UnwritableError(f"{where}: the value contains a NUL character")
         return filled
 
-    def _value(self, text: FillableText) -> Json:
+    def _render_json_value(self, text: FillableText) -> Json:
         """Fill a value in a structured file. A lone answer keeps its JSON type."""
         found = holes(text)
         if not isinstance(text, str) and len(text.pieces) == 1 and isinstance(found[0], AnswerHole):
             lone = found[0]
-            return self._hole(lone) if lone.url else self.values.answers[lone.to][lone.field]
-        return revealed(self._text(text))
+            return self._render_hole(lone) if lone.url else self.values.answers[lone.to][lone.field]
+        return reveal_text(self._render_text(text))
 
     # Containers
 
-    def _container(self, spec: ContainerSpec) -> FilledContainer:
-        env = {name: self._open_text(text, f"env {name}") for name, text in spec.env.items()}
+    def _fill_container(self, spec: ContainerSpec) -> FilledContainer:
+        env = {name: self._render_public_text(text, f"env {name}") for name, text in spec.env.items()}
         formats.write_environment(env)  # rejects a value that would become two variables
-        files = {path: self._file(path, each) for path, each in spec.files.items()}
+        files = {path: self._fill_file(path, each) for path, each in spec.files.items()}
         return FilledContainer(
             spec=spec,
             reads_as=parse_owner(spec.reads_as),
-            entrypoint=tuple(self._open_text(each, "entrypoint") for each in spec.entrypoint),
-            command=tuple(self._open_text(each, "command") for each in spec.command),
+            entrypoint=tuple(self._render_public_text(each, "entrypoint") for each in spec.entrypoint),
+            command=tuple(self._render_public_text(each, "command") for each in spec.command),
             env=env,
-            env_file=self._env_file(spec.env_file),
+            env_file=self._fill_env_file(spec.env_file),
             files=files,
-            hostname=None if spec.hostname is None else self._open_text(spec.hostname, "hostname"),
+            hostname=None if spec.hostname is None else self._render_public_text(spec.hostname, "hostname"),
             holds_login=any(
                 isinstance(hole, LoginHole) for hole in container_holes(replace(spec, files={}, env_file={}))
             ),
-            marks=container_fingerprint(spec, self.declaration.secrets, self._mark),
+            marks=container_fingerprint(spec, self.declaration.secrets, self._fingerprint_hole),
         )
 
-    def _env_file(self, env_file: Mapping[str, FillableText]) -> FilledFile | None:
+    def _fill_env_file(self, env_file: Mapping[str, FillableText]) -> FilledFile | None:
         if not env_file:
             return None
-        plain = {name: revealed(self._text(text)) for name, text in env_file.items()}
+        plain = {name: reveal_text(self._render_text(text)) for name, text in env_file.items()}
         found = [hole for text in env_file.values() for hole in holes(text)]
         return FilledFile(
             Secret(formats.write_env(plain)),
@@ -423,57 +429,57 @@ class Filler(Struct, frozen=True):
             mark=self._digest(codec.encode(env_file), found),
         )
 
-    def _file(self, path: str, spec: FileSpec) -> FilledFile:
+    def _fill_file(self, path: str, spec: FileSpec) -> FilledFile:
         found = list(file_holes(spec))
         secrets = [hole.secret for hole in found if isinstance(hole, SecretHole)]
         if spec.content is not None:
-            content: bytes | Secret = _decoded(path, spec.content)
+            content: bytes | Secret = _decode_base64(path, spec.content)
         elif (alone := sole_secret(spec)) is not None:
             content = self.values.secrets[alone.secret].value
         else:
-            text = self._content(path, spec)
+            text = self._render_file(path, spec)
             content = Secret(text) if secrets else text.encode()
         return FilledFile(
             content,
-            _parsed(parse_owner, spec.owner, path),
-            _parsed(mode, spec.mode, path),
+            _parse_for_path(parse_owner, spec.owner, path),
+            _parse_for_path(parse_mode, spec.mode, path),
             secret=bool(secrets),
-            applied=is_applied(spec, self.declaration.secrets),
+            applied=has_only_applied_secrets(spec, self.declaration.secrets),
             mark=self._digest(codec.encode(spec), found),
         )
 
-    def _content(self, path: str, spec: FileSpec) -> str:
+    def _render_file(self, path: str, spec: FileSpec) -> str:
         if spec.format == "text":
-            return revealed(self._text(spec.text))
+            return reveal_text(self._render_text(spec.text))
         tree = spec.tree
         try:
             for pointer, text in spec.holes.items():
-                tree = _put(tree, pointer.split("/")[1:], self._value(text))
+                tree = _set_at_pointer(tree, pointer.split("/")[1:], self._render_json_value(text))
             return formats.render(spec.format, tree)
         except formats.UnwritableError as unwritable:
             raise formats.UnwritableError(f"{path}: {unwritable}") from None
 
     def _digest(self, encoded: Json, found: Iterable[Hole]) -> str:
         """Hash an encoded spec and the versions of its values. Secret values are never hashed."""
-        marks = sorted({json.dumps(self._mark(hole)) for hole in found})
+        marks = sorted({json.dumps(self._fingerprint_hole(hole)) for hole in found})
         blob = json.dumps([encoded, marks], sort_keys=True, separators=(",", ":"))
         return hashlib.sha256(blob.encode()).hexdigest()
 
-    def _mark(self, hole: Hole) -> Json:
+    def _fingerprint_hole(self, hole: Hole) -> Json:
         """Return a fingerprint of the hole's value; for a secret, only its slot and version."""
         match hole:
             case SecretHole():
                 given = self.values.secrets[hole.secret]
                 return ["secret", hole.secret, given.slot, given.version]
             case LoginHole():
-                return ["login", hole.secret, self._login(hole.secret)]
+                return ["login", hole.secret, self._login_name(hole.secret)]
             case AnswerHole():
                 return ["answer", hole.to, hole.field, self.values.answers[hole.to][hole.field]]
             case _:
                 assert_never(hole)
 
 
-def revealed(filled: Plain) -> str:
+def reveal_text(filled: FilledText) -> str:
     """Return filled text as a plain string, exposing any secrets."""
     return filled.text() if isinstance(filled, Secret) else filled
 
@@ -486,14 +492,14 @@ def parse_owner(text: str) -> Owner:
     return int(user), int(group or user)
 
 
-def mode(text: str) -> int:
+def parse_mode(text: str) -> int:
     """Parse an octal file mode such as `0750`. Raises `UnwritableError`."""
     if not re.fullmatch("[0-7]{3,4}", text):
         raise formats.UnwritableError("the mode must be an octal number, such as 0750")
     return int(text, 8)
 
 
-def _parsed(parse: Callable[[str], _Parsed], text: str, path: str) -> _Parsed:
+def _parse_for_path(parse: Callable[[str], _Parsed], text: str, path: str) -> _Parsed:
     """Parse an owner or mode, adding `path` to any `UnwritableError`."""
     try:
         return parse(text)
@@ -501,7 +507,7 @@ def _parsed(parse: Callable[[str], _Parsed], text: str, path: str) -> _Parsed:
         raise formats.UnwritableError(f"{path}: {unwritable}") from None
 
 
-def _decoded(path: str, content: str) -> bytes:
+def _decode_base64(path: str, content: str) -> bytes:
     try:
         return base64.b64decode(content, validate=True)
     except ValueError:
@@ -512,16 +518,16 @@ def _has_secret(text: FillableText) -> bool:
     return any(isinstance(hole, SecretHole) for hole in holes(text))
 
 
-def _put(tree: Json, steps: list[str], value: Json) -> Json:
+def _set_at_pointer(tree: Json, steps: list[str], value: Json) -> Json:
     """Return a copy of `tree` with `value` at the JSON pointer whose segments are `steps`."""
     if not steps:
         return value
     step, rest = steps[0].replace("~1", "/").replace("~0", "~"), steps[1:]
     if isinstance(tree, list) and step.isdecimal() and int(step) < len(tree):
         number = int(step)
-        return [*tree[:number], _put(tree[number], rest, value), *tree[number + 1 :]]
+        return [*tree[:number], _set_at_pointer(tree[number], rest, value), *tree[number + 1 :]]
     if isinstance(tree, Mapping) and step in tree:
-        return {**tree, step: _put(tree[step], rest, value)}
+        return {**tree, step: _set_at_pointer(tree[step], rest, value)}
     raise formats.UnwritableError(
         "a placeholder refers to a path that does not exist in the file's structure"
     )

@@ -20,13 +20,13 @@ from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import SealedHeader, sealed_name
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.keys import SealingKey, raw_sign
+from gitmesh.trust.keys import SealingKey, raw_signing_key
 from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.seal import open_sealed
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.vault_index import INDEX, IndexSecret, KeyOrigin, VaultIndex, rotation_state_of
 from gitmesh.trust.verify import (
-    MACHINE,
+    MAX_MAILBOX_DOCUMENT,
     Bundle,
     OwnKeys,
     VerifiedBundle,
@@ -41,14 +41,14 @@ from gitmesh.trust.witness import is_bound_to_data
 _DISPUTED = "disputed.txt"
 """A file stored with the bundle while the vault is behind this node. It lists the data-bound secrets for
 which the vault had a different value; a higher version does not end the dispute."""
-_LEFT = "left/"
+_RETAINED_PREFIX = "left/"
 """The prefix of stored data-bound secrets whose assignment left the node (`left/<version>.<slot>.<secret>`).
 They are never delivered, and only reveal whether the vault has lost them."""
-_KEEPS_ITS_SECRETS = (
+_VAULT_RECOVERY_HINT = (
     "the node keeps its current secrets; if the vault was restored, run on its node: gitmesh vault recover "
     "(docs/how-to/recover-vault.md#recover-newer-secrets)"
 )
-_HEAD = ("approval.json", "deploy.json", "shard.json", "slice.json", "declaration.json")
+_CONTROLLER_FILES = ("approval.json", "deploy.json", "shard.json", "slice.json", "declaration.json")
 _Read = TypeVar("_Read")
 
 
@@ -93,6 +93,7 @@ def open_bundle(
     files: Mapping[str, bytes],
     trusted: TrustedRoot,
     counters: Counters,
+    *,
     keys: OwnKeys,
     node: str,
     seal: SealingKey,
@@ -109,46 +110,56 @@ def open_bundle(
 
     The vault's documents are rejected together if they conflict with `kept` or with `known` keys (S49).
     """
-    verified = verify(Bundle.from_files(files), trusted, counters, node, keys, now)
+    verified = verify(Bundle.from_files(files), trusted, counters, node=node, keys=keys, now=now)
     declaration, kept = read_declaration(verified.declaration), kept or {}
 
-    def alone(written: Mapping[str, bytes]) -> _OpenedSecrets:
+    def open_ignoring_counters(written: Mapping[str, bytes]) -> _OpenedSecrets:
         """Decrypt the vault's documents in `written` without checking their sequence numbers."""
         unseen = replace(verified, counters=Counters(root_version=verified.counters.root_version))
         return _BundleOpener(without_vault(files) | only_vault(written), {}, unseen, declaration).open(
             seal, earlier
         )
 
-    taking = _BundleOpener(files, kept, verified, declaration)
-    opened = taking.open(seal, earlier)
+    opener = _BundleOpener(files, kept, verified, declaration)
+    opened = opener.open(seal, earlier)
     known = known or {}
-    left = _left(kept or files, declaration)
-    had = taking.open_left(left, seal, earlier)
-    held_secrets = {} if _disputed(files) is None else replace(opened, all=had | opened.all).held()
-    if kept and (had or taking.refused or not only_vault(kept).items() <= files.items()):
-        mine, offered, before = alone(kept), alone(files), _disputed(kept)
-        mine = replace(mine, all=had | mine.all)
-        others = _at_odds(declaration, mine, offered, [*(before or ()), *offered.other_than(known)])
-        if others or taking.behind or (before is not None and offered.index is None):
-            whys = [why for whose, why in taking.refused if whose == "vault"]
-            whys += [f"the vault has a different value, or no value, for {', '.join(others)}"] * bool(others)
-            taking.go_on_with(mine, f"{'; '.join(whys)}; {_KEEPS_ITS_SECRETS}")
-            lasting = (each for each in others if _lasts(declaration.secrets[each]))
-            taking.used[_DISPUTED] = "\n".join(lasting).encode()
-            opened, held_secrets = mine, offered.older_than(verified.counters) | mine.held()
-    taking.used |= {path: blob for path, blob in left.items() if _parts(path)[0] not in opened.reading}
-    values = Values(opened.reading, taking.answers())
-    refused = tuple(dict.fromkeys(taking.refused))
+    retained = _retained_secrets(kept or files, declaration)
+    had = opener.open_retained(retained, seal, earlier)
+    held_secrets = {} if _read_disputed(files) is None else replace(opened, all=had | opened.all).held()
+    if kept and (had or opener.refused or not only_vault(kept).items() <= files.items()):
+        stored, offered, before = (
+            open_ignoring_counters(kept),
+            open_ignoring_counters(files),
+            _read_disputed(kept),
+        )
+        stored = replace(stored, all=had | stored.all)
+        conflicts = _conflicting_secrets(
+            declaration, stored, offered, [*(before or ()), *offered.lost_keys(known)]
+        )
+        if conflicts or opener.behind or (before is not None and offered.index is None):
+            reasons = [why for source, why in opener.refused if source == "vault"]
+            reasons += [f"the vault has a different value, or no value, for {', '.join(conflicts)}"] * bool(
+                conflicts
+            )
+            opener.fall_back_to(stored, f"{'; '.join(reasons)}; {_VAULT_RECOVERY_HINT}")
+            lasting = (each for each in conflicts if _is_data_bound(declaration.secrets[each]))
+            opener.used[_DISPUTED] = "\n".join(lasting).encode()
+            opened, held_secrets = stored, offered.regressed_versions(verified.counters) | stored.held()
+    opener.used |= {
+        path: blob for path, blob in retained.items() if _parse_retained_path(path)[0] not in opened.reading
+    }
+    values = Values(opened.reading, opener.answers())
+    refused = tuple(dict.fromkeys(opener.refused))
     made = {each.secret: each.made for each in known.values()}
-    renewed = taking.renewed and (opened.index is not None or not declaration.secrets)
+    renewed = opener.renewed and (opened.index is not None or not declaration.secrets)
     return OpenedBundle(
         verified=verified,
         declaration=declaration,
-        counters=taking.counters,
+        counters=opener.counters,
         values=values,
         applying=opened.applying,
         refused=refused,
-        files=taking.used,
+        files=opener.used,
         renewed=renewed,
         held={secret: replace(each, made=made.get(secret)) for secret, each in held_secrets.items()},
         keys=opened.keys(),
@@ -177,54 +188,56 @@ class _OpenedSecrets(Struct):
         named = {} if self.index is None else self.index.secrets
         return {id_: each.key for id_, each in named.items() if each.key and id_ in self.reading}
 
-    def other_than(self, known: Mapping[str, KnownKey]) -> list[str]:
+    def lost_keys(self, known: Mapping[str, KnownKey]) -> list[str]:
         """Return the ids of keys whose previous value on this node the vault has lost."""
         had = ((id_, key, known.get(key.identity)) for id_, key in self.keys().items())
         return [id_ for id_, key, was in had if was and was.secret == id_ and not key.follows(was.made)]
 
-    def older_than(self, counters: Counters) -> dict[str, HeldSecret]:
+    def regressed_versions(self, counters: Counters) -> dict[str, HeldSecret]:
         """Return the highest version seen of each secret for which the index has a lower version."""
         named = {} if self.index is None else self.index.secrets
         seen = counters.secrets
         return {id_: HeldSecret(seen[id_]) for id_, each in named.items() if each.version < seen.get(id_, 0)}
 
 
-def _left(kept: Mapping[str, bytes], declaration: Declaration) -> dict[str, bytes]:
+def _retained_secrets(kept: Mapping[str, bytes], declaration: Declaration) -> dict[str, bytes]:
     """Return the sealed data-bound secrets in `kept` that no service uses, by storage path.
 
     They survive a purge, because other data, such as a remote database, may still need them.
     """
-    left = {path: blob for path, blob in kept.items() if path.startswith(_LEFT)}
+    retained = {path: blob for path, blob in kept.items() if path.startswith(_RETAINED_PREFIX)}
     names = {sealed_name(secret, slot) for secret in declaration.secrets for slot in "ab"}
     if only_vault(kept).keys() - names - {INDEX}:
         with suppress(VerificationError, KeyError):
             # The index was verified when stored, and each value is verified again when decrypted.
-            named = read_unverified(kept[INDEX], DocumentKind.VAULT_INDEX, MACHINE).payload["secrets"]
+            named = read_unverified(kept[INDEX], DocumentKind.VAULT_INDEX, MAX_MAILBOX_DOCUMENT).payload[
+                "secrets"
+            ]
             for secret, spec in read_declaration(kept["declaration.json"]).secrets.items():
-                if secret not in declaration.secrets and _lasts(spec) and secret in named:
+                if secret not in declaration.secrets and _is_data_bound(spec) and secret in named:
                     slot, version = named[secret]["slot"], named[secret]["version"]
                     if blob := kept.get(sealed_name(secret, slot)):
-                        left[f"{_LEFT}{version}.{slot}.{secret}"] = blob
-    return left
+                        retained[f"{_RETAINED_PREFIX}{version}.{slot}.{secret}"] = blob
+    return retained
 
 
-def _parts(path: str) -> tuple[str, SecretVersion]:
+def _parse_retained_path(path: str) -> tuple[str, SecretVersion]:
     """Return the secret id and version encoded in a retained secret's path."""
-    version, slot, secret = path.removeprefix(_LEFT).split(".", 2)
+    version, slot, secret = path.removeprefix(_RETAINED_PREFIX).split(".", 2)
     return secret, SecretVersion("b" if slot == "b" else "a", int(version))
 
 
-def _disputed(files: Mapping[str, bytes]) -> list[str] | None:
+def _read_disputed(files: Mapping[str, bytes]) -> list[str] | None:
     """Return the disputed secret ids, or None if the vault is not behind this node."""
     return files[_DISPUTED].decode(errors="replace").split() if _DISPUTED in files else None
 
 
-def _lasts(spec: SecretSpec) -> bool:
+def _is_data_bound(spec: SecretSpec) -> bool:
     return is_bound_to_data(spec.takes, spec.by)
 
 
-def _at_odds(
-    declaration: Declaration, mine: _OpenedSecrets, offered: _OpenedSecrets, doubted: Collection[str]
+def _conflicting_secrets(
+    declaration: Declaration, stored: _OpenedSecrets, offered: _OpenedSecrets, disputed: Collection[str]
 ) -> list[str]:
     """Return the ids of secrets whose `offered` values cannot be successors of the `stored` values.
 
@@ -232,15 +245,17 @@ def _at_odds(
     value. A `disputed` secret conflicts until the vault has this node's value.
     """
     found = []
-    for secret, have in mine.all.items():
+    for secret, have in stored.all.items():
         spec, theirs = declaration.secrets[secret], offered.all.get(secret, ())
-        odd = any(one.version == each.version and one.value != each.value for one in have for each in theirs)
-        if _lasts(spec) and not any(one.value == each.value for one in have for each in theirs):
+        conflicts = any(
+            one.version == each.version and one.value != each.value for one in have for each in theirs
+        )
+        if _is_data_bound(spec) and not any(one.value == each.value for one in have for each in theirs):
             older = any(each.version < have[0].version for each in theirs)
             # A login is legitimately missing until its new provider has set it.
             lacks = spec.by is None and offered.index is not None and secret not in offered.index.secrets
-            odd = odd or older or (lacks and secret in mine.reading) or secret in doubted
-        if odd:
+            conflicts = conflicts or older or (lacks and secret in stored.reading) or secret in disputed
+        if conflicts:
             found.append(secret)
     return found
 
@@ -263,13 +278,13 @@ class _BundleOpener:
         self.declaration = declaration
         self.counters = verified.counters
         self.refused: list[tuple[str, str]] = []
-        self.used = {path: files[path] for path in _HEAD}
+        self.used = {path: files[path] for path in _CONTROLLER_FILES}
         self.renewed = True
         self.behind = False
         self._files = files
         self._kept = kept
 
-    def _first(self, path: str, whose: str, read: Callable[[bytes], _Read]) -> _Read | None:
+    def _read_with_fallback(self, path: str, source: str, read: Callable[[bytes], _Read]) -> _Read | None:
         """Return `read` of the fetched document, or else of the stored copy; None if both are invalid."""
         for files in (self._files, self._kept):
             try:
@@ -278,10 +293,10 @@ class _BundleOpener:
                         VerificationReason.MISSING, f"{path}: missing because the fetch was incomplete"
                     )
                 found = read(files[path])
-            except VerificationError as wrong:
+            except VerificationError as error:
                 if files is self._files:
-                    self.refused.append((whose, wrong.message))
-                    self.behind |= path == INDEX and wrong.why in (
+                    self.refused.append((source, error.message))
+                    self.behind |= path == INDEX and error.why in (
                         VerificationReason.ROLLBACK,
                         VerificationReason.EQUIVOCATION,
                     )
@@ -292,41 +307,43 @@ class _BundleOpener:
 
     def open(self, seal: SealingKey, earlier: SealingKey | None) -> _OpenedSecrets:
         """Verify the vault's index and decrypt every value that this node needs."""
-        index = self._index()
+        index = self._verify_index()
         opened = _OpenedSecrets() if index is None else self._open_all(index, seal, earlier)
         return replace(opened, index=index, files=only_vault(self.used))
 
-    def open_left(
-        self, left: Mapping[str, bytes], seal: SealingKey, earlier: SealingKey | None
+    def open_retained(
+        self, retained: Mapping[str, bytes], seal: SealingKey, earlier: SealingKey | None
     ) -> dict[str, tuple[SecretValue, ...]]:
         """Decrypt the retained secrets that are approved for this node again, by secret id."""
-        vault, renewed = raw_sign(self.verified.trusted.root.roles.vault.sign), self.renewed
+        vault, renewed = raw_signing_key(self.verified.trusted.root.roles.vault.sign), self.renewed
         found: dict[str, tuple[SecretValue, ...]] = {}
-        for path, blob in left.items():
-            secret, value = _parts(path)
+        for path, blob in retained.items():
+            secret, value = _parse_retained_path(path)
             if secret in self.declaration.secrets:
                 with suppress(VerificationError):
-                    plain = self._open(
+                    plain = self._unseal(
                         blob, expected_header(self.verified, secret, value), seal, earlier, vault
                     )
                     found[secret] = (SecretValue(value.slot, value.version, plain),)
         self.renewed = renewed
         return found
 
-    def go_on_with(self, kept: _OpenedSecrets, why: str) -> None:
+    def fall_back_to(self, kept: _OpenedSecrets, why: str) -> None:
         """Discard the vault's new documents and counters, and use the `kept` documents instead."""
         self.counters, self.renewed = self.verified.counters, False
         self.used = without_vault(self.used) | dict(kept.files)
         self.refused = [("vault", why)]
 
-    def _index(self) -> VaultIndex | None:
+    def _verify_index(self) -> VaultIndex | None:
         """Return the vault's index for this node, or None if there is no valid index.
 
         A restored vault writes no index for a node missing from its backup until that node needs a secret.
         """
         if INDEX not in self._files and (self.counters.vault.seq == 0 or not self.declaration.secrets):
             return None
-        found = self._first(INDEX, "vault", lambda blob: verify_index(blob, self.verified, self.counters))
+        found = self._read_with_fallback(
+            INDEX, "vault", lambda blob: verify_index(blob, self.verified, self.counters)
+        )
         if found is None:
             return None
         index, self.counters = found
@@ -337,7 +354,7 @@ class _BundleOpener:
 
     def _open_all(self, index: VaultIndex, seal: SealingKey, earlier: SealingKey | None) -> _OpenedSecrets:
         """Decrypt every secret that both the index and the declaration list."""
-        vault = raw_sign(self.verified.trusted.root.roles.vault.sign)
+        vault = raw_signing_key(self.verified.trusted.root.roles.vault.sign)
         opened = _OpenedSecrets()
 
         def open_one(secret: str, value: SecretVersion) -> Secret | None:
@@ -347,19 +364,19 @@ class _BundleOpener:
                 self.renewed = False
                 return None
             header = expected_header(self.verified, secret, value)
-            opens = partial(self._open, header=header, seal=seal, earlier=earlier, vault=vault)
-            found = self._first(name, secret, opens)
+            opens = partial(self._unseal, header=header, seal=seal, earlier=earlier, vault=vault)
+            found = self._read_with_fallback(name, secret, opens)
             self.renewed = self.renewed and found is not None
             return found
 
         for secret in sorted(self.declaration.secrets.keys() & index.secrets.keys()):
             try:
-                self._one(secret, index.secrets[secret], open_one, opened)
-            except VerificationError as wrong:
-                self.refused.append((secret, wrong.message))
+                self._open_secret(secret, index.secrets[secret], open_one, opened)
+            except VerificationError as error:
+                self.refused.append((secret, error.message))
         return opened
 
-    def _one(
+    def _open_secret(
         self,
         secret: str,
         entry: IndexSecret,
@@ -370,7 +387,7 @@ class _BundleOpener:
         spec, state = self.declaration.secrets[secret], rotation_state_of(secret, entry)
         reads, by = reader_version(state), entry.by or spec.by
         wanted = [reads]
-        if _applies(spec):
+        if _is_provisioned_here(spec):
             # The previous provider's value is never sealed to the new provider's node.
             wanted = [
                 each for each in (reads, *provider_versions(state)) if each != state.current or by == spec.by
@@ -389,11 +406,11 @@ class _BundleOpener:
             opened.all[secret] = real
         if reads in found:
             opened.reading[secret] = found[reads]
-        seen_to = [found[each] for each in provider_versions(state) if each in found]
-        if seen_to:
-            opened.applying[secret] = replace(seen_to[0], beside=seen_to[1] if seen_to[1:] else None)
+        to_apply = [found[each] for each in provider_versions(state) if each in found]
+        if to_apply:
+            opened.applying[secret] = replace(to_apply[0], beside=to_apply[1] if to_apply[1:] else None)
 
-    def _open(
+    def _unseal(
         self, blob: bytes, header: SealedHeader, seal: SealingKey, earlier: SealingKey | None, vault: bytes
     ) -> Secret:
         """Decrypt a value with the newest key, or with the previous key until the vault reseals it."""
@@ -415,13 +432,13 @@ class _BundleOpener:
             if path not in self._files and source not in self.counters.answers:
                 continue
             check = partial(verify_answers, verified=self.verified, from_node=source, counters=self.counters)
-            found = self._first(path, source, check)
+            found = self._read_with_fallback(path, source, check)
             if found is not None:
                 document, self.counters = found
-                mine = {to: spec for to, spec in self.declaration.answers.items() if spec.node == source}
-                taken, wrongs = accept_answers(document, mine)
+                expected = {to: spec for to, spec in self.declaration.answers.items() if spec.node == source}
+                taken, errors = accept_answers(document, expected)
                 answers |= taken
-                self.refused += [(source, wrong.message) for wrong in wrongs]
+                self.refused += [(source, wrong.message) for wrong in errors]
         return answers
 
 
@@ -435,7 +452,7 @@ def _is_issued(declaration: Declaration, secret: str) -> bool:
     )
 
 
-def _applies(spec: SecretSpec) -> bool:
+def _is_provisioned_here(spec: SecretSpec) -> bool:
     """Return whether a local provisioner sets the secret, for a consumer or its own administrator."""
     return spec.role.startswith("apply") or (spec.role == "own" and spec.takes == "apply")
 

@@ -23,17 +23,17 @@ from gitmesh.host.node.settings import OFF, read_settings
 from gitmesh.trust.secret import Secret
 
 MASK = "********"
-_WIDTH = 200
+_MAX_LINE_LENGTH = 200
 """Lines are truncated after masking, so that truncation cannot make a secret unrecognisable."""
-_A_WORD = 16
+_MIN_MASKED_LENGTH = 16
 """Shorter secrets may match ordinary words, so `without_secrets` does not mask them."""
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
-_NAMED = re.compile(
+_LABELLED_SECRET = re.compile(
     r"((?:pass(?:word|wd|phrase)?|pwd|secret|token|[\w-]key|credentials?|authorization)[\"']?\s*(?:[=:]|\bis\b:?)\s*"
     r"|\bkey=|--[\w-]*(?:pass(?:word)?|secret|token) +|(?:password|identified by) +(?=[\"']))(?:.+)",
     re.IGNORECASE,
 )
-_IN_ADDRESS = re.compile(r"(?<=:)[^\s:/@]+(?=@)")
+_URL_PASSWORD = re.compile(r"(?<=:)[^\s:/@]+(?=@)")
 _RANDOM = re.compile(r"(?=[A-Za-z+_=-]*[0-9])(?=[0-9+_=-]*[A-Za-z])[A-Za-z0-9+_=-]{20,}")
 """A long token that mixes letters and digits."""
 
@@ -43,7 +43,7 @@ def redact_condition(root: Path, condition: Condition, bundle: OpenedBundle | No
     lines: tuple[str, ...] = ()
     with suppress(DamagedStateError):
         if condition.lines and bundle is not None and read_settings(root).last_lines != OFF:
-            lines = redacted(condition.lines, _secrets(bundle))
+            lines = redact_lines(condition.lines, _bundle_secrets(bundle))
     return replace(condition, message=without_secrets(condition.message, bundle), lines=lines)
 
 
@@ -52,35 +52,40 @@ def without_secrets(message: str, bundle: OpenedBundle | None) -> str:
 
     Short secrets are not masked, because that would also hide commands and names.
     """
-    known = _known(() if bundle is None else _secrets(bundle))
-    return _masked(message, [each for each in known if len(each) >= _A_WORD])
+    known = _encodings_longest_first(() if bundle is None else _bundle_secrets(bundle))
+    return _mask_all(message, [each for each in known if len(each) >= _MIN_MASKED_LENGTH])
 
 
-def redacted(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, ...]:
+def redact_lines(lines: Iterable[str], secrets: Iterable[Secret]) -> tuple[str, ...]:
     """Return the lines with colours removed, secrets masked and length limited."""
-    known = _known(secrets)
-    plain = (_masked(_COLOUR.sub("", line), known) for line in lines)
+    known = _encodings_longest_first(secrets)
+    plain = (_mask_all(_COLOUR.sub("", line), known) for line in lines)
     return tuple(
-        _RANDOM.sub(MASK, _IN_ADDRESS.sub(MASK, _NAMED.sub(rf"\1{MASK}", each)))[:_WIDTH] for each in plain
+        _RANDOM.sub(MASK, _URL_PASSWORD.sub(MASK, _LABELLED_SECRET.sub(rf"\1{MASK}", each)))[
+            :_MAX_LINE_LENGTH
+        ]
+        for each in plain
     )
 
 
-def _secrets(bundle: OpenedBundle) -> Iterator[Secret]:
+def _bundle_secrets(bundle: OpenedBundle) -> Iterator[Secret]:
     secrets = (*bundle.values.secrets.values(), *bundle.applying.values())
     return (one.value for each in secrets for one in (each, each.beside) if one)
 
 
-def _known(secrets: Iterable[Secret]) -> list[str]:
-    return sorted({each for secret in secrets for each in _spellings(secret.reveal())}, key=len, reverse=True)
+def _encodings_longest_first(secrets: Iterable[Secret]) -> list[str]:
+    return sorted(
+        {each for secret in secrets for each in _common_encodings(secret.reveal())}, key=len, reverse=True
+    )
 
 
-def _masked(text: str, known: Iterable[str]) -> str:
+def _mask_all(text: str, known: Iterable[str]) -> str:
     for each in known:
         text = text.replace(each, MASK)
     return text
 
 
-def _spellings(value: bytes) -> Iterator[str]:
+def _common_encodings(value: bytes) -> Iterator[str]:
     text = value.decode(errors="replace")
     # A multi-line key is logged one line at a time.
     spelled = (

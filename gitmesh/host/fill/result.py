@@ -142,17 +142,17 @@ class FilledDeclaration(Struct, frozen=True):
     assignments: Mapping[str, FilledAssignment]
     waiting: tuple[Dependency, ...]
     withheld: tuple[WithheldValue, ...]
-    alone: frozenset[str] = frozenset()
-    resting: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    untouched: frozenset[str] = frozenset()
+    awaiting_data: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     @property
     def declared(self) -> frozenset[str]:
         """The ids of all declared assignments, including waiting ones, which must not be removed."""
         on_hold = {each.assignment for each in self.waiting} | {each.assignment for each in self.withheld}
-        return frozenset(self.assignments) | on_hold | self.alone | self.resting.keys()
+        return frozenset(self.assignments) | on_hold | self.untouched | self.awaiting_data.keys()
 
 
-def assign_command(id_: str, more: str) -> str:
+def assign_command(id_: str, options: str) -> str:
     """Return the `gitmesh assign` command that sets `options` on an existing assignment."""
     module, _, node = id_.partition("@")
-    return f"gitmesh assign {module} {node} {more}"
+    return f"gitmesh assign {module} {node} {options}"

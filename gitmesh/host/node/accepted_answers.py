@@ -37,23 +37,25 @@ def hold_changed_answers(
     An answer is accepted if it is the first, or if a commit changed the requirement's spec. An unanswered
     requirement keeps its answer; otherwise a provider could change an answer by first omitting it.
     """
-    taken: dict[str, AcceptedAnswer] = {}
+    accepted: dict[str, AcceptedAnswer] = {}
     remarks: list[str] = []
     for to, spec in sorted(declared.items()):
-        had, has = before.requirements.get(to), answered.get(to)
-        unchanged = had is not None and had.spec == spec
-        if had is not None and (unchanged or has is None):
-            taken[to] = had
-        elif has is not None:
-            taken[to] = AcceptedAnswer(spec, has)
-        if had is not None and unchanged and has is not None and has != had.fields:
-            remarks.append(_remark(to, spec, had.fields, has))
-    return AcceptedAnswers(taken), tuple(remarks)
+        previous, received = before.requirements.get(to), answered.get(to)
+        unchanged = previous is not None and previous.spec == spec
+        if previous is not None and (unchanged or received is None):
+            accepted[to] = previous
+        elif received is not None:
+            accepted[to] = AcceptedAnswer(spec, received)
+        if previous is not None and unchanged and received is not None and received != previous.fields:
+            remarks.append(_held_back_remark(to, spec, previous.fields, received))
+    return AcceptedAnswers(accepted), tuple(remarks)
 
 
-def _remark(to: str, spec: AnswersSpec, had: Mapping[str, Json], has: Mapping[str, Json]) -> str:
+def _held_back_remark(
+    to: str, spec: AnswersSpec, previous: Mapping[str, Json], received: Mapping[str, Json]
+) -> str:
     assignment, _, requirement = to.rpartition(".")
-    changed = ", ".join(name for name in sorted(spec.fields) if had.get(name) != has.get(name))
+    changed = ", ".join(name for name in sorted(spec.fields) if previous.get(name) != received.get(name))
     return (
         f"{assignment}: held back: {spec.by} returned a different {changed} for {requirement}; to accept "
         f"the change, set in rotations.yaml: {{{to}: {spec.generation + 1}}}"

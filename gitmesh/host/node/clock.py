@@ -7,29 +7,30 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-BEHIND = 86_400
+MAX_LAG_SECONDS = 86_400
 """The tolerated lag behind the newest document, because the signer's clock is not exact either."""
 
 
 def clock_behind_message(now: int, newest: int) -> str | None:
     """Return a warning if `now` is well before the `newest` signature (Unix times), otherwise None."""
-    if now >= newest - BEHIND:
+    if now >= newest - MAX_LAG_SECONDS:
         return None
     return (
-        f"{_says(now)}, which is before the last accepted deploy was signed; correct the clock if it is wrong"
+        f"{_describe_clock(now)}, which is before the last accepted deploy was signed; "
+        "correct the clock if it is wrong"
     )
 
 
-def in_utc(seconds: int) -> str:
+def format_utc(seconds: int) -> str:
     """Format a Unix time as `YYYY-MM-DD HH:MM UTC`."""
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def clock_ahead_hint(now: int) -> str:
     """Return a hint that a document may appear expired only because the clock is ahead."""
-    return f"{_says(now)}; correct the clock if it is wrong"
+    return f"{_describe_clock(now)}; correct the clock if it is wrong"
 
 
-def _says(now: int) -> str:
+def _describe_clock(now: int) -> str:
     # Show only the date, so that the report does not change with every pull.
     return f"this machine's clock shows {datetime.fromtimestamp(now, UTC):%Y-%m-%d}"

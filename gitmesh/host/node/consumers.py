@@ -40,7 +40,7 @@ class ServedRequirement(Struct, frozen=True):
     purged: bool = False
     answered: Mapping[str, Json] = field(default_factory=dict)
 
-    def may_begin(self, begun: int, moved: bool) -> bool:
+    def may_create(self, begun: int, moved: bool) -> bool:
         """Return whether the resource is new and not `moved` here, or a commit requests a fresh start."""
         return begun > self.begun if self.mark else not moved
 
@@ -52,7 +52,7 @@ class ServedConsumers(Struct, frozen=True):
     purged: tuple[str, ...] = ()
 
 
-def key_of(provider: str, contract: str, as_: str) -> str:
+def resource_key(provider: str, contract: str, as_: str) -> str:
     """Return the key that identifies a resource by provider, contract and consumer identity."""
     return f"{provider}/{contract}/{as_}"
 
@@ -60,7 +60,7 @@ def key_of(provider: str, contract: str, as_: str) -> str:
 def declared_keys(declaration: Declaration) -> set[str]:
     """Return the `resource_key` of every declared consumer of this node's providers."""
     return {
-        key_of(id_, contract, each.as_)
+        resource_key(id_, contract, each.as_)
         for id_, spec in declaration.assignments.items()
         for contract, provision in spec.provides.items()
         for each in provision.consumers

@@ -76,7 +76,7 @@ def is_ssh(url: str) -> bool:
     return ":" in url.partition("/")[0]
 
 
-def make_git_key(root: Path) -> str:
+def ensure_git_key(root: Path) -> str:
     """Return the node's public git key, generating the key pair if it is missing.
 
     Raises OSError, and `InvalidKeyError` if ssh-keygen fails.
@@ -87,14 +87,14 @@ def make_git_key(root: Path) -> str:
         new_key = path.with_name("git.new")
         for each in (new_key, new_key.with_name("git.new.pub")):
             fsops.remove(each)
-        _keygen("-q", "-t", "ed25519", "-N", "", "-C", "gitmesh", "-f", str(new_key))
+        _run_ssh_keygen("-q", "-t", "ed25519", "-N", "", "-C", "gitmesh", "-f", str(new_key))
         fsops.write(path, new_key.read_bytes(), 0o600)
         for each in (new_key, new_key.with_name("git.new.pub")):
             fsops.remove(each)
-    return " ".join(_keygen("-y", "-f", str(path)).split()[:2])
+    return " ".join(_run_ssh_keygen("-y", "-f", str(path)).split()[:2])
 
 
-def _keygen(*arguments: str) -> str:
+def _run_ssh_keygen(*arguments: str) -> str:
     try:
         done = subprocess.run(
             ["ssh-keygen", *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
@@ -117,14 +117,15 @@ def write_ssh_config(root: Path) -> None:
         return
     folder = (root / ETC).absolute()
     text = (
-        f"IdentityFile {_quoted(folder / 'keys/git')}\nIdentitiesOnly yes\nBatchMode yes\nConnectTimeout 20\n"
-        f"UserKnownHostsFile {_quoted(folder / 'known_hosts')}\nGlobalKnownHostsFile none\n"
+        f"IdentityFile {_quote_ssh_path(folder / 'keys/git')}\nIdentitiesOnly yes\nBatchMode "
+        "yes\nConnectTimeout 20\n"
+        f"UserKnownHostsFile {_quote_ssh_path(folder / 'known_hosts')}\nGlobalKnownHostsFile none\n"
         "StrictHostKeyChecking accept-new\n"
     )
     fsops.write(path, text.encode(), 0o644)
 
 
-def _quoted(path: Path) -> str:
+def _quote_ssh_path(path: Path) -> str:
     """Quote a path for ssh_config, in which `%` starts a token."""
     return '"' + str(path).replace("%", "%%") + '"'
 
@@ -147,7 +148,7 @@ def install_units(root: Path) -> list[Path]:
 
 def unit_texts() -> dict[str, str]:
     """Return the pull service and timer for this gitmesh installation, by file name."""
-    return {SERVICE: _SERVICE.format(program=_program()), TIMER: _TIMER}
+    return {SERVICE: _SERVICE.format(program=_gitmesh_command()), TIMER: _TIMER}
 
 
 def program_in(service: str) -> str:
@@ -156,7 +157,7 @@ def program_in(service: str) -> str:
     return next(lines, "").removeprefix("ExecStart=").partition(" pull ")[0]
 
 
-def _program() -> str:
+def _gitmesh_command() -> str:
     """Return the `ExecStart` command for this gitmesh installation, independent of PATH."""
     beside = Path(sys.executable).with_name("gitmesh")
     words = [str(beside)] if beside.exists() else [sys.executable, "-P", "-m", "gitmesh"]

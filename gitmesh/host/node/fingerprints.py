@@ -25,25 +25,25 @@ class WatchedFiles(Struct, frozen=True):
     marks: str
 
     @classmethod
-    def now(cls, root: RootDir, folders: Iterable[str], paths: Iterable[str]) -> WatchedFiles:
+    def capture(cls, root: RootDir, folders: Iterable[str], paths: Iterable[str]) -> WatchedFiles:
         """Take a snapshot of the given folders and paths. Raises OSError."""
         folders, paths = tuple(folders), tuple(paths)
-        marks = [(path, _mark(found)) for path in paths if (found := root.stat(path)) is not None]
+        marks = [(path, _fingerprint_stat(found)) for path in paths if (found := root.stat(path)) is not None]
         for folder in folders:
             if root.exists(folder):
-                marks += _marks(str(root.path / folder), str(root.path / CACHE))
+                marks += _fingerprint_tree(str(root.path / folder), str(root.path / CACHE))
         return cls(folders, paths, json.dumps(sorted(marks)))
 
 
-def _marks(folder: str, but: str) -> Iterator[tuple[str, tuple[int, ...]]]:
+def _fingerprint_tree(folder: str, excluded: str) -> Iterator[tuple[str, tuple[int, ...]]]:
     for entry in os.scandir(folder):
         found = entry.stat(follow_symlinks=False)
-        yield entry.path, _mark(found)
-        if stat.S_ISDIR(found.st_mode) and entry.path != but:
-            yield from _marks(entry.path, but)
+        yield entry.path, _fingerprint_stat(found)
+        if stat.S_ISDIR(found.st_mode) and entry.path != excluded:
+            yield from _fingerprint_tree(entry.path, excluded)
 
 
-def _mark(found: os.stat_result) -> tuple[int, ...]:
+def _fingerprint_stat(found: os.stat_result) -> tuple[int, ...]:
     """Return a path's fingerprint. A file's ctime covers its content, owner and mode."""
     if stat.S_ISDIR(found.st_mode):
         return found.st_ino, found.st_mode, found.st_uid, found.st_gid

@@ -24,9 +24,12 @@ from gitmesh.host.node.routes import ROUTES, default_interfaces
 _ACCEPT = "ACCEPT"
 _Chains = Mapping[str, Sequence[str]]
 """The targets (`_ACCEPT` or a chain name) to which each chain may send a given packet."""
-_OF_CONTAINERS = ("lo", "podman", "cni-", "docker", "br-", "virbr")
+_LOCAL_INTERFACES = ("lo", "podman", "cni-", "docker", "br-", "virbr")
 """Name prefixes of interfaces that carry no traffic from other machines."""
-_KEPT, _IN_NFTABLES = "  # also add this to your saved rules", "  # also add this to /etc/nftables.conf"
+_SAVE_IPTABLES_HINT, _SAVE_NFT_HINT = (
+    "  # also add this to your saved rules",
+    "  # also add this to /etc/nftables.conf",
+)
 
 
 class Traffic(Enum):
@@ -43,7 +46,7 @@ _STATES = {Traffic.INBOUND: ("NEW", "DNAT"), Traffic.OUTBOUND: ("NEW",), Traffic
 class BlockingRule(Struct, frozen=True):
     """A firewall that drops container traffic, and the command that allows the traffic."""
 
-    whose: str
+    firewall: str
     command: str
     traffic: frozenset[Traffic]
     """The traffic that is certainly dropped; empty if published ports are only possibly blocked."""
@@ -51,12 +54,12 @@ class BlockingRule(Struct, frozen=True):
     """The default route's interfaces, if traffic on other interfaces may be accepted."""
 
     @property
-    def cuts_off(self) -> bool:
+    def blocks_outbound(self) -> bool:
         """Whether containers cannot reach other machines."""
         return bool(self.traffic - {Traffic.INBOUND})
 
 
-class _Question(Struct, frozen=True):
+class _PacketQuery(Struct, frozen=True):
     """The packet to match against rules: `traffic` on one of the interfaces `by` (default: any).
 
     With `surely`, a rule matches only if it covers all traffic to published ports.
@@ -72,44 +75,50 @@ def blocking_rules(*, doubts: bool = False) -> tuple[BlockingRule, ...]:
     routes = ""
     with suppress(OSError):
         routes = Path(ROUTES).read_text(errors="replace")
-    ways = default_interfaces(routes)
-    ruleset = _output("nft", "-j", "list", "ruleset")
+    uplinks = default_interfaces(routes)
+    ruleset = _stdout_or_empty("nft", "-j", "list", "ruleset")
     # Debian 12's podman allows outbound traffic in iptables' FORWARD chain. Debian 13's uses its own nftables
     # table, which cannot override a drop in another table.
-    own_table = any(each["name"] == "netavark" for each in _of_kind(ruleset, "table"))
+    own_table = any(each["name"] == "netavark" for each in _nft_objects(ruleset, "table"))
     needed = tuple(Traffic) if own_table else (Traffic.INBOUND,)
-    listed = _output("iptables", "--wait", "--list-rules")
-    return (*of_iptables(listed, needed, ways, doubts=doubts), *of_nft(ruleset, ways, doubts=doubts))
+    listed = _stdout_or_empty("iptables", "--wait", "--list-rules")
+    return (
+        *iptables_blockers(listed, needed, uplinks, doubts=doubts),
+        *nft_blockers(ruleset, uplinks, doubts=doubts),
+    )
 
 
 def allow_dns_command() -> str:
     """Return the command that opens this machine's firewall for containers' DNS queries."""
-    rules = _output("iptables", "--wait", "--list-rules").splitlines()
+    rules = _stdout_or_empty("iptables", "--wait", "--list-rules").splitlines()
     if "-N ufw-user-input" in rules and "-P INPUT DROP" in rules:
         return "sudo ufw allow in on podman+ to any port 53"
-    if "running" in _output("firewall-cmd", "--state").split()[:1]:
+    if "running" in _stdout_or_empty("firewall-cmd", "--state").split()[:1]:
         return "sudo podman network reload --all"
-    for chain in _of_kind(_output("nft", "-j", "list", "ruleset"), "chain"):
+    for chain in _nft_objects(_stdout_or_empty("nft", "-j", "list", "ruleset"), "chain"):
         if (chain.get("hook"), chain.get("policy")) == ("input", "drop") and chain["name"] != "INPUT":
             where = f"{chain['family']} {chain['table']} {chain['name']}"
-            return f"""sudo nft 'insert rule {where} iifname "podman*" th dport 53 accept'{_IN_NFTABLES}"""
-    return f"for p in udp tcp; do sudo iptables -I INPUT -i podman+ -p $p --dport 53 -j ACCEPT; done{_KEPT}"
+            return f"""sudo nft 'insert rule {where} iifname "podman*" th dport 53 accept'{_SAVE_NFT_HINT}"""
+    return (
+        "for p in udp tcp; do sudo iptables -I INPUT -i podman+ -p $p --dport 53 -j ACCEPT; "
+        f"done{_SAVE_IPTABLES_HINT}"
+    )
 
 
-def _of_kind(output: str, kind: str) -> list[Any]:
+def _nft_objects(output: str, kind: str) -> list[Any]:
     """Return the tables, chains or rules in nft's JSON output; empty if there is no output."""
     with suppress(ValueError):
         return [each[kind] for each in json.loads(output)["nftables"] if kind in each]
     return []
 
 
-def _output(*command: str) -> str:
+def _stdout_or_empty(*command: str) -> str:
     with suppress(ContainerError):  # not installed
         return run(*command, limit=20).stdout
     return ""
 
 
-def _accepts(chains: _Chains, first: str) -> bool:
+def _can_reach_accept(chains: _Chains, first: str) -> bool:
     reached, waiting = {first}, [first]
     while waiting:
         new = set(chains.get(waiting.pop(), ())) - reached
@@ -118,29 +127,33 @@ def _accepts(chains: _Chains, first: str) -> bool:
     return _ACCEPT in reached
 
 
-def _judge(
-    chains: Callable[[_Question], _Chains], first: str, needed: Sequence[Traffic], ways: Sequence[str]
+def _evaluate_chain(
+    chains: Callable[[_PacketQuery], _Chains], first: str, needed: Sequence[Traffic], uplinks: Sequence[str]
 ) -> tuple[frozenset[Traffic], str, bool]:
     """Evaluate the chain `first`, whose policy is to drop.
 
     Return the dropped traffic, the interfaces to which the drop is limited (or ""), and whether published
     ports are certainly reachable.
     """
-    dropped = frozenset(each for each in needed if not _accepts(chains(_Question(each)), first))
-    if Traffic.INBOUND not in dropped and not _accepts(chains(_Question(Traffic.INBOUND, ways)), first):
-        return dropped | {Traffic.INBOUND}, " or ".join(ways), False
-    return dropped, "", _accepts(chains(_Question(Traffic.INBOUND, surely=True)), first)
+    dropped = frozenset(each for each in needed if not _can_reach_accept(chains(_PacketQuery(each)), first))
+    if Traffic.INBOUND not in dropped and not _can_reach_accept(
+        chains(_PacketQuery(Traffic.INBOUND, uplinks)), first
+    ):
+        return dropped | {Traffic.INBOUND}, " or ".join(uplinks), False
+    return dropped, "", _can_reach_accept(chains(_PacketQuery(Traffic.INBOUND, surely=True)), first)
 
 
-def of_iptables(
-    output: str, needed: Sequence[Traffic], ways: Sequence[str] = (), *, doubts: bool = False
+def iptables_blockers(
+    output: str, needed: Sequence[Traffic], uplinks: Sequence[str] = (), *, doubts: bool = False
 ) -> Iterator[BlockingRule]:
     """Yield a `BlockingRule` if the output of `iptables --list-rules` blocks `needed` traffic."""
     lines = output.splitlines()
     if "-P FORWARD DROP" not in lines:
         return
-    dropped, by, lets_in = _judge(partial(_iptables_chains, lines), "FORWARD", needed, ways)
-    doubted = {Traffic.INBOUND} if doubts and not lets_in else set()
+    dropped, by, allows_inbound = _evaluate_chain(
+        partial(_iptables_targets_by_chain, lines), "FORWARD", needed, uplinks
+    )
+    doubted = {Traffic.INBOUND} if doubts and not allows_inbound else set()
     if not dropped and not doubted:
         return
     if "-N ufw-user-forward" in lines:
@@ -168,26 +181,28 @@ def of_iptables(
         )
     else:
         command = " && ".join(f"sudo iptables -I FORWARD {each.value}" for each in needed)
-        yield BlockingRule("iptables chain FORWARD", f"{command}{_KEPT}", dropped, by)
+        yield BlockingRule("iptables chain FORWARD", f"{command}{_SAVE_IPTABLES_HINT}", dropped, by)
 
 
-def _iptables_chains(lines: Sequence[str], asked: _Question) -> _Chains:
+def _iptables_targets_by_chain(lines: Sequence[str], query: _PacketQuery) -> _Chains:
     chains: dict[str, list[str]] = {}
     for line in lines:
         rule = re.fullmatch(r"-A (\S+)(.*) -[jg] (\S+).*", line)
         if rule is not None and (
-            _surely_matches(rule[2]) if asked.surely else _may_match(rule[1], f"{rule[2]} ", asked)
+            _iptables_always_matches(rule[2])
+            if query.surely
+            else _iptables_may_match(rule[1], f"{rule[2]} ", query)
         ):
             chains.setdefault(rule[1], []).append(rule[3])
     return chains
 
 
-def _surely_matches(matches: str) -> bool:
+def _iptables_always_matches(matches: str) -> bool:
     """Return whether an iptables rule matches every new connection to a published port."""
     bare = re.sub(r' --comment ("(\\.|[^"\\])*"|\S+)| -m (comment|conntrack|state)\b', "", matches)
     for negated, option, value in re.findall(r"( !)? (\S+) ?(\S*)", bare):
         if option in ("-i", "-o"):
-            holds = _surely_passes(value, "+", inner=option == "-o", negated=bool(negated))
+            holds = _interface_always_matches(value, "+", inner=option == "-o", negated=bool(negated))
         else:
             is_state = option in ("--state", "--ctstate") and not negated
             holds = is_state and not set(value.split(",")).isdisjoint(_STATES[Traffic.INBOUND])
@@ -196,39 +211,43 @@ def _surely_matches(matches: str) -> bool:
     return True
 
 
-def _surely_passes(interface: str, wildcard: str, *, inner: bool, negated: bool) -> bool:
+def _interface_always_matches(interface: str, wildcard: str, *, inner: bool, negated: bool) -> bool:
     """Return whether an interface condition holds for all traffic to published ports.
 
     `inner` means that the condition is about the container's side.
     """
     if negated:
-        return not _may_be_podmans(interface, wildcard) if inner else interface.startswith(_OF_CONTAINERS)
-    return inner and _names(interface, wildcard, "podman")
+        return (
+            not _may_be_podman_interface(interface, wildcard)
+            if inner
+            else interface.startswith(_LOCAL_INTERFACES)
+        )
+    return inner and _interface_matches(interface, wildcard, "podman")
 
 
-def _names(interface: str, wildcard: str, name: str) -> bool:
+def _interface_matches(interface: str, wildcard: str, name: str) -> bool:
     """Return whether a rule's `interface` pattern matches the interface `name`."""
     return name.startswith(interface[:-1]) if interface.endswith(wildcard) else name == interface
 
 
-def _may_come_by(interface: str, wildcard: str, ways: Sequence[str]) -> bool:
+def _may_be_uplink(interface: str, wildcard: str, uplinks: Sequence[str]) -> bool:
     """Return whether `interface` matches one of the `uplinks` or, if there are none, may be external."""
-    if ways:
-        return any(_names(interface, wildcard, each) for each in ways)
-    return not interface.startswith(_OF_CONTAINERS)
+    if uplinks:
+        return any(_interface_matches(interface, wildcard, each) for each in uplinks)
+    return not interface.startswith(_LOCAL_INTERFACES)
 
 
-def _may_match(chain: str, matches: str, asked: _Question) -> bool:
+def _iptables_may_match(chain: str, matches: str, query: _PacketQuery) -> bool:
     def value_of(option: str) -> str:
         found = re.search(rf"(?<!!) {option} (\S+) ", matches)
         return "" if found is None else found[1]
 
-    traffic = asked.traffic
+    traffic = query.traffic
     outbound, states = traffic is Traffic.OUTBOUND, value_of("--(?:ct)?state")
     inner, outer = ("-i", "-o") if outbound else ("-o", "-i")
     return not (
-        not _may_come_by(value_of(outer) or "+", "+", asked.by)
-        or not _may_be_podmans(value_of(inner) or "+", "+")
+        not _may_be_uplink(value_of(outer) or "+", "+", query.by)
+        or not _may_be_podman_interface(value_of(inner) or "+", "+")
         or (states and not any(each in states for each in _STATES[traffic]))
         or value_of("-p") == "icmp"
         # Podman's own rule for outbound traffic.
@@ -236,22 +255,24 @@ def _may_match(chain: str, matches: str, asked: _Question) -> bool:
     )
 
 
-def _may_be_podmans(interface: str, wildcard: str) -> bool:
+def _may_be_podman_interface(interface: str, wildcard: str) -> bool:
     begins = interface.removesuffix(wildcard)
     return "podman" in interface or (begins != interface and "podman".startswith(begins))
 
 
-def of_nft(output: str, ways: Sequence[str] = (), *, doubts: bool = False) -> Iterator[BlockingRule]:
+def nft_blockers(output: str, uplinks: Sequence[str] = (), *, doubts: bool = False) -> Iterator[BlockingRule]:
     """Yield a `BlockingRule` per blocking chain in `nft -j list ruleset`, except iptables' FORWARD."""
-    rules = _of_kind(output, "rule")
-    for chain in _of_kind(output, "chain"):
+    rules = _nft_objects(output, "rule")
+    for chain in _nft_objects(output, "chain"):
         table, name = (chain["family"], chain["table"]), chain["name"]
         drops = (chain.get("hook"), chain.get("policy")) == ("forward", "drop") and table[0] in ("ip", "inet")
         if not drops or (*table, name) == ("ip", "filter", "FORWARD"):
             continue
         table_rules = [each for each in rules if (each["family"], each["table"]) == table]
-        dropped, by, lets_in = _judge(partial(_nft_chains, table_rules), name, tuple(Traffic), ways)
-        if dropped or (doubts and not lets_in):
+        dropped, by, allows_inbound = _evaluate_chain(
+            partial(_nft_targets_by_chain, table_rules), name, tuple(Traffic), uplinks
+        )
+        if dropped or (doubts and not allows_inbound):
             where = " ".join((*table, name))
             missing = (
                 'iifname "podman*" accept',
@@ -259,30 +280,35 @@ def of_nft(output: str, ways: Sequence[str] = (), *, doubts: bool = False) -> It
                 "ct state established,related accept",
             )
             inserted = "; ".join(f"insert rule {where} {each}" for each in missing)
-            yield BlockingRule(f"nftables chain {where}", f"sudo nft '{inserted}'{_IN_NFTABLES}", dropped, by)
+            yield BlockingRule(
+                f"nftables chain {where}", f"sudo nft '{inserted}'{_SAVE_NFT_HINT}", dropped, by
+            )
 
 
-def _nft_chains(rules: Sequence[Mapping[str, Any]], asked: _Question) -> _Chains:
+def _nft_targets_by_chain(rules: Sequence[Mapping[str, Any]], query: _PacketQuery) -> _Chains:
     chains: dict[str, list[str]] = {}
     for rule in rules:
-        if all(_surely_holds(each) if asked.surely else _may_hold(each, asked) for each in rule["expr"]):
-            chains.setdefault(rule["chain"], []).extend(filter(None, map(_target, rule["expr"])))
+        if all(
+            _nft_always_matches(each) if query.surely else _nft_may_match(each, query)
+            for each in rule["expr"]
+        ):
+            chains.setdefault(rule["chain"], []).extend(filter(None, map(_nft_target, rule["expr"])))
     return chains
 
 
-def _surely_holds(statement: Mapping[str, Any]) -> bool:
+def _nft_always_matches(statement: Mapping[str, Any]) -> bool:
     """Return whether an nft statement matches every new connection to a published port."""
     match statement.get("match"):
         case {"op": "==" | "in", "left": {"ct": {"key": "state" | "status"}}, "right": states}:
             return any(f'"{each.lower()}"' in json.dumps(states) for each in _STATES[Traffic.INBOUND])
         case {"op": op, "left": {"meta": {"key": "iifname" | "oifname" as side}}, "right": str(interface)}:
-            return _surely_passes(interface, "*", inner=side == "oifname", negated=op == "!=")
+            return _interface_always_matches(interface, "*", inner=side == "oifname", negated=op == "!=")
     return statement.keys() <= {"accept", "jump", "goto", "counter", "log"}
 
 
-def _may_hold(statement: Mapping[str, Any], asked: _Question) -> bool:
+def _nft_may_match(statement: Mapping[str, Any], query: _PacketQuery) -> bool:
     """Return whether an nft statement may match the queried traffic."""
-    traffic = asked.traffic
+    traffic = query.traffic
     inner = "iif" if traffic is Traffic.OUTBOUND else "oif"
     match statement.get("match") or statement.get("vmap"):
         case {"op": "!="}:
@@ -299,15 +325,15 @@ def _may_hold(statement: Mapping[str, Any], asked: _Question) -> bool:
             "right": str(interface),
         }:
             if side.startswith(inner):
-                return _may_be_podmans(interface, "*")
+                return _may_be_podman_interface(interface, "*")
             # `@name` is a set, whose members are not evaluated.
-            return interface.startswith("@") or _may_come_by(interface, "*", asked.by)
+            return interface.startswith("@") or _may_be_uplink(interface, "*", query.by)
         case {"right": "icmp" | "ipv6-icmp"} | {"left": {"payload": {"protocol": "icmp" | "icmpv6"}}}:
             return False
     return True
 
 
-def _target(statement: Mapping[str, Any]) -> str:
+def _nft_target(statement: Mapping[str, Any]) -> str:
     """Return an nft statement's target chain, `_ACCEPT` if it may accept, or an empty string."""
     match statement:
         case {"jump": {"target": str(chain)}} | {"goto": {"target": str(chain)}}:

@@ -20,10 +20,10 @@ COUNTERS = f"{HOME}/trust/state.json"
 class DamagedStateError(Exception):
     """The state file at `path` cannot be parsed. The error includes recovery instructions."""
 
-    def __init__(self, path: str, why: str, way_out: str) -> None:
+    def __init__(self, path: str, why: str, fix: str) -> None:
         super().__init__(f"{path}: {why}")
         self.path = path
-        self.way_out = way_out
+        self.fix = fix
 
 
 class BusyError(Exception):

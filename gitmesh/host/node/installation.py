@@ -76,10 +76,10 @@ def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:
         return read_key(path, kind)
     except FileNotFoundError:
         what = f"{path} does not exist"
-    except InvalidKeyError as wrong:
-        if wrong.fix is not None:
+    except InvalidKeyError as error:
+        if error.fix is not None:
             raise
-        what = wrong.message
+        what = error.message
     raise InvalidKeyError(
         f"{what}; restore the key from a backup. Without a backup, this machine needs new keys: move "
         f"{path.parent} aside, run the following command in the mesh repository, and enrol the machine "

@@ -17,22 +17,22 @@ from gitmesh.host.node.home import ETC
 
 REAL_NODE = Path("/", ETC, "keys")
 """A path that exists if this machine is a real node."""
-_FOLDER = ContextVar("folder", default=False)
+_IS_SIMULATED = ContextVar("folder", default=False)
 
 
 @contextmanager
 def confine_network(root: Path) -> Iterator[None]:
     """Restrict `may_reach` inside the block, unless `root` is `/`."""
-    before = _FOLDER.set(root.resolve() != Path("/"))
+    before = _IS_SIMULATED.set(root.resolve() != Path("/"))
     try:
         yield
     finally:
-        _FOLDER.reset(before)
+        _IS_SIMULATED.reset(before)
 
 
 def may_reach(address: str) -> bool:
     """Return whether the node that is pulling may connect to `address`."""
-    if not _FOLDER.get():
+    if not _IS_SIMULATED.get():
         return True
     # A real node's servers use its own addresses and 127.0.0.1. Trials use the other loopback addresses.
     spare = re.fullmatch(r"127\.0\.0\.(?:[2-9]|[1-9]\d+)", address) is not None

@@ -16,18 +16,18 @@ _MACHINE = Path("/")
 _IN_MEMORY = ("tmpfs", "ramfs")
 
 
-def keep_private() -> None:
+def protect_process_memory() -> None:
     """Disable core dumps, ptrace and swapping for this process, as far as the kernel allows."""
     import ctypes  # lazy: `is_in_memory` does not need it
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
-    if _may_lock():
+    if _can_lock_memory():
         libc.mlockall(_MLOCK_CURRENT | _MLOCK_FUTURE | _MLOCK_ON_FAULT)
 
 
-def _may_lock() -> bool:
+def _can_lock_memory() -> bool:
     """Return whether locked memory is unlimited. With a limit, later allocations could fail."""
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY:
         return True

@@ -44,7 +44,7 @@ class Outbox(Struct, frozen=True):
 
     refs: Mapping[str, SentDocument] = field(default_factory=dict)
 
-    def of(self, ref: str) -> SentDocument:
+    def last_sent(self, ref: str) -> SentDocument:
         """Return the last document sent to `ref`, or an empty record."""
         return self.refs.get(ref, SentDocument())
 
@@ -55,12 +55,16 @@ class Outbox(Struct, frozen=True):
 
 def load_outbox(root: RootDir) -> Outbox:
     """Load the outbox, including newer in-memory entries. Raises `DamagedStateError`."""
-    kept = _load(root, ON_DISK)
-    later = {ref: each for ref, each in _load(root, IN_MEMORY).refs.items() if each.seq > kept.of(ref).seq}
+    kept = _read_outbox_file(root, ON_DISK)
+    later = {
+        ref: each
+        for ref, each in _read_outbox_file(root, IN_MEMORY).refs.items()
+        if each.seq > kept.last_sent(ref).seq
+    }
     return Outbox({**kept.refs, **later})
 
 
-def _load(root: RootDir, path: str) -> Outbox:
+def _read_outbox_file(root: RootDir, path: str) -> Outbox:
     try:
         return codec.decode(Outbox, json.loads(root.read(path)))
     except FileNotFoundError:
@@ -79,7 +83,7 @@ def save_outbox(root: RootDir, outbox: Outbox, path: str = ON_DISK) -> None:
     root.write(path, json.dumps(codec.encode(outbox), sort_keys=True).encode(), 0o600)
 
 
-def is_due(sent: SentDocument, content: Json, now: int, again: Callable[[int], int]) -> bool:
+def is_due(sent: SentDocument, content: Json, now: int, resend_at: Callable[[int], int]) -> bool:
     """Return whether `content` must be pushed now.
 
     That is the case if it changed, its push failed, its timestamp is in the future, or `resend_at(sent.when)`
@@ -87,18 +91,19 @@ def is_due(sent: SentDocument, content: Json, now: int, again: Callable[[int], i
     """
     if not content and not sent.said:
         return False
-    return sent.said != content or not sent.pushed or not sent.when <= now < again(sent.when)
+    return sent.said != content or not sent.pushed or not sent.when <= now < resend_at(sent.when)
 
 
 def commit_files(cache: Path, ref: str, files: Mapping[str, bytes], node: str, now: int) -> str:
     """Write `files` as a parentless commit and return its id. Raises `RepoError`."""
-    return write_commit(cache, files, (), ref.rpartition("/")[2], now, node)
+    return write_commit(cache, files, (), message=ref.rpartition("/")[2], when=now, author=node)
 
 
 def send(
     cache: Path,
     mailbox: str,
     files: Mapping[str, Mapping[str, bytes]],
+    *,
     node: str,
     now: int,
     access: Access | None = None,
@@ -112,14 +117,14 @@ def send(
         push(cache, mailbox, updates, access=access)
 
 
-def ref_of(kind: str, node: str) -> str:
+def mailbox_ref(kind: str, node: str) -> str:
     """Return the name of the node's mailbox ref for a `kind` of document."""
     return f"refs/gitmesh/{kind}/{node}"
 
 
-def reported_as(outbox: Outbox) -> set[str]:
+def reported_names(outbox: Outbox) -> set[str]:
     """Return every node name under which this machine may have reported."""
-    reports = ref_of("report", "")
+    reports = mailbox_ref("report", "")
     return {ref.removeprefix(reports) for ref in outbox.refs if ref.startswith(reports)}
 
 
@@ -129,7 +134,7 @@ def last_confirms(outbox: Outbox, node: str, vault: str) -> dict[str, Confirm]:
     A value issued to a different vault is omitted and counts as never issued, because that vault could
     decrypt it.
     """
-    content = outbox.of(ref_of("confirms", node)).said or {}
+    content = outbox.last_sent(mailbox_ref("confirms", node)).said or {}
     try:
         confirms = {secret: codec.decode(Confirm, each) for secret, each in content["confirms"].items()}
     except (codec.DecodeError, KeyError):

@@ -46,9 +46,13 @@ class OwnKeyPairs(Struct, frozen=True):
     @classmethod
     def read(cls, root: Path) -> Self:
         """Read the node's current and next keys. Raises `InvalidKeyError` and OSError."""
-        return cls(root, _keys(root, "sign", SigningKey), _keys(root, "seal", SealingKey))
+        return cls(
+            root,
+            _read_current_and_next(root, "sign", SigningKey),
+            _read_current_and_next(root, "seal", SealingKey),
+        )
 
-    def of(self, slice_blob: bytes | None) -> KeyPair:
+    def for_slice(self, slice_blob: bytes | None) -> KeyPair:
         """Return the keys that a possibly unverified slice names, defaulting to the current keys."""
         if len(self.signs) == len(self.seals) == 1:
             return KeyPair(self.signs[0], self.seals[0])  # avoids parsing the vault's large slice
@@ -58,19 +62,19 @@ class OwnKeyPairs(Struct, frozen=True):
             return KeyPair(self.signs[0], self.seals[0])
         seal = next((each for each in self.seals if each.public_text == named.seal), self.seals[0])
         earlier = None if seal is self.seals[0] else self.seals[0]
-        return KeyPair(self.signing(named.sign), seal, earlier)
+        return KeyPair(self.signing_key(named.sign), seal, earlier)
 
-    def signing(self, public: str) -> SigningKey:
+    def signing_key(self, public: str) -> SigningKey:
         """Return the signing key that matches `public`, defaulting to the current key."""
         return next((each for each in self.signs if each.public_text == public), self.signs[0])
 
-    def renewing(self, pair: KeyPair) -> bool:
+    def is_next(self, pair: KeyPair) -> bool:
         """Return whether `pair` matches the next keys, including those left by an interrupted renewal."""
         if len(self.signs) == len(self.seals) == 1:
             return False
         return pair.public == OwnKeys(self.signs[-1].public_text, self.seals[-1].public_text)
 
-    def put_in_use(self, pair: KeyPair) -> None:
+    def promote(self, pair: KeyPair) -> None:
         """Replace the current keys with `pair`, which stays readable after a crash. Raises OSError."""
         write_key(self.root / KEYS / "seal", pair.seal)
         write_key(self.root / KEYS / "sign", pair.sign)
@@ -80,13 +84,13 @@ class OwnKeyPairs(Struct, frozen=True):
             root.remove_directory(NEXT)
 
 
-def _keys(root: Path, name: str, kind: type[Key]) -> tuple[Key, ...]:
+def _read_current_and_next(root: Path, name: str, kind: type[Key]) -> tuple[Key, ...]:
     """Return the current key, followed by the next key if there is one."""
     in_use, next_ = read_own_key(root, f"keys/{name}", kind), root / NEXT / name
     return (in_use, read_key(next_, kind)) if next_.exists() else (in_use,)
 
 
-def make_next_keys(root: Path) -> KeyPair:
+def ensure_next_keys(root: Path) -> KeyPair:
     """Return the next keys, generating any that are missing. Raises `InvalidKeyError` and OSError."""
     folder = root / NEXT
     fsops.make_directory(folder, 0o700)

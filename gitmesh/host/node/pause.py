@@ -19,7 +19,7 @@ from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.trust.documents import NodeState, ReportedPause, Slice
 
 _FILE = f"{HOME}/paused.json"
-_OF_ASSIGNMENTS = f"{HOME}/paused-assignments.json"
+_ASSIGNMENTS_FILE = f"{HOME}/paused-assignments.json"
 _NO_END = 253402300799
 """The last representable second, used if a slice's pause has no end."""
 
@@ -31,52 +31,54 @@ class _Pauses(Struct, frozen=True):
     approved: ReportedPause | None = None
 
 
-class _Assignments(Struct, frozen=True):
+class _AssignmentPauses(Struct, frozen=True):
     paused: Mapping[str, ReportedPause] = field(default_factory=dict)
 
 
-_Noun = TypeVar("_Noun")
+_State = TypeVar("_State")
 
 
 def pause_here(root: RootDir, reason: str, until: int) -> None:
     """Pause this node until the Unix time `until`, regardless of its state in git."""
-    _save(root, replace(_read(root, _FILE, _Pauses), here=ReportedPause(reason, until, here=True)))
+    _save_if_changed(
+        root, replace(_read_pause_file(root, _FILE, _Pauses), here=ReportedPause(reason, until, here=True))
+    )
 
 
 def resume_here(root: RootDir) -> bool:
     """End the node's local pause, and return whether there was one."""
-    pauses = _read(root, _FILE, _Pauses)
-    _save(root, replace(pauses, here=None))
+    pauses = _read_pause_file(root, _FILE, _Pauses)
+    _save_if_changed(root, replace(pauses, here=None))
     return pauses.here is not None
 
 
 def paused_assignments(root: RootDir, now: int) -> dict[str, ReportedPause]:
     """Return the unexpired assignment pauses by assignment id."""
-    stored = _read(root, _OF_ASSIGNMENTS, _Assignments)
+    stored = _read_pause_file(root, _ASSIGNMENTS_FILE, _AssignmentPauses)
     return {id_: each for id_, each in stored.paused.items() if each.until > now}
 
 
 def pause_assignment(root: RootDir, id_: str, pause: ReportedPause | None, now: int) -> None:
     """Pause one assignment, or resume it if `pause` is None."""
     pauses = {**paused_assignments(root, now), id_: pause}
-    stored = _Assignments({each: entry for each, entry in pauses.items() if entry is not None})
-    root.write(_OF_ASSIGNMENTS, json.dumps(encode(stored, strict=True), sort_keys=True).encode(), 0o600)
+    stored = _AssignmentPauses({each: entry for each, entry in pauses.items() if entry is not None})
+    root.write(_ASSIGNMENTS_FILE, json.dumps(encode(stored, strict=True), sort_keys=True).encode(), 0o600)
 
 
-def paused_now(root: RootDir, newest: Slice | None, now: int) -> ReportedPause | None:
+def active_pause(root: RootDir, newest: Slice | None, now: int) -> ReportedPause | None:
     """Return the node's active pause, preferring the local pause, or None.
 
     The pause in the `newest` slice is stored, and is used later if no slice is available.
     """
-    pauses = _read(root, _FILE, _Pauses)
+    pauses = _read_pause_file(root, _FILE, _Pauses)
     if newest is not None:
         paused = newest.state is NodeState.PAUSED
         pauses = replace(pauses, approved=(newest.pause or ReportedPause("", _NO_END)) if paused else None)
-        _save(root, pauses)
+        _save_if_changed(root, pauses)
     return next((each for each in (pauses.here, pauses.approved) if each and each.until > now), None)
 
 
-def _read(root: RootDir, path: str, kind: type[_Noun]) -> _Noun:
+def _read_pause_file(root: RootDir, path: str, kind: type[_State]) -> _State:
     try:
         return decode(kind, json.loads(root.read(path)), "paused", strict=True)
     except FileNotFoundError:
@@ -88,6 +90,6 @@ def _read(root: RootDir, path: str, kind: type[_Noun]) -> _Noun:
         ) from None
 
 
-def _save(root: RootDir, pauses: _Pauses) -> None:
-    if pauses != _read(root, _FILE, _Pauses):
+def _save_if_changed(root: RootDir, pauses: _Pauses) -> None:
+    if pauses != _read_pause_file(root, _FILE, _Pauses):
         root.write(_FILE, json.dumps(encode(pauses, strict=True), sort_keys=True).encode(), 0o600)

@@ -43,24 +43,24 @@ class Policy(Struct, frozen=True):
             if each.mirror is not None
         }
         assignments = sorted(declaration.assignments.items())
-        found = {id_: list(self._against(spec, mirrors)) for id_, spec in assignments}
-        return {id_: "; ".join(dict.fromkeys(wrongs)) for id_, wrongs in found.items() if wrongs}
+        found = {id_: list(self._assignment_violations(spec, mirrors)) for id_, spec in assignments}
+        return {id_: "; ".join(dict.fromkeys(violations)) for id_, violations in found.items() if violations}
 
-    def _against(self, spec: AssignmentSpec, mirrors: Mapping[str, str]) -> Iterator[str]:
+    def _assignment_violations(self, spec: AssignmentSpec, mirrors: Mapping[str, str]) -> Iterator[str]:
         for directory in spec.directories.values():
-            yield from self._against_path(directory.location)
+            yield from self._path_violations(directory.location)
         for provision in spec.provides.values():
             if provision.location is not None:
-                yield from self._against_path(provision.location)
+                yield from self._path_violations(provision.location)
             if provision.accounts is not None:
-                yield from self._against_path(provision.accounts.keys)
+                yield from self._path_violations(provision.accounts.keys)
         for container in spec.runs:
-            yield from self._against_image(container.image, mirrors)
-            yield from self._against_container(container)
+            yield from self._image_violations(container.image, mirrors)
+            yield from self._container_violations(container)
         if any(job.where == "host" for job in spec.jobs.values()):
-            yield from self._against_capability("host-job")
+            yield from self._capability_violations("host-job")
 
-    def _against_image(self, image: str, mirrors: Mapping[str, str]) -> Iterator[str]:
+    def _image_violations(self, image: str, mirrors: Mapping[str, str]) -> Iterator[str]:
         """Yield a violation if the image's registry or its mirror is not allowed."""
         if not image or self.registries is None:
             return
@@ -69,23 +69,23 @@ class Policy(Struct, frozen=True):
             if each not in self.registries:
                 yield f"the registry {each} is not allowed on this node"
 
-    def _against_container(self, container: ContainerSpec) -> Iterator[str]:
+    def _container_violations(self, container: ContainerSpec) -> Iterator[str]:
         for mount in container.mounts.values():
             if mount.kind == "device":
-                yield from self._against_capability(f"device:{mount.location}")
+                yield from self._capability_violations(f"device:{mount.location}")
             elif mount.kind != "volume":
-                yield from self._against_path(mount.location)
-        for capability in _capabilities(container.plain):
-            yield from self._against_capability(capability)
+                yield from self._path_violations(mount.location)
+        for capability in _requested_capabilities(container.plain):
+            yield from self._capability_violations(capability)
         for publish in container.publish:
             if self.ports is not None and not self.ports[0] <= publish.port <= self.ports[1]:
                 yield f"the port {publish.port} is not allowed on this node"
 
-    def _against_path(self, location: str) -> Iterator[str]:
+    def _path_violations(self, location: str) -> Iterator[str]:
         if self.roots is not None and not any(_is_below(location, root) for root in self.roots):
             yield f"the path {location} is not allowed on this node"
 
-    def _against_capability(self, capability: str) -> Iterator[str]:
+    def _capability_violations(self, capability: str) -> Iterator[str]:
         if self.capabilities is not None and capability not in self.capabilities:
             yield f"the capability {capability} is not allowed on this node"
 
@@ -105,14 +105,16 @@ def read_policy(root: Path) -> Policy:
     value, refusals = document.read(str(path), blob)
     if refusals:
         span = refusals[0].at.span
-        raise _broken(path, f"line {span.line}: {refusals[0].message}" if span else refusals[0].message)
+        raise _invalid_policy_error(
+            path, f"line {span.line}: {refusals[0].message}" if span else refusals[0].message
+        )
     if not isinstance(value, dict) or not value.keys() <= {*_LISTS, "ports"}:
-        raise _broken(path, f"expected only the optional keys {', '.join(_LISTS)} and ports")
-    roots, registries, capabilities = (_texts(path, value, key) for key in _LISTS)
-    return Policy(roots, registries, capabilities, _ports(path, value.get("ports")))
+        raise _invalid_policy_error(path, f"expected only the optional keys {', '.join(_LISTS)} and ports")
+    roots, registries, capabilities = (_parse_string_list(path, value, key) for key in _LISTS)
+    return Policy(roots, registries, capabilities, _parse_port_range(path, value.get("ports")))
 
 
-def _capabilities(plain: Mapping[str, Json]) -> Iterator[str]:
+def _requested_capabilities(plain: Mapping[str, Json]) -> Iterator[str]:
     # A forged declaration may contain any value, so assume the broadest privilege.
     if plain.get("network"):
         yield "host-network"
@@ -130,28 +132,28 @@ def _is_below(location: str, root: str) -> bool:
     return is_at_or_below(normpath(location), normpath(root))
 
 
-def _texts(path: Path, value: Mapping[str, Json], key: str) -> tuple[str, ...] | None:
+def _parse_string_list(path: Path, value: Mapping[str, Json], key: str) -> tuple[str, ...] | None:
     listed = value.get(key)
     if listed is None and key not in value:
         return None
     if not isinstance(listed, list) or not all(isinstance(each, str) for each in listed):
-        raise _broken(path, f"{key}: expected a list of strings")
+        raise _invalid_policy_error(path, f"{key}: expected a list of strings")
     if key == "roots" and not all(each.startswith("/") for each in listed):
-        raise _broken(path, "roots: expected absolute paths, such as /srv")
+        raise _invalid_policy_error(path, "roots: expected absolute paths, such as /srv")
     return tuple(listed)
 
 
-def _ports(path: Path, value: Json) -> tuple[int, int] | None:
+def _parse_port_range(path: Path, value: Json) -> tuple[int, int] | None:
     match value:
         case None:
             return None
         case {"from": int(first), "to": int(last), **rest} if not rest and 0 < first <= last < 65536:
             return first, last
         case _:
-            raise _broken(path, "ports: expected {from: 30000, to: 32767}")
+            raise _invalid_policy_error(path, "ports: expected {from: 30000, to: 32767}")
 
 
-def _broken(path: Path, why: str) -> DamagedStateError:
+def _invalid_policy_error(path: Path, why: str) -> DamagedStateError:
     return DamagedStateError(
         str(path), f"is not a valid policy ({why})", "correct the file; nothing is applied until then"
     )

@@ -20,9 +20,9 @@ from msgspec import Struct
 
 Address = tuple[str, int]
 
-LIMIT = 4.0
+TIMEOUT_SECONDS = 4.0
 """The timeout for a batch of probes. The kernel resends a lost SYN after one and three seconds."""
-_AT_ONCE = 256
+_BATCH_SIZE = 256
 """Well below the 1024 files that a program may have open."""
 _RESET = struct.pack("ii", 1, 0)
 """A zero SO_LINGER timeout, which makes `close` send a reset."""
@@ -40,7 +40,7 @@ class Reply(StrEnum):
     NONE = auto()
 
     @property
-    def taken(self) -> bool:
+    def is_listening(self) -> bool:
         """Whether a process listens on the port."""
         return self in (Reply.OPEN, Reply.LOCAL)
 
@@ -53,47 +53,51 @@ class PortProbe(Struct, frozen=True):
     reply: Reply
 
 
-def ports_unchanged(knocks: Sequence[PortProbe]) -> bool:
+def ports_unchanged(probes: Sequence[PortProbe]) -> bool:
     """Probe the ports again, and return whether every response is unchanged."""
-    replies = probe_ports((each.address, each.port) for each in knocks)
-    return all(replies[each.address, each.port] is each.reply for each in knocks)
+    replies = probe_ports((each.address, each.port) for each in probes)
+    return all(replies[each.address, each.port] is each.reply for each in probes)
 
 
 def probe_ports(addresses: Iterable[Address]) -> dict[Address, Reply]:
     """Probe the addresses concurrently and return each response."""
-    asked = sorted(set(addresses))
+    targets = sorted(set(addresses))
     found: dict[Address, Reply] = {}
-    for start in range(0, len(asked), _AT_ONCE):
-        found |= _knock(asked[start : start + _AT_ONCE])
+    for start in range(0, len(targets), _BATCH_SIZE):
+        found |= _probe_batch(targets[start : start + _BATCH_SIZE])
     return found
 
 
-def _knock(asked: Sequence[Address]) -> dict[Address, Reply]:
-    replies = dict.fromkeys(asked, Reply.NONE)
+def _probe_batch(targets: Sequence[Address]) -> dict[Address, Reply]:
+    replies = dict.fromkeys(targets, Reply.NONE)
     with ExitStack() as stack, selectors.DefaultSelector() as waiting:
-        for at in asked:
+        for address in targets:
             with suppress(OSError):  # no route or an unknown name counts as no response
-                one = stack.enter_context(socket.socket(socket.AF_INET6 if ":" in at[0] else socket.AF_INET))
-                one.setblocking(False)
-                one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
-                one.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-                error = one.connect_ex(at)
+                sock = stack.enter_context(
+                    socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
+                )
+                sock.setblocking(False)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+                error = sock.connect_ex(address)
                 if error in (0, errno.EINPROGRESS):
-                    waiting.register(one, selectors.EVENT_WRITE, (at, one))
+                    waiting.register(sock, selectors.EVENT_WRITE, (address, sock))
                 else:
-                    replies[at] = _reply(one, error)
-        end = time.monotonic() + LIMIT
+                    replies[address] = _classify_connect_result(sock, error)
+        end = time.monotonic() + TIMEOUT_SECONDS
         while waiting.get_map() and (left := end - time.monotonic()) > 0:
             for key, _ in waiting.select(left):
-                at, one = key.data
-                waiting.unregister(one)
-                replies[at] = _reply(one, one.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
-                one.close()  # immediately, or the kernel completes the handshake after 200 ms
+                address, sock = key.data
+                waiting.unregister(sock)
+                replies[address] = _classify_connect_result(
+                    sock, sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                )
+                sock.close()  # immediately, or the kernel completes the handshake after 200 ms
     return replies
 
 
-def _reply(one: socket.socket, error: int) -> Reply:
+def _classify_connect_result(sock: socket.socket, error: int) -> Reply:
     if error:
         return Reply.REFUSED if error == errno.ECONNREFUSED else Reply.NONE
-    local = one.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) > _LOOPBACK_SEGMENT
+    local = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) > _LOOPBACK_SEGMENT
     return Reply.LOCAL if local else Reply.OPEN

@@ -11,9 +11,9 @@ from pathlib import Path
 
 from gitmesh.core.model.condition import Reason
 
-_LIMIT = 600
+_TIMEOUT_SECONDS = 600
 """The default command timeout. Starts and stops also have systemd's own timeouts."""
-_START = 90
+_START_TIMEOUT_SECONDS = 90
 """The default start timeout of systemd."""
 
 ERROR = "Error: "
@@ -32,7 +32,7 @@ def has_systemd(root: Path) -> bool:
     return root.resolve() == Path("/") and Path("/run/systemd/system").is_dir()
 
 
-def podman(*arguments: str, limit: int = _LIMIT) -> str:
+def podman(*arguments: str, limit: int = _TIMEOUT_SECONDS) -> str:
     """Run podman and return its output. Raises `ContainerError` with its last error line."""
     done = run("podman", *arguments, limit=limit)
     if done.returncode:
@@ -60,21 +60,21 @@ def await_start(unit: str) -> None:
 
     An interrupted podman leaves dead port forwarding rules that shadow those of the next container.
     """
-    end = time.monotonic() + _START
+    end = time.monotonic() + _START_TIMEOUT_SECONDS
     while _is_starting(unit) and time.monotonic() < end:
         time.sleep(0.2)
 
 
 def await_starts(name: str) -> None:
     """Wait up to one start timeout for the mesh's queued container starts. Raises `ContainerError`."""
-    end = time.monotonic() + _START
+    end = time.monotonic() + _START_TIMEOUT_SECONDS
     # Skip job units, which have one more name component and may run for hours.
     container = re.compile(rf" {re.escape(name)}\.[^. ]+\.[^. ]+\.service +start ")
     while container.search(systemctl("list-jobs", "--full", "--no-legend")) and time.monotonic() < end:
         time.sleep(0.5)
 
 
-def state_of(unit: str) -> str:
+def unit_state(unit: str) -> str:
     """Return `active`, `inactive`, `failed`, or `activating` for any transition. Raises `ContainerError`."""
     shown = systemctl("show", "--property=ActiveState,Job", unit)
     fields = dict(line.partition("=")[::2] for line in shown.splitlines())
@@ -89,7 +89,7 @@ def _is_starting(unit: str) -> bool:
     return systemctl("show", "--property=SubState", "--value", unit).strip() in ("start-pre", "start")
 
 
-def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
+def run(*command: str, limit: int = _TIMEOUT_SECONDS) -> subprocess.CompletedProcess[str]:
     """Run a program and capture its output. Raises `ContainerError` if it is missing or times out."""
     environment = {**os.environ, "LC_ALL": "C.UTF-8"}
     try:

@@ -10,7 +10,7 @@ ROUTES = "/proc/net/route"
 _ROUTE = re.compile(r"^(\S+)\s([0-9A-F]{8})(?:\s\S+){5}\s([0-9A-F]{8})\s", re.MULTILINE)
 
 
-def _routes(table: str) -> Iterator[tuple[str, IPv4Network]]:
+def _parse_routes(table: str) -> Iterator[tuple[str, IPv4Network]]:
     """Yield (interface, network) for each route. The kernel prints addresses in reverse byte order."""
     for interface, *both in _ROUTE.findall(table):
         address, mask = (IPv4Address(bytes.fromhex(each)[::-1]) for each in both)
@@ -19,12 +19,16 @@ def _routes(table: str) -> Iterator[tuple[str, IPv4Network]]:
 
 def default_interfaces(table: str) -> tuple[str, ...]:
     """Return the interfaces that have a default route."""
-    return tuple(sorted({interface for interface, route in _routes(table) if not route.prefixlen} - {"*"}))
+    return tuple(
+        sorted({interface for interface, route in _parse_routes(table) if not route.prefixlen} - {"*"})
+    )
 
 
-def routes_in(table: str, but: str = "") -> list[IPv4Network]:
+def routed_networks(table: str, excluded: str = "") -> list[IPv4Network]:
     """Return the networks routed through other interfaces than `excluded`, such as a VPN's.
 
     Routes shorter than /8 count as default routes and are omitted.
     """
-    return [route for interface, route in _routes(table) if interface != but and route.prefixlen >= 8]
+    return [
+        route for interface, route in _parse_routes(table) if interface != excluded and route.prefixlen >= 8
+    ]

@@ -43,16 +43,18 @@ def read_settings(root: Path) -> Settings:
 
     value, refusals = document.read(str(path), blob)
     if refusals or not isinstance(value, dict) or not value.keys() <= _KEYS.keys():
-        raise _broken(path, f"expected only the optional keys {', '.join(_KEYS)}")
+        raise _invalid_settings_error(path, f"expected only the optional keys {', '.join(_KEYS)}")
     for key, setting in value.items():
         if setting != _KEYS[key] and not (
             key in _PATHS and isinstance(setting, str) and setting.startswith("/")
         ):
-            raise _broken(path, f"{key}: expected `{_KEYS[key]}`{' or an absolute path' * (key in _PATHS)}")
+            raise _invalid_settings_error(
+                path, f"{key}: expected `{_KEYS[key]}`{' or an absolute path' * (key in _PATHS)}"
+            )
     return Settings(**{key.replace("-", "_"): setting for key, setting in value.items()})
 
 
-def _broken(path: Path, why: str) -> DamagedStateError:
+def _invalid_settings_error(path: Path, why: str) -> DamagedStateError:
     return DamagedStateError(
         str(path), f"is not a valid settings file ({why})", "correct the file; it is ignored until then"
     )

@@ -28,7 +28,7 @@ ACCEPTED = f"{HOME}/accepted"
 _CURRENT = f"{ACCEPTED}/current.json"
 _ANSWERS = f"{HOME}/answers.json"
 _APPLIED = f"{HOME}/applied.json"
-_TRIED = f"{HOME}/health.json"
+_HISTORIES = f"{HOME}/health.json"
 SERVED = f"{HOME}/served.json"
 _PURGED = f"{HOME}/purged.json"
 _UPGRADES = f"{HOME}/upgrades.json"
@@ -37,7 +37,7 @@ KEYS = f"{HOME}/keys.json"
 APPLIED, FAILED, APPLYING = "applied", "failed", "applying"
 """The results of an apply. An interrupted run leaves `APPLYING`."""
 
-_Noun = TypeVar("_Noun")
+_State = TypeVar("_State")
 
 
 class ManagedDirectory(Struct, frozen=True):
@@ -138,30 +138,30 @@ class StateStore:
 
     def applied(self) -> AppliedState:
         """Load the applied assignments; empty on a new node."""
-        way_out = (
+        fix = (
             "run {remove} and `gitmesh pull`, which checks and rewrites everything; files of assignments "
             "that were removed in the meantime are left behind"
         )
-        return self._load(_APPLIED, AppliedState, way_out) or AppliedState()
+        return self._load_if_exists(_APPLIED, AppliedState, fix) or AppliedState()
 
     def save_applied(self, applied: AppliedState) -> None:
         """Save the applied assignments if they changed."""
         self._save(_APPLIED, applied)
 
-    def tried(self) -> dict[str, RunHistory]:
+    def run_histories(self) -> dict[str, RunHistory]:
         """Load each assignment's run history; empty on a new node."""
-        way_out = "run {remove} and `gitmesh pull`, which also retries versions that failed before"
-        return dict((self._load(_TRIED, _RunHistories, way_out) or _RunHistories()).assignments)
+        fix = "run {remove} and `gitmesh pull`, which also retries versions that failed before"
+        return dict((self._load_if_exists(_HISTORIES, _RunHistories, fix) or _RunHistories()).assignments)
 
-    def save_tried(self, tried: Mapping[str, RunHistory]) -> None:
+    def save_run_histories(self, histories: Mapping[str, RunHistory]) -> None:
         """Save the run histories if they changed."""
-        if tried or self._root.exists(_TRIED):
-            self._save(_TRIED, _RunHistories(tried))
+        if histories or self._root.exists(_HISTORIES):
+            self._save(_HISTORIES, _RunHistories(histories))
 
     def purged(self) -> tuple[str, ...]:
         """Load the ids of purged orphans that were still listed in purges.yaml."""
-        way_out = "restore it from a backup, or remove all entries from purges.yaml, deploy, and run {remove}"
-        return (self._load(_PURGED, _PurgedIds, way_out) or _PurgedIds()).ids
+        fix = "restore it from a backup, or remove all entries from purges.yaml, deploy, and run {remove}"
+        return (self._load_if_exists(_PURGED, _PurgedIds, fix) or _PurgedIds()).ids
 
     def save_purged(self, ids: Collection[str]) -> None:
         """Save the ids of purged orphans if they changed."""
@@ -170,10 +170,8 @@ class StateStore:
 
     def started_upgrades(self) -> dict[str, frozenset[str]]:
         """Load the images that started here and may have migrated data, by assignment identity."""
-        way_out = (
-            "make sure that no deployed image is older than its data, then run {remove} and `gitmesh pull`"
-        )
-        return dict((self._load(_UPGRADES, _StartedUpgrades, way_out) or _StartedUpgrades()).images)
+        fix = "make sure that no deployed image is older than its data, then run {remove} and `gitmesh pull`"
+        return dict((self._load_if_exists(_UPGRADES, _StartedUpgrades, fix) or _StartedUpgrades()).images)
 
     def save_started_upgrades(self, images: Mapping[str, frozenset[str]]) -> None:
         """Record the started images; nothing is written if they are unchanged."""
@@ -181,36 +179,36 @@ class StateStore:
 
     def keys(self) -> dict[str, KnownKey]:
         """Load the keys that current and former services used on this node, by identity."""
-        way_out = "run {remove} and `gitmesh pull`, which accepts the vault's current keys"
-        return dict((self._load(KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
+        fix = "run {remove} and `gitmesh pull`, which accepts the vault's current keys"
+        return dict((self._load_if_exists(KEYS, _KnownKeys, fix) or _KnownKeys()).keys)
 
     def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
         """Save the known keys if they changed."""
         if keys != self.keys():
             self._save(KEYS, _KnownKeys(keys))
 
-    def in_use(self) -> frozenset[str]:
+    def bundles_in_use(self) -> frozenset[str]:
         """Return the names of the bundles that are running or are rollback targets."""
         runs = {each.bundle for each in self.applied().assignments.values()}
-        return frozenset((runs | {each.worked for each in self.tried().values()}) - {""})
+        return frozenset((runs | {each.worked for each in self.run_histories().values()}) - {""})
 
     def answers(self) -> AcceptedAnswers:
         """Load the accepted provider answers; empty on a new node."""
-        way_out = "run {remove} and `gitmesh pull`, which accepts the providers' current answers"
-        return self._load(_ANSWERS, AcceptedAnswers, way_out) or AcceptedAnswers()
+        fix = "run {remove} and `gitmesh pull`, which accepts the providers' current answers"
+        return self._load_if_exists(_ANSWERS, AcceptedAnswers, fix) or AcceptedAnswers()
 
-    def save_answers(self, taken: AcceptedAnswers) -> None:
+    def save_answers(self, answers: AcceptedAnswers) -> None:
         """Save the accepted answers if they changed."""
-        if taken != self.answers():
-            self._save(_ANSWERS, taken)
+        if answers != self.answers():
+            self._save(_ANSWERS, answers)
 
     def served(self) -> ServedConsumers:
         """Load the consumers that this node's providers have served; empty on a new node."""
-        way_out = (
+        fix = (
             "run {remove} and `gitmesh pull`, which provisions all consumers again; logins of consumers "
             "that were removed in the meantime are left behind"
         )
-        return self._load(SERVED, ServedConsumers, way_out) or ServedConsumers()
+        return self._load_if_exists(SERVED, ServedConsumers, fix) or ServedConsumers()
 
     def save_served(self, served: ServedConsumers) -> None:
         """Save the served consumers if they changed."""
@@ -234,15 +232,15 @@ class StateStore:
         All other bundles are removed, except the previous bundle and those in `keep`.
         """
         files = {name: hashlib.sha256(blob).hexdigest() for name, blob in sorted(documents.items())}
-        bundle = AcceptedBundle(f"{seq}-{hashlib.sha256(_blob(files)).hexdigest()[:16]}", files)
-        if self._bundle() == bundle and self._intact(bundle):
+        bundle = AcceptedBundle(f"{seq}-{hashlib.sha256(_canonical_json(files)).hexdigest()[:16]}", files)
+        if self._load_manifest() == bundle and self._is_intact(bundle):
             return bundle.name
         # Clean up before the new bundle becomes current, so that an interrupted cleanup is retried.
-        before = self._bundle()
+        before = self._load_manifest()
         kept = {"current", bundle.name, *keep} | ({before.name} if before else set())
         for name in self._root.entries(ACCEPTED):
             if name.removesuffix(".json") not in kept:
-                self._drop(f"{ACCEPTED}/{name}")
+                self._remove_recursively(f"{ACCEPTED}/{name}")
         for path in (ACCEPTED, f"{ACCEPTED}/{bundle.name}"):
             self._root.make_directory(path, 0o700)
         for name, blob in documents.items():
@@ -254,7 +252,7 @@ class StateStore:
 
     def accepted(self, name: str | None = None) -> dict[str, bytes] | None:
         """Load the documents of the named bundle (default: current), or None if it does not exist."""
-        bundle = self._bundle(name)
+        bundle = self._load_manifest(name)
         if bundle is None:
             return None
         found = {}
@@ -262,54 +260,54 @@ class StateStore:
             path = f"{ACCEPTED}/{bundle.name}/{document}"
             found[document] = self._root.read_if_there(path) or b""
             if hashlib.sha256(found[document]).hexdigest() != digest:
-                raise self._damaged(path, "differs from the accepted document", _PULL_AGAIN)
+                raise self._damaged_error(path, "differs from the accepted document", _PULL_AGAIN)
         return found
 
     def accepted_name(self) -> str:
         """Return the current bundle's name, or an empty string if there is none."""
-        bundle = self._bundle()
+        bundle = self._load_manifest()
         return "" if bundle is None else bundle.name
 
-    def _bundle(self, name: str | None = None) -> AcceptedBundle | None:
+    def _load_manifest(self, name: str | None = None) -> AcceptedBundle | None:
         path = _CURRENT if name is None else f"{ACCEPTED}/{name}.json"
-        return self._load(path, AcceptedBundle, _PULL_AGAIN)
+        return self._load_if_exists(path, AcceptedBundle, _PULL_AGAIN)
 
-    def _intact(self, bundle: AcceptedBundle) -> bool:
+    def _is_intact(self, bundle: AcceptedBundle) -> bool:
         try:
             return self.accepted(bundle.name) is not None
         except DamagedStateError:
             return False
 
-    def _drop(self, path: str) -> None:
+    def _remove_recursively(self, path: str) -> None:
         found = self._root.stat(path)
         if found is not None and stat.S_ISDIR(found.st_mode):
             for name in self._root.entries(path):
-                self._drop(f"{path}/{name}")
+                self._remove_recursively(f"{path}/{name}")
             self._root.remove_directory(path)
         else:
             self._root.remove(path)
 
-    def _load(self, path: str, kind: type[_Noun], way_out: str) -> _Noun | None:
+    def _load_if_exists(self, path: str, kind: type[_State], fix: str) -> _State | None:
         blob = self._root.read_if_there(path)
         if blob is None:
             return None
         try:
             return codec.decode(kind, json.loads(blob))
         except codec.DecodeError as malformed:
-            raise self._damaged(path, f"is damaged ({malformed})", way_out) from None
+            raise self._damaged_error(path, f"is damaged ({malformed})", fix) from None
         except (ValueError, RecursionError):
-            raise self._damaged(path, "is damaged (invalid JSON)", way_out) from None
+            raise self._damaged_error(path, "is damaged (invalid JSON)", fix) from None
 
-    def _damaged(self, path: str, why: str, way_out: str) -> DamagedStateError:
+    def _damaged_error(self, path: str, why: str, fix: str) -> DamagedStateError:
         shown = self._root.shown(path)
-        return DamagedStateError(shown, why, way_out.format(remove=f"`rm {shlex.quote(shown)}`"))
+        return DamagedStateError(shown, why, fix.format(remove=f"`rm {shlex.quote(shown)}`"))
 
-    def _save(self, path: str, noun: object) -> None:
-        self._root.update(path, _blob(codec.encode(noun)), 0o600)
+    def _save(self, path: str, state: object) -> None:
+        self._root.update(path, _canonical_json(codec.encode(state)), 0o600)
 
 
 _PULL_AGAIN = "run `gitmesh pull` to fetch and verify all documents again"
 
 
-def _blob(value: object) -> bytes:
+def _canonical_json(value: object) -> bytes:
     return json.dumps(value, sort_keys=True, separators=(",", ":")).encode() + b"\n"

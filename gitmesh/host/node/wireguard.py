@@ -23,10 +23,10 @@ SERVICE = "gitmesh-wireguard.service"
 KEY_FILE = f"{ETC}/keys/wireguard"
 CONFIG = f"etc/wireguard/{INTERFACE}.conf"
 UNIT = f"etc/systemd/system/{SERVICE}"
-_KEEPALIVE = 25
+_KEEPALIVE_SECONDS = 25
 """A NAT drops idle mappings after 30 seconds. Every node sends keepalives, so none needs to know which nodes
 are behind a NAT."""
-_STALE = 200
+_STALE_SECONDS = 200
 """Connected peers handshake every two minutes, and a session expires after three."""
 
 # The stock wg-quick unit starts after network-online.target, racing containers that bind to its address.
@@ -59,7 +59,7 @@ def missing_package() -> str | None:
     return None if in_kernel else "wireguard-go"
 
 
-def make_key(root: RootDir) -> str:
+def ensure_key(root: RootDir) -> str:
     """Return the node's public WireGuard key, generating the private key if it is missing.
 
     Raises OSError, and `ContainerError` if the key file is invalid.
@@ -68,11 +68,11 @@ def make_key(root: RootDir) -> str:
 
     if not root.exists(KEY_FILE):
         root.write(KEY_FILE, base64.b64encode(bytes(nacl.public.PrivateKey.generate())) + b"\n", 0o600)
-    private = nacl.public.PrivateKey(base64.b64decode(_private_key(root)))
+    private = nacl.public.PrivateKey(base64.b64decode(_read_private_key(root)))
     return base64.b64encode(bytes(private.public_key)).decode()
 
 
-def _private_key(root: RootDir) -> str:
+def _read_private_key(root: RootDir) -> str:
     text = root.read(KEY_FILE).decode(errors="replace").strip()
     if not re.fullmatch(KEY, text):
         raise ContainerError(
@@ -103,7 +103,7 @@ def config_text(address: str, spec: WireGuardSpec, private_key: str) -> str:
         if peer.endpoint is not None:
             lines.append(f"PostUp = wg set %i peer {peer.key} endpoint '{peer.endpoint}' &")
         peers += ["", f"# {name}", "[Peer]", f"PublicKey = {peer.key}", f"AllowedIPs = {peer.address}/32"]
-        peers.append(f"PersistentKeepalive = {_KEEPALIVE}")
+        peers.append(f"PersistentKeepalive = {_KEEPALIVE_SECONDS}")
     return WIREGUARD_HEADER + "\n".join([*lines, *peers, ""])
 
 
@@ -112,8 +112,8 @@ def bring_up(root: RootDir, address: str, spec: WireGuardSpec, now: int) -> bool
 
     A simulated node only writes the files. Raises `ContainerError` and OSError.
     """
-    public = make_key(root)
-    config = root.update(CONFIG, config_text(address, spec, _private_key(root)).encode(), 0o600)
+    public = ensure_key(root)
+    config = root.update(CONFIG, config_text(address, spec, _read_private_key(root)).encode(), 0o600)
     unit = root.update(UNIT, _UNIT.encode())
     if not has_systemd(root.path):
         return config or unit
@@ -123,49 +123,51 @@ def bring_up(root: RootDir, address: str, spec: WireGuardSpec, now: int) -> bool
     up = f" {address}/{PREFIX}" in run("ip", "-brief", "address", "show", "up", "dev", INTERFACE).stdout
     if not up and (package := missing_package()):
         raise ContainerError(f"a package is missing: apt-get install {package}")
-    verb = "restart" if not up else None if _is_as_declared(public, spec) else "reload"
+    verb = "restart" if not up else None if _interface_matches_spec(public, spec) else "reload"
     if verb is not None:
         systemctl(verb, SERVICE)
-    _call_silent_peers(spec, now)
+    _refresh_endpoints(spec, now)
     return config or unit or verb is not None
 
 
-def _shown(what: str) -> list[list[str]]:
+def _wg_show(field: str) -> list[list[str]]:
     """Return the words of each line of `wg show` for `field`; empty without an interface."""
-    return [line.split() for line in run("wg", "show", INTERFACE, what).stdout.splitlines()]
+    return [line.split() for line in run("wg", "show", INTERFACE, field).stdout.splitlines()]
 
 
-def _is_as_declared(public: str, spec: WireGuardSpec) -> bool:
+def _interface_matches_spec(public: str, spec: WireGuardSpec) -> bool:
     peers = sorted([each.key, f"{each.address}/32"] for each in spec.peers.values())
-    own = _shown("public-key") + _shown("listen-port")
-    return own == [[public], [str(spec.port)]] and sorted(_shown("allowed-ips")) == peers
+    own = _wg_show("public-key") + _wg_show("listen-port")
+    return own == [[public], [str(spec.port)]] and sorted(_wg_show("allowed-ips")) == peers
 
 
-def _call_silent_peers(spec: WireGuardSpec, now: int) -> None:
+def _refresh_endpoints(spec: WireGuardSpec, now: int) -> None:
     """Set the endpoint of each unresponsive peer again, since it may be new or have a new address."""
-    heard = heard_peers(now) or ()
+    connected = connected_peers(now) or ()
     for peer in spec.peers.values():
-        if peer.endpoint is not None and peer.key not in heard:
+        if peer.endpoint is not None and peer.key not in connected:
             # If the name does not resolve, the peer is reported as unresponsive.
             once = ("env", "WG_ENDPOINT_RESOLUTION_RETRIES=0", "timeout", "5")
             run(*once, "wg", "set", INTERFACE, "peer", peer.key, "endpoint", peer.endpoint)
 
 
-def heard_peers(now: int) -> tuple[str, ...] | None:
+def connected_peers(now: int) -> tuple[str, ...] | None:
     """Return the sorted keys of peers with a recent handshake, or None without an interface."""
     try:
         done = run("wg", "show", INTERFACE, "latest-handshakes")
     except ContainerError:
         return None
     times = (line.split() for line in done.stdout.splitlines())
-    return None if done.returncode else tuple(sorted(key for key, at in times if now - int(at) < _STALE))
+    return (
+        None if done.returncode else tuple(sorted(key for key, at in times if now - int(at) < _STALE_SECONDS))
+    )
 
 
-def silent_tunnels(node: str, spec: WireGuardSpec, heard: tuple[str, ...]) -> Iterator[Condition]:
+def tunnel_conditions(node: str, spec: WireGuardSpec, connected: tuple[str, ...]) -> Iterator[Condition]:
     """Yield a condition with firewall advice for each peer that is not `connected`."""
     for name, peer in spec.peers.items():
-        if peer.key not in heard:
-            way = (
+        if peer.key not in connected:
+            fix = (
                 f"give {node} an endpoint, because {name} has none, and allow inbound UDP port {spec.port} "
                 "at that endpoint"
                 if peer.endpoint is None
@@ -174,17 +176,17 @@ def silent_tunnels(node: str, spec: WireGuardSpec, heard: tuple[str, ...]) -> It
             )
             message = (
                 f"has no WireGuard handshake with {name}; if this persists after both nodes have pulled, "
-                f"{way}"
+                f"{fix}"
             )
             yield Condition(node, Reason.TUNNEL_SILENT, message, on=name)
 
 
-def own_files(root: RootDir) -> list[str]:
+def managed_files(root: RootDir) -> list[str]:
     """Return the WireGuard configuration and unit files that gitmesh still manages."""
-    return [each for each in (CONFIG, UNIT) if _is_own(root, each)]
+    return [each for each in (CONFIG, UNIT) if _is_managed_file(root, each)]
 
 
-def _is_own(root: RootDir, path: str) -> bool:
+def _is_managed_file(root: RootDir, path: str) -> bool:
     try:
         return root.read(path).startswith(WIREGUARD_HEADER.encode())
     except OSError:  # missing, or behind an administrator's symlink, which gitmesh never follows
@@ -193,7 +195,7 @@ def _is_own(root: RootDir, path: str) -> bool:
 
 def take_down(root: RootDir) -> bool:
     """Remove the interface and its files, but not the key. Return whether files existed. Raises OSError."""
-    files = own_files(root)
+    files = managed_files(root)
     if files and has_systemd(root.path):
         run("systemctl", "disable", "--now", SERVICE)
         run("ip", "link", "delete", INTERFACE)  # in case one of the files was missing
@@ -202,9 +204,9 @@ def take_down(root: RootDir) -> bool:
     return bool(files)
 
 
-def hand_over(root: RootDir) -> None:
+def stop_managing(root: RootDir) -> None:
     """Stop managing the interface, leaving it up with its current peers. Raises OSError."""
-    for each in own_files(root):
+    for each in managed_files(root):
         root.write(
             each, root.read(each).removeprefix(WIREGUARD_HEADER.encode()), 0o600 if each == CONFIG else 0o644
         )

@@ -32,6 +32,7 @@ def backend_of(
     declaration: Declaration,
     id_: str,
     provision: ProvisionSpec,
+    *,
     applying: Mapping[str, SecretValue],
     enter: AssignmentShellOpener | None,
     root: Path,
@@ -49,9 +50,9 @@ def backend_of(
         options=provision.options,
         hosts=declaration.hosts,
         enter=None if enter is None else partial(enter, id_),
-        reads_as=_reads_as(declaration.assignments[id_], provision),
-        ports=_ports(declaration.assignments[id_]),
-        serves=_serves(provision),
+        reads_as=_secret_owner(declaration.assignments[id_], provision),
+        ports=_host_ports(declaration.assignments[id_]),
+        serves=_common_fields(provision),
         root=root,
     )
 
@@ -73,18 +74,18 @@ def is_same_backend(one: ProvisionSpec, other: ProvisionSpec) -> bool:
     return len({(each.adapter, each.address, each.port, each.location) for each in (one, other)}) == 1
 
 
-def servers_of(spec: AssignmentSpec) -> set[str]:
+def server_containers(spec: AssignmentSpec) -> set[str]:
     """Return the names of the containers that publish a port used by an adapter."""
     ports = {each.port for each in spec.provides.values()}
     return {name for name, each in spec.containers.items() if ports & {one.port for one in each.publish}}
 
 
-def _ports(spec: AssignmentSpec) -> dict[int, int]:
+def _host_ports(spec: AssignmentSpec) -> dict[int, int]:
     """Return the published host port for each container port of the assignment."""
     return {each.listens: each.port for container in spec.containers.values() for each in container.publish}
 
 
-def _serves(provision: ProvisionSpec) -> dict[str, str]:
+def _common_fields(provision: ProvisionSpec) -> dict[str, str]:
     """Return the literal fields that have the same value for every consumer."""
     first, *others = (
         (plain_fields(each.serves) for each in provision.consumers) if provision.consumers else ({},)
@@ -97,7 +98,7 @@ def plain_fields(serves: Mapping[str, FillableText]) -> dict[str, str]:
     return {name: text for name, text in serves.items() if isinstance(text, str)}
 
 
-def _reads_as(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[int, int]:
+def _secret_owner(spec: AssignmentSpec, provision: ProvisionSpec) -> tuple[int, int]:
     """Return the uid and gid that read secrets in the container that runs the provision's program."""
     container = spec.containers.get(str(provision.options.get("in")))
     return parse_owner("0:0" if container is None else container.reads_as)
@@ -112,15 +113,15 @@ def describe_backend(provision: ProvisionSpec) -> str:
     return f"{provision.adapter} at {provision.address}:{provision.port}"
 
 
-def way_in(admin: str | None, error: Exception) -> str:
+def admin_password_hint(admin: str | None, error: Exception) -> str:
     """Return a message suffix with a fix if the administrator password was rejected; otherwise empty."""
     is_password = admin is not None and isinstance(error, SignInError)
     return f"; the value that `gitmesh reveal {admin}` {ADMIN_PASSWORD_REJECTED}" if is_password else ""
 
 
-def why_closed(spec: ProvisionSpec, rejected: RejectedError) -> str:
+def rejection_message(spec: ProvisionSpec, rejected: RejectedError) -> str:
     """Explain why a backend is unusable. Without an address or login, no password was sent."""
-    if advice := way_in(spec.admin, rejected):
+    if advice := admin_password_hint(spec.admin, rejected):
         return f"{describe_backend(spec)} rejected the administrator login: {rejected}{advice}"
     if spec.admin is not None and None in (spec.address, spec.port, spec.login):
         return f"{spec.adapter} was not contacted: {rejected}"

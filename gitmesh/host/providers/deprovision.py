@@ -23,15 +23,15 @@ from gitmesh.host.adapters.base import (
     RejectedError,
 )
 from gitmesh.host.fill.holes import SecretValue
-from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement, declared_keys, key_of
+from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement, declared_keys, resource_key
 from gitmesh.host.providers.backends import adapter_of, backend_of, describe_backend, is_same_backend
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 
 StopCheck = Callable[[str, int], bool]
 """A test of whether an assignment removed in the given deploy has certainly stopped."""
-_Verb = Callable[[Adapter, Backend, Consumer], None]
-_BY_HAND = {
+_AdapterAction = Callable[[Adapter, Backend, Consumer], None]
+_MANUAL_REMOVAL = {
     "postgres": "DROP DATABASE {0}; DROP ROLE IF EXISTS {0}_a, {0}_b, {0}",
     "mariadb": "DROP DATABASE {0}; DROP USER IF EXISTS {0}_a, {0}_b",
     "rabbitmq": "rabbitmqctl delete_vhost {0}",
@@ -51,7 +51,7 @@ class Deprovisioner(Struct, frozen=True):
     down: Collection[str] = ()
     """The providers whose server is not running."""
 
-    def leave(self, before: ServedConsumers, seq: int, stopped: StopCheck) -> ServedConsumers:
+    def clean_up(self, before: ServedConsumers, seq: int, stopped: StopCheck) -> ServedConsumers:
         """Clean up removed consumers as of deploy `seq`, and return the consumer records to store.
 
         The result includes removed consumers whose logins or data still exist.
@@ -61,78 +61,89 @@ class Deprovisioner(Struct, frozen=True):
         kept = {}
         for key, each in sorted(before.consumers.items()):
             if key not in declared:
-                after = self._left(key, replace(each, left=each.left or seq), each, stopped)
+                after = self._remove_consumer(key, replace(each, left=each.left or seq), each, stopped)
                 if after is not None:
                     kept[key] = after
         purged = self._purge(before.purged, kept, seq)
-        self._name_strangers({*declared, *kept})
+        self._report_unknown_logins({*declared, *kept})
         return ServedConsumers({**served, **kept, **self.provided.served}, purged)
 
-    def _left(
-        self, key: str, each: ServedRequirement, before: ServedRequirement, stopped: StopCheck
+    def _remove_consumer(
+        self, key: str, record: ServedRequirement, before: ServedRequirement, stopped: StopCheck
     ) -> ServedRequirement | None:
         """Remove a former consumer's logins once it has stopped; return its record, or None to forget it."""
         provider, contract, as_ = key.split("/")
         if provider not in self.declaration.assignments:
             # The backend is stopped, but its data still holds the logins if the provider returns.
             if not before.left:
-                what = f"the login of {each.to}" if each.login else each.to
-                self.provided.did.append(
-                    f"{provider}: was unassigned but still has {what}, which will be removed if the "
+                description = f"the login of {record.to}" if record.login else record.to
+                self.provided.changes.append(
+                    f"{provider}: was unassigned but still has {description}, which will be removed if the "
                     "provider returns"
                 )
-            return each
-        if each.closed:
-            self._close_again(key, each)
-            return each
-        if each.login and not stopped(assignment_of(each.to), each.left):
-            node = node_of(each.to)
-            message = f"keeps the login of {each.to} until {node} reports that it has stopped"
+            return record
+        if record.closed:
+            self._handle_reappeared(key, record)
+            return record
+        if record.login and not stopped(assignment_of(record.to), record.left):
+            node = node_of(record.to)
+            message = f"keeps the login of {record.to} until {node} reports that it has stopped"
             # Another server may have replaced the original provider under the same name.
-            found = self.provided.found.get((provider, contract))
+            found = self.provided.inventories.get((provider, contract))
             if found is None or any(login.as_ == as_ for login in found.logins):
                 self.provided.kept.append(f"{provider}: {message}")
-            return each
-        if not self._do(_removed(each), provider, contract, Consumer(each.to, as_), _remove):
-            return each
-        return replace(each, closed=True) if each.login or each.answered else None
+            return record
+        if not self._run_action(
+            _removal_message(record), provider, contract, Consumer(record.to, as_), _remove_at_backend
+        ):
+            return record
+        return replace(record, closed=True) if record.login or record.answered else None
 
-    def _close_again(self, key: str, each: ServedRequirement) -> None:
+    def _handle_reappeared(self, key: str, record: ServedRequirement) -> None:
         """Remove logins, and report purged data, that a restored backup has brought back."""
         provider, contract, as_ = key.split("/")
-        found = self.provided.found.get((provider, contract))
-        if each.login and (again := self.provided.unlisted.get((provider, contract))):
+        found = self.provided.inventories.get((provider, contract))
+        if record.login and (again := self.provided.unlisted.get((provider, contract))):
             # This backend cannot list logins, so the removal counts as neither a change nor a failure.
-            quiet, what = replace(self, provided=ProvisionResult()), f"removed the login of {each.to} again"
-            quiet._do(
-                what, provider, contract, Consumer(each.to, as_), lambda _, at, who: again.remove(at, who)
+            quiet, description = (
+                replace(self, provided=ProvisionResult()),
+                f"removed the login of {record.to} again",
+            )
+            quiet._run_action(
+                description,
+                provider,
+                contract,
+                Consumer(record.to, as_),
+                lambda _, at, consumer: again.remove(at, consumer),
             )
             self.provided.remarks += [f"{provider}: {why}" for _, why in quiet.provided.failed]
         if found is None:
             return
         if any(login.as_ == as_ for login in found.logins):
-            what = f"removed the login of {each.to} again after it reappeared"
-            self._do(what, provider, contract, Consumer(each.to, as_), _remove)
-        if each.purged and as_ in found.resources:
-            message = f"{as_} of {each.to} {PURGED_IS_BACK}, with its data"
-            ways = (
+            description = f"removed the login of {record.to} again after it reappeared"
+            self._run_action(description, provider, contract, Consumer(record.to, as_), _remove_at_backend)
+        if record.purged and as_ in found.resources:
+            message = f"{as_} of {record.to} {PURGED_IS_BACK}, with its data"
+            fixes = (
                 "assign its module again, or remove it from the "
-                f"server{self._by_hand(provider, contract, as_)}"
+                f"server{self._manual_removal_hint(provider, contract, as_)}"
             )
-            self.provided.remarks.append(f"{provider}: {message}: {ways}")
+            self.provided.remarks.append(f"{provider}: {message}: {fixes}")
 
-    def _by_hand(self, provider: str, contract: str, as_: str) -> str:
+    def _manual_removal_hint(self, provider: str, contract: str, as_: str) -> str:
         """Return a suffix with the manual removal command; empty if unknown or `as_` is unsafe."""
-        how = _BY_HAND.get(self.declaration.assignments[provider].provides[contract].adapter or "")
+        how = _MANUAL_REMOVAL.get(self.declaration.assignments[provider].provides[contract].adapter or "")
         return f": {how.format(as_)}" if how and IDENTITY.fullmatch(as_) else ""
 
-    def _name_strangers(self, known: Collection[str]) -> None:
+    def _report_unknown_logins(self, known: Collection[str]) -> None:
         """Add a remark for each consumer-style login that this node never served and must not remove."""
         names = {key.rpartition("/")[2] for key in known}
-        for (provider, contract), found in self.provided.found.items():
+        for (provider, contract), found in self.provided.inventories.items():
             for as_ in sorted({login.as_ for login in found.logins} - names):
                 message = f"{as_} {NOBODYS_LOGIN}; remove the login if it and its data are no longer needed"
-                self.provided.remarks.append(f"{provider}: {message}{self._by_hand(provider, contract, as_)}")
+                self.provided.remarks.append(
+                    f"{provider}: {message}{self._manual_removal_hint(provider, contract, as_)}"
+                )
 
     def _purge(
         self, before: tuple[str, ...], kept: dict[str, ServedRequirement], seq: int
@@ -140,48 +151,57 @@ class Deprovisioner(Struct, frozen=True):
         """Purge each listed resource once, and return the ids of all purged orphans."""
         done = []
         for id_, orphan in sorted(self.declaration.purging.items()):
-            key = key_of(orphan.where, orphan.contract, orphan.as_)
+            key = resource_key(orphan.where, orphan.contract, orphan.as_)
             if orphan.kind != "resource" or (id_ not in before and key in kept and not kept[key].closed):
                 continue
             if orphan.where not in self.declaration.assignments:
                 continue  # impossible until the provider returns or its directory is purged
             answered = kept[key].answered if key in kept else {}
-            who = Consumer(f"{orphan.assignment}.{orphan.requirement}", orphan.as_, answered=answered)
-            what = f"purged {orphan.as_}, the data of {who.to}"
+            consumer = Consumer(f"{orphan.assignment}.{orphan.requirement}", orphan.as_, answered=answered)
+            description = f"purged {orphan.as_}, the data of {consumer.to}"
             if id_ in before:
                 done.append(id_)
-            elif self._do(what, orphan.where, orphan.contract, who, _purge):
+            elif self._run_action(description, orphan.where, orphan.contract, consumer, _purge_at_backend):
                 done.append(id_)
-                kept[key] = ServedRequirement(who.to, login=True, left=seq, closed=True, purged=True)
+                kept[key] = ServedRequirement(consumer.to, login=True, left=seq, closed=True, purged=True)
         return tuple(done)
 
-    def _do(self, what: str, provider: str, contract: str, who: Consumer, verb: _Verb) -> bool:
+    def _run_action(
+        self, description: str, provider: str, contract: str, consumer: Consumer, action: _AdapterAction
+    ) -> bool:
         """Run `action` at the backend and record the outcome. Return True if done or unnecessary."""
         spec = self.declaration.assignments.get(provider)
         provision = None if spec is None else spec.provides.get(contract)
-        if spec is None or provision is None or _serves(spec, provision, who.as_):
+        if spec is None or provision is None or _is_still_served(spec, provision, consumer.as_):
             return True
         try:
             adapter = adapter_of(provision, self.enter)
-            backend = backend_of(self.declaration, provider, provision, self.applying, self.enter, self.root)
+            backend = backend_of(
+                self.declaration,
+                provider,
+                provision,
+                applying=self.applying,
+                enter=self.enter,
+                root=self.root,
+            )
             if backend is None:
                 return False
             if provider in self.down:
                 raise BackendDownError("the provider is not running")
-            verb(adapter, backend, who)
+            action(adapter, backend, consumer)
         except NoAdapterError:
             return True
         except BackendDownError:
-            self.provided.waiting.append(Dependency(provider, describe_backend(provision), who.to))
-        except (BackendTimeoutError, RejectedError) as wrong:
-            self.provided.failed.append((provider, f"has not {what}: {wrong}"))
+            self.provided.waiting.append(Dependency(provider, describe_backend(provision), consumer.to))
+        except (BackendTimeoutError, RejectedError) as error:
+            self.provided.failed.append((provider, f"has not {description}: {error}"))
         else:
-            self.provided.did.append(f"{provider}: {what}")
+            self.provided.changes.append(f"{provider}: {description}")
             return True
         return False
 
 
-def _serves(spec: AssignmentSpec, provision: ProvisionSpec, as_: str) -> bool:
+def _is_still_served(spec: AssignmentSpec, provision: ProvisionSpec, as_: str) -> bool:
     """Return whether `as_` still uses this backend through another contract, so its logins must stay."""
     return any(
         each.as_ == as_
@@ -191,13 +211,13 @@ def _serves(spec: AssignmentSpec, provision: ProvisionSpec, as_: str) -> bool:
     )
 
 
-def _removed(each: ServedRequirement) -> str:
+def _removal_message(each: ServedRequirement) -> str:
     return f"removed the login of {each.to} (the data is kept)" if each.login else f"removed {each.to}"
 
 
-def _remove(adapter: Adapter, backend: Backend, who: Consumer) -> None:
-    adapter.remove(backend, who)
+def _remove_at_backend(adapter: Adapter, backend: Backend, consumer: Consumer) -> None:
+    adapter.remove(backend, consumer)
 
 
-def _purge(adapter: Adapter, backend: Backend, who: Consumer) -> None:
-    adapter.purge(backend, who)
+def _purge_at_backend(adapter: Adapter, backend: Backend, consumer: Consumer) -> None:
+    adapter.purge(backend, consumer)

@@ -13,7 +13,7 @@ from gitmesh.fsops import RootDir
 class GitAccessResult(Struct):
     """Messages about changed accounts, and (assignment, error) for each failure."""
 
-    did: list[str] = field(default_factory=list)
+    changes: list[str] = field(default_factory=list)
     failed: list[tuple[str, str]] = field(default_factory=list)
 
 
@@ -38,9 +38,9 @@ def grant_accounts(root: RootDir, declaration: Declaration, running: Collection[
             hook = (asset("hooks") / "pre-receive").read_bytes()
             try:
                 changed = grant(root, provision.location, provision.accounts, hook)
-            except (RejectedError, OSError, ValueError) as wrong:
-                granted.failed.append((id_, f"could not update the nodes' git accounts: {wrong}"))
+            except (RejectedError, OSError, ValueError) as error:
+                granted.failed.append((id_, f"could not update the nodes' git accounts: {error}"))
                 continue
             if changed:
-                granted.did.append(f"{id_}: {len(provision.accounts.nodes)} nodes have a git account")
+                granted.changes.append(f"{id_}: {len(provision.accounts.nodes)} nodes have a git account")
     return granted

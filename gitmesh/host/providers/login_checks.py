@@ -12,7 +12,7 @@ from gitmesh.trust.secret import Secret
 LOGIN_CHECKS = ("postgres", "mariadb", "redis", "amqp", "none")
 """The checks that this version implements. Contracts may also specify `s3`."""
 
-LIMIT = 10.0
+TIMEOUT_SECONDS = 10.0
 """The timeout for each response from the backend."""
 
 
@@ -31,7 +31,7 @@ def authenticate(
     login: str | None = None,
     *,
     hosts: Mapping[str, str] | None = None,
-    limit: float = LIMIT,
+    limit: float = TIMEOUT_SECONDS,
     stamp: str | None = None,
 ) -> None:
     """Sign in with `login` and `secret` to the server in the contract's `fields`, or raise an error.
@@ -52,23 +52,24 @@ def authenticate(
         case "none":
             return
         case "postgres":
-            _postgres(fields, secret, login, hosts, limit, stamp)
+            _check_postgres_login(fields, secret, login, hosts=hosts, limit=limit, stamp=stamp)
         case "mariadb":
-            _mariadb(fields, secret, login, hosts, limit, stamp)
+            _check_mariadb_login(fields, secret, login, hosts=hosts, limit=limit, stamp=stamp)
         case "redis":
-            _redis(fields, secret, login, hosts, limit)
+            _check_redis_login(fields, secret, login, hosts, limit)
         case "amqp":
-            _amqp(fields, secret, login, hosts, limit)
+            _check_amqp_login(fields, secret, login, hosts, limit)
         case _:
             raise NoCheckError(
                 f"this version of gitmesh has no check {check!r}; available checks: {', '.join(LOGIN_CHECKS)}"
             )
 
 
-def _postgres(
+def _check_postgres_login(
     fields: Mapping[str, str],
     secret: Secret,
     login: str | None,
+    *,
     hosts: Mapping[str, str],
     limit: float,
     stamp: str | None,
@@ -77,7 +78,7 @@ def _postgres(
         PostgresSession,  # load the driver only if needed
     )
 
-    address, port, login = _where("postgres", fields, hosts, login, "database")
+    address, port, login = _connection_details("postgres", fields, hosts, login, "database")
     tls = fields.get("tls", "disable")
     with PostgresSession(address, port, login, secret, fields["database"], tls=tls, limit=limit) as session:
         session.run("SELECT 1")
@@ -85,17 +86,18 @@ def _postgres(
             raise MissingStampError
 
 
-def _mariadb(
+def _check_mariadb_login(
     fields: Mapping[str, str],
     secret: Secret,
     login: str | None,
+    *,
     hosts: Mapping[str, str],
     limit: float,
     stamp: str | None,
 ) -> None:
     from gitmesh.host.adapters.mariadb_session import MariadbSession  # as above
 
-    address, port, login = _where("mariadb", fields, hosts, login, "database")
+    address, port, login = _connection_details("mariadb", fields, hosts, login, "database")
     with MariadbSession(address, port, login, secret, fields["database"], limit=limit) as session:
         if session.run(f"SHOW TABLES LIKE '{HALF}'"):
             raise ResourceGoneError(f"the database {fields['database']} is an incomplete copy")
@@ -104,36 +106,38 @@ def _mariadb(
             raise MissingStampError
 
 
-def _redis(
+def _check_redis_login(
     fields: Mapping[str, str], secret: Secret, login: str | None, hosts: Mapping[str, str], limit: float
 ) -> None:
     from gitmesh.host.adapters.redis_session import RedisSession  # as above
 
-    address, port, login = _where("redis", fields, hosts, login)
-    with RedisSession(address, port, login, secret, _number("redis", fields, "db", "0"), limit=limit):
+    address, port, login = _connection_details("redis", fields, hosts, login)
+    with RedisSession(
+        address, port, login, secret, _parse_int_field("redis", fields, "db", "0"), limit=limit
+    ):
         pass  # opening the session already requires a response
 
 
-def _amqp(
+def _check_amqp_login(
     fields: Mapping[str, str], secret: Secret, login: str | None, hosts: Mapping[str, str], limit: float
 ) -> None:
     from gitmesh.host.adapters.amqp_session import sign_in  # as above
 
-    address, port, login = _where("amqp", fields, hosts, login, "vhost")
+    address, port, login = _connection_details("amqp", fields, hosts, login, "vhost")
     sign_in(address, port, login, secret, fields["vhost"], limit=limit).close()
 
 
-def _where(
-    check: str, fields: Mapping[str, str], hosts: Mapping[str, str], login: str | None, *more: str
+def _connection_details(
+    check: str, fields: Mapping[str, str], hosts: Mapping[str, str], login: str | None, *required: str
 ) -> tuple[str, int, str]:
     """Return (address, port, login). Raises `RejectedError` if these or `required` fields are absent."""
-    missing = [name for name in ("host", "port", *more) if name not in fields]
+    missing = [name for name in ("host", "port", *required) if name not in fields]
     if missing or login is None:
         raise RejectedError(f"the check {check} needs {', '.join(missing) or 'a login'}")
-    return hosts.get(fields["host"], fields["host"]), _number(check, fields, "port"), login
+    return hosts.get(fields["host"], fields["host"]), _parse_int_field(check, fields, "port"), login
 
 
-def _number(check: str, fields: Mapping[str, str], name: str, default: str = "") -> int:
+def _parse_int_field(check: str, fields: Mapping[str, str], name: str, default: str = "") -> int:
     text = fields.get(name, default)
     if not (text.isascii() and text.isdigit()):
         raise RejectedError(f"the check {check} needs a number as `{name}`")

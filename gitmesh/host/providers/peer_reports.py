@@ -19,12 +19,12 @@ from gitmesh.repo.git.transport import RepoError, fetch
 from gitmesh.trust.document_bytes import read_signed
 from gitmesh.trust.documents import FormerConsumer, Report
 from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import raw_sign
+from gitmesh.trust.keys import raw_signing_key
 from gitmesh.trust.moved_away import may_run
-from gitmesh.trust.verify import MACHINE, VerifiedBundle
+from gitmesh.trust.verify import MAX_MAILBOX_DOCUMENT, VerifiedBundle
 
 
-class Reports(Struct, frozen=True):
+class PeerReports(Struct, frozen=True):
     """Other nodes' reports, fetched on demand. `runs` lists this node's own assignments."""
 
     cache: Path
@@ -33,67 +33,71 @@ class Reports(Struct, frozen=True):
     runs: Collection[str]
     found: dict[str, Report | None] = field(default_factory=dict)
 
-    def stopped(self, assignment: str, since: int) -> bool:
+    def has_stopped(self, assignment: str, since: int) -> bool:
         """Return whether a consumer that was removed in deploy `since` no longer needs its login.
 
         That is the case if it has stopped, is healthy with its new provider (D9), or its node has left the
         mesh.
         """
         node = node_of(assignment)
-        left = (self.verified.slice.left or {}).get(assignment)
-        moved = left is not None and bool(left.moved)
+        former = (self.verified.slice.left or {}).get(assignment)
+        moved = former is not None and bool(former.moved)
         if node == self.installed.node and not moved:
             return assignment not in self.runs
-        if left is None or left.sign is None:
-            return left is not None
-        report = self._report(node, left)
+        if former is None or former.sign is None:
+            return former is not None
+        report = self._cached_report(node, former)
         if report is None or report.runs is None or report.deploy_seq < since:
             return False
         return report.works(assignment) if moved else assignment not in report.runs
 
-    def awaited(self, assignment: str) -> bool:
+    def is_move_pending(self, assignment: str) -> bool:
         """Return whether `assignment` has moved and is not yet reported healthy at its new location."""
-        left = (self.verified.slice.left or {}).get(assignment)
-        if left is None or not left.moved:
+        former = (self.verified.slice.left or {}).get(assignment)
+        if former is None or not former.moved:
             return False
-        report = None if left.sign is None else self._report(node_of(assignment), left)
+        report = None if former.sign is None else self._cached_report(node_of(assignment), former)
         return report is None or not report.works(assignment)
 
-    def unstopped(self, ran_as: Collection[str]) -> UnconfirmedStop | None:
+    def first_unconfirmed_stop(self, ran_as: Collection[str]) -> UnconfirmedStop | None:
         """Return the first id in `ran_as` that its node has not reported as stopped, or None (G8)."""
-        for id_, report in self.of_former(ran_as):
+        for id_, report in self.former_reports(ran_as):
             runs = may_run(report, id_)
             if runs is not False:
                 return UnconfirmedStop(id_, seen=bool(runs))
         return None
 
-    def of_former(self, ran_as: Collection[str]) -> Iterator[tuple[str, Report | None]]:
+    def former_reports(self, ran_as: Collection[str]) -> Iterator[tuple[str, Report | None]]:
         """Yield (id, report or None) for each id in `ran_as` that was on another, still trusted node."""
         for id_ in ran_as:
-            left, node = (self.verified.slice.left or {}).get(id_), node_of(id_)
-            if left is not None and left.sign is not None and node != self.installed.node:
-                yield id_, self._report(node, left)
+            former, node = (self.verified.slice.left or {}).get(id_), node_of(id_)
+            if former is not None and former.sign is not None and node != self.installed.node:
+                yield id_, self._cached_report(node, former)
 
-    def own_deploy(self, earlier_names: Collection[str]) -> int:
+    def last_reported_deploy(self, earlier_names: Collection[str]) -> int:
         """Return the latest deploy that this machine reported under any of its names, or 0."""
         own = self.verified.slice
         signer = FormerConsumer(own.sign, own.epoch)
-        found = (self._report(name, signer) for name in sorted({own.node, *earlier_names}))
+        found = (self._cached_report(name, signer) for name in sorted({own.node, *earlier_names}))
         return max((each.deploy_seq for each in found if each is not None), default=0)
 
-    def _report(self, node: str, left: FormerConsumer) -> Report | None:
+    def _cached_report(self, node: str, former: FormerConsumer) -> Report | None:
         if node not in self.found:
-            self.found[node] = self._fetch(node, left)
+            self.found[node] = self._fetch(node, former)
         return self.found[node]
 
-    def _fetch(self, node: str, left: FormerConsumer) -> Report | None:
+    def _fetch(self, node: str, former: FormerConsumer) -> Report | None:
         """Fetch and verify a node's report. Return None on failure; the next pull tries again."""
         ref = f"refs/gitmesh/report/{node}"
         try:
             refs = fetch(self.cache, self.installed.mailbox, [ref], access=self.installed.access())
-            blob = read_file(self.cache, refs[ref], "report.json", MACHINE) if ref in refs else None
-            signer = raw_sign(left.sign or "")
-            report, _ = read_signed(Report, blob or b"", self.verified.mesh, [signer], limit=MACHINE)
+            blob = (
+                read_file(self.cache, refs[ref], "report.json", MAX_MAILBOX_DOCUMENT) if ref in refs else None
+            )
+            signer = raw_signing_key(former.sign or "")
+            report, _ = read_signed(
+                Report, blob or b"", self.verified.mesh, keys=[signer], limit=MAX_MAILBOX_DOCUMENT
+            )
         except (RepoError, MalformedCommitError, VerificationError):
             return None
-        return report if (report.node, report.epoch) == (node, left.epoch) else None
+        return report if (report.node, report.epoch) == (node, former.epoch) else None

@@ -48,35 +48,35 @@ from gitmesh.host.adapters.base import (
 )
 from gitmesh.host.fill.holes import SecretValue
 from gitmesh.host.fill.result import assign_command
-from gitmesh.host.node.clock import in_utc
-from gitmesh.host.node.consumers import ServedRequirement, key_of
+from gitmesh.host.node.clock import format_utc
+from gitmesh.host.node.consumers import ServedRequirement, resource_key
 from gitmesh.host.providers.backends import (
     adapter_of,
+    admin_password_hint,
     backend_of,
     describe_backend,
     identities_sharing_backend,
     plain_fields,
-    way_in,
-    why_closed,
+    rejection_message,
 )
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
 from gitmesh.trust.documents import Confirm
 from gitmesh.trust.secret import Secret
 
-ToVault = Callable[[str, Secret], str]
+VaultSealer = Callable[[str, Secret], str]
 """A function that seals an issued value to the vault, given the secret's id."""
 
-_OURS = ("git", "vault")
+_BUILT_IN_ADAPTERS = ("git", "vault")
 """Adapters handled elsewhere in the pull: the vault, and git (`git_access.grant_accounts`)."""
 
-LONGEST = 300
+MAX_ERROR_LENGTH = 300
 """The number of characters of a backend error that are sent to the vault."""
 
-_PATIENCE = 2
+_MAX_UNANSWERED = 2
 """If a backend has no inventory to probe, it counts as down after this many consumers get no response. The
 remaining consumers then wait without another timeout."""
 
-LAST_SESSIONS = 86400
+SESSION_GRACE_SECONDS = 86400
 """How long the sessions of a retired login may continue, so that rotation interrupts no work."""
 
 
@@ -103,9 +103,9 @@ class ProvisionResult(Struct):
     confirms: dict[str, Confirm] = field(default_factory=dict)
     answers: dict[str, dict[str, Json]] = field(default_factory=dict)
     served: dict[str, ServedRequirement] = field(default_factory=dict)
-    found: dict[tuple[str, str], Inventory] = field(default_factory=dict)
+    inventories: dict[tuple[str, str], Inventory] = field(default_factory=dict)
     unlisted: dict[tuple[str, str], Adapter] = field(default_factory=dict)
-    did: list[str] = field(default_factory=list)
+    changes: list[str] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
     waiting: list[Dependency] = field(default_factory=list)
     busy: dict[str, str] = field(default_factory=dict)
@@ -127,8 +127,9 @@ def provide(
     declaration: Declaration,
     running: Collection[str],
     applying: Mapping[str, SecretValue],
+    *,
     before: PreviousProvision,
-    to_vault: ToVault,
+    to_vault: VaultSealer,
     enter: AssignmentShellOpener | None = None,
     now: int = 0,
     urgent: Collection[str] = (),
@@ -145,10 +146,12 @@ def provide(
     may be using their ports. `now` is a Unix time and `root` is the node's root directory.
     """
     provision_result, up = ProvisionResult(), {*running} - {*down}
-    applying = _change_administrators(declaration, up, applying, provision_result, enter, root)
+    applying = _rotate_admin_secrets(
+        declaration, up, applying, provision_result=provision_result, enter=enter, root=root
+    )
     for id_, spec in sorted(declaration.assignments.items()):
         for contract, provision in spec.provides.items():
-            if provision.adapter is None or provision.adapter in _OURS or id_ not in running:
+            if provision.adapter is None or provision.adapter in _BUILT_IN_ADAPTERS or id_ not in running:
                 continue
             try:
                 adapter = adapter_of(provision, enter)
@@ -158,7 +161,7 @@ def provide(
                     f"{contract}"
                 )
                 continue
-            backend = backend_of(declaration, id_, provision, applying, enter, root)
+            backend = backend_of(declaration, id_, provision, applying=applying, enter=enter, root=root)
             if backend is not None:
                 at = _Provision(
                     id=id_,
@@ -167,13 +170,13 @@ def provide(
                     adapter=adapter,
                     backend=backend,
                     provided=provision_result,
-                    silent=id_ in down,
+                    unreachable=id_ in down,
                 )
-                if not at.silent:
-                    at.look()
+                if not at.unreachable:
+                    at.load_inventory()
                 serving = [
                     _ProvisionedConsumer(
-                        at=at,
+                        provision=at,
                         consumer=each,
                         secret=None if each.secret is None else declaration.secrets[each.secret],
                         value=None if each.secret is None else applying.get(each.secret),
@@ -184,18 +187,20 @@ def provide(
                     )
                     for each in provision.consumers
                 ]
-                done = at.make_all(
-                    [each.who() for each in serving], identities_sharing_backend(declaration, provision)
+                done = at.ensure_batch(
+                    [each.for_adapter() for each in serving],
+                    identities_sharing_backend(declaration, provision),
                 )
                 for one in serving:
                     one.serve(done=one.consumer.as_ in done)
     return provision_result
 
 
-def _change_administrators(
+def _rotate_admin_secrets(
     declaration: Declaration,
     running: Collection[str],
     applying: Mapping[str, SecretValue],
+    *,
     provision_result: ProvisionResult,
     enter: AssignmentShellOpener | None,
     root: Path,
@@ -216,7 +221,7 @@ def _change_administrators(
             found[name] = value.beside
             try:
                 adapter = adapter_of(provision, enter)
-                backend = backend_of(declaration, id_, provision, found, enter, root)
+                backend = backend_of(declaration, id_, provision, applying=found, enter=enter, root=root)
                 if backend is not None:
                     adapter.apply(backend, value.value)
                     found[name] = replace(value, beside=None)
@@ -225,12 +230,14 @@ def _change_administrators(
                 pass  # `provide` reports this
             except BackendDownError:
                 provision_result.waiting.append(Dependency(id_, describe_backend(provision), name))
-            except (BackendTimeoutError, RejectedError) as wrong:
-                message = str(wrong) or "the server did not respond in time"
-                provision_result.confirms[name] = Confirm(value.slot, value.version, wrong=message[:LONGEST])
+            except (BackendTimeoutError, RejectedError) as error:
+                message = str(error) or "the server did not respond in time"
+                provision_result.confirms[name] = Confirm(
+                    value.slot, value.version, wrong=message[:MAX_ERROR_LENGTH]
+                )
                 message = (
                     f"{provision.adapter} did not accept the new value of {name}: "
-                    f"{message}{way_in(name, wrong)}"
+                    f"{message}{admin_password_hint(name, error)}"
                 )
                 provision_result.failed.append((id_, message))
     return found
@@ -249,65 +256,65 @@ class _Provision(Struct):
     adapter: Adapter
     backend: Backend
     provided: ProvisionResult
-    found: Inventory | None = None
-    silent: bool = False
-    closed: bool = False
-    _troubles: int = 0
+    inventory: Inventory | None = None
+    unreachable: bool = False
+    admin_rejected: bool = False
+    _unanswered: int = 0
 
-    def look(self) -> None:
+    def load_inventory(self) -> None:
         """Fetch the backend's inventory, recording a backend-wide failure once."""
         try:
-            self.found = self.adapter.inventory(self.backend)
+            self.inventory = self.adapter.inventory(self.backend)
         except BackendDownError as down:
-            self._fall_silent(down)
+            self._mark_unreachable(down)
         except BackendTimeoutError:
-            self.silent = True
+            self.unreachable = True
             self.provided.add_timeout(self.id, describe_backend(self.spec))
         except RejectedError as rejected:
-            self.close(rejected)
+            self.mark_rejected(rejected)
         else:
-            if self.found is not None:
-                self.provided.found[self.id, self.contract] = self.found
-                self.provided.remarks += [f"{self.id}: {each}" for each in self.found.remarks]
-                self.provided.failed += [(self.id, each) for each in self.found.failures]
+            if self.inventory is not None:
+                self.provided.inventories[self.id, self.contract] = self.inventory
+                self.provided.remarks += [f"{self.id}: {each}" for each in self.inventory.remarks]
+                self.provided.failed += [(self.id, each) for each in self.inventory.failures]
             elif isinstance(self.adapter, OpaqueAdapter):
                 self.provided.unlisted[self.id, self.contract] = self.adapter.now_and_then()
 
-    def close(self, rejected: RejectedError) -> None:
+    def mark_rejected(self, rejected: RejectedError) -> None:
         """Record a rejected administrator login once, unless a failed password change reported it."""
         changed = self.provided.confirms.get(self.spec.admin or "")
-        if not self.closed and (changed is None or not changed.wrong):
-            self.provided.failed.append((self.id, why_closed(self.spec, rejected)))
-        self.closed = True
+        if not self.admin_rejected and (changed is None or not changed.wrong):
+            self.provided.failed.append((self.id, rejection_message(self.spec, rejected)))
+        self.admin_rejected = True
 
-    def make_all(self, consumers: Sequence[Consumer], beside: Collection[str]) -> Collection[str]:
+    def ensure_batch(self, consumers: Sequence[Consumer], beside: Collection[str]) -> Collection[str]:
         """Provision `consumers` in one batch and return the identities served; empty if impossible."""
-        if not isinstance(self.adapter, BatchAdapter) or self.silent or self.closed:
+        if not isinstance(self.adapter, BatchAdapter) or self.unreachable or self.admin_rejected:
             return ()
         try:
             return self.adapter.ensure_all(self.backend, consumers, beside)
         except (BackendDownError, BackendTimeoutError, RejectedError):
             return ()  # each consumer is retried and gets its own error
 
-    def lets_in(self, who: Consumer, slot: Slot) -> bool | None:
+    def has_login(self, consumer: Consumer, slot: Slot) -> bool | None:
         """Return whether the consumer's login in `slot` is enabled, or None without an inventory."""
-        return None if self.found is None else Login(who.as_, slot) in self.found.logins
+        return None if self.inventory is None else Login(consumer.as_, slot) in self.inventory.logins
 
     def is_reachable(self) -> bool:
         """Probe the backend after a consumer failed. True means that only this consumer is affected."""
-        if self.found is None:
-            self._troubles += 1
-            self.silent = self._troubles >= _PATIENCE
+        if self.inventory is None:
+            self._unanswered += 1
+            self.unreachable = self._unanswered >= _MAX_UNANSWERED
             return False
         try:
             self.adapter.inventory(self.backend)
         except (BackendDownError, BackendTimeoutError, RejectedError) as error:
-            self._fall_silent(error)
-        return not self.silent
+            self._mark_unreachable(error)
+        return not self.unreachable
 
-    def _fall_silent(self, error: Exception) -> None:
+    def _mark_unreachable(self, error: Exception) -> None:
         """Skip the backend for the rest of this pull, and record any reason that it gave."""
-        self.silent = True
+        self.unreachable = True
         if isinstance(error, BackendBusyError):
             self.provided.busy[self.id] = str(error)
         if isinstance(error, BackendFullError):
@@ -319,16 +326,16 @@ class _Provision(Struct):
 class _ProvisionedConsumer(Struct, frozen=True):
     """One consumer of a provision, with its declared `secret` and, once delivered, the `value`."""
 
-    at: _Provision
+    provision: _Provision
     consumer: ConsumerSpec
     secret: SecretSpec | None
     value: SecretValue | None
     before: PreviousProvision
-    to_vault: ToVault
+    to_vault: VaultSealer
     now: int
     urgent: bool
 
-    def who(self) -> Consumer:
+    def for_adapter(self) -> Consumer:
         """Return the `Consumer` to pass to the adapter."""
         return Consumer(
             to=self.consumer.to,
@@ -336,10 +343,12 @@ class _ProvisionedConsumer(Struct, frozen=True):
             asks=self.consumer.asks,
             serves=plain_fields(self.consumer.serves),
             address=self.consumer.address,
-            answered=self._answered(),
+            answered=self._latest_answers(),
             issues=self.secret.field if self.secret is not None and self._is_issued() else "",
-            begins=self._known().may_begin(self.consumer.begun, self.consumer.moved or self.consumer.awaits),
-            arrives=(self.consumer.moved or self.consumer.awaits) and not self._known().mark,
+            begins=self._stored_record().may_create(
+                self.consumer.begun, self.consumer.moved or self.consumer.awaits
+            ),
+            arrives=(self.consumer.moved or self.consumer.awaits) and not self._stored_record().mark,
         )
 
     def serve(self, *, done: bool = False) -> None:
@@ -347,74 +356,86 @@ class _ProvisionedConsumer(Struct, frozen=True):
 
         Errors are recorded against this consumer, unless the whole backend is failing.
         """
-        issued, who = self._is_issued(), self.who()
+        issued, consumer = self._is_issued(), self.for_adapter()
         if done:
-            self.at.provided.served[self._key()] = self._served()
+            self.provision.provided.served[self._resource_key()] = self._new_record()
         if done or (self.secret is not None and self.value is None and not issued):
             return
         try:
-            if self.at.silent:
+            if self.provision.unreachable:
                 raise BackendDownError("the server did not respond earlier in this pull")
             if issued:
-                self._have_issued(who)
+                self._ensure_issued(consumer)
             elif self.value is None:
-                self._set(who, None, None)
+                self._reconcile(consumer, None, None)
             else:
-                self._rotate(who, self.value)
+                self._rotate(consumer, self.value)
         except BackendDownError as down:
-            self._stands()
-            if self.at.silent or self.at.closed or not self.at.is_reachable():
-                self._wait()
+            self._keep_last_confirm()
+            if (
+                self.provision.unreachable
+                or self.provision.admin_rejected
+                or not self.provision.is_reachable()
+            ):
+                self._record_wait()
             else:
-                self._fail(f"failed to provision this consumer: {down}")
+                self._record_failure(f"failed to provision this consumer: {down}")
         except BackendTimeoutError as slow:
-            self._stands()
-            if not isinstance(slow, HungBeforeError) and self.at.is_reachable():
-                self._fail(f"timed out provisioning this consumer: {slow}")
+            self._keep_last_confirm()
+            if not isinstance(slow, HungBeforeError) and self.provision.is_reachable():
+                self._record_failure(f"timed out provisioning this consumer: {slow}")
             else:
-                self.at.provided.add_timeout(self.at.id, describe_backend(self.at.spec))
+                self.provision.provided.add_timeout(self.provision.id, describe_backend(self.provision.spec))
         except NotReadyError as unfinished:
-            self._wait(str(unfinished))
+            self._record_wait(str(unfinished))
         except AdministratorError as refused:
-            self._stands()
-            self.at.close(refused)
-            self._wait()
+            self._keep_last_confirm()
+            self.provision.mark_rejected(refused)
+            self._record_wait()
         except ResourceGoneError as gone:
-            self._miss(str(gone))
+            self._record_missing(str(gone))
         except RejectedError as rejected:
-            self._fail(f"refused {'this consumer' if self.secret is None else 'the login'}: {rejected}")
+            self._record_failure(
+                f"refused {'this consumer' if self.secret is None else 'the login'}: {rejected}"
+            )
             if self.value is not None and self.value.phase is not Phase.CURRENT:
-                wrong = Confirm(self.value.slot, self.value.version, wrong=str(rejected)[:LONGEST])
-                self.at.provided.confirms[who.to] = wrong
+                wrong = Confirm(self.value.slot, self.value.version, wrong=str(rejected)[:MAX_ERROR_LENGTH])
+                self.provision.provided.confirms[consumer.to] = wrong
 
-    def _fail(self, why: str) -> None:
-        self.at.provided.failed.append((self.consumer.to, format_provider_failure(self.at.id, why)))
+    def _record_failure(self, why: str) -> None:
+        self.provision.provided.failed.append(
+            (self.consumer.to, format_provider_failure(self.provision.id, why))
+        )
 
-    def _wait(self, on: str = "") -> None:
-        wait = Dependency(self.at.id, on or describe_backend(self.at.spec), self.consumer.to)
-        self.at.provided.waiting.append(wait)
+    def _record_wait(self, on: str = "") -> None:
+        wait = Dependency(self.provision.id, on or describe_backend(self.provision.spec), self.consumer.to)
+        self.provision.provided.waiting.append(wait)
 
     def _is_issued(self) -> bool:
         """Return whether the backend generates this consumer's secret."""
         return self.secret is not None and self.secret.field in self.consumer.answers
 
-    def _miss(self, what: str) -> None:
+    def _record_missing(self, resource: str) -> None:
         """Record that `resource` is missing and since when, with recovery instructions."""
-        known = self._known()
+        known = self._stored_record()
         since, arrives = known.gone or self.now, self.consumer.moved and not known.mark
-        self.at.provided.served[self._key()] = replace(known, gone=since)
+        self.provision.provided.served[self._resource_key()] = replace(known, gone=since)
         assignment, _, requirement = self.consumer.to.rpartition(".")
-        how = f" with gitmesh restore {self.consumer.to} DUMP" if self.at.spec.adapter in COPIED else ""
-        anew = assign_command(assignment, f"--fresh {requirement}")
-        ways = f"restore the data{how}, or start empty: {anew}"
+        how = (
+            f" with gitmesh restore {self.consumer.to} DUMP" if self.provision.spec.adapter in COPIED else ""
+        )
+        fresh_command = assign_command(assignment, f"--fresh {requirement}")
+        fixes = f"restore the data{how}, or start empty: {fresh_command}"
         if arrives:
-            self._fail(f"lacks {what}, although a commit marks the data as moved there; copy or {ways}")
+            self._record_failure(
+                f"lacks {resource}, although a commit marks the data as moved there; copy or {fixes}"
+            )
         else:
-            self._fail(f"has lost {what} (missing since {in_utc(since)}); {ways}")
+            self._record_failure(f"has lost {resource} (missing since {format_utc(since)}); {fixes}")
 
-    def _known(self) -> ServedRequirement:
+    def _stored_record(self) -> ServedRequirement:
         """Return the consumer's stored record, or a blank record."""
-        return self.before.served.get(self._key()) or ServedRequirement(self.consumer.to)
+        return self.before.served.get(self._resource_key()) or ServedRequirement(self.consumer.to)
 
     def _login(self, slot: Slot) -> str:
         """Return the consumer's login name for `slot`."""
@@ -429,132 +450,143 @@ class _ProvisionedConsumer(Struct, frozen=True):
         slot: Slot = "a" if single else value.slot
         return Credential(slot, self._login(slot), value.value)
 
-    def _rotate(self, who: Consumer, value: SecretValue) -> None:
+    def _rotate(self, consumer: Consumer, value: SecretValue) -> None:
         """Enable `value` and any overlapping value, and retire the old login when due (D2, D3)."""
         if value.beside is not None and value.phase is not Phase.CHANGE:
-            self._set(who, self._credential(value.beside), value.beside)
-        self._set(who, self._credential(value), value)
+            self._reconcile(consumer, self._credential(value.beside), value.beside)
+        self._reconcile(consumer, self._credential(value), value)
         if value.phase in (Phase.RETIRE, Phase.CURRENT):
-            self._let_go(who, value)
+            self._retire_other_login(consumer, value)
 
-    def _let_go(self, who: Consumer, value: SecretValue) -> None:
+    def _retire_other_login(self, consumer: Consumer, value: SecretValue) -> None:
         """Disable the consumer's other login, now that `value` is the only valid credential."""
-        last, confirms = self.before.confirms.get(who.to), self.at.provided.confirms
-        alone = Confirm(value.slot, value.version, applied=True, stopped=True)
+        last, confirms = self.before.confirms.get(consumer.to), self.provision.provided.confirms
+        retired = Confirm(value.slot, value.version, applied=True, stopped=True)
         stopped = last is not None and last.stopped and confirms_value(last, value)
         other: Slot = "a" if self._credential(value).slot == "b" else "b"
-        there = self.at.lets_in(who, other)
-        one = self._login("a") == self._login("b")  # the other slot may be the login in use
-        two = not one or self.at.spec.options.get("rotation") == "two"  # tokens have no login names
-        if there is None:
+        other_enabled = self.provision.has_login(consumer, other)
+        same_login = self._login("a") == self._login("b")  # the other slot may be the login in use
+        two_slots = (
+            not same_login or self.provision.spec.options.get("rotation") == "two"
+        )  # tokens have no login names
+        if other_enabled is None:
             # After an abandoned rotation, the vault may not know that the new login was set.
-            there = last is not None and last.slot != value.slot and not one
+            other_enabled = last is not None and last.slot != value.slot and not same_login
         # A manually changed login may be missing from the inventory and still work.
-        if there or (value.phase is Phase.RETIRE and not stopped):
-            self.at.adapter.retire(self.at.backend, who, other, at_once=self.urgent)
+        if other_enabled or (value.phase is Phase.RETIRE and not stopped):
+            self.provision.adapter.retire(self.provision.backend, consumer, other, at_once=self.urgent)
             if stopped:
-                self.at.provided.did.append(
-                    f"{self.at.id}: disabled an old login of {who.to} that had reappeared"
+                self.provision.provided.changes.append(
+                    f"{self.provision.id}: disabled an old login of {consumer.to} that had reappeared"
                 )
-        elif self.at.found is not None and Login(who.as_, other) in self.at.found.lingering:
-            self._let_end(who, other)
-        elif isinstance(self.at.adapter, OpaqueAdapter) and value.version > 1 and two:
-            self._retire_again(self.at.adapter, who, other)
-        if there or stopped or value.phase is Phase.RETIRE:
-            confirms[who.to] = alone
+        elif (
+            self.provision.inventory is not None
+            and Login(consumer.as_, other) in self.provision.inventory.lingering
+        ):
+            self._expire_sessions(consumer, other)
+        elif isinstance(self.provision.adapter, OpaqueAdapter) and value.version > 1 and two_slots:
+            self._retire_again(self.provision.adapter, consumer, other)
+        if other_enabled or stopped or value.phase is Phase.RETIRE:
+            confirms[consumer.to] = retired
 
-    def _retire_again(self, adapter: OpaqueAdapter, who: Consumer, slot: Slot) -> None:
+    def _retire_again(self, adapter: OpaqueAdapter, consumer: Consumer, slot: Slot) -> None:
         """Retire an old login again in case a backup restored it. A rejection is only a remark."""
         try:
-            adapter.now_and_then().retire(self.at.backend, who, slot)
-        except RejectedError as wrong:
-            self.at.provided.remarks.append(
-                f"{self.at.id}: an old login of {who.to} may have reappeared: {wrong}"
+            adapter.now_and_then().retire(self.provision.backend, consumer, slot)
+        except RejectedError as error:
+            self.provision.provided.remarks.append(
+                f"{self.provision.id}: an old login of {consumer.to} may have reappeared: {error}"
             )
 
-    def _let_end(self, who: Consumer, slot: Slot) -> None:
+    def _expire_sessions(self, consumer: Consumer, slot: Slot) -> None:
         """End a retired login's sessions after the grace period, or immediately if urgent."""
-        since = self._known().lingers or self.now
-        late = self.urgent or self.now - since >= LAST_SESSIONS
-        self.at.adapter.retire(self.at.backend, who, slot, at_once=late)
-        served = self.at.provided.served.get(self._key(), self._known())
-        self.at.provided.served[self._key()] = replace(served, lingers=0 if late else since)
+        since = self._stored_record().lingers or self.now
+        late = self.urgent or self.now - since >= SESSION_GRACE_SECONDS
+        self.provision.adapter.retire(self.provision.backend, consumer, slot, at_once=late)
+        served = self.provision.provided.served.get(self._resource_key(), self._stored_record())
+        self.provision.provided.served[self._resource_key()] = replace(served, lingers=0 if late else since)
 
-    def _stands(self) -> None:
+    def _keep_last_confirm(self) -> None:
         """Keep the last confirmation of this version while the backend is unavailable."""
         last = self.before.confirms.get(self.consumer.to)
         if last is not None and self.value is not None and confirms_value(last, self.value):
-            self.at.provided.confirms[self.consumer.to] = last
+            self.provision.provided.confirms[self.consumer.to] = last
 
-    def _set(self, who: Consumer, credential: Credential | None, value: SecretValue | None) -> None:
+    def _reconcile(
+        self, consumer: Consumer, credential: Credential | None, value: SecretValue | None
+    ) -> None:
         """Confirm the resource and credential, creating or repairing them if needed and noting repairs."""
-        known = self._is_known(value)
-        wrong = self._wrong(who, credential) if known else None
-        if not known or wrong is not None:
-            if self.at.closed:
+        known = self._was_provisioned(value)
+        problem = self._find_problem(consumer, credential) if known else None
+        if not known or problem is not None:
+            if self.provision.admin_rejected:
                 raise BackendDownError("the resource cannot be created without administrator access")
             try:
-                if self._make(who, credential) and wrong is not None:
-                    self.at.provided.did.append(f"{self.at.id}: repaired {who.to}: {wrong}")
+                if self._ensure_resource(consumer, credential) and problem is not None:
+                    self.provision.provided.changes.append(
+                        f"{self.provision.id}: repaired {consumer.to}: {problem}"
+                    )
             except ResourceGoneError:
                 if not self.consumer.awaits:
                     raise  # otherwise the login exists, and the resource arrives with the data
         if value is not None:
-            self.at.provided.confirms[who.to] = Confirm(value.slot, value.version, applied=True)
+            self.provision.provided.confirms[consumer.to] = Confirm(value.slot, value.version, applied=True)
 
-    def _wrong(self, who: Consumer, credential: Credential | None) -> str | None:
+    def _find_problem(self, consumer: Consumer, credential: Credential | None) -> str | None:
         """Return the problem with the resource or credential, or record it as served and return None."""
-        if credential is not None and self.at.lets_in(who, credential.slot) is False:
+        if credential is not None and self.provision.has_login(consumer, credential.slot) is False:
             return f"{credential.login} was not allowed to sign in"
         try:
-            self.at.adapter.confirm(self.at.backend, who, credential)
+            self.provision.adapter.confirm(self.provision.backend, consumer, credential)
         except SessionLimitError as full:
-            self.at.provided.remarks.append(f"{self.at.id}: {who.to}: {full}")
+            self.provision.provided.remarks.append(f"{self.provision.id}: {consumer.to}: {full}")
         except RejectedError as rejected:
             return str(rejected)
-        self.at.provided.served[self._key()] = self._served()
+        self.provision.provided.served[self._resource_key()] = self._new_record()
         return None
 
-    def _make(self, who: Consumer, credential: Credential | None) -> bool:
+    def _ensure_resource(self, consumer: Consumer, credential: Credential | None) -> bool:
         """Create or update the resource, and return whether there was no problem.
 
         For an existing consumer whose credential works, other problems are recorded instead of raised.
         """
-        trouble: BackendTimeoutError | RejectedError | None = None
+        problem: BackendTimeoutError | RejectedError | None = None
         try:
-            ensured = self.at.adapter.ensure(self.at.backend, who, credential)
+            ensured = self.provision.adapter.ensure(self.provision.backend, consumer, credential)
         except (AdministratorError, ResourceGoneError):
             raise
-        except (BackendTimeoutError, RejectedError) as wrong:
-            if not self._known().mark:
+        except (BackendTimeoutError, RejectedError) as error:
+            if not self._stored_record().mark:
                 raise
-            trouble = wrong
+            problem = error
         else:
-            self._record(who, ensured)
+            self._record_provisioned(consumer, ensured)
         try:
-            self.at.adapter.confirm(self.at.backend, who, credential)
+            self.provision.adapter.confirm(self.provision.backend, consumer, credential)
         except SessionLimitError as full:
-            self.at.provided.remarks.append(f"{self.at.id}: {who.to}: {full}")
+            self.provision.provided.remarks.append(f"{self.provision.id}: {consumer.to}: {full}")
         except BrokenResourceError as amiss:
-            trouble = trouble or amiss
+            problem = problem or amiss
         except RejectedError as rejected:
-            raise trouble or rejected from None
-        if trouble is not None:
-            self._fail(f"serves this consumer, but found a problem: {trouble}")
-        return trouble is None
+            raise problem or rejected from None
+        if problem is not None:
+            self._record_failure(f"serves this consumer, but found a problem: {problem}")
+        return problem is None
 
-    def _record(self, who: Consumer, ensured: EnsureResult | IssuedSecret) -> None:
+    def _record_provisioned(self, consumer: Consumer, ensured: EnsureResult | IssuedSecret) -> None:
         if ensured.made:
-            self.at.provided.did.append(f"{self.at.id}: created {who.as_} for {who.to}")
+            self.provision.provided.changes.append(
+                f"{self.provision.id}: created {consumer.as_} for {consumer.to}"
+            )
         if ensured.answers:
-            self.at.provided.answers[who.to] = dict(ensured.answers)
-        self.at.provided.served[self._key()] = self._served()
+            self.provision.provided.answers[consumer.to] = dict(ensured.answers)
+        self.provision.provided.served[self._resource_key()] = self._new_record()
 
-    def _is_known(self, value: SecretValue | None) -> bool:
+    def _was_provisioned(self, value: SecretValue | None) -> bool:
         """Return whether an earlier pull provisioned the same parameters and set `value`."""
         last, to = self.before.confirms.get(self.consumer.to), self.consumer.to
-        known = self._known()
-        if known.gone or known.mark != self._served().mark:
+        known = self._stored_record()
+        if known.gone or known.mark != self._new_record().mark:
             return False
         if self.consumer.answers and to not in self.before.answers:
             return False
@@ -565,65 +597,69 @@ class _ProvisionedConsumer(Struct, frozen=True):
         # The last confirmation is for the newest version, so older versions were set earlier.
         return confirms_value(last, value) or last.version > value.version
 
-    def _key(self) -> str:
-        return key_of(self.at.id, self.at.contract, self.consumer.as_)
+    def _resource_key(self) -> str:
+        return resource_key(self.provision.id, self.provision.contract, self.consumer.as_)
 
-    def _served(self) -> ServedRequirement:
+    def _new_record(self) -> ServedRequirement:
         """Return the record to store, with a fingerprint of all parameters except the credential."""
         asked = [
-            self.at.spec.adapter,
-            encode(self.at.spec.options),
+            self.provision.spec.adapter,
+            encode(self.provision.spec.options),
             encode(replace(self.consumer, moved=False, awaits=False)),
         ]
         text = json.dumps(asked, sort_keys=True)
         mark = hashlib.sha256(text.encode()).hexdigest()[:16]
         served = ServedRequirement(self.consumer.to, mark, self.secret is not None, begun=self.consumer.begun)
         # Other adapters find resources by name, and may reassign an answer after the consumer leaves.
-        by_answers = isinstance(self.at.adapter, OpaqueAdapter)
-        return replace(served, answered=self._answered()) if by_answers else served
+        by_answers = isinstance(self.provision.adapter, OpaqueAdapter)
+        return replace(served, answered=self._latest_answers()) if by_answers else served
 
-    def _answered(self) -> Answers:
+    def _latest_answers(self) -> Answers:
         """Return the consumer's latest answers, including those from before a move or unassignment."""
         to = self.consumer.to
-        return self.at.provided.answers.get(to) or self.before.answers.get(to) or self._known().answered
+        return (
+            self.provision.provided.answers.get(to)
+            or self.before.answers.get(to)
+            or self._stored_record().answered
+        )
 
-    def _have_issued(self, who: Consumer) -> None:
+    def _ensure_issued(self, consumer: Consumer) -> None:
         """Confirm the backend-issued secret, or have the backend issue a new one.
 
         A secret is issued if the vault's value is missing or rejected, or if a rotation requests the next
         version. The same sealed text is resent until the vault delivers it, because no other copy exists.
         """
-        value, adapter, backend = self.value, self.at.adapter, self.at.backend
+        value, adapter, backend = self.value, self.provision.adapter, self.provision.backend
         slot: Slot = "a" if value is None else value.slot
         login = self._login(slot)
-        confirms, last = self.at.provided.confirms, self.before.confirms.get(who.to)
+        confirms, last = self.provision.provided.confirms, self.before.confirms.get(consumer.to)
         given = value is not None and bool(value.value.reveal())
         version = 1 if value is None else value.version + given
         if last is not None and last.issued is not None and last.version >= version:
-            confirms[who.to] = last
+            confirms[consumer.to] = last
             return
         if value is not None and given:
             try:
-                adapter.confirm(backend, who, Credential(slot, login, value.value))
+                adapter.confirm(backend, consumer, Credential(slot, login, value.value))
             except (SessionLimitError, BrokenResourceError) as error:
-                self.at.provided.remarks.append(f"{self.at.id}: {who.to}: {error}")
+                self.provision.provided.remarks.append(f"{self.provision.id}: {consumer.to}: {error}")
             except RejectedError:
                 given = False
             if given:
-                self.at.provided.served[self._key()] = self._served()
-                confirms[who.to] = Confirm(value.slot, value.version, applied=True)
+                self.provision.provided.served[self._resource_key()] = self._new_record()
+                confirms[consumer.to] = Confirm(value.slot, value.version, applied=True)
                 if value.phase in (Phase.RETIRE, Phase.CURRENT):
-                    self._let_go(who, value)
+                    self._retire_other_login(consumer, value)
                 return
         if not isinstance(adapter, IssuingAdapter):
             raise RejectedError("the provider's adapter cannot issue secrets")
-        issued = adapter.issue(backend, who, slot, login)
-        self._record(who, issued)
+        issued = adapter.issue(backend, consumer, slot, login)
+        self._record_provisioned(consumer, issued)
         try:
-            sealed = self.to_vault(who.to, issued.secret)
+            sealed = self.to_vault(consumer.to, issued.secret)
         except ValueError:
             raise RejectedError("the provider issued a value that is too long") from None
-        confirms[who.to] = Confirm(slot, version, issued=sealed)
+        confirms[consumer.to] = Confirm(slot, version, issued=sealed)
 
 
 def confirms_value(confirm: Confirm, value: SecretValue) -> bool:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.adapters import ADAPTERS
-from gitmesh.host.node.consumers import ELSEWHERE, ServedRequirement, key_of
+from gitmesh.host.node.consumers import ELSEWHERE, ServedRequirement, resource_key
 
 
 def with_new_consumers(
@@ -23,7 +23,7 @@ def with_new_consumers(
         for contract, provision in spec.provides.items():
             if provision.adapter in ADAPTERS and id_ in running:
                 for each in provision.consumers:
-                    key = key_of(id_, contract, each.as_)
+                    key = resource_key(id_, contract, each.as_)
                     known = found.get(key)
                     if known is None or known.purged:
                         known = ServedRequirement(each.to, login=each.secret is not None)
@@ -33,10 +33,10 @@ def with_new_consumers(
                     found[key] = replace(known, left=0, closed=False)
                 for as_, to in provision.left.items():
                     # The consumer may have been renamed, and its node reports the new name.
-                    key = key_of(id_, contract, as_)
+                    key = resource_key(id_, contract, as_)
                     found[key] = replace(found.get(key, ServedRequirement(to, login=True)), to=to)
                 for as_, to in provision.purged.items():
-                    key = key_of(id_, contract, as_)
+                    key = resource_key(id_, contract, as_)
                     left = found[key].left if key in found else 0
                     found[key] = ServedRequirement(to, login=True, left=left, closed=True, purged=True)
     return found
@@ -48,7 +48,7 @@ def inherited_consumers(declaration: Declaration) -> dict[str, ServedRequirement
     Their data must be restored. A resource starts empty only if a later commit requests that.
     """
     return {
-        key_of(id_, contract, each.as_): ServedRequirement(
+        resource_key(id_, contract, each.as_): ServedRequirement(
             each.to, ELSEWHERE, each.secret is not None, begun=each.begun
         )
         for id_, spec in declaration.assignments.items()

@@ -34,7 +34,7 @@ from gitmesh.host.node.expectations import is_stamped_here
 from gitmesh.host.node.outbox import last_confirms, load_outbox
 from gitmesh.host.providers.arrivals import copied_before, forget_ended_moves, note_arrival, why_outdated
 from gitmesh.host.providers.login_checks import MissingStampError, NoCheckError, authenticate
-from gitmesh.host.providers.provision import LONGEST, ProvisionResult, confirms_value
+from gitmesh.host.providers.provision import MAX_ERROR_LENGTH, ProvisionResult, confirms_value
 from gitmesh.trust.documents import Confirm
 
 
@@ -42,9 +42,10 @@ def sign_in_all(
     declaration: Declaration,
     running: Collection[str],
     values: Values,
+    *,
     confirmed: Mapping[str, Confirm],
     provision_result: ProvisionResult,
-    works: Collection[str] = (),
+    healthy: Collection[str] = (),
 ) -> None:
     """Test each consumer credential once per version, recording the outcome in `provision_result`.
 
@@ -57,7 +58,7 @@ def sign_in_all(
             if value is not None and name in spec.moving and value.by not in (None, spec.moving[name]):
                 # Preserve any sign-in at the new provider; `_forgotten_move_messages` relies on it.
                 if _has_signed_in(last, value):
-                    _confirm(provision_result, check.secret, value)
+                    _confirm_sign_in(provision_result, check.secret, value)
                 continue
             if value is None or id_ not in running:
                 continue
@@ -65,10 +66,10 @@ def sign_in_all(
             if confirm is not None and not confirms_value(confirm, value):
                 continue  # the local provider is confirming another version, so this one is not needed
             moves = value.phase in (Phase.MOVE, Phase.BACK)
-            if check.check == "none" and moves and id_ not in works:
+            if check.check == "none" and moves and id_ not in healthy:
                 continue
             if _has_signed_in(last, value):
-                _confirm(provision_result, check.secret, value)
+                _confirm_sign_in(provision_result, check.secret, value)
                 continue
             try:
                 _sign_in(filler, id_, check, value)
@@ -80,15 +81,21 @@ def sign_in_all(
                 on = declaration.secrets[check.secret].by or VAULT
                 provision_result.waiting.append(Dependency(id_, on, check.secret))
             except SessionLimitError:
-                _confirm(provision_result, check.secret, value)
-            except (BackendTimeoutError, RejectedError, UnfilledHoleError) as wrong:
-                why = f"{wrong}; {_if_gone(spec, name)}" if isinstance(wrong, ResourceGoneError) else wrong
+                _confirm_sign_in(provision_result, check.secret, value)
+            except (BackendTimeoutError, RejectedError, UnfilledHoleError) as error:
+                why = (
+                    f"{error}; {_missing_resource_hint(spec, name)}"
+                    if isinstance(error, ResourceGoneError)
+                    else error
+                )
                 provision_result.failed.append((id_, f"could not sign in for {check.secret}: {why}"))
                 if value.phase is not Phase.CURRENT:
                     confirm = confirm or Confirm(value.slot, value.version)
-                    provision_result.confirms[check.secret] = replace(confirm, wrong=str(wrong)[:LONGEST])
+                    provision_result.confirms[check.secret] = replace(
+                        confirm, wrong=str(error)[:MAX_ERROR_LENGTH]
+                    )
             else:
-                _confirm(provision_result, check.secret, value)
+                _confirm_sign_in(provision_result, check.secret, value)
 
 
 def hold_until_copied(
@@ -102,12 +109,12 @@ def hold_until_copied(
     The login predates the commit and proves nothing, so the node signs in to check before anything starts.
     `unstopped` finds a former instance of the service that may still write to the old provider.
     """
-    declaration, values, resting = bundle.declaration, bundle.values, dict[str, dict[str, str]]()
+    declaration, values, stopped = bundle.declaration, bundle.values, dict[str, dict[str, str]]()
     vault, filler = bundle.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
-    for id_, why in filled.resting.items():
+    for id_, why in filled.awaiting_data.items():
         confirmed = last_confirms(load_outbox(root), node_of(id_), vault)
-        resting[id_] = dict(why) | copied_before(root, declaration, id_, why)
-        resting[id_] |= _moved_before(declaration, values, confirmed, id_)
+        stopped[id_] = dict(why) | copied_before(root, declaration, id_, why)
+        stopped[id_] |= _forgotten_move_messages(declaration, values, confirmed, id_)
     for id_, each in filled.assignments.items():
         for name in sorted(each.spec.bring.keys() & each.spec.checks.keys()):
             check = each.spec.checks[name]
@@ -115,8 +122,8 @@ def hold_until_copied(
             last = last_confirms(load_outbox(root), node_of(id_), vault).get(check.secret)
             if value is None or _has_signed_in(last, value):
                 continue
-            if against := unstopped(each.spec.ran_as) or why_outdated(root, declaration, id_, name):
-                resting.setdefault(id_, {})[name] = str(against)
+            if problem := unstopped(each.spec.ran_as) or why_outdated(root, declaration, id_, name):
+                stopped.setdefault(id_, {})[name] = str(problem)
                 continue
             stamp = each.spec.stamps[name].stamp if name in each.spec.stamps else None
             if stamp is not None and is_stamped_here(root, f"{id_}.{name}", stamp):
@@ -126,28 +133,28 @@ def hold_until_copied(
             except NoCheckError:
                 continue
             except MissingStampError:
-                resting.setdefault(id_, {})[name] = awaiting_stamp_message(by, each.spec, name)
+                stopped.setdefault(id_, {})[name] = awaiting_stamp_message(by, each.spec, name)
             except ResourceGoneError:
-                resting.setdefault(id_, {})[name] = awaiting_data_message(by, each.spec, name)
+                stopped.setdefault(id_, {})[name] = awaiting_data_message(by, each.spec, name)
             except (
                 BackendDownError,
                 SessionLimitError,
                 BackendTimeoutError,
                 RejectedError,
                 UnfilledHoleError,
-            ) as wrong:
-                if isinstance(wrong, SessionLimitError) and stamp is None:
+            ) as error:
+                if isinstance(error, SessionLimitError) and stamp is None:
                     continue  # the login was accepted, and there is no stamp to check
-                message = f"the service is stopped until the node can verify that {by} has its data: {wrong}"
-                resting.setdefault(id_, {})[name] = message
+                message = f"the service is stopped until the node can verify that {by} has its data: {error}"
+                stopped.setdefault(id_, {})[name] = message
             else:
                 note_arrival(root, declaration, id_, name)
     forget_ended_moves(root, declaration)
-    ready = {id_: each for id_, each in filled.assignments.items() if id_ not in resting}
-    return replace(filled, assignments=ready, resting={**filled.resting, **resting})
+    ready = {id_: each for id_, each in filled.assignments.items() if id_ not in stopped}
+    return replace(filled, assignments=ready, awaiting_data={**filled.awaiting_data, **stopped})
 
 
-def _moved_before(
+def _forgotten_move_messages(
     declaration: Declaration, values: Values, confirmed: Mapping[str, Confirm], id_: str
 ) -> dict[str, str]:
     """Return a warning for each moving requirement that has already used its new provider.
@@ -174,7 +181,7 @@ def _has_signed_in(last: Confirm | None, value: SecretValue) -> bool:
     return last is not None and bool(last.authenticated) and confirms_value(last, value)
 
 
-def _if_gone(spec: AssignmentSpec, name: str) -> str:
+def _missing_resource_hint(spec: AssignmentSpec, name: str) -> str:
     """Return advice for a missing resource, which a commit may have marked as moved too early."""
     if name in spec.bring:
         return (
@@ -189,14 +196,14 @@ def _sign_in(
 ) -> None:
     declaration, fields = filler.declaration, {}
     for name, text in check.fields.items():
-        filled = filler.text(id_, text)
+        filled = filler.fill_text(id_, text)
         if isinstance(filled, str):
             fields[name] = filled
     login = declaration.secrets[check.secret].login(value.slot)
     authenticate(check.check, fields, value.value, login, hosts=declaration.addresses, stamp=stamp)
 
 
-def _confirm(provision_result: ProvisionResult, secret: str, value: SecretValue) -> None:
+def _confirm_sign_in(provision_result: ProvisionResult, secret: str, value: SecretValue) -> None:
     before = provision_result.confirms.get(secret)
     if before is not None and before.issued is not None:
         return  # a newly issued value is pending

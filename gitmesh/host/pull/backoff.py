@@ -18,9 +18,9 @@ from gitmesh.host.node.home import HOME
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.errors import VerificationError, VerificationReason
 
-_BY_GIT = "run/gitmesh/turned-away.json"
+_DENIED_FILE = "run/gitmesh/turned-away.json"
 """Backoff state for denied git access. A reboot clears it."""
-_BY_MESH = f"{HOME}/trust/turned-away.json"
+_REMOVED_FILE = f"{HOME}/trust/turned-away.json"
 """Backoff state for a signed removal. It persists, because the node may lose the access to fetch it again."""
 _DAY = 86_400
 _MONTH = 30 * _DAY
@@ -42,7 +42,7 @@ class Backoff(Struct, frozen=True):
     since: int
     asked: int
 
-    def rests(self, now: int) -> bool:
+    def should_wait(self, now: int) -> bool:
         """Return whether it is too early to fetch again.
 
         Without a signed removal the git host may only be misconfigured, so the delay grows by just one hour
@@ -50,10 +50,10 @@ class Backoff(Struct, frozen=True):
         """
         lasted = self.asked - self.since
         pause = min(lasted if self.certain else lasted // 24, _DAY)
-        return self.asked <= now and (self.has_ended or now < self.asked + pause)
+        return self.asked <= now and (self.has_given_up or now < self.asked + pause)
 
     @property
-    def has_ended(self) -> bool:
+    def has_given_up(self) -> bool:
         """Whether timed pulls have stopped fetching."""
         return self.certain and self.asked - self.since >= _MONTH
 
@@ -66,13 +66,13 @@ class Backoff(Struct, frozen=True):
             else "the git host denies this machine access"
         )
         when = "to uninstall gitmesh" if self.certain else "if it was removed from the mesh"
-        asks = "only when you run `sudo gitmesh pull`" if self.has_ended else "at increasing intervals"
+        asks = "only when you run `sudo gitmesh pull`" if self.has_given_up else "at increasing intervals"
         return f"{cause}, so it pulls {asks}; {when}: sudo gitmesh leave"
 
 
 def load_backoff(root: RootDir, node: str) -> Backoff | None:
     """Return the node's backoff state, or None if its last fetch was not rejected."""
-    for path in (_BY_MESH, _BY_GIT):
+    for path in (_REMOVED_FILE, _DENIED_FILE):
         with suppress(FileNotFoundError, ValueError, codec.DecodeError):
             if (found := codec.decode(Backoff, json.loads(root.read(path)))).node == node:
                 return found
@@ -80,18 +80,20 @@ def load_backoff(root: RootDir, node: str) -> Backoff | None:
 
 
 def update_backoff(
-    root: RootDir, node: str, wrong: VerificationError | RepoError | None, now: int
+    root: RootDir, node: str, error: VerificationError | RepoError | None, now: int
 ) -> Backoff | None:
     """Record a fetch's `error` (None on success), and return the resulting backoff, if any."""
-    certain = isinstance(wrong, VerificationError) and wrong.why in NOT_A_NODE
+    certain = isinstance(error, VerificationError) and error.why in NOT_A_NODE
     before = load_backoff(root, node)
     # A removed node soon loses its git account, so later errors do not cancel a signed removal.
-    certain = certain or (wrong is not None and before is not None and before.certain)
-    if not certain and not any(each in str(wrong) for each in _DENIED):
-        for path in filter(root.exists, (_BY_MESH, _BY_GIT)):
+    certain = certain or (error is not None and before is not None and before.certain)
+    if not certain and not any(each in str(error) for each in _DENIED):
+        for path in filter(root.exists, (_REMOVED_FILE, _DENIED_FILE)):
             root.remove(path)
         return None
-    away = Backoff(node, str(wrong), certain, now if before is None else min(before.since, now), now)
+    backoff = Backoff(node, str(error), certain, now if before is None else min(before.since, now), now)
     with suppress(OSError):
-        root.write(_BY_MESH if certain else _BY_GIT, json.dumps(codec.encode(away)).encode(), 0o600)
-    return away
+        root.write(
+            _REMOVED_FILE if certain else _DENIED_FILE, json.dumps(codec.encode(backoff)).encode(), 0o600
+        )
+    return backoff

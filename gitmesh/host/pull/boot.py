@@ -17,7 +17,7 @@ from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.state import APPLYING, AppliedAssignment, StateStore
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.runtimes.base import SECRETS, RuntimeFile, files_of
+from gitmesh.host.runtimes.base import SECRETS, RuntimeFile, container_files
 
 
 def boot(installation: Installation, now: int) -> Placement:
@@ -32,20 +32,20 @@ def boot(installation: Installation, now: int) -> Placement:
             functools.partial(last_applied, LocalNode.read(installation, root, now))
         )
         for id_, filled in filled_from().items():
-            was, items = applied[id_], _secrets(filled)
+            record, items = applied[id_], _secret_files(filled)
             # A unit contains a login name, so it needs the password of that login (D2).
-            if not _were_written(items, was):
-                if was.result == APPLYING:
+            if not _match_applied_files(items, record):
+                if record.result == APPLYING:
                     continue  # the units may name either login until the next pull rewrites them
-                older = _secrets(filled_from(was.bundle).get(id_, filled))
-                items = older if _were_written(older, was) else items
-            place_files(root, items, was, placement, booted=True)
+                older = _secret_files(filled_from(record.bundle).get(id_, filled))
+                items = older if _match_applied_files(older, record) else items
+            place_files(root, items, record, placement, booted=True)
     return placement
 
 
-def _secrets(filled: FilledAssignment) -> dict[str, RuntimeFile]:
-    return {path: each for path, each in files_of(filled).items() if path.startswith(f"{SECRETS}/")}
+def _secret_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
+    return {path: each for path, each in container_files(filled).items() if path.startswith(f"{SECRETS}/")}
 
 
-def _were_written(items: Mapping[str, RuntimeFile], was: AppliedAssignment) -> bool:
-    return all(was.files.get(path) == each.mark for path, each in items.items())
+def _match_applied_files(items: Mapping[str, RuntimeFile], record: AppliedAssignment) -> bool:
+    return all(record.files.get(path) == each.mark for path, each in items.items())

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.core.model.condition import (
-    UNDER_WAY,
+    IN_PROGRESS_REASONS,
     Condition,
     Reason,
     Severity,
@@ -70,10 +70,12 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             if reason is Reason.AWAITS_TAKE_OVER and why in awaited:
                 continue  # all containers wait for the same user of a directory
             awaited.add(why)
-            error = None if reason in UNDER_WAY else ApplyFailure(id_, f"{what}: {why}")
-            yield PullFinding(Condition(id_, reason, f"{_verb(reason)}: {what}: {why}"), error, detail=why)
+            error = None if reason in IN_PROGRESS_REASONS else ApplyFailure(id_, f"{what}: {why}")
+            yield PullFinding(
+                Condition(id_, reason, f"{_phrase_for_reason(reason)}: {what}: {why}"), error, detail=why
+            )
     for each in summary.failing:
-        if each.put_back:
+        if each.rolled_back:
             message = f"failed in deploy {each.deploy} and was rolled back: {each.why}"
             error = ApplyFailure(
                 each.assignment,
@@ -83,14 +85,19 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             yield PullFinding(
                 Condition(each.assignment, Reason.ROLLED_BACK, message, since=each.since), error
             )
-    late = {each.assignment for each in summary.failing if not each.put_back}
+    timed_out = {each.assignment for each in summary.failing if not each.rolled_back}
     jobs = [
-        each for id_ in summary.failed_jobs for each in _of_jobs(id_, declaration, summary, late=id_ in late)
+        each
+        for id_ in summary.failed_jobs
+        for each in _failed_job_findings(id_, declaration, summary, timed_out=id_ in timed_out)
     ]
     # A failed init job is a better explanation for containers that do not start.
     covered = {(each.condition.subject, each.condition.reason) for each in jobs}
-    for id_, looks in summary.unwell.items():
-        found = (_of_look(id_, each, summary.starting.get(id_, 0), late=id_ in late) for each in looks)
+    for id_, samples in summary.unhealthy.items():
+        found = (
+            _health_condition(id_, each, summary.starting.get(id_, 0), timed_out=id_ in timed_out)
+            for each in samples
+        )
         yield from (PullFinding(each) for each in found if (id_, each.reason) not in covered)
     yield from jobs
     for id_, why in summary.paused.items():
@@ -98,52 +105,52 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     yield from map(PullFinding, summary.obstacles)
 
 
-def errors_of_containers(summary: ApplySummary) -> Iterator[ApplyFailure]:
+def container_errors(summary: ApplySummary) -> Iterator[ApplyFailure]:
     """Yield errors for failed starts and failures without rollback; health samples give the conditions."""
     for outcome in summary.outcomes:
         if len(outcome.failed) == len(outcome.unstarted):
             yield from (
                 ApplyFailure(outcome.assignment, f"{what}: {why}")
                 for what, why in outcome.failed.items()
-                if outcome.reasons.get(what) not in UNDER_WAY
+                if outcome.reasons.get(what) not in IN_PROGRESS_REASONS
             )
     yield from (
-        ApplyFailure(each.assignment, f"is failing: {each.why}; not rolled back: {each.stays}")
+        ApplyFailure(each.assignment, f"is failing: {each.why}; not rolled back: {each.no_rollback_reason}")
         for each in summary.failing
-        if not each.put_back
+        if not each.rolled_back
     )
 
 
-def _of_jobs(
-    id_: str, declaration: Declaration, summary: ApplySummary, *, late: bool
+def _failed_job_findings(
+    id_: str, declaration: Declaration, summary: ApplySummary, *, timed_out: bool
 ) -> Iterator[PullFinding]:
     specs = declaration.assignments[id_].jobs
     for name, why in summary.failed_jobs[id_].items():
         lines, error = summary.job_lines.get((id_, name), ()), ApplyFailure(id_, f"job {name}: {why}")
-        if name in specs and specs[name].schedule == INIT and summary.unwell.get(id_):
+        if name in specs and specs[name].schedule == INIT and summary.unhealthy.get(id_):
             message = f"cannot start until its init job {name} succeeds: {why}"
             # On a first start or boot the job may just be early. After a change it has taken a service down.
-            severity = Severity.FAILED if late or id_ in summary.replaced else Severity.WAITING
+            severity = Severity.FAILED if timed_out or id_ in summary.replaced else Severity.WAITING
             yield PullFinding(Condition(id_, Reason.START_FAILED, message, severity, lines=lines), error)
         else:
             message = f"has a problem with job {name}: {why}"
             yield PullFinding(Condition(id_, Reason.JOB_FAILED, message, lines=lines), error)
 
 
-def _of_look(id_: str, look: HealthSample, since: int, *, late: bool) -> Condition:
+def _health_condition(id_: str, sample: HealthSample, since: int, *, timed_out: bool) -> Condition:
     """Return the condition of a container that has not been healthy `since` the given time."""
-    health = look.health
-    reason = Reason.UNHEALTHY if late and health.reason is Reason.STARTING else health.reason
-    whose = "" if look.container == module_of(id_) else f"({look.container}) "
+    health = sample.health
+    reason = Reason.UNHEALTHY if timed_out and health.reason is Reason.STARTING else health.reason
+    prefix = "" if sample.container == module_of(id_) else f"({sample.container}) "
     why = health.why or "its health check has not passed"
     message = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
-        reason, f"{_verb(reason)}: {why}"
+        reason, f"{_phrase_for_reason(reason)}: {why}"
     )
-    severity = Severity.FAILED if late and reason not in UNDER_WAY else Severity.WAITING
-    return Condition(id_, reason, f"{whose}{message}", severity, since, lines=health.lines)
+    severity = Severity.FAILED if timed_out and reason not in IN_PROGRESS_REASONS else Severity.WAITING
+    return Condition(id_, reason, f"{prefix}{message}", severity, since, lines=health.lines)
 
 
-def _verb(reason: Reason) -> str:
+def _phrase_for_reason(reason: Reason) -> str:
     return {
         Reason.DATA_MISSING: "is missing its data",
         Reason.IMAGE_UNAVAILABLE: "cannot pull its image",
@@ -176,10 +183,10 @@ def provision_conditions(
             yield PullFinding(Condition(assignment, Reason.PROVIDER_REFUSED, message), error)
     answered = {key.partition("/")[0] for key, each in served.items() if each.mark}
     for each in provision_result.waiting:
-        yield PullFinding(_of_wait(each, declaration, answered, provision_result.busy), wait=each)
+        yield PullFinding(_wait_condition(each, declaration, answered, provision_result.busy), wait=each)
 
 
-def _of_wait(
+def _wait_condition(
     wait: Dependency, declaration: Declaration, answered: Collection[str], busy: Mapping[str, str]
 ) -> Condition:
     """Return the condition for a wait on a backend, a sign-in or an edge certificate."""
@@ -199,12 +206,12 @@ def _of_wait(
     return Condition(id_, Reason.AWAITS_CERTIFICATE, f"is waiting for {wait.on}")
 
 
-def of_errors(node: str, errors: Iterable[ApplyFailure]) -> list[PullFinding]:
+def node_findings(node: str, errors: Iterable[ApplyFailure]) -> list[PullFinding]:
     """Return each error as a finding about the node, so that every error is reported."""
     return [PullFinding(pull_failure(node, each.subject, each.message), each) for each in errors]
 
 
-def with_errors(
+def merge_errors(
     declaration: Declaration,
     found: Sequence[PullFinding],
     errors: Sequence[ApplyFailure],
@@ -240,5 +247,5 @@ def with_errors(
         elif error.subject in conditions:
             yield PullFinding(conditions[error.subject], error)
         else:
-            yield from of_errors(declaration.node, [error])
+            yield from node_findings(declaration.node, [error])
     yield from kept

@@ -12,43 +12,45 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import is_ssh
 from gitmesh.host.node.installation import SOCKETS, Installation
 from gitmesh.host.node.programs import ContainerError, run
-from gitmesh.host.runtimes.sandbox import TIGHT
+from gitmesh.host.runtimes.sandbox import BASE_SANDBOX
 from gitmesh.host.runtimes.units import description_lines
-from gitmesh.repo.git.run import ALIVE
+from gitmesh.repo.git.run import SSH_KEEPALIVE
 
 _SINCE = f"{SOCKETS}/since"
-_RENEWED = 3600
+_RENEW_SECONDS = 3600
 """The connection's lifetime, after which changes to the account take effect."""
-_RETRIED = 300
+_RETRY_SECONDS = 300
 """The age after which a closed connection is reopened, such as after a reboot of the host."""
-_UNITS = "gitmesh-git-"
+_UNIT_PREFIX = "gitmesh-git-"
 
 
-def keep_connected(root: RootDir, installation: Installation, now: int, *, troubled: bool) -> None:
+def keep_connected(root: RootDir, installation: Installation, now: int, *, git_failed: bool) -> None:
     """Open or renew the shared connection, or close it if `git_failed`. Errors are ignored."""
     with suppress(OSError, ContainerError):
         since = root.stat(_SINCE)
-        lasts = _RENEWED if len(root.entries(SOCKETS)) > 1 else _RETRIED
-        if since is not None and (troubled or not 0 <= now - int(since.st_mtime) < lasts):
-            run("systemctl", "stop", f"{_UNITS}*")
+        max_age = _RENEW_SECONDS if len(root.entries(SOCKETS)) > 1 else _RETRY_SECONDS
+        if since is not None and (git_failed or not 0 <= now - int(since.st_mtime) < max_age):
+            run("systemctl", "stop", f"{_UNIT_PREFIX}*")
             root.remove_tree(SOCKETS)
-        if not troubled and not root.exists(_SINCE):
+        if not git_failed and not root.exists(_SINCE):
             root.make_directory(SOCKETS, 0o700)
             root.write(_SINCE, b"")
-            hosts = {_host(each) for each in (installation.origin, installation.mailbox) if is_ssh(each)}
+            hosts = {
+                _ssh_destination(each) for each in (installation.origin, installation.mailbox) if is_ssh(each)
+            }
             for number, host in enumerate(sorted(hosts)):
-                _connect(f"{_UNITS}{number}", host, installation)
+                _start_ssh_master(f"{_UNIT_PREFIX}{number}", host, installation)
 
 
-def _host(url: str) -> str:
+def _ssh_destination(url: str) -> str:
     """Return the ssh destination for a git URL."""
     return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 
-def _connect(unit: str, host: str, installation: Installation) -> None:
+def _start_ssh_master(unit: str, host: str, installation: Installation) -> None:
     properties = (
         *description_lines("the connection to git that pulls share"),
-        *TIGHT,
+        *BASE_SANDBOX,
         ("ReadWritePaths", f"/{SOCKETS}"),
         ("MemoryDenyWriteExecute", "yes"),
         ("ProtectClock", "yes"),
@@ -58,5 +60,5 @@ def _connect(unit: str, host: str, installation: Installation) -> None:
     run(
         *("systemd-run", "--quiet", "--collect", f"--unit={unit}"),
         *(f"--property={key}={value}" for key, value in properties),
-        *("ssh", "-o", "BatchMode=yes", *ALIVE, *installation.access().ssh, "-M", "-N", "--", host),
+        *("ssh", "-o", "BatchMode=yes", *SSH_KEEPALIVE, *installation.access().ssh, "-M", "-N", "--", host),
     )

@@ -21,7 +21,7 @@ from gitmesh.trust.documents import FRESH_REF, node_ref, shard_of, shard_ref
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError
 
-_TOGETHER = 500
+_BATCH_SIZE = 500
 """The number of refs per fetch, which the command line length limits."""
 
 
@@ -46,55 +46,57 @@ def fetch_documents(
     """
     node, access = installation.node, installation.access()
     count = shard_count(accepted.get("approval.json")) or 1
-    mine = [FRESH_REF, shard_ref(shard_of(node, count)), node_ref(node)]
+    controller_refs = [FRESH_REF, shard_ref(shard_of(node, count)), node_ref(node)]
     sealed = f"refs/gitmesh/sealed/{node}"
     found = FetchedDocuments()
     together = installation.origin == installation.mailbox
-    refs = _fetch_both(cache, installation, [*mine, sealed]) if together else None
+    refs = _try_combined_fetch(cache, installation, [*controller_refs, sealed]) if together else None
     if refs is None:
-        refs = fetch(cache, installation.origin, mine, access=access, newest=True)
+        refs = fetch(cache, installation.origin, controller_refs, access=access, newest=True)
         if together:
             # The cause may have been a brief network failure, not the vault's ref.
-            refs |= _fetch_each(cache, installation, {sealed: "vault"}, found)
-    for ref in mine:
+            refs |= _fetch_mailbox_refs(cache, installation, {sealed: "vault"}, found)
+    for ref in controller_refs:
         if ref in refs:
             found.files |= read_files(cache, refs[ref])
     actual = shard_count(found.files.get("approval.json"))
     if actual not in (0, count):
         moved = shard_ref(shard_of(node, actual))
-        mine.append(moved)
+        controller_refs.append(moved)
         refs |= fetch(cache, installation.origin, [moved], access=access, newest=True)
         if moved in refs:
             found.files |= read_files(cache, refs[moved])
     # If the shard count changed, the shard requested first is not needed.
-    needed = (mine[0], shard_ref(shard_of(node, actual or count)), node_ref(node))
+    needed = (controller_refs[0], shard_ref(shard_of(node, actual or count)), node_ref(node))
     found.absent = tuple(ref for ref in needed if ref not in refs)
-    sources = _sources(found.files.get("slice.json"))
+    sources = _answering_nodes(found.files.get("slice.json"))
     written = {f"refs/gitmesh/answers/{each}/{node}": each for each in sources}
     if not together:
         written[sealed] = "vault"
     names = sorted(written)
-    for start in range(0, len(names), _TOGETHER):
-        some = {ref: written[ref] for ref in names[start : start + _TOGETHER]}
-        refs |= _fetch_each(cache, installation, some, found)
+    for start in range(0, len(names), _BATCH_SIZE):
+        batch = {ref: written[ref] for ref in names[start : start + _BATCH_SIZE]}
+        refs |= _fetch_mailbox_refs(cache, installation, batch, found)
     if sealed in refs:
-        found.files |= only_vault(_read(cache, refs[sealed], "vault", found))
-    for ref, whose in written.items():
+        found.files |= only_vault(_read_commit(cache, refs[sealed], "vault", found))
+    for ref, source in written.items():
         if ref != sealed and ref in refs:
-            _take_answers(cache, refs[ref], whose, found)
-    asked = {installation.origin: set(mine)}
-    asked.setdefault(installation.mailbox, set()).update(written, [sealed])
-    found.remotes = tuple(_remote(url, access, names, refs) for url, names in asked.items())
+            _add_answers(cache, refs[ref], source, found)
+    requested = {installation.origin: set(controller_refs)}
+    requested.setdefault(installation.mailbox, set()).update(written, [sealed])
+    found.remotes = tuple(_snapshot_remote(url, access, names, refs) for url, names in requested.items())
     return found
 
 
-def _remote(url: str, access: Access, asked: Iterable[str], refs: Mapping[str, str]) -> Remote:
+def _snapshot_remote(url: str, access: Access, requested: Iterable[str], refs: Mapping[str, str]) -> Remote:
     https = None if access.credentials is None else str(access.credentials)
-    names = tuple(sorted(asked))
+    names = tuple(sorted(requested))
     return Remote(url, access.ssh, https, names, {name: refs[name] for name in names if name in refs})
 
 
-def _fetch_both(cache: Path, installation: Installation, refs: Sequence[str]) -> dict[str, str] | None:
+def _try_combined_fetch(
+    cache: Path, installation: Installation, refs: Sequence[str]
+) -> dict[str, str] | None:
     """Fetch the controller's and vault's refs together; return None if they need separate fetches."""
     try:
         return fetch(cache, installation.origin, refs, access=installation.access(), newest=True)
@@ -104,23 +106,23 @@ def _fetch_both(cache: Path, installation: Installation, refs: Sequence[str]) ->
         return None
 
 
-def _read(cache: Path, commit: str, whose: str, found: FetchedDocuments) -> dict[str, bytes]:
+def _read_commit(cache: Path, commit: str, source: str, found: FetchedDocuments) -> dict[str, bytes]:
     """Return a commit's files. If it is malformed, record the error in `found` and return no files."""
     try:
         return read_files(cache, commit)
-    except MalformedCommitError as wrong:
-        found.refused.append((whose, wrong.message))
+    except MalformedCommitError as error:
+        found.refused.append((source, error.message))
         return {}
 
 
-def _take_answers(cache: Path, commit: str, whose: str, found: FetchedDocuments) -> None:
+def _add_answers(cache: Path, commit: str, source: str, found: FetchedDocuments) -> None:
     """Add the unverified answers of the node `source` to `found`."""
-    blob = _read(cache, commit, whose, found).get("answers.json")
+    blob = _read_commit(cache, commit, source, found).get("answers.json")
     if blob is not None:
-        found.files[answers_file(whose)] = blob
+        found.files[answers_file(source)] = blob
 
 
-def _fetch_each(
+def _fetch_mailbox_refs(
     cache: Path, installation: Installation, refs: Mapping[str, str], found: FetchedDocuments
 ) -> dict[str, str]:
     """Fetch mailbox `refs` (ref to source), and return their commits by ref.
@@ -133,28 +135,28 @@ def _fetch_each(
         return fetch(cache, installation.mailbox, sorted(refs), access=access)
     except DamagedRepoError:
         raise
-    except RepoError as wrong:
-        together = wrong.message
+    except RepoError as error:
+        batch_error = error.message
     if len(refs) == 1:
-        found.refused += [(whose, together) for whose in refs.values()]
+        found.refused += [(source, batch_error) for source in refs.values()]
         return {}
     commits: dict[str, str] = {}
     failed: list[tuple[str, str]] = []
-    for ref, whose in sorted(refs.items()):
+    for ref, source in sorted(refs.items()):
         try:
             commits |= fetch(cache, installation.mailbox, [ref], access=access)
         except DamagedRepoError:
             raise
-        except RepoError as wrong:
-            failed.append((whose, wrong.message))
+        except RepoError as error:
+            failed.append((source, error.message))
         if len(failed) == 2 and not commits:
-            failed = [("mailbox", together)]
+            failed = [("mailbox", batch_error)]
             break
     found.refused += failed
     return commits
 
 
-def _sources(blob: bytes | None) -> Iterable[str]:
+def _answering_nodes(blob: bytes | None) -> Iterable[str]:
     """Return the provider nodes named in an unverified slice, as a hint of which refs to fetch."""
     try:
         named = sorted(json.loads(blob or b"{}")["answers_from"])

@@ -14,13 +14,13 @@ from pathlib import Path, PurePosixPath
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.fsops import PathEscapeError, RootDir
-from gitmesh.host.node.disks import NO_ROOM, full_disks, has_room
+from gitmesh.host.node.disks import DISK_FULL_ERRNOS, full_disks, has_free_space
 
 _RESERVE, _PIECES, _PIECE = "gitmesh-reserve", 16, 512 << 10
 """The reserve's folder, file count and file size. Half is for pushes, half for this node's report."""
 
 
-def repositories(declaration: Declaration) -> Iterator[str]:
+def hosted_repositories(declaration: Declaration) -> Iterator[str]:
     """Yield the paths of the bare repositories that this node hosts."""
     for spec in declaration.assignments.values():
         yield from (
@@ -28,22 +28,22 @@ def repositories(declaration: Declaration) -> Iterator[str]:
         )
 
 
-def keep_room_for_git(root: RootDir, declaration: Declaration) -> list[str]:
+def maintain_git_reserve(root: RootDir, declaration: Declaration) -> list[str]:
     """Refill or release each repository's reserve, and return the repositories with a full disk."""
     full = []
-    for folder in repositories(declaration):
+    for folder in hosted_repositories(declaration):
         with suppress(OSError, PathEscapeError):
-            if not _keeps_room(root, folder):
+            if not _adjust_reserve(root, folder):
                 full.append(folder)
     return full
 
 
-def _keeps_room(root: RootDir, folder: str) -> bool:
+def _adjust_reserve(root: RootDir, folder: str) -> bool:
     """Refill the reserve and return True, or release half of it and return False if space is low."""
     pieces, full = root.entries(f"{folder}/{_RESERVE}"), full_disks(root.path, [folder])
     if len(pieces) >= _PIECES and not full:
         return True
-    if full or not has_room(root.path / folder.lstrip("/"), 4 * _PIECES * _PIECE, 4 * _PIECES):
+    if full or not has_free_space(root.path / folder.lstrip("/"), 4 * _PIECES * _PIECE, 4 * _PIECES):
         for name in pieces[_PIECES // 2 :]:
             root.remove(f"{folder}/{_RESERVE}/{name}")
         return False
@@ -60,24 +60,24 @@ def copy_loose_objects(root: RootDir, repository: str, source: Path, ref: str, c
     """
     for name in root.entries(f"{repository}/{_RESERVE}"):
         try:
-            return _copy(root, repository, source, ref, commit)
-        except OSError as wrong:
-            if wrong.errno not in NO_ROOM:
+            return _write_objects_and_ref(root, repository, source, ref, commit)
+        except OSError as error:
+            if error.errno not in DISK_FULL_ERRNOS:
                 raise
             root.remove(f"{repository}/{_RESERVE}/{name}")
-    return _copy(root, repository, source, ref, commit)
+    return _write_objects_and_ref(root, repository, source, ref, commit)
 
 
-def _copy(root: RootDir, repository: str, source: Path, ref: str, commit: str) -> None:
+def _write_objects_and_ref(root: RootDir, repository: str, source: Path, ref: str, commit: str) -> None:
     """Write the objects and ref without git, which would run the repository's configured commands as root."""
-    like = root.stat(f"{repository}/objects")
-    if like is None:
+    objects_stat = root.stat(f"{repository}/objects")
+    if objects_stat is None:
         raise FileNotFoundError(root.shown(f"{repository}/objects"))
     files = {str(each.relative_to(source)): each.read_bytes() for each in source.glob("objects/??/*")}
-    owner = (like.st_uid, like.st_gid)
+    owner = (objects_stat.st_uid, objects_stat.st_gid)
     for name, content in (*files.items(), (ref, f"{commit}\n".encode())):
         for folder in reversed(PurePosixPath(name).parents):
             if not root.exists(str(repository / folder)):
-                root.make_directory(str(repository / folder), like.st_mode & 0o7777, owner)
+                root.make_directory(str(repository / folder), objects_stat.st_mode & 0o7777, owner)
         if name == ref or not root.exists(f"{repository}/{name}"):
-            root.write(f"{repository}/{name}", content, like.st_mode & 0o666, owner)
+            root.write(f"{repository}/{name}", content, objects_stat.st_mode & 0o666, owner)

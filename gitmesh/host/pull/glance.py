@@ -28,7 +28,7 @@ from gitmesh.host.node.runtime_table import RUNTIMES, detect_runtime, import_ent
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.git.transport import Access, RepoError, fetch
 
-NOTE = "run/gitmesh/glance.json"
+GLANCE_FILE = "run/gitmesh/glance.json"
 """The snapshot file. A reboot clears it and so forces a full pull."""
 
 
@@ -41,7 +41,7 @@ class Remote(Struct, frozen=True):
     asked: tuple[str, ...]
     commits: Mapping[str, str]
 
-    def still(self, cache: Path) -> bool:
+    def is_unchanged(self, cache: Path) -> bool:
         """Fetch the refs and return whether their commits are unchanged. Raises `RepoError`."""
         access = Access(self.ssh, None if self.credentials is None else Path(self.credentials))
         return fetch(cache, self.url, self.asked, access=access, newest=True) == self.commits
@@ -75,28 +75,28 @@ class Glance(Struct, frozen=True):
     peers: tuple[str, ...] | None = None
     """The keys of the WireGuard peers that must be connected, or None without WireGuard."""
 
-    def still(self, root: RootDir, now: int) -> bool:
+    def is_unchanged(self, root: RootDir, now: int) -> bool:
         """Return whether the snapshot still matches. Raises `RepoError`, `ContainerError` and OSError."""
         return (
             self.release == __version__
             and self.since <= now < self.until
             and self.fitting == detect_runtime(root.path)
-            and self.files == WatchedFiles.now(root, self.files.folders, self.files.paths)
-            and (self.snapshot is None or _runs_as_before(self.runtime, self.snapshot))
+            and self.files == WatchedFiles.capture(root, self.files.folders, self.files.paths)
+            and (self.snapshot is None or _containers_unchanged(self.runtime, self.snapshot))
             and not full_disks(root.path, self.disks)
             and ports_unchanged(self.neighbours)
-            and (self.peers is None or _hears(self.peers, now))
-            and all(each.still(root.path / CACHE) for each in self.remotes)
+            and (self.peers is None or _peers_connected(self.peers, now))
+            and all(each.is_unchanged(root.path / CACHE) for each in self.remotes)
         )
 
 
-def _hears(peers: tuple[str, ...], now: int) -> bool:
-    from gitmesh.host.node.wireguard import heard_peers  # lazy: only WireGuard meshes need it
+def _peers_connected(peers: tuple[str, ...], now: int) -> bool:
+    from gitmesh.host.node.wireguard import connected_peers  # lazy: only WireGuard meshes need it
 
-    return heard_peers(now) == peers
+    return connected_peers(now) == peers
 
 
-def _runs_as_before(runtime: str, snapshot: Any) -> bool:
+def _containers_unchanged(runtime: str, snapshot: Any) -> bool:
     # A damaged snapshot may name an unknown runtime.
     kind = RUNTIMES[runtime].snapshot if runtime in RUNTIMES else None
     return kind is not None and codec.decode(import_entry(kind), snapshot).still()
@@ -106,17 +106,17 @@ def glance(path: Path, now: int) -> PullResult | None:
     """Return an idle result if nothing changed on the node at `path`, or None if a full pull is needed."""
     unclear = suppress(OSError, ValueError, codec.DecodeError, BusyError, RepoError, ContainerError)
     with unclear, apply_lock(path / HOME), RootDir(path) as root:
-        noted = codec.decode(Glance, json.loads(root.read(NOTE)))
-        if noted.still(root, now):
-            return PullResult(noted.node, noted.seq, remarks=list(noted.remarks), runs=noted.runs)
+        saved = codec.decode(Glance, json.loads(root.read(GLANCE_FILE)))
+        if saved.is_unchanged(root, now):
+            return PullResult(saved.node, saved.seq, remarks=list(saved.remarks), runs=saved.runs)
     return None
 
 
-def save_glance(root: RootDir, looked: Glance) -> None:
+def save_glance(root: RootDir, snapshot: Glance) -> None:
     """Save the snapshot if it changed. A failed write only causes a full pull next time.
 
     The file never needs deleting: until it expires, it is correct whenever it matches the machine.
     """
-    blob = json.dumps(codec.encode(looked), sort_keys=True).encode()
+    blob = json.dumps(codec.encode(snapshot), sort_keys=True).encode()
     with suppress(OSError):
-        root.update(NOTE, blob, 0o600)
+        root.update(GLANCE_FILE, blob, 0o600)

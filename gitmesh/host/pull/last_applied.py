@@ -24,18 +24,20 @@ def last_applied(node: LocalNode, secrets_of: str = "") -> dict[str, FilledAssig
 
     Secrets are the newest, or those of the bundle `secrets_of` if it still verifies.
     """
-    found = _filled(node, node.state.accepted_name(), last_accepted(node).accepted, secrets_of)
+    found = _fill_applied(node, node.state.accepted_name(), last_accepted(node).accepted, secrets_of)
     for id_, each in node.state.applied().assignments.items():
         name = node_of(id_)
         if name != node.name:
             # The assignment still runs under the node's old name, and later bundles lack its secret ids.
-            then = replace(node, installed=replace(node.installed, node=name))
+            previous = replace(node, installed=replace(node.installed, node=name))
             with suppress(DamagedStateError, KeyError):
-                found[id_] = _filled(then, each.bundle, node.state.accepted(each.bundle or None) or {})[id_]
+                found[id_] = _fill_applied(
+                    previous, each.bundle, node.state.accepted(each.bundle or None) or {}
+                )[id_]
     return found
 
 
-def _filled(
+def _fill_applied(
     node: LocalNode, name: str, accepted: Mapping[str, bytes], secrets_of: str = ""
 ) -> dict[str, FilledAssignment]:
     """Fill the applied assignments with values from `accepted`, the documents of the bundle `name`."""
@@ -46,10 +48,10 @@ def _filled(
         return {}
     values = bundle.values
     with suppress(DamagedStateError):
-        if secrets_of and (then := opened(node.state.accepted(secrets_of) or {})):
-            values = replace(values, secrets=then.values.secrets)
-    going_by, _ = hold_changed_answers(bundle.declaration.answers, values.answers, node.state.answers())
-    bundle = replace(bundle, values=replace(values, answers=going_by.answers(values.answers)))
+        if secrets_of and (previous := opened(node.state.accepted(secrets_of) or {})):
+            values = replace(values, secrets=previous.values.secrets)
+    answers, _ = hold_changed_answers(bundle.declaration.answers, values.answers, node.state.answers())
+    bundle = replace(bundle, values=replace(values, answers=answers.answers(values.answers)))
     newest, earlier = fill_allowed(node, bundle), earlier_bundles(node, bundle)
     found = [
         newest.assignments.get(id_) if each.bundle in ("", name) else earlier.assignment(each.bundle, id_)

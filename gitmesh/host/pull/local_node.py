@@ -21,14 +21,14 @@ class LocalNode(Struct, frozen=True, kw_only=True):
     root: RootDir
     now: int
     state: StateStore
-    own: OwnKeyPairs
+    keys: OwnKeyPairs
     policy: Policy
 
     @classmethod
     def read(cls, installed: Installation, root: RootDir, now: int) -> LocalNode:
         """Load the node's keys and policy. Raises `InvalidKeyError` and `DamagedStateError`."""
         own, policy = OwnKeyPairs.read(installed.root), read_policy(installed.root)
-        return cls(installed=installed, root=root, now=now, state=StateStore(root), own=own, policy=policy)
+        return cls(installed=installed, root=root, now=now, state=StateStore(root), keys=own, policy=policy)
 
     @property
     def name(self) -> str:
@@ -40,6 +40,6 @@ class LocalNode(Struct, frozen=True, kw_only=True):
         """The bare repository that the node fetches into."""
         return self.installed.root / CACHE
 
-    def runs(self) -> tuple[str, ...]:
+    def applied_ids(self) -> tuple[str, ...]:
         """Return the ids of applied assignments, including removed ones that could not be stopped."""
         return tuple(sorted(self.state.applied().assignments))

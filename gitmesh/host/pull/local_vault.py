@@ -16,7 +16,7 @@ from gitmesh.trust.documents import ApplyFailure
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import InvalidKeyError
 from gitmesh.trust.root import TrustedRoot, is_vault
-from gitmesh.vault.backup import BEHIND, misplaced_store_warnings
+from gitmesh.vault.backup import NEWER_BACKUP_MESSAGE, misplaced_store_warnings
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 
 if TYPE_CHECKING:
@@ -34,33 +34,33 @@ def run_vault_if_held(
         notes.remarks += misplaced_store_warnings(node.installed.root, trusted.root.roles.vault.node)
         return fetched
     try:
-        vault_result = _run(node, fetched, trusted)
-    except (VerificationError, RepoError, InvalidKeyError, SopsReadError, SopsEncryptError) as wrong:
-        return replace(fetched, refused=[*fetched.refused, ("vault", f"the vault did not run: {wrong}")])
+        vault_result = _run_vault(node, fetched, trusted)
+    except (VerificationError, RepoError, InvalidKeyError, SopsReadError, SopsEncryptError) as error:
+        return replace(fetched, refused=[*fetched.refused, ("vault", f"the vault did not run: {error}")])
     notes.new += vault_result.did
-    notes.remarks += [each for each in vault_result.remarks if each != BEHIND]
-    if BEHIND in vault_result.remarks:
-        notes.failed.append(ApplyFailure("vault", BEHIND))
+    notes.remarks += [each for each in vault_result.remarks if each != NEWER_BACKUP_MESSAGE]
+    if NEWER_BACKUP_MESSAGE in vault_result.remarks:
+        notes.failed.append(ApplyFailure("vault", NEWER_BACKUP_MESSAGE))
     return replace(fetched, files=without_vault(fetched.files) | vault_result.sealed.get(node.name, {}))
 
 
-def _run(node: LocalNode, fetched: FetchedDocuments, trusted: TrustedRoot) -> VaultResult:
+def _run_vault(node: LocalNode, fetched: FetchedDocuments, trusted: TrustedRoot) -> VaultResult:
     """Run the vault, rebuilding the git cache and retrying once if the cache is damaged."""
     from gitmesh.vault.run import Vault  # lazy: only one node in a mesh needs it
 
     installation = node.installed
-    vault = Vault.of(installation.root, trusted.root, tuple(each.public_text for each in node.own.signs))
+    vault = Vault.load(installation.root, trusted.root, tuple(each.public_text for each in node.keys.signs))
 
     def run() -> VaultResult:
         return vault.run(
             node.cache,
             installation.origin,
             installation.mailbox,
-            fetched.files,
-            trusted,
-            load_counters(node.root),
-            node.now,
-            installation.access(),
+            files=fetched.files,
+            trusted=trusted,
+            counters=load_counters(node.root),
+            now=node.now,
+            access=installation.access(),
         )
 
     try:

@@ -21,7 +21,7 @@ FOLDER = "var/lib/prometheus/node-exporter"
 NAME = "gitmesh.prom"
 _SUCCESS = "gitmesh_last_success_timestamp_seconds"
 _REPAIRED = "gitmesh_drift_repaired_total"
-_LIMIT = 1 << 20
+_MAX_FILE_BYTES = 1 << 20
 
 
 def metrics_file(root: Path, settings: Settings) -> Path | None:
@@ -38,29 +38,31 @@ def write_metrics(path: Path, result: PullResult | None, code: int, now: int) ->
 
     Cumulative values are carried over from the existing file. Raises OSError.
     """
-    before = _read(path)
-    success = now if code == 0 else _last(before, _SUCCESS)
-    repaired = _last(before, _REPAIRED) + (_drifted(result) if result else 0)
+    before = _read_previous_metrics(path)
+    success = now if code == 0 else _metric_value_or_zero(before, _SUCCESS)
+    repaired = _metric_value_or_zero(before, _REPAIRED) + (_count_drift(result) if result else 0)
     lines = [
-        *_metric("gitmesh_last_pull_timestamp_seconds", "Time of this node's last pull.", now),
-        *_metric("gitmesh_last_pull_exit_code", "Exit code: 0 success, 1 failure, 75 stale.", code),
-        *(_metric(_SUCCESS, "Time of the last pull without failures.", success) if success else ()),
-        *_metric(_REPAIRED, "Number of manual changes that pulls repaired.", repaired, "counter"),
-        *(() if result is None else _of(result)),
+        *_metric_lines("gitmesh_last_pull_timestamp_seconds", "Time of this node's last pull.", now),
+        *_metric_lines("gitmesh_last_pull_exit_code", "Exit code: 0 success, 1 failure, 75 stale.", code),
+        *(_metric_lines(_SUCCESS, "Time of the last pull without failures.", success) if success else ()),
+        *_metric_lines(_REPAIRED, "Number of manual changes that pulls repaired.", repaired, "counter"),
+        *(() if result is None else _result_metrics(result)),
     ]
     fsops.write(path, "".join(f"{line}\n" for line in lines).encode(), 0o644)
 
 
-def _of(result: PullResult) -> Iterator[str]:
+def _result_metrics(result: PullResult) -> Iterator[str]:
     labels = f'{{node="{result.node}",version="{__version__}"}}'
-    yield from _metric("gitmesh_info", "Node name and gitmesh version.", 1, labels=labels)
-    yield from _metric("gitmesh_deploy_seq", "Number of the deploy that this node runs.", result.seq)
-    yield from _metric(
+    yield from _metric_lines("gitmesh_info", "Node name and gitmesh version.", 1, labels=labels)
+    yield from _metric_lines("gitmesh_deploy_seq", "Number of the deploy that this node runs.", result.seq)
+    yield from _metric_lines(
         "gitmesh_stale", "Whether fetching or verifying a deploy failed.", int(bool(result.stale))
     )
-    yield from _metric("gitmesh_paused", "Whether this node is paused.", int(bool(result.paused)))
-    yield from _metric("gitmesh_waiting", "Number of requirements that are waiting.", len(result.waiting))
-    yield from _metric("gitmesh_failed", "Number of failures in the last pull.", len(result.failed))
+    yield from _metric_lines("gitmesh_paused", "Whether this node is paused.", int(bool(result.paused)))
+    yield from _metric_lines(
+        "gitmesh_waiting", "Number of requirements that are waiting.", len(result.waiting)
+    )
+    yield from _metric_lines("gitmesh_failed", "Number of failures in the last pull.", len(result.failed))
     yield "# HELP gitmesh_condition_since_timestamp_seconds Start time of each current condition."
     yield "# TYPE gitmesh_condition_since_timestamp_seconds gauge"
     # Merge series with equal labels, because node_exporter drops a file that has duplicates.
@@ -76,22 +78,24 @@ def _of(result: PullResult) -> Iterator[str]:
         yield f'gitmesh_assignment{{assignment="{each}",state="{state}"}} 1'
 
 
-def _metric(name: str, about: str, value: int, kind: str = "gauge", labels: str = "") -> tuple[str, str, str]:
+def _metric_lines(
+    name: str, about: str, value: int, kind: str = "gauge", labels: str = ""
+) -> tuple[str, str, str]:
     return f"# HELP {name} {about}", f"# TYPE {name} {kind}", f"{name}{labels} {value}"
 
 
-def _drifted(result: PullResult) -> int:
+def _count_drift(result: PullResult) -> int:
     return sum(len(outcome.drifted) for outcome in result.outcomes)
 
 
-def _read(path: Path) -> str:
+def _read_previous_metrics(path: Path) -> str:
     try:
         with path.open("rb") as file:
-            return file.read(_LIMIT).decode("utf-8", "replace")
+            return file.read(_MAX_FILE_BYTES).decode("utf-8", "replace")
     except FileNotFoundError:
         return ""
 
 
-def _last(text: str, name: str) -> int:
+def _metric_value_or_zero(text: str, name: str) -> int:
     found = re.search(rf"^{name} ([0-9]{{1,15}})$", text, re.MULTILINE)
     return int(found[1]) if found else 0

@@ -28,9 +28,9 @@ def watched_files(node: LocalNode) -> WatchedFiles | None:
         applied = node.state.applied().assignments.values()
         directories = {directory.location for each in applied for directory in each.directories.values()}
         marked = (f"{each}/{MARKER}" for each in directories if can_have_marker(node.root, each))
-        network = (f"/{each}" for each in wireguard.own_files(node.root))
+        network = (f"/{each}" for each in wireguard.managed_files(node.root))
         paths = sorted(directories.union(marked, network, *(each.files for each in applied)))
-        return WatchedFiles.now(node.root, (ETC, HOME, SECRETS), paths)
+        return WatchedFiles.capture(node.root, (ETC, HOME, SECRETS), paths)
     except (OSError, DamagedStateError):
         return None
 
@@ -48,7 +48,7 @@ def is_idle(node: LocalNode, newest: OpenedBundle, result: PullResult, before: W
         or bool(served.consumers or served.purged)
         or grants_accounts(newest.declaration)
         or is_vault(newest.verified.trusted.root, node.name)
-        or any(each.worked != bundle for each in node.state.tried().values())
+        or any(each.worked != bundle for each in node.state.run_histories().values())
         or not all(each.pushed for each in load_outbox(node.root).sent_as(node.name))
         # Files changed during this pull need another pull. This check is the slowest, so it comes last.
         or before != watched_files(node)
@@ -75,7 +75,7 @@ def next_glance(
         runs=result.runs or (),
         remarks=tuple(result.remarks),
         since=max(times),
-        until=min(expires, Sender(node, newest).again(min(times))),
+        until=min(expires, Sender(node, newest).resend_at(min(times))),
         files=files,
         remotes=remotes,
         fitting=fits,

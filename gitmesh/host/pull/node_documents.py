@@ -13,7 +13,7 @@ from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Phase
 from gitmesh.host.fill.open_bundle import OpenedBundle
-from gitmesh.host.node.outbox import Outbox, SentDocument, ref_of
+from gitmesh.host.node.outbox import Outbox, SentDocument, mailbox_ref
 from gitmesh.host.node.state import APPLIED, FAILED
 from gitmesh.host.providers.provision import ProvisionResult, confirms_value
 from gitmesh.host.pull.pull_result import PullResult
@@ -28,12 +28,12 @@ from gitmesh.trust.documents import (
     ReportedPause,
     ReportedWait,
 )
-from gitmesh.trust.keys import SigningKey, raw_seal
+from gitmesh.trust.keys import SigningKey, raw_sealing_key
 from gitmesh.trust.seal import seal_confirms, seal_issued
 from gitmesh.trust.verify import VerifiedBundle
 from gitmesh.trust.witness import held_confirm
 
-_OF_DEPLOY = ("deploy_seq", "deploy_sha256")
+_DEPLOY_KEYS = ("deploy_seq", "deploy_sha256")
 _Entry = TypeVar("_Entry")
 
 
@@ -42,7 +42,7 @@ def last_answers(outbox: Outbox, node: str) -> dict[str, Mapping[str, Json]]:
     return {
         f"{assignment}.{requirement}": answers
         for ref, sent in outbox.refs.items()
-        if ref.startswith(f"{ref_of('answers', node)}/")
+        if ref.startswith(f"{mailbox_ref('answers', node)}/")
         for assignment, requirements in (sent.said or {}).items()
         for requirement, answers in requirements.items()
     }
@@ -50,7 +50,7 @@ def last_answers(outbox: Outbox, node: str) -> dict[str, Mapping[str, Json]]:
 
 def last_reported(outbox: Outbox, node: str, key: str, kind: type[_Entry]) -> list[_Entry]:
     """Return the list under `key` in the node's last report, or an empty list if it is unreadable."""
-    content = outbox.of(ref_of("report", node)).said or {}
+    content = outbox.last_sent(mailbox_ref("report", node)).said or {}
     try:
         return [decode(kind, each) for each in content.get(key, ())]
     except DecodeError:
@@ -67,20 +67,20 @@ def outgoing_documents(
     """Return the content to publish, by ref. `newest` is the latest deploy, `bundle` the applied one."""
     node = newest.slice.node
     if bundle is None:
-        return {ref_of("report", node): _report(newest, None, result)}
+        return {mailbox_ref("report", node): _report_content(newest, None, result)}
     confirms = {secret: encode(each) for secret, each in provision_result.confirms.items()}
     # A new vault cannot decrypt earlier confirmations, so a changed recipient resends them (C9).
     to_vault: dict[str, Json] = {"to": newest.trusted.root.roles.vault.seal, "confirms": confirms}
     if bundle.held:
-        to_vault["held"] = _held(newest, bundle, provision_result, outbox)
-    contents: dict[str, Json] = {ref_of("confirms", node): to_vault if confirms or bundle.held else {}}
+        to_vault["held"] = _seal_held_secrets(newest, bundle, provision_result, outbox)
+    contents: dict[str, Json] = {mailbox_ref("confirms", node): to_vault if confirms or bundle.held else {}}
     for to, answers in answers_by_node(node, bundle.declaration, provision_result, outbox).items():
-        contents[f"{ref_of('answers', node)}/{to}"] = answers
-    contents[ref_of("report", node)] = _report(newest, bundle, result)
+        contents[f"{mailbox_ref('answers', node)}/{to}"] = answers
+    contents[mailbox_ref("report", node)] = _report_content(newest, bundle, result)
     return contents
 
 
-def _held(
+def _seal_held_secrets(
     newest: VerifiedBundle, bundle: OpenedBundle, provision_result: ProvisionResult, outbox: Outbox
 ) -> dict[str, Json]:
     """Return the node's secrets, by id, sealed for a vault that is behind (S49).
@@ -88,32 +88,42 @@ def _held(
     They replace confirmations, which the vault would mistake for confirming its own values. Earlier
     ciphertext is reused, or every pull would push.
     """
-    mine, vault = newest.slice, newest.trusted.root.roles.vault.seal
-    last = outbox.of(ref_of("confirms", mine.node)).said or {}
+    own_slice, vault = newest.slice, newest.trusted.root.roles.vault.seal
+    last = outbox.last_sent(mailbox_ref("confirms", own_slice.node)).said or {}
     before = last.get("held", {}) if last.get("to") == vault else {}
     found: dict[str, Json] = {}
-    for secret, has in bundle.held.items():
-        if not has.values:
-            found[secret] = {"confirm": encode(held_confirm("a", has.version, None))}
+    for secret, held in bundle.held.items():
+        if not held.values:
+            found[secret] = {"confirm": encode(held_confirm("a", held.version, None))}
             continue
-        value, did = has.values[0], provision_result.confirms.get(secret)
-        if value.phase is Phase.CHANGE and did is not None and did.applied:
-            value = next((each for each in has.values if confirms_value(did, each)), value)
-        of = [mine.epoch, has.version, value.version]
+        value, confirm = held.values[0], provision_result.confirms.get(secret)
+        if value.phase is Phase.CHANGE and confirm is not None and confirm.applied:
+            value = next((each for each in held.values if confirms_value(confirm, each)), value)
+        of = [own_slice.epoch, held.version, value.version]
         if before.get(secret, {}).get("of") == of:
             found[secret] = before[secret]
             continue
-        sealed = seal_issued(value.value, newest.mesh, mine.node, mine.epoch, secret, raw_seal(vault))
-        found[secret] = {"of": of, "confirm": encode(held_confirm(value.slot, has.version, sealed, has.made))}
+        sealed = seal_issued(
+            value.value,
+            newest.mesh,
+            own_slice.node,
+            epoch=own_slice.epoch,
+            secret=secret,
+            vault=raw_sealing_key(vault),
+        )
+        found[secret] = {
+            "of": of,
+            "confirm": encode(held_confirm(value.slot, held.version, sealed, held.made)),
+        }
     return found
 
 
 def is_report_unchanged(before: Json, report: Json) -> bool:
     """Return whether two reports differ at most in the deploy's number and digest."""
-    return bool({**before, **{key: report[key] for key in _OF_DEPLOY}} == report)
+    return bool({**before, **{key: report[key] for key in _DEPLOY_KEYS}} == report)
 
 
-def _report(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullResult) -> Json:
+def _report_content(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullResult) -> Json:
     failed = any(each.result == FAILED for each in result.outcomes) or any(
         each.reason is Reason.ROLLED_BACK for each in result.conditions
     )
@@ -156,7 +166,7 @@ def answers_by_node(
         for provision in spec.provides.values():
             for consumer in provision.consumers:
                 assignment, _, requirement = consumer.to.rpartition(".")
-                content = outbox.of(f"{ref_of('answers', node)}/{consumer.node}").said or {}
+                content = outbox.last_sent(f"{mailbox_ref('answers', node)}/{consumer.node}").said or {}
                 last = content.get(assignment, {}).get(requirement)
                 answered = provision_result.answers.get(consumer.to, last)
                 if answered is not None:
@@ -164,17 +174,23 @@ def answers_by_node(
     return found
 
 
-def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: SigningKey) -> dict[str, bytes]:
+def sign_outgoing(
+    ref: str, sent: SentDocument, verified: VerifiedBundle, sign: SigningKey
+) -> dict[str, bytes]:
     """Sign `sent` as the kind of document that `ref` holds, and return the file by name."""
     node, mesh, epoch, content = verified.slice.node, verified.mesh, verified.slice.epoch, sent.said
-    if ref == ref_of("confirms", node):
-        vault = raw_seal(verified.trusted.root.roles.vault.seal)
+    if ref == mailbox_ref("confirms", node):
+        vault = raw_sealing_key(verified.trusted.root.roles.vault.seal)
         confirms = {secret: decode(Confirm, each) for secret, each in content.get("confirms", {}).items()}
         confirms |= {
             secret: decode(Confirm, each["confirm"]) for secret, each in content.get("held", {}).items()
         }
-        return {"confirms.json": seal_confirms(confirms, mesh, sent.when, node, epoch, sent.seq, sign, vault)}
-    if ref == ref_of("report", node):
+        return {
+            "confirms.json": seal_confirms(
+                confirms, mesh, sent.when, node=node, epoch=epoch, seq=sent.seq, key=sign, vault=vault
+            )
+        }
+    if ref == mailbox_ref("report", node):
         applied = None if content["applied"] is None else decode(ApplyReport, content["applied"])
         runs = None if content.get("runs") is None else tuple(content["runs"])
         report = Report(
@@ -198,7 +214,7 @@ def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: Signi
             proven=tuple(content.get("proven") or ()) or None,
             paused=decode(ReportedPause, content["paused"]) if content.get("paused") else None,
             stale=content.get("stale") or None,
-            conditions=_conditions(content),
+            conditions=_conditions_if_supported(content),
             keys=content.get("keys") or None,
         )
         return {"report.json": sign_document(report, [sign])}
@@ -216,7 +232,7 @@ def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: Signi
     return {"answers.json": sign_document(answers, [sign])}
 
 
-def _conditions(content: Json) -> tuple[Condition, ...] | None:
+def _conditions_if_supported(content: Json) -> tuple[Condition, ...] | None:
     """Return the report's conditions, or None if the mesh may run a release that rejects that key."""
     if release_to_record(content.get("release")) is None:
         return None

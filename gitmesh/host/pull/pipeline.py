@@ -11,7 +11,7 @@ from contextlib import suppress
 from gitmesh import fsops
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.rollback import forget_failures
-from gitmesh.host.node.disks import NO_ROOM
+from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.home import HOME, apply_lock
 from gitmesh.host.node.installation import Installation
 from gitmesh.host.node.isolation import confine_network
@@ -29,8 +29,8 @@ from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
 from gitmesh.host.pull.steps.verify import verify
-from gitmesh.host.pull.upgrade import end_upgrade
-from gitmesh.host.runtimes.foreign_containers import running_here
+from gitmesh.host.pull.upgrade import clean_up_upgrade
+from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.host.runtimes.takeover import allow_takeover
 
 
@@ -38,7 +38,8 @@ def pull(
     installed: Installation,
     now: int,
     retry: bool = False,
-    ending: Collection[str] = (),
+    *,
+    take_over: Collection[str] = (),
     clock: Callable[[], int] | None = None,
     timed: bool = False,
 ) -> PullResult:
@@ -55,21 +56,21 @@ def pull(
     fsops.make_directory(home, 0o755)
     with apply_lock(home), confine_network(installed.root), RootDir(installed.root) as root:
         with suppress(ContainerError):  # the next pull tries again
-            end_upgrade(root)  # clean up an interrupted upgrade
+            clean_up_upgrade(root)  # clean up an interrupted upgrade
         if retry:
             forget_failures(StateStore(root), now)
-        if ending:
-            allow_takeover(root, running_here(), ending)
+        if take_over:
+            allow_takeover(root, list_local_containers(), take_over)
         node = LocalNode.read(installed, root, now)
         try:
-            return _steps(node, clock, timed=timed)
-        except OSError as wrong:
-            if wrong.errno in NO_ROOM:
+            return _run_steps(node, clock, timed=timed)
+        except OSError as error:
+            if error.errno in DISK_FULL_ERRNOS:
                 report_full_disk(node)
             raise
 
 
-def _steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool) -> PullResult:
+def _run_steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool) -> PullResult:
     files = watched_files(node)  # taken first: a pull during which these files change is not idle
 
     fetched = fetch(node, timed=timed)
@@ -86,8 +87,8 @@ def _steps(node: LocalNode, clock: Callable[[], int] | None, *, timed: bool) -> 
     # The rest makes the next pull cheap.
     newest = verified.newest
     if has_systemd(node.installed.root):
-        troubled = newest is None or any(each.subject == "mailbox" for each in result.failed)
-        keep_connected(node.root, node.installed, node.now, troubled=troubled)
+        git_failed = newest is None or any(each.subject == "mailbox" for each in result.failed)
+        keep_connected(node.root, node.installed, node.now, git_failed=git_failed)
     if newest and work and files and fetched.documents and is_idle(node, newest, result, files):
         remotes, runtime = fetched.documents.remotes, work.applied.runtime
         with suppress(ContainerError):

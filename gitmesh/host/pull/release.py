@@ -28,13 +28,13 @@ from gitmesh.trust.documents import ApplyFailure
 
 RELEASES = "opt/gitmesh"
 """The directory that holds one virtual environment per release."""
-_TRIED = f"{HOME}/release.json"
-_WHOLE = "whole"
+_ATTEMPT_FILE = f"{HOME}/release.json"
+_COMPLETE_FILE = "whole"
 """The file that marks an installation as complete."""
 _VERSION = re.compile(r"[0-9]{1,6}(\.[0-9]{1,6}){1,3}((a|b|rc)[0-9]{1,6})?", re.ASCII)
-AGAIN = 3600
+RETRY_SECONDS = 3600
 """The delay before a failed release is tried again."""
-_PATIENCE = 600
+_TIMEOUT_SECONDS = 600
 """The timeout for each installation command and for the first pull."""
 
 
@@ -54,10 +54,12 @@ def release_problems(root: RootDir, wanted: str | None) -> tuple[list[ApplyFailu
     """Return (failures, remarks) that explain why the `wanted` release is not running."""
     if wanted in (None, __version__):
         return [], []
-    tried = _tried(root)
-    if tried is not None and tried.version == wanted:
+    attempt = _load_attempt(root)
+    if attempt is not None and attempt.version == wanted:
         return [
-            ApplyFailure("gitmesh", f"{wanted} is declared, but {__version__} is still running: {tried.why}")
+            ApplyFailure(
+                "gitmesh", f"{wanted} is declared, but {__version__} is still running: {attempt.why}"
+            )
         ], []
     runs = f"gitmesh {wanted} is declared, but {__version__} is running"
     try:
@@ -78,35 +80,39 @@ def switch_release(root: Path, wanted: str | None, seq: int, now: int) -> Iterat
     if wanted is None or wanted == __version__ or source is None:
         return
     folder = root / RELEASES / wanted
-    if _runs(root, folder):
+    if _timer_uses(root, folder):
         return
     with RootDir(root) as files:
-        tried = _tried(files)
-        if tried is not None and tried.version == wanted and tried.when <= now < tried.when + AGAIN:
+        attempt = _load_attempt(files)
+        if (
+            attempt is not None
+            and attempt.version == wanted
+            and attempt.when <= now < attempt.when + RETRY_SECONDS
+        ):
             return
         # Record the attempt first, so that a release that crashes the machine is not retried every minute.
-        _keep(files, ReleaseAttempt(wanted, now, "the upgrade attempt was interrupted"))
+        _save_attempt(files, ReleaseAttempt(wanted, now, "the upgrade attempt was interrupted"))
         try:
-            if not (folder / _WHOLE).exists():
-                _install(folder, wanted, source)
+            if not (folder / _COMPLETE_FILE).exists():
+                _install_into_venv(folder, wanted, source)
                 yield f"installed gitmesh {wanted} in {folder}"
-            _try(folder, wanted, root, seq)
-            _switch(folder, root)
+            _test_release(folder, wanted, root, seq)
+            _activate_release(folder, root)
         except BrokenReleaseError as why:
-            _keep(files, ReleaseAttempt(wanted, now, str(why)))
+            _save_attempt(files, ReleaseAttempt(wanted, now, str(why)))
             raise
-        files.remove(_TRIED)
-    _remove_others(root, wanted)
+        files.remove(_ATTEMPT_FILE)
+    _remove_old_releases(root, wanted)
     yield f"switched to gitmesh {wanted} from {__version__}"
 
 
-def _runs(root: Path, folder: Path) -> bool:
+def _timer_uses(root: Path, folder: Path) -> bool:
     """Return whether the timer already starts the release in `folder`."""
     unit = root / UNITS / SERVICE
     return unit.exists() and program_in(unit.read_text("utf-8")) == str(folder / "bin/gitmesh")
 
 
-def _install(folder: Path, version: str, source: str) -> None:
+def _install_into_venv(folder: Path, version: str, source: str) -> None:
     if not _VERSION.fullmatch(version):
         raise BrokenReleaseError("the version is not a valid release number")
     if folder.exists():  # left by an interrupted installation
@@ -117,10 +123,10 @@ def _install(folder: Path, version: str, source: str) -> None:
     pip = [str(folder / "bin/python"), "-m", "pip", "--disable-pip-version-check", "--no-input", "install"]
     _run([*pip, "--quiet", "--only-binary=:all:", *where, f"gitmesh=={version}"])
     os.sync()  # pip does not sync, and a partly written release could not switch back
-    fsops.write(folder / _WHOLE, b"", 0o644)
+    fsops.write(folder / _COMPLETE_FILE, b"", 0o644)
 
 
-def _try(folder: Path, version: str, root: Path, seq: int) -> None:
+def _test_release(folder: Path, version: str, root: Path, seq: int) -> None:
     """Check that the release reports the right version and that its pull accepts deploy `seq`."""
     output = _run([str(folder / "bin/gitmesh"), "--version"]).stdout.strip()
     if output != f"gitmesh {version}":
@@ -131,12 +137,12 @@ def _try(folder: Path, version: str, root: Path, seq: int) -> None:
         pulled = json.loads(done.stdout)
         deploy, summary = int(pulled["deploy"]), str(pulled["summary"])
     except (ValueError, KeyError, TypeError):
-        raise BrokenReleaseError(f"its first pull failed: {_last_words(done)}") from None
+        raise BrokenReleaseError(f"its first pull failed: {_last_output_line(done)}") from None
     if deploy < seq:
         raise BrokenReleaseError(f"its first pull did not accept the current deploy: {summary}")
 
 
-def _switch(folder: Path, root: Path) -> None:
+def _activate_release(folder: Path, root: Path) -> None:
     """Have the new release install its units, restoring this release's units on failure."""
     try:
         _run([str(folder / "bin/gitmesh"), "enrol", "--timer", "--root", str(root)])
@@ -147,7 +153,7 @@ def _switch(folder: Path, root: Path) -> None:
 
 
 def _run(
-    command: list[str], way_out: str = "", codes: tuple[int, ...] = (0,)
+    command: list[str], fix: str = "", codes: tuple[int, ...] = (0,)
 ) -> subprocess.CompletedProcess[str]:
     """Run a command. Raise `BrokenReleaseError` with its last line unless it exits with one of `codes`."""
     try:
@@ -157,7 +163,7 @@ def _run(
             capture_output=True,
             encoding="utf-8",
             errors="replace",
-            timeout=_PATIENCE,
+            timeout=_TIMEOUT_SECONDS,
             umask=0o022,
             cwd="/",
             check=False,
@@ -165,28 +171,28 @@ def _run(
     except (OSError, subprocess.TimeoutExpired) as why:
         raise BrokenReleaseError(f"{Path(command[0]).name}: {why}") from None
     if done.returncode not in codes:
-        raise BrokenReleaseError(_last_words(done) + (f"; try: {way_out}" if way_out else ""))
+        raise BrokenReleaseError(_last_output_line(done) + (f"; try: {fix}" if fix else ""))
     return done
 
 
-def _last_words(done: subprocess.CompletedProcess[str]) -> str:
+def _last_output_line(done: subprocess.CompletedProcess[str]) -> str:
     last = (done.stderr.strip() or done.stdout.strip()).rpartition("\n")[2]
     return last[:200] or f"exit code {done.returncode}"
 
 
-def _remove_others(root: Path, wanted: str) -> None:
+def _remove_old_releases(root: Path, wanted: str) -> None:
     """Delete all releases except `wanted` and the running one, which allows a manual rollback."""
     for each in (root / RELEASES).iterdir():
         if each.name != wanted and not Path(sys.prefix).is_relative_to(each.resolve()):
             shutil.rmtree(each)
 
 
-def _tried(root: RootDir) -> ReleaseAttempt | None:
+def _load_attempt(root: RootDir) -> ReleaseAttempt | None:
     try:
-        return codec.decode(ReleaseAttempt, json.loads(root.read(_TRIED)))
+        return codec.decode(ReleaseAttempt, json.loads(root.read(_ATTEMPT_FILE)))
     except (FileNotFoundError, ValueError, codec.DecodeError):
         return None
 
 
-def _keep(root: RootDir, tried: ReleaseAttempt) -> None:
-    root.write(_TRIED, json.dumps(codec.encode(tried)).encode(), 0o600)
+def _save_attempt(root: RootDir, attempt: ReleaseAttempt) -> None:
+    root.write(_ATTEMPT_FILE, json.dumps(codec.encode(attempt)).encode(), 0o600)

@@ -14,12 +14,12 @@ from gitmesh.core.model.codec import DecodeError, decode_document, encode_docume
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import COUNTERS, HOME
 from gitmesh.host.node.installation import NODE_FILE, Installation, read_installation
-from gitmesh.host.node.outbox import Outbox, SentDocument, load_outbox, ref_of, save_outbox
+from gitmesh.host.node.outbox import Outbox, SentDocument, load_outbox, mailbox_ref, save_outbox
 from gitmesh.host.node.own_keys import OwnKeyPairs
 from gitmesh.host.node.state import StateStore
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
 from gitmesh.repo.git.transport import fetch
-from gitmesh.trust.counters import NEVER, Counters
+from gitmesh.trust.counters import NEVER_SEEN, Counters
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import node_ref
 from gitmesh.trust.errors import VerificationError
@@ -39,23 +39,23 @@ def rename_here(root: Path, node: str) -> str:
     fsops.make_directory(root / HOME, 0o755)
     with fsops.exclusive_lock(root / HOME):
         if before != node:
-            _forget_vault(root / COUNTERS)
+            _reset_vault_counter(root / COUNTERS)
             with RootDir(root) as files:
                 StateStore(files).rename_node(before, node)
                 # A node detects lost state from its last report, which still has the old name.
-                refs = {ref_of("report", before): SentDocument(), **load_outbox(files).refs}
+                refs = {mailbox_ref("report", before): SentDocument(), **load_outbox(files).refs}
                 save_outbox(files, Outbox(refs))
             path = root / NODE_FILE
             fsops.write(path, put(path.read_bytes(), ["node"], node), 0o600)
     return before
 
 
-def _forget_vault(path: Path) -> None:
+def _reset_vault_counter(path: Path) -> None:
     try:
         counters = decode_document(Counters, json.loads(path.read_bytes()), "counters", strict=True)
     except (FileNotFoundError, ValueError, DecodeError):
         return  # the next pull reports missing or damaged counters
-    text = json.dumps(encode_document(replace(counters, vault=NEVER), strict=True), sort_keys=True)
+    text = json.dumps(encode_document(replace(counters, vault=NEVER_SEEN), strict=True), sort_keys=True)
     fsops.write(path, text.encode(), 0o600)
 
 
@@ -81,13 +81,13 @@ def current_node_name(cache: Path, installation: Installation) -> str | None:
     The result is an unverified hint for an operator; the next pull verifies it. Refs are fetched into
     `cache`. Raises `RepoError` and `InvalidKeyError`.
     """
-    mine = {each.public_text for each in OwnKeyPairs.read(installation.root).signs}
+    own_keys = {each.public_text for each in OwnKeyPairs.read(installation.root).signs}
     # Try the current name first: it almost always matches, and a large mesh has many refs.
-    for asked in (f"{_NODES}{installation.node}", f"{_NODES}*:refs/called/*"):
-        refs = fetch(cache, installation.origin, [asked], access=installation.access(), newest=True)
+    for refspec in (f"{_NODES}{installation.node}", f"{_NODES}*:refs/called/*"):
+        refs = fetch(cache, installation.origin, [refspec], access=installation.access(), newest=True)
         for commit in refs.values():
             with suppress(MalformedCommitError, VerificationError):
                 slice_ = read_slice(read_files(cache, commit).get("slice.json", b""))
-                if slice_.sign in mine:
+                if slice_.sign in own_keys:
                     return slice_.node
     return None

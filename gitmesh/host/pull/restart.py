@@ -17,7 +17,7 @@ from gitmesh.host.node.pause import pause_assignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.last_applied import last_applied
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.runtimes.create import runtime_of
+from gitmesh.host.runtimes.create import create_runtime
 
 
 def resume(installation: Installation, declaration: Declaration, id_: str, now: int) -> str:
@@ -28,7 +28,7 @@ def resume(installation: Installation, declaration: Declaration, id_: str, now: 
     """
     with RootDir(installation.root) as root, exclusive_lock(installation.root / HOME):
         pause_assignment(root, id_, None, now)
-        runtime = runtime_of(root, declaration, Values(), installation.runtime)
+        runtime = create_runtime(root, declaration, Values(), installation.runtime)
         runtime.resume(id_)
         return runtime.overruled(id_)
 
@@ -37,6 +37,7 @@ def restart(
     installation: Installation,
     declaration: Declaration,
     id_: str,
+    *,
     containers: Collection[str],
     now: int,
     on_wait: Callable[[str], None],
@@ -49,7 +50,7 @@ def restart(
     with RootDir(installation.root) as root:
         with exclusive_lock(installation.root / HOME, on_wait):
             filled = last_applied(LocalNode.read(installation, root, now)).get(id_)
-            runtime = runtime_of(root, declaration, Values(), installation.runtime)
+            runtime = create_runtime(root, declaration, Values(), installation.runtime)
             if filled is None or not runtime.starts_containers:
                 raise ContainerError(f"{id_} has never been started on this node")
             order = [each for each in container_order(filled) if each in containers]
@@ -61,7 +62,7 @@ def restart(
         )
         while True:
             # A runtime caches container state, so each poll needs a new instance.
-            runtime = runtime_of(root, declaration, Values(), installation.runtime)
+            runtime = create_runtime(root, declaration, Values(), installation.runtime)
             found = {name: runtime.health(filled, name) for name in order}
             starting = any(not each.works and each.reason is Reason.STARTING for each in found.values())
             if not starting or time.monotonic() > end:

@@ -23,13 +23,13 @@ from gitmesh.host.node.outbox import (
     commit_files,
     is_due,
     load_outbox,
-    ref_of,
+    mailbox_ref,
     save_outbox,
     send,
 )
-from gitmesh.host.pull.git_disk import copy_loose_objects, repositories
+from gitmesh.host.pull.git_disk import copy_loose_objects, hosted_repositories
 from gitmesh.host.pull.local_node import LocalNode
-from gitmesh.host.pull.node_documents import document, is_report_unchanged
+from gitmesh.host.pull.node_documents import is_report_unchanged, sign_outgoing
 from gitmesh.repo.git.transport import RepoError, init_bare
 
 
@@ -39,24 +39,24 @@ class Sender(Struct, frozen=True):
     node: LocalNode
     newest: OpenedBundle
 
-    def again(self, last: int) -> int:
+    def resend_at(self, last: int) -> int:
         """Return the time at which to resend a document that was sent at `last`."""
-        return next_heartbeat(self.node.name, self._nodes, last)
+        return next_heartbeat(self.node.name, self._node_names, last)
 
     def push(self, contents: Mapping[str, Json]) -> None:
         """Push the documents in `contents` (by ref) that are due. Raises `RepoError` and OSError."""
         outbox = load_outbox(self.node.root)
         due = {
-            ref: SentDocument(self._number(outbox.of(ref)), self.node.now, value)
+            ref: SentDocument(self._next_seq(outbox.last_sent(ref)), self.node.now, value)
             for ref, value in contents.items()
-            if is_due(outbox.of(ref), value, self.node.now, self.again)
+            if is_due(outbox.last_sent(ref), value, self.node.now, self.resend_at)
             and not self._can_wait(ref, value, outbox)
         }
         if not due:
             return
         # Save sequence numbers before using them. A document with an unconfirmed push is resent.
         save_outbox(self.node.root, Outbox({**outbox.refs, **due}))
-        self._send(self.node.cache, due)
+        self._sign_and_push(self.node.cache, due)
         pushed = {ref: replace(each, pushed=True) for ref, each in due.items()}
         save_outbox(self.node.root, Outbox({**outbox.refs, **pushed}))
 
@@ -65,23 +65,23 @@ class Sender(Struct, frozen=True):
 
         Its sequence number is lost at the next boot and may be reused, which is harmless for reports.
         """
-        ref = self._report
-        last = load_outbox(self.node.root).of(ref)
-        if not is_due(last, contents[ref], self.node.now, self.again):
+        ref = self._report_ref
+        last = load_outbox(self.node.root).last_sent(ref)
+        if not is_due(last, contents[ref], self.node.now, self.resend_at):
             return
-        sent = {ref: SentDocument(self._number(last), self.node.now, contents[ref], pushed=True)}
+        sent = {ref: SentDocument(self._next_seq(last), self.node.now, contents[ref], pushed=True)}
         memory = (self.node.installed.root / IN_MEMORY).parent
         with suppress(OSError, RepoError), tempfile.TemporaryDirectory(dir=memory) as folder:
             cache = Path(folder) / "git"
             init_bare(cache)
             try:
-                self._send(cache, sent)
+                self._sign_and_push(cache, sent)
             except RepoError:
-                if not self._lay_in(cache, sent):
+                if not self._write_to_local_mailbox(cache, sent):
                     raise
             save_outbox(self.node.root, Outbox(sent), IN_MEMORY)
 
-    def _number(self, last: SentDocument) -> int:
+    def _next_seq(self, last: SentDocument) -> int:
         """Return a sequence number higher than that of `last`.
 
         It follows the clock, because a node restored from a snapshot has lost its latest numbers. A time
@@ -89,22 +89,24 @@ class Sender(Struct, frozen=True):
         """
         return max(last.seq + 1, self.node.now if self.node.now < self.newest.verified.deploy.expires else 0)
 
-    def _lay_in(self, cache: Path, sent: Mapping[str, SentDocument]) -> bool:
+    def _write_to_local_mailbox(self, cache: Path, sent: Mapping[str, SentDocument]) -> bool:
         """Write the report directly into the mailbox repository; return False if it is not on this node."""
-        installed, ref = self.node.installed, self._report
-        for folder in repositories(self.newest.declaration):
+        installed, ref = self.node.installed, self._report_ref
+        for folder in hosted_repositories(self.newest.declaration):
             if installed.mailbox.endswith(folder):
-                commit = commit_files(cache, ref, self._signed(sent)[ref], installed.node, self.node.now)
+                commit = commit_files(
+                    cache, ref, self._sign_documents(sent)[ref], installed.node, self.node.now
+                )
                 copy_loose_objects(self.node.root, folder, cache, ref, commit)
                 return True
         return False
 
     @property
-    def _report(self) -> str:
-        return ref_of("report", self.node.name)
+    def _report_ref(self) -> str:
+        return mailbox_ref("report", self.node.name)
 
     @property
-    def _nodes(self) -> list[str]:
+    def _node_names(self) -> list[str]:
         return [name.partition(".")[0] for name in self.newest.declaration.hosts]
 
     def _can_wait(self, ref: str, content: Json, outbox: Outbox) -> bool:
@@ -113,24 +115,31 @@ class Sender(Struct, frozen=True):
         Otherwise all nodes would push within a minute of each deploy, including the daily renewal. A rollout
         needs every report, so nothing waits during one.
         """
-        last = outbox.of(ref)
+        last = outbox.last_sent(ref)
         if (
-            ref != self._report
-            or not is_staggered(self._nodes)
+            ref != self._report_ref
+            or not is_staggered(self._node_names)
             or self.newest.verified.deploy.rollout is not None
         ):
             return False
         return (
             last.pushed
             and is_report_unchanged(last.said, content)
-            and last.when <= self.node.now < self.again(last.when)
+            and last.when <= self.node.now < self.resend_at(last.when)
         )
 
-    def _signed(self, due: Mapping[str, SentDocument]) -> dict[str, Mapping[str, bytes]]:
+    def _sign_documents(self, due: Mapping[str, SentDocument]) -> dict[str, Mapping[str, bytes]]:
         verified = self.newest.verified
-        sign = self.node.own.signing(verified.slice.sign)
-        return {ref: document(ref, sent, verified, sign) for ref, sent in due.items()}
+        sign = self.node.keys.signing_key(verified.slice.sign)
+        return {ref: sign_outgoing(ref, sent, verified, sign) for ref, sent in due.items()}
 
-    def _send(self, cache: Path, due: Mapping[str, SentDocument]) -> None:
+    def _sign_and_push(self, cache: Path, due: Mapping[str, SentDocument]) -> None:
         node = self.node
-        send(cache, node.installed.mailbox, self._signed(due), node.name, node.now, node.installed.access())
+        send(
+            cache,
+            node.installed.mailbox,
+            self._sign_documents(due),
+            node=node.name,
+            now=node.now,
+            access=node.installed.access(),
+        )

@@ -18,10 +18,10 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.node.disks import full_disks
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.port_probe import Address, PortProbe, Reply, probe_ports
-from gitmesh.host.node.wireguard import heard_peers, silent_tunnels
-from gitmesh.host.pull.git_disk import keep_room_for_git
+from gitmesh.host.node.wireguard import connected_peers, tunnel_conditions
+from gitmesh.host.pull.git_disk import maintain_git_reserve
 
-_SSH = 22
+_SSH_PORT = 22
 """Probed to distinguish a blocked port from a dead machine. Firewalls usually leave it open, and a live
 machine without a firewall at least refuses the connection."""
 _IMAGES = "var/lib/containers"
@@ -45,24 +45,24 @@ def check_surroundings(
     used = {
         (id_, other): at
         for id_ in sorted(specs.keys() & set(running))
-        for other, at in _used(declaration, specs[id_])
+        for other, at in _dependency_addresses(declaration, specs[id_])
         if not other.endswith(f"@{declaration.node}")
     }
     replies = probe_ports(used.values())
     disks = (HOME, _IMAGES, *(each.location for spec in specs.values() for each in spec.directories.values()))
-    folders = (*full_disks(root.path, disks), *keep_room_for_git(root, declaration))
-    full = [disk_full(declaration.node, each) for each in _one_a_disk(root, folders)]
-    knocks = tuple(PortProbe(*at, reply) for at, reply in replies.items())
-    found = (*full, *_unreached(used, replies))
+    folders = (*full_disks(root.path, disks), *maintain_git_reserve(root, declaration))
+    full = [disk_full(declaration.node, each) for each in _one_folder_per_disk(root, folders)]
+    probes = tuple(PortProbe(*at, reply) for at, reply in replies.items())
+    found = (*full, *_unreachable_conditions(used, replies))
     if (network := declaration.wireguard) is None:
-        return Surroundings(knocks, disks, found)
-    heard = heard_peers(now)  # a missing interface is already reported
-    silent = () if heard is None else silent_tunnels(declaration.node, network, heard)
+        return Surroundings(probes, disks, found)
+    connected = connected_peers(now)  # a missing interface is already reported
+    silent = () if connected is None else tunnel_conditions(declaration.node, network, connected)
     peers = tuple(sorted(each.key for each in network.peers.values()))
-    return Surroundings(knocks, disks, (*found, *silent), peers)
+    return Surroundings(probes, disks, (*found, *silent), peers)
 
 
-def _one_a_disk(root: RootDir, folders: Iterable[str]) -> Iterable[str]:
+def _one_folder_per_disk(root: RootDir, folders: Iterable[str]) -> Iterable[str]:
     disks = {(root.path / each.lstrip("/")).stat().st_dev: each for each in reversed(list(folders))}
     return sorted(disks.values())
 
@@ -72,39 +72,41 @@ def disk_full(node: str, folder: str = f"/{HOME}") -> Condition:
     return Condition(node, Reason.DISK_FULL, f"has a full disk at {folder}")
 
 
-def _used(declaration: Declaration, spec: AssignmentSpec) -> Iterator[tuple[str, Address]]:
+def _dependency_addresses(declaration: Declaration, spec: AssignmentSpec) -> Iterator[tuple[str, Address]]:
     """Yield (assignment, address) for each provider that `spec` signs in to and each site it proxies.
 
     Only mesh nodes are included, whichever host a module specifies.
     """
     for check in spec.checks.values():
-        host, port = check.fields.get("host"), _port(check.fields.get("port"))
+        host, port = check.fields.get("host"), _parse_port(check.fields.get("port"))
         provider = declaration.secrets[check.secret].by
         if provider and port and isinstance(host, str) and host in declaration.hosts:
             yield provider, (declaration.hosts[host], port)
     for provision in spec.provides.values():
         for consumer in provision.consumers if provision.adapter == "edge" else ():
-            if port := _port(str(consumer.asks.get("upstream")).rpartition(":")[2]):
+            if port := _parse_port(str(consumer.asks.get("upstream")).rpartition(":")[2]):
                 yield assignment_of(consumer.to), (consumer.address, port)
 
 
-def _port(text: object) -> int:
+def _parse_port(text: object) -> int:
     """Parse a port number, returning 0 if `text` is not a valid port."""
     number = int(text) if isinstance(text, str) and text.isascii() and text.isdigit() else 0
     return number if number < 1 << 16 else 0
 
 
-def _unreached(
+def _unreachable_conditions(
     used: Mapping[tuple[str, str], Address], replies: Mapping[Address, Reply]
 ) -> Iterator[Condition]:
-    alive = _alive(replies)
-    alive |= _alive(probe_ports((address, _SSH) for address, _ in replies if address not in alive))
+    alive = _responding_hosts(replies)
+    alive |= _responding_hosts(
+        probe_ports((address, _SSH_PORT) for address, _ in replies if address not in alive)
+    )
     for (id_, other), (address, port) in used.items():
-        if not replies[address, port].taken:
+        if not replies[address, port].is_listening:
             how = "connection refused" if replies[address, port] is Reply.REFUSED else "no response"
             reason = Reason.PORT_UNREACHABLE if address in alive else Reason.NODE_UNREACHABLE
             yield Condition(id_, reason, format_unreachable(other, f"{how} at {address}:{port}"), on=other)
 
 
-def _alive(replies: Mapping[Address, Reply]) -> set[str]:
+def _responding_hosts(replies: Mapping[Address, Reply]) -> set[str]:
     return {address for (address, _), reply in replies.items() if reply is not Reply.NONE}

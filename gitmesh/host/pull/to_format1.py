@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from gitmesh.core.model.condition import UNDER_WAY, Condition, Reason, Severity
+from gitmesh.core.model.condition import IN_PROGRESS_REASONS, Condition, Reason, Severity
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import parse_pause
 from gitmesh.core.model.ids import assignment_of
@@ -16,13 +16,13 @@ from gitmesh.host.apply.rollback import ApplySummary
 from gitmesh.host.pull.conditions import PullFinding
 from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait, Rollout, RunState
 
-_UNREACHED = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
-_UNDER_WAY = {Reason.AWAITS_IMAGE: ("its registry", "its image"), Reason.AWAITS_JOB: ("a job", "its start")}
+_UNREACHABLE = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
+_WAIT_TEXTS = {Reason.AWAITS_IMAGE: ("its registry", "its image"), Reason.AWAITS_JOB: ("a job", "its start")}
 """The `on` and `requirement` texts of the wait for each reason."""
-_NO_FAILURE = (*_UNREACHED, *UNDER_WAY, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
-_OF_ERRORS = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
+_NO_FAILURE = (*_UNREACHABLE, *IN_PROGRESS_REASONS, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
+_LISTED_ELSEWHERE = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
 """Reasons whose errors are listed under a different subject than their condition."""
-_DRIFT_SHOWN = 86400
+_DRIFT_REPORT_SECONDS = 86400
 """How long drift is reported. It is repaired immediately, but operators look later."""
 
 
@@ -39,15 +39,15 @@ def waiting(
         yield ReportedWait(*key, since=min(since.get(key) or now, now))
     details = {each.condition.message: each.detail for each in found if each.detail}
     for each in conditions:
-        if each.reason in _UNDER_WAY:
-            yield ReportedWait(each.subject, *_UNDER_WAY[each.reason], each.since)
+        if each.reason in _WAIT_TEXTS:
+            yield ReportedWait(each.subject, *_WAIT_TEXTS[each.reason], each.since)
         elif each.reason is Reason.AWAITS_TAKE_OVER:
             # Status shows the `on` field of a wait, so the fix command must be in that field.
             on = f"a person ({details.get(each.message) or each.message})"
             yield ReportedWait(each.subject, on, "its start", each.since)
         # An edge that cannot reach one site still works.
         elif (
-            each.reason in _UNREACHED
+            each.reason in _UNREACHABLE
             and declaration
             and each.on in declaration.assignments[each.subject].needs
         ):
@@ -63,7 +63,7 @@ def failed(found: Iterable[PullFinding], conditions: Iterable[Condition]) -> lis
         for each in conditions
         if each.severity is Severity.FAILED
         and each.subject not in listed
-        and each.reason not in (*_NO_FAILURE, *_OF_ERRORS)
+        and each.reason not in (*_NO_FAILURE, *_LISTED_ELSEWHERE)
     ]
 
 
@@ -73,7 +73,7 @@ def remarks(conditions: Iterable[Condition]) -> list[str]:
     return [f"{each.subject}: {parse_pause(each.message)}" for each in paused]
 
 
-def stands(
+def assignment_notes(
     summary: ApplySummary, rollout: Rollout | None, before: Sequence[AssignmentNote], now: int
 ) -> Iterator[AssignmentNote]:
     """Yield the `stands` entries for rolled back, starting, drifted and held assignments.
@@ -82,13 +82,13 @@ def stands(
     list.
     """
     for each in summary.failing:
-        if each.put_back:
+        if each.rolled_back:
             yield AssignmentNote(each.assignment, RunState.ROLLED_BACK, each.since, each.why)
     yield from (AssignmentNote(id_, RunState.STARTING, since) for id_, since in summary.starting.items())
     drifted = {
         each.assignment: each
         for each in before
-        if each.way is RunState.DRIFTED and 0 <= now - (each.since or 0) < _DRIFT_SHOWN
+        if each.way is RunState.DRIFTED and 0 <= now - (each.since or 0) < _DRIFT_REPORT_SECONDS
     } | {
         each.assignment: AssignmentNote(each.assignment, RunState.DRIFTED, now, ", ".join(each.drifted))
         for each in summary.outcomes

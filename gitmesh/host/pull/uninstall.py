@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER, UNIT_DESCRIPTION_PREFIX, UNIT_HEADER
-from gitmesh.core.model.paths import holds_any
+from gitmesh.core.model.paths import contains_any_path
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER
@@ -25,20 +25,20 @@ from gitmesh.host.node.programs import has_systemd, run, systemctl
 from gitmesh.host.node.runtime_table import has_podman
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.node.state import StateStore
-from gitmesh.host.pull.git_disk import repositories
+from gitmesh.host.pull.git_disk import hosted_repositories
 from gitmesh.host.pull.metrics import metrics_file
 from gitmesh.host.runtimes import job_ended, job_turn, jobs_again, may_start
 from gitmesh.host.runtimes.base import FILES, SECRETS
-from gitmesh.host.runtimes.images import remove_all
-from gitmesh.host.runtimes.installed_units import started_by, unit_files
-from gitmesh.host.runtimes.manual_changes import LEAVES
-from gitmesh.host.runtimes.units import BOOT, ETC_UNITS, UNITS
+from gitmesh.host.runtimes.images import remove_all_images
+from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
+from gitmesh.host.runtimes.manual_changes import LEAVE_JOURNAL_TAG
+from gitmesh.host.runtimes.units import BOOT_SERVICE, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
 from gitmesh.vault.backup import RECOVERED, REPLACED
 
 _RUN = "run/gitmesh"
-_OF_THE_NODE = (
+_NODE_FILES = (
     "keys",
     "ssh_config",
     "known_hosts",
@@ -49,9 +49,9 @@ _OF_THE_NODE = (
     "node.yaml",
 )
 """The node's files in `ETC`, in removal order. Any other file may be the only copy of a mesh key."""
-_OWN_UNITS = (f"timers.target.wants/{TIMER}", TIMER, SERVICE, BOOT)
-_USUAL_ROOT = "/var/lib/mesh"
-_TO_RUN = (FILES, CONTENT, may_start.SCRIPT, job_ended.SCRIPT, job_turn.SCRIPT, jobs_again.SCRIPT)
+_OWN_UNITS = (f"timers.target.wants/{TIMER}", TIMER, SERVICE, BOOT_SERVICE)
+_DEFAULT_DATA_ROOT = "/var/lib/mesh"
+_SERVICE_FILES = (FILES, CONTENT, may_start.SCRIPT, job_ended.SCRIPT, job_turn.SCRIPT, jobs_again.SCRIPT)
 """The files that units need in addition to their secrets."""
 
 
@@ -65,9 +65,9 @@ class Footprint(Struct, frozen=True):
     units: tuple[str, ...]
     assignments: tuple[str, ...]
     meshes: tuple[str, ...]
-    stays: Mapping[str, str]
+    retained: Mapping[str, str]
     declaration: Declaration | None
-    anything: bool
+    is_installed: bool
 
 
 def handover_folder(mesh: str) -> str:
@@ -83,26 +83,26 @@ def find_footprint(root: RootDir) -> Footprint:
     with suppress(DamagedStateError, VerificationError, KeyError):
         declaration = read_declaration((StateStore(root).accepted() or {})["declaration.json"])
     own = (
-        *(f"{ETC}/{each}" for each in _OF_THE_NODE),
+        *(f"{ETC}/{each}" for each in _NODE_FILES),
         *(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS),
         _RUN,
         PAGE,
-        *wireguard.own_files(root),
+        *wireguard.managed_files(root),
     )
-    stays = {path: what for path, what in _staying(root, declaration) if root.exists(path)}
+    retained = {path: what for path, what in _retained_paths(root, declaration) if root.exists(path)}
     return Footprint(
         units=units,
         assignments=tuple(sorted({each["assignment"] for each in heads})),
         meshes=tuple(sorted({each["mesh"] for each in heads})),
-        stays=dict(sorted(stays.items())),
+        retained=dict(sorted(retained.items())),
         declaration=declaration,
-        anything=bool(units or any(map(root.exists, own)) or list(_state(root, stays))),
+        is_installed=bool(units or any(map(root.exists, own)) or list(_removable_state(root, retained))),
     )
 
 
-def _staying(root: RootDir, declaration: Declaration | None) -> Iterator[tuple[str, str]]:
+def _retained_paths(root: RootDir, declaration: Declaration | None) -> Iterator[tuple[str, str]]:
     """Yield (path, description) for each path to keep. Later descriptions are more specific."""
-    usual = _USUAL_ROOT if declaration is None else declaration.root.rstrip("/")
+    usual = _DEFAULT_DATA_ROOT if declaration is None else declaration.root.rstrip("/")
     for module in root.entries(usual):
         with suppress(NotADirectoryError):
             yield from (
@@ -113,22 +113,24 @@ def _staying(root: RootDir, declaration: Declaration | None) -> Iterator[tuple[s
         for id_, applied in StateStore(root).applied().assignments.items():
             whole = (name for name in applied.directories if "/" not in name)
             yield from ((applied.directories[name].location, f"{name} of {id_}") for name in whole)
-    yield from ((each, "the mesh repository") for each in (repositories(declaration) if declaration else ()))
+    yield from (
+        (each, "the mesh repository") for each in (hosted_repositories(declaration) if declaration else ())
+    )
     if declaration is not None:
         yield f"/{handover_folder(declaration.name)}", "files and secrets of services that were kept running"
     for each in (RECOVERED, REPLACED):
         yield f"/{each}", "a vault store"
-    for each in set(root.entries(ETC)).difference(_OF_THE_NODE):
+    for each in set(root.entries(ETC)).difference(_NODE_FILES):
         yield f"/{ETC}/{each}", "a mesh key, possibly the only copy"
 
 
-def _state(root: RootDir, stays: Mapping[str, str]) -> Iterator[str]:
+def _removable_state(root: RootDir, retained: Mapping[str, str]) -> Iterator[str]:
     """Return the entries of `HOME` to remove, except those that contain a retained data directory."""
     paths = (f"/{HOME}/{each}" for each in root.entries(HOME))
-    return (each for each in paths if not holds_any(each, stays))
+    return (each for each in paths if not contains_any_path(each, retained))
 
 
-def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable[[str], None]) -> None:
+def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Callable[[str], None]) -> None:
     """Stop the services and remove gitmesh's files. Raises OSError and `ContainerError`.
 
     If `kept_in` names a folder below the root, the services continue as standalone units with their files
@@ -138,46 +140,51 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable
     if live:
         run("systemctl", "disable", "--now", TIMER)
     with (
-        exclusive_lock(root.path / HOME, lambda _: doing("waiting for a running pull to finish"))
+        exclusive_lock(root.path / HOME, lambda _: progress("waiting for a running pull to finish"))
         if root.exists(HOME)
         else nullcontext()
     ):
         units = tuple(unit_files(root))
-        started = sorted({started_by(each) for each in units} - {""})
+        started = sorted({unit_name_of_file(each) for each in units} - {""})
         # Restart only running units, so that manually stopped units stay stopped.
-        running = [each for each in started if live and kept_in and _runs(each)]
+        running = [each for each in started if live and kept_in and _needs_restart(each)]
         if kept_in:
-            _copy_what_runs(root, kept_in)
+            _copy_service_files(root, kept_in)
         if live:
-            doing("stopping the services")
+            progress("stopping the services")
             # Stop the pull too: one that awaits or has just released the lock would recreate its files.
-            run("systemctl", "stop", SERVICE, *started, BOOT, "gitmesh-image-*", "gitmesh-git-*")
-            run("systemd-cat", f"--identifier={LEAVES}", "echo", "uninstalling gitmesh from this machine")
+            run("systemctl", "stop", SERVICE, *started, BOOT_SERVICE, "gitmesh-image-*", "gitmesh-git-*")
+            run(
+                "systemd-cat",
+                f"--identifier={LEAVE_JOURNAL_TAG}",
+                "echo",
+                "uninstalling gitmesh from this machine",
+            )
         if has_podman(root.path) and not kept_in:
-            doing("removing containers, networks, volumes and images")
-            _remove_podmans(footprint.meshes)
-            remove_all(root)
+            progress("removing containers, networks, volumes and images")
+            _remove_podman_objects(footprint.meshes)
+            remove_all_images(root)
         for path in units:
-            _hand_over(root, path, kept_in) if kept_in else root.remove(path)
-        for path in filter(root.exists, map(jobs_again.count_file, started)):
+            _make_standalone(root, path, kept_in) if kept_in else root.remove(path)
+        for path in filter(root.exists, map(jobs_again.restart_count_file, started)):
             root.remove(path)
-        (wireguard.hand_over if kept_in else wireguard.take_down)(root)
-        _remove_own(root, footprint.stays)
+        (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
+        _remove_gitmesh_files(root, footprint.retained)
     if live:
         systemctl("daemon-reload")
         run("systemctl", "reset-failed", *started, "gitmesh*")
     if running:
-        doing("starting the services as standalone units")
+        progress("starting the services as standalone units")
         systemctl("start", *running, missing_is_fine=True)
 
 
-def _runs(unit: str) -> bool:
+def _needs_restart(unit: str) -> bool:
     """Return whether `unit` is an active container or timer. Those start jobs, networks and volumes."""
     own = unit.endswith(".timer") or re.fullmatch(r"[^.]+\.[^.]+\.[^.]+\.service", unit)
     return bool(own) and run("systemctl", "is-active", unit).stdout.strip() in ("active", "activating")
 
 
-def _remove_podmans(meshes: tuple[str, ...]) -> None:
+def _remove_podman_objects(meshes: tuple[str, ...]) -> None:
     for mesh in meshes:
         for kind, more in (("container", ("--all",)), ("network", ()), ("volume", ())):
             names = run(
@@ -187,15 +194,15 @@ def _remove_podmans(meshes: tuple[str, ...]) -> None:
                 run("podman", kind, "rm", *(["--force"] if kind == "container" else []), *names)
 
 
-def _copy_what_runs(root: RootDir, kept_in: str) -> None:
+def _copy_service_files(root: RootDir, kept_in: str) -> None:
     root.make_directory(kept_in, 0o700)
-    for path in (*_TO_RUN, SECRETS):
-        _copy(root, path, f"{kept_in}/{path.rpartition('/')[2]}")
+    for path in (*_SERVICE_FILES, SECRETS):
+        _copy_tree_with_owners(root, path, f"{kept_in}/{path.rpartition('/')[2]}")
     script = f"{kept_in}/{job_ended.SCRIPT.rpartition('/')[2]}"
-    root.write(script, _moved(job_ended.TEXT, kept_in).encode())
+    root.write(script, _relocate_paths(job_ended.TEXT, kept_in).encode())
 
 
-def _copy(root: RootDir, source: str, target: str) -> None:
+def _copy_tree_with_owners(root: RootDir, source: str, target: str) -> None:
     found = root.stat(source)
     if found is None:
         return
@@ -203,16 +210,16 @@ def _copy(root: RootDir, source: str, target: str) -> None:
     if stat.S_ISDIR(found.st_mode):
         root.make_directory(target, *like)
         for each in root.entries(source):
-            _copy(root, f"{source}/{each}", f"{target}/{each}")
+            _copy_tree_with_owners(root, f"{source}/{each}", f"{target}/{each}")
     else:
         root.write(target, root.read(source), *like)
 
 
-def _moved(text: str, kept_in: str) -> str:
+def _relocate_paths(text: str, kept_in: str) -> str:
     return text.replace(f"/{SECRETS}/", f"/{kept_in}/secrets/").replace(f"/{HOME}/", f"/{kept_in}/")
 
 
-def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
+def _make_standalone(root: RootDir, path: str, kept_in: str) -> None:
     """Rewrite a unit so that it neither depends on gitmesh nor looks managed by it.
 
     The controller's job runs gitmesh itself and is removed instead.
@@ -220,7 +227,9 @@ def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
     found, text = root.stat(path), root.read(path).decode()
     head, _, body = text.partition("\n")
     if found is not None and " gitmesh-controller@" not in head:
-        body = re.sub(rf"^(Documentation=.*|(Wants|After)={re.escape(BOOT)})\n", "", body, flags=re.MULTILINE)
+        body = re.sub(
+            rf"^(Documentation=.*|(Wants|After)={re.escape(BOOT_SERVICE)})\n", "", body, flags=re.MULTILINE
+        )
         body = body.replace(f"Description={UNIT_DESCRIPTION_PREFIX}", "Description=")
         body = body.replace("gitmesh.mesh=", "gitmesh.left=")
         own = path.replace(UNITS, ETC_UNITS)
@@ -228,7 +237,7 @@ def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
         if own == path or not root.exists(own):
             root.write(
                 own,
-                (LEFT_UNIT_HEADER + _moved(body, kept_in)).encode(),
+                (LEFT_UNIT_HEADER + _relocate_paths(body, kept_in)).encode(),
                 stat.S_IMODE(found.st_mode),
             )
         if own == path:
@@ -236,15 +245,15 @@ def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
     root.remove(path)
 
 
-def _remove_own(root: RootDir, stays: Mapping[str, str]) -> None:
+def _remove_gitmesh_files(root: RootDir, retained: Mapping[str, str]) -> None:
     """Remove gitmesh's units, state and configuration, with the enrolment files last."""
     with suppress(DamagedStateError):
         if (metrics := metrics_file(root.path, read_settings(root.path))) is not None:
             metrics.unlink(missing_ok=True)
     if (root.path / SECRETS).is_mount():
         run("umount", "--lazy", root.shown(SECRETS))
-    paths = (*(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS), PAGE, _RUN, *_state(root, stays))
-    for path in (*paths, *(f"{ETC}/{each}" for each in _OF_THE_NODE)):
+    paths = (*(f"{ETC_UNITS}/{each}" for each in _OWN_UNITS), PAGE, _RUN, *_removable_state(root, retained))
+    for path in (*paths, *(f"{ETC}/{each}" for each in _NODE_FILES)):
         found = root.stat(path)
         if found is not None:
             (root.remove_tree if stat.S_ISDIR(found.st_mode) else root.remove)(path)

@@ -16,7 +16,7 @@ from gitmesh.host.restore.database import RestoreError
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
 
-_HEAD = 4096
+_HEAD_BYTES = 4096
 """The amount read to detect the format. Client warnings may precede a dump's first line."""
 _CHUNK = 1 << 20
 _COMPRESSED: dict[bytes, Callable[[IO[bytes]], Any]] = {
@@ -24,7 +24,7 @@ _COMPRESSED: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"BZh": bz2.open,
     b"\xfd7zXZ": lzma.open,
 }
-_UNPACKED_BY = {
+_EXTERNAL_UNPACKERS = {
     b"\x28\xb5\x2f\xfd": "zstd -dc",
     b"PK\x03\x04": "unzip -p",
     b"\x04\x22\x4d\x18": "lz4 -dc",
@@ -38,21 +38,21 @@ def open_backup(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes,
 
     `on_read` receives the number of bytes read from `file` so far. Reading raises `RestoreError`.
     """
-    head, whole = _with_head(file, on_read)
-    for magic, program in _UNPACKED_BY.items():
+    head, stream = _peek(file, on_read)
+    for magic, program in _EXTERNAL_UNPACKERS.items():
         if head.startswith(magic):
             raise RestoreError("the file must be unpacked first", f"{program} FILE | gitmesh restore NAME -")
     for magic, unpack in _COMPRESSED.items():
         if head.startswith(magic):
-            head, whole = _with_head(unpack(whole), lambda _: None)
+            head, stream = _peek(unpack(stream), lambda _: None)
     if head.startswith(b"ustar", 257) and not head.startswith(b"toc.dat"):
         raise RestoreError("the file must be unpacked first", "tar -xOf FILE MEMBER | gitmesh restore NAME -")
     if not head:
         raise RestoreError("the file is empty")
-    return head, whole
+    return head, stream
 
 
-def lines_of(dump: Iterable[bytes]) -> Iterator[bytes]:
+def normalised_lines(dump: Iterable[bytes]) -> Iterator[bytes]:
     """Yield a dump's lines without a byte order mark or the carriage returns that `exec --tty` adds."""
     lines = iter(dump)
     first = next(lines, b"").removeprefix(codecs.BOM_UTF8)
@@ -64,22 +64,22 @@ def lines_of(dump: Iterable[bytes]) -> Iterator[bytes]:
     yield from (each[:-2] + b"\n" if each.endswith(b"\r\n") else each for each in lines)
 
 
-def _with_head(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes, IO[bytes]]:
+def _peek(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes, IO[bytes]]:
     """Return the first bytes of `file`, and a stream that still includes them."""
-    head = _read(file, _HEAD)
-    return head, io.BufferedReader(_Rewound(head, file, on_read), _CHUNK)
+    head = _read_or_fail(file, _HEAD_BYTES)
+    return head, io.BufferedReader(_RewoundReader(head, file, on_read), _CHUNK)
 
 
-def _read(file: IO[bytes], size: int) -> bytes:
+def _read_or_fail(file: IO[bytes], size: int) -> bytes:
     try:
         return file.read(size)
     except EOFError:
         raise RestoreError("the file is truncated") from None
-    except (OSError, zlib.error, lzma.LZMAError) as wrong:
-        raise RestoreError(f"the file cannot be read: {wrong}") from None
+    except (OSError, zlib.error, lzma.LZMAError) as error:
+        raise RestoreError(f"the file cannot be read: {error}") from None
 
 
-class _Rewound(io.RawIOBase):
+class _RewoundReader(io.RawIOBase):
     """A reader that replays the consumed `head` before the `rest`, because pipes cannot seek."""
 
     def __init__(self, head: bytes, rest: IO[bytes], on_read: Callable[[int], None]) -> None:
@@ -90,7 +90,7 @@ class _Rewound(io.RawIOBase):
 
     def readinto(self, buffer: WriteableBuffer) -> int:
         into = memoryview(buffer)
-        read = self._head.read(len(into)) or _read(self._rest, len(into))
+        read = self._head.read(len(into)) or _read_or_fail(self._rest, len(into))
         into[: len(read)] = read
         self._count += len(read)
         self._on_read(self._count)

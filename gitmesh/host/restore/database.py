@@ -17,9 +17,9 @@ from msgspec import Struct
 from gitmesh.core.model.data_copy import DatabaseServer, server_of
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 
-BESIDE = "_being_brought_over"
+STAGING_SUFFIX = "_being_brought_over"
 """The suffix of the database into which a dump is loaded first. It is longer than any identity."""
-_USUAL_PLACES = ("/var/lib/postgresql", "/var/lib/mysql")
+_DEFAULT_DATA_PATHS = ("/var/lib/postgresql", "/var/lib/mysql")
 
 
 class RestoreError(Exception):
@@ -47,7 +47,7 @@ class Database(Struct, frozen=True, kw_only=True):
 def databases_of(declaration: Declaration) -> Iterator[Database]:
     """Yield the node's databases into which a dump can be restored."""
     for id_, spec in declaration.assignments.items():
-        folder = _data_of(spec)
+        folder = _data_directory(spec)
         for contract, provision in spec.provides.items():
             server = server_of(declaration.name, declaration.assignments, id_, contract)
             if server is None:
@@ -59,10 +59,10 @@ def databases_of(declaration: Declaration) -> Iterator[Database]:
                 )
 
 
-def _data_of(spec: AssignmentSpec) -> str | None:
+def _data_directory(spec: AssignmentSpec) -> str | None:
     """Return the directory at the image's default data path, or else the first directory, if any."""
     mounts = (each for container in spec.containers.values() for each in container.mounts.items())
-    usual = {mount.location for path, mount in mounts if path.startswith(_USUAL_PLACES)}
+    usual = {mount.location for path, mount in mounts if path.startswith(_DEFAULT_DATA_PATHS)}
     places = (each.location for each in spec.directories.values())
     return max(places, key=usual.__contains__, default=None)
 
@@ -87,12 +87,12 @@ class Restore(Struct, frozen=True, kw_only=True):
         """Return whether the source is neither this database nor a backup from an earlier restore."""
         return self.source.partition("_until_")[0] != self.database.name
 
-    def name_to_keep(self, taken: Collection[str]) -> str:
+    def backup_name(self, taken: Collection[str]) -> str:
         """Return an unused name for the replaced database, in the form that a purge recognises."""
         names = (f"{self.database.name}_until_{self.now + later}" for later in range(len(taken) + 1))
         return next(each for each in names if each not in taken)
 
-    def other_database(self, found: Collection[str]) -> RestoreError:
+    def wrong_database_error(self, found: Collection[str]) -> RestoreError:
         """Return the error for a dump that contains only the databases `found`."""
         names = sorted(found)
         meant = names[0] if len(names) == 1 and names[0].isidentifier() else "NAME"
@@ -116,64 +116,68 @@ class Restored(Struct, frozen=True):
     way_back: str | None = None
 
 
-def lacking_tables(had: Collection[str], has: Collection[str]) -> tuple[str, ...]:
+def missing_table_warnings(before: Collection[str], after: Collection[str]) -> tuple[str, ...]:
     """Return a warning if the dump lacks tables that existed `before`.
 
     Raises `RestoreError` if no table is left, which indicates a dump of the wrong database.
     """
-    if had and not has:
+    if before and not after:
         raise RestoreError("the file contains no tables")
-    return lacking("tables", had, has)
+    return missing_object_warnings("tables", before, after)
 
 
-def lacking(things: str, had: Collection[str], has: Collection[str]) -> tuple[str, ...]:
+def missing_object_warnings(kind: str, before: Collection[str], after: Collection[str]) -> tuple[str, ...]:
     """Return a warning that lists the objects of `kind` that existed `before` but not `after`, if any."""
-    gone = sorted(set(had) - set(has))
+    gone = sorted(set(before) - set(after))
     named = ", ".join(gone[:5]) + (", …" if gone[5:] else "")
-    return (f"the dump lacks {len(gone)} of the previous {things}: {named}",) if gone else ()
+    return (f"the dump lacks {len(gone)} of the previous {kind}: {named}",) if gone else ()
 
 
-def run_sql(server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes], end: str) -> list[str]:
+def run_sql(
+    server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes], terminator: str
+) -> list[str]:
     """Run `sql` through `client`, and return the output split at `terminator`. Raises `RestoreError`.
 
     A final query proves completion, because `podman exec` exits with 0 even if it is interrupted.
     """
-    printed = os.fsdecode(run_inside(server, *client, feed=chain(sql, [b"SELECT 'all done';\n"]))).split(end)
-    if printed[-2:] != ["all done", ""]:
+    output = os.fsdecode(run_in_container(server, *client, feed=chain(sql, [b"SELECT 'all done';\n"]))).split(
+        terminator
+    )
+    if output[-2:] != ["all done", ""]:
         raise RestoreError("the database client was stopped")
-    return printed[:-2]
+    return output[:-2]
 
 
-def run_inside(server: DatabaseServer, *words: str, feed: Iterable[bytes] = ()) -> bytes:
+def run_in_container(server: DatabaseServer, *words: str, feed: Iterable[bytes] = ()) -> bytes:
     """Run a program in the server's container on the input `feed`, and return its output.
 
     Raises `RestoreError` with the program's error message.
     """
-    with _memory() as printed:
-        with _started(server, words, printed) as process:
+    with _memory_file() as output:
+        with _container_process(server, words, output) as process:
             assert process.stdin is not None
             with suppress(BrokenPipeError), process.stdin:
                 process.stdin.writelines(feed)
-        printed.seek(0)
-        return printed.read()
+        output.seek(0)
+        return output.read()
 
 
 @contextmanager
-def filter_inside(server: DatabaseServer, *words: str, source: IO[bytes]) -> Iterator[IO[bytes]]:
+def filter_in_container(server: DatabaseServer, *words: str, source: IO[bytes]) -> Iterator[IO[bytes]]:
     """Pipe `source` through a program in the server's container, and yield its output stream.
 
     If the program fails, its error replaces any error that the reader raised as a result.
     """
-    unread: list[RestoreError] = []
+    read_errors: list[RestoreError] = []
 
     def feed(into: IO[bytes]) -> None:
         try:
             with suppress(BrokenPipeError, ValueError), into:  # either end was closed after a failure
                 shutil.copyfileobj(source, into)
-        except RestoreError as wrong:
-            unread.append(wrong)
+        except RestoreError as error:
+            read_errors.append(error)
 
-    with _started(server, words, subprocess.PIPE) as process:
+    with _container_process(server, words, subprocess.PIPE) as process:
         assert process.stdout is not None
         # A daemon thread, because it may block on a pipe forever.
         threading.Thread(target=feed, args=(process.stdin,), daemon=True).start()
@@ -181,8 +185,8 @@ def filter_inside(server: DatabaseServer, *words: str, source: IO[bytes]) -> Ite
             try:
                 yield process.stdout
             except RestoreError:
-                if unread:
-                    raise unread[0] from None
+                if read_errors:
+                    raise read_errors[0] from None
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(1)
                 if not process.returncode:
@@ -190,14 +194,14 @@ def filter_inside(server: DatabaseServer, *words: str, source: IO[bytes]) -> Ite
 
 
 @contextmanager
-def _started(
-    server: DatabaseServer, words: Iterable[str], printed: IO[bytes] | int
+def _container_process(
+    server: DatabaseServer, words: Iterable[str], output: IO[bytes] | int
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Yield a process running in the server's container, then raise `RestoreError` if it failed."""
     command = ["podman", "exec", "--interactive", server.container, *words]
-    with _memory() as said:
+    with _memory_file() as stderr:
         try:
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=printed, stderr=said)
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=stderr)
         except FileNotFoundError:
             raise RestoreError("podman is not installed", "sudo gitmesh doctor") from None
         try:
@@ -208,18 +212,18 @@ def _started(
         finally:
             process.wait()
         if process.returncode:
-            said.seek(0)
-            raise RestoreError(_complaint(said.read().decode(errors="replace")))
+            stderr.seek(0)
+            raise RestoreError(_extract_error(stderr.read().decode(errors="replace")))
 
 
-def _complaint(said: str) -> str:
+def _extract_error(stderr: str) -> str:
     """Return the error lines of a client's output, without the possibly huge statement before them."""
-    lines = said.strip().splitlines() or ["the program in the server's container was killed"]
+    lines = stderr.strip().splitlines() or ["the program in the server's container was killed"]
     first = next((number for number, each in enumerate(lines) if "error" in each[:40].lower()), 0)
     where = [each for each in lines[first + 6 :] if each.startswith("CONTEXT: ")]
     return "\n  ".join(each[:300] for each in (*lines[first : first + 6], *where[:1]))
 
 
-def _memory() -> IO[bytes]:
+def _memory_file() -> IO[bytes]:
     """Return an in-memory file, because client output may quote rows."""
     return os.fdopen(os.memfd_create("printed"), "w+b")

@@ -18,30 +18,30 @@ from typing import IO
 from msgspec.structs import replace
 
 from gitmesh.core.model.data_copy import HALF, WHOLE_MARIADB, DatabaseServer
-from gitmesh.host.restore.backup_file import lines_of
+from gitmesh.host.restore.backup_file import normalised_lines
 from gitmesh.host.restore.database import (
-    BESIDE,
+    STAGING_SUFFIX,
     Restore,
     Restored,
     RestoreError,
-    lacking,
-    lacking_tables,
-    run_inside,
+    missing_object_warnings,
+    missing_table_warnings,
+    run_in_container,
     run_sql,
 )
-from gitmesh.host.restore.mariadb_dump import MariadbDump, for_a_trial
+from gitmesh.host.restore.mariadb_dump import MariadbDump, rewrite_for_trial
 from gitmesh.host.restore.watch import StoppedError, watched
 
 _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
     "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
 )
-_OWN_SETTINGS = (
+_SESSION_SETTINGS = (
     "autocommit = 1, completion_type = 0, max_statement_time = 0, sql_safe_updates = 0, "
     "sql_select_limit = 18446744073709551615"
 )
 """Overrides of the server's defaults. Without `autocommit`, a dump's last rows are silently rolled back."""
-_FOR_A_DUMP = (
+_LOAD_SETTINGS = (
     "foreign_key_checks = 0, sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00' "
     "/*M!101000 , explicit_defaults_for_timestamp = 1 */"
 )
@@ -60,81 +60,94 @@ def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restore
     server, name = restore.database.server, restore.database.name
     if b"\0" in head or b"-- PostgreSQL database " in head:
         raise RestoreError("the file was not recognised as mariadb-dump or mysqldump output")
-    users = _ask(server, "SELECT CONCAT(user, '@', host) FROM mysql.user")
+    users = _query(server, "SELECT CONCAT(user, '@', host) FROM mysql.user")
     if f"{name}_a@%" not in users:
         raise RestoreError(f"the server has no user {name}_a yet", "sudo gitmesh pull")
     dump = MariadbDump(restore, users)
-    with _spooled(restore, dump.contents(lines_of(backup))) as contents:
-        there, had = _ask(server, "SHOW DATABASES"), _tables(server, name)
-        options = dump.options or f"COLLATE {_collation(server, name, dump)}"
-        if name not in there or HALF in had:
-            with _locked_out(restore):
-                _load(restore, name, options, contents)
+    with _spool_to_file(restore, dump.contents(normalised_lines(backup))) as contents:
+        databases, old_tables = _query(server, "SHOW DATABASES"), _list_tables(server, name)
+        options = dump.options or f"COLLATE {_choose_collation(server, name, dump)}"
+        if name not in databases or HALF in old_tables:
+            with _lock_out_consumer(restore):
+                _load_database(restore, name, options, contents)
             return Restored(len(dump.tables), dump.remarks())
-        if _ask(server, "SELECT @@GLOBAL.sql_select_limit <> ~0") == ["1"]:
+        if _query(server, "SELECT @@GLOBAL.sql_select_limit <> ~0") == ["1"]:
             raise RestoreError(
                 f"cannot back up the current contents of {name}: the server's row limit may silently "
                 "truncate a dump\n"
                 "remove the limit with: SET GLOBAL sql_select_limit = DEFAULT"
             )
-        remarks = (*lacking_tables(had, dump.tables), *dump.remarks())
-        _load(restore, name + BESIDE, options, for_a_trial(contents, name, name + BESIDE))
-        remarks += lacking("routines and events", _programs(server, name), _programs(server, name + BESIDE))
-        growth = max(0, _size(server, name + BESIDE) - _size(server, name))
-        _ask(server, f"DROP DATABASE `{name}{BESIDE}`")
+        remarks = (*missing_table_warnings(old_tables, dump.tables), *dump.remarks())
+        _load_database(
+            restore, name + STAGING_SUFFIX, options, rewrite_for_trial(contents, name, name + STAGING_SUFFIX)
+        )
+        remarks += missing_object_warnings(
+            "routines and events",
+            _list_routines_and_events(server, name),
+            _list_routines_and_events(server, name + STAGING_SUFFIX),
+        )
+        growth = max(0, _database_bytes(server, name + STAGING_SUFFIX) - _database_bytes(server, name))
+        _query(server, f"DROP DATABASE `{name}{STAGING_SUFFIX}`")
         contents.seek(0)
-        kept = restore.name_to_keep(there)
-        return Restored(len(dump.tables), remarks, kept, _replace(restore, kept, options, contents, growth))
+        backup_name = restore.backup_name(databases)
+        return Restored(
+            len(dump.tables),
+            remarks,
+            backup_name,
+            _replace_database(restore, backup_name, options, contents, growth),
+        )
 
 
-def _replace(restore: Restore, kept: str, options: str, contents: Iterable[bytes], growth: int) -> str:
+def _replace_database(
+    restore: Restore, backup_name: str, options: str, contents: Iterable[bytes], growth: int
+) -> str:
     """Back up the database, load `contents` in its place and return the rollback command.
 
     `growth` is the expected increase in size, in bytes.
     """
     database = restore.database
-    with _locked_out(restore):
+    with _lock_out_consumer(restore):
         restore.end_watch()
-        file = shlex.quote(_keep(restore, kept, growth))
-        way_back = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
+        file = shlex.quote(_back_up_database(restore, backup_name, growth))
+        rollback = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
         try:
             # On a full disk the server waits for space, which blocks all its consumers.
             with watched(restore.scratch, disk_alone=True) as end_watch:
-                _load(replace(restore, end_watch=end_watch), database.name, options, contents)
-        except (RestoreError, StoppedError, KeyboardInterrupt) as wrong:
+                _load_database(replace(restore, end_watch=end_watch), database.name, options, contents)
+        except (RestoreError, StoppedError, KeyboardInterrupt) as error:
             gone = f"{database.name} is missing until a dump is loaded; its previous contents are backed up"
-            back = f"{way_back}  # on {database.server.node}, to roll back"
-            raise DroppedError(f"{str(wrong) or 'interrupted'}\n{gone}", back) from None
-    return way_back
+            back = f"{rollback}  # on {database.server.node}, to roll back"
+            raise DroppedError(f"{str(error) or 'interrupted'}\n{gone}", back) from None
+    return rollback
 
 
 @contextmanager
-def _spooled(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]:
+def _spool_to_file(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]:
     """Yield `contents` as an unnamed temporary file, which disappears even if the process is killed."""
     try:
         with tempfile.TemporaryFile(dir=restore.scratch) as file:
             file.writelines(contents)
             file.seek(0)
             yield file
-    except OSError as wrong:
+    except OSError as error:
         raise RestoreError(
-            f"cannot store a temporary copy of the dump in {restore.scratch}: {wrong.strerror}"
+            f"cannot store a temporary copy of the dump in {restore.scratch}: {error.strerror}"
         ) from None
 
 
-def _collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
+def _choose_collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
     """Return a default collation for a dump that has none, so that later tables match the loaded tables."""
-    asked = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = "
+    select = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = "
     usual = (each for each, _ in dump.collations.most_common(1))
-    return next(iter((*_ask(server, f"{asked}'{name}'"), *usual)), "utf8mb4_general_ci")
+    return next(iter((*_query(server, f"{select}'{name}'"), *usual)), "utf8mb4_general_ci")
 
 
-def _load(restore: Restore, database: str, options: str, contents: Iterable[bytes]) -> None:
+def _load_database(restore: Restore, database: str, options: str, contents: Iterable[bytes]) -> None:
     """Recreate `database` from `contents`, dropping it on failure. A marker table exists until it is done."""
     server = restore.database.server
     restore.doing(f"loading the dump into {database}")
     try:
-        (usual,) = _ask(
+        (usual,) = _query(
             server,
             f"DROP DATABASE IF EXISTS `{database}`",  # `OR REPLACE` fails halfway on a foreign key
             f"CREATE DATABASE `{database}` {options}",
@@ -142,94 +155,97 @@ def _load(restore: Restore, database: str, options: str, contents: Iterable[byte
             # A dumped row can be twice as long. A session keeps the limit with which it started.
             "SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824",
         )
-        client = _client(server, _FOR_A_DUMP, f"@@GLOBAL.max_allowed_packet = {usual}")
+        client = _client_command(server, _LOAD_SETTINGS, f"@@GLOBAL.max_allowed_packet = {usual}")
         run_sql(server, (*client, database), chain(contents, [b"DELIMITER ;\nCOMMIT;\n"]), "\n")
         if database == restore.database.name:
             restore.end_watch()
-        _ask(server, f"DROP TABLE `{database}`.{HALF}")
+        _query(server, f"DROP TABLE `{database}`.{HALF}")
     except BaseException:
         with suppress(RestoreError):
-            _ask(server, f"DROP DATABASE IF EXISTS `{database}`")
+            _query(server, f"DROP DATABASE IF EXISTS `{database}`")
         raise
 
 
-def _keep(restore: Restore, kept: str, growth: int) -> str:
+def _back_up_database(restore: Restore, backup_name: str, growth: int) -> str:
     """Dump the database into the directory of the new database `backup_name`, and return the file path.
 
     `growth` bytes of disk space are left free for the load.
     """
     server, name = restore.database.server, restore.database.name
     restore.doing(f"backing up the current contents of {name}")
-    (folder,) = _ask(server, f"CREATE DATABASE `{kept}`", "SELECT @@datadir")
-    file = f"{folder}{kept}/dump.BAK"  # the server deletes .BAK files when it drops the database
+    (folder,) = _query(server, f"CREATE DATABASE `{backup_name}`", "SELECT @@datadir")
+    file = f"{folder}{backup_name}/dump.BAK"  # the server deletes .BAK files when it drops the database
     options = (*shlex.split(WHOLE_MARIADB), f"--result-file={file}", "--databases", name)
     # The dump would keep writing after `podman exec` stops, so limit it to four fifths of the free space.
     blocks = max(1, (shutil.disk_usage(restore.scratch).free - growth) * 4 // 5 // 512)
     limited = ("sh", "-c", f'trap "" XFSZ; ulimit -f {blocks}; exec "$@"', "sh")
     try:
-        run_inside(server, *limited, *_as_root(server, "mariadb-dump"), *options)
-        if b"Dump completed" not in run_inside(server, "sh", "-c", 'sync "$0" && tail -n 1 "$0"', file):
+        run_in_container(server, *limited, *_admin_command(server, "mariadb-dump"), *options)
+        if b"Dump completed" not in run_in_container(server, "sh", "-c", 'sync "$0" && tail -n 1 "$0"', file):
             raise RestoreError("the backup was interrupted")
     except KeyboardInterrupt:
-        _ask(server, f"DROP DATABASE `{kept}`")
+        _query(server, f"DROP DATABASE `{backup_name}`")
         raise
-    except RestoreError as wrong:
-        _ask(server, f"DROP DATABASE `{kept}`")
-        way_out = (
+    except RestoreError as error:
+        _query(server, f"DROP DATABASE `{backup_name}`")
+        fix = (
             "fix that error (errno 27 means too little disk space), or drop the database if its data is "
             "already lost"
         )
-        raise RestoreError(f"cannot back up the current contents of {name}: {wrong}\n{way_out}") from None
+        raise RestoreError(f"cannot back up the current contents of {name}: {error}\n{fix}") from None
     return file
 
 
 @contextmanager
-def _locked_out(restore: Restore) -> Iterator[None]:
+def _lock_out_consumer(restore: Restore) -> Iterator[None]:
     """Lock the consumer's logins, so that it loses no writes and reads no partial data.
 
     Pulls are blocked because they unlock logins, which also recovers from a killed restore.
     """
     server, name = restore.database.server, restore.database.name
     with restore.without_pulls():
-        logins = {f"{name}_a", f"{name}_b"}.intersection(_ask(server, _UNLOCKED))
+        logins = {f"{name}_a", f"{name}_b"}.intersection(_query(server, _UNLOCKED))
         try:
-            _ask(server, *(f"ALTER USER {each} ACCOUNT LOCK; KILL USER {each}" for each in logins))
+            _query(server, *(f"ALTER USER {each} ACCOUNT LOCK; KILL USER {each}" for each in logins))
             yield
         finally:
             with suppress(RestoreError):
-                _ask(server, *(f"ALTER USER {each} ACCOUNT UNLOCK" for each in logins))
+                _query(server, *(f"ALTER USER {each} ACCOUNT UNLOCK" for each in logins))
 
 
-def _size(server: DatabaseServer, name: str) -> int:
+def _database_bytes(server: DatabaseServer, name: str) -> int:
     """Return the size of a database's files. The server's statistics lag behind a load."""
-    (folder,) = _ask(server, "SELECT @@datadir")
+    (folder,) = _query(server, "SELECT @@datadir")
     # `du` fails if a file disappears, but still prints the total.
-    return int(run_inside(server, "sh", "-c", 'du -sk "$0" || echo 0', f"{folder}{name}").split()[0]) * 1024
+    return (
+        int(run_in_container(server, "sh", "-c", 'du -sk "$0" || echo 0', f"{folder}{name}").split()[0])
+        * 1024
+    )
 
 
-def _tables(server: DatabaseServer, name: str) -> list[str]:
-    asked = "SELECT table_name FROM information_schema.tables WHERE table_type NOT IN ('VIEW', 'SEQUENCE')"
-    return _ask(server, f"{asked} AND table_schema = '{name}'")
+def _list_tables(server: DatabaseServer, name: str) -> list[str]:
+    select = "SELECT table_name FROM information_schema.tables WHERE table_type NOT IN ('VIEW', 'SEQUENCE')"
+    return _query(server, f"{select} AND table_schema = '{name}'")
 
 
-def _programs(server: DatabaseServer, name: str) -> list[str]:
+def _list_routines_and_events(server: DatabaseServer, name: str) -> list[str]:
     """Return the names of a database's routines and events, which dumps omit by default."""
-    asked = "SELECT name FROM mysql.{} WHERE db = '{}'"
-    return _ask(server, asked.format("proc", name), asked.format("event", name))
+    select = "SELECT name FROM mysql.{} WHERE db = '{}'"
+    return _query(server, select.format("proc", name), select.format("event", name))
 
 
-def _ask(server: DatabaseServer, *statements: str) -> list[str]:
+def _query(server: DatabaseServer, *statements: str) -> list[str]:
     """Run statements as the administrator, and return all result rows."""
-    return run_sql(server, _client(server), (os.fsencode(f"{each};\n") for each in statements), "\n")
+    return run_sql(server, _client_command(server), (os.fsencode(f"{each};\n") for each in statements), "\n")
 
 
-def _client(server: DatabaseServer, *settings: str) -> tuple[str, ...]:
+def _client_command(server: DatabaseServer, *settings: str) -> tuple[str, ...]:
     """Return the client command. Binary mode disables all client commands except DELIMITER."""
     options = ("--binary-mode", "--comments", "--skip-column-names", "--default-character-set=utf8mb4")
-    first = f"--init-command=SET {', '.join((_OWN_SETTINGS, *settings))}"
-    return (*_as_root(server, "mariadb"), *options, first)
+    first = f"--init-command=SET {', '.join((_SESSION_SETTINGS, *settings))}"
+    return (*_admin_command(server, "mariadb"), *options, first)
 
 
-def _as_root(server: DatabaseServer, program: str) -> tuple[str, ...]:
+def _admin_command(server: DatabaseServer, program: str) -> tuple[str, ...]:
     """Return a command that runs `program` as the administrator, with the password in no argument."""
     return ("sh", "-c", f'MYSQL_PWD={server.password} exec "$@"', "sh", program, f"--user={server.login}")

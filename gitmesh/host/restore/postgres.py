@@ -14,17 +14,17 @@ from typing import IO
 from msgspec.structs import replace
 
 from gitmesh.core.model.data_copy import DatabaseServer
-from gitmesh.host.adapters.postgres_inside import NOT_ITS_OWN, giving
-from gitmesh.host.restore.backup_file import lines_of
+from gitmesh.host.adapters.postgres_inside import MISOWNED_OBJECTS, alter_owner_statement
+from gitmesh.host.restore.backup_file import normalised_lines
 from gitmesh.host.restore.database import (
-    BESIDE,
+    STAGING_SUFFIX,
     Restore,
     Restored,
     RestoreError,
-    filter_inside,
-    lacking,
-    lacking_tables,
-    run_inside,
+    filter_in_container,
+    missing_object_warnings,
+    missing_table_warnings,
+    run_in_container,
     run_sql,
 )
 from gitmesh.host.restore.postgres_dump import NO_EXTENSIONS, PostgresDump
@@ -34,7 +34,7 @@ _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
 _EXTENSIONS = "SELECT extname FROM pg_extension"
 _ALLOWS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = '{}'"
 """A query that returns no row if the database does not exist."""
-_UNDESCRIBED = (
+_DEFAULT_SETTINGS_WARNING = (
     "the database uses the server's default locale and settings (such as the search path), because they "
     "could not be read from the dump or the previous database; psql's `\\l` and `\\drds` show those of the "
     "kept database"
@@ -53,10 +53,10 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
         raise RestoreError(
             "the file was not recognised as pg_dump or pg_dumpall output\nload other SQL files with psql"
         )
-    roles = _ask(server, "postgres", _ROLES)
+    roles = _query(server, "postgres", _ROLES)
     if name not in roles:
         raise RestoreError(f"the server has no role {name} yet", "sudo gitmesh pull")
-    allows = _ask(server, "postgres", _ALLOWS_CONNECTIONS.format(name))
+    allows = _query(server, "postgres", _ALLOWS_CONNECTIONS.format(name))
     if allows == ["f"]:
         opens = shlex.quote(f'ALTER DATABASE "{name}" ALLOW_CONNECTIONS true')
         raise RestoreError(
@@ -65,55 +65,62 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
             f"podman exec {server.container} psql --username={server.login} postgres -c {opens}",
         )
     dump = PostgresDump(restore, roles)
-    _drop(server, name + BESIDE)  # left by an interrupted restore
+    _drop_database(server, name + STAGING_SUFFIX)  # left by an interrupted restore
     try:
         with ExitStack() as stack:
             if is_archive:
                 unpack = ("pg_restore", "--create", "--file=-")
-                backup = stack.enter_context(filter_inside(server, *unpack, source=backup))
-            is_described = _load(restore, dump, lines_of(backup))
-        unsettled = (_UNDESCRIBED,) if allows and not is_described else ()
-        has = _ask(server, name + BESIDE, _TABLES)
-        remarks = (*(_compare(restore, has) if allows else ()), *dump.remarks(), *unsettled)
+                backup = stack.enter_context(filter_in_container(server, *unpack, source=backup))
+            is_described = _load_staging_database(restore, dump, normalised_lines(backup))
+        unsettled = (_DEFAULT_SETTINGS_WARNING,) if allows and not is_described else ()
+        new_tables = _query(server, name + STAGING_SUFFIX, _TABLES)
+        remarks = (
+            *(_compare_with_current(restore, new_tables) if allows else ()),
+            *dump.remarks(),
+            *unsettled,
+        )
         with restore.without_pulls():
             restore.end_watch()
-            kept = _put_in_place(restore)
+            backup_name = _promote_staging_database(restore)
     except BaseException:
         with suppress(RestoreError):
-            _drop(server, name + BESIDE)
+            _drop_database(server, name + STAGING_SUFFIX)
         raise
-    again = f"podman exec {server.container} pg_dump --username={server.login} --create {kept}"
-    way_back = f"{again} | gitmesh restore {restore.database.to} - --database={kept}"
-    return Restored(len(has), remarks, kept, kept and way_back)
+    again = f"podman exec {server.container} pg_dump --username={server.login} --create {backup_name}"
+    rollback = f"{again} | gitmesh restore {restore.database.to} - --database={backup_name}"
+    return Restored(len(new_tables), remarks, backup_name, backup_name and rollback)
 
 
-def _compare(restore: Restore, has: Collection[str]) -> tuple[str, ...]:
+def _compare_with_current(restore: Restore, new_tables: Collection[str]) -> tuple[str, ...]:
     """Return warnings about current tables and extensions that the staging database lacks.
 
     Raises `RestoreError` if no table would be left.
     """
     server, name = restore.database.server, restore.database.name
     try:
-        had, extensions = _ask(server, name, _TABLES), _ask(server, name, _EXTENSIONS)
-    except RestoreError as wrong:  # this may be the reason for the restore
-        if not has:
+        old_tables, extensions = _query(server, name, _TABLES), _query(server, name, _EXTENSIONS)
+    except RestoreError as error:  # this may be the reason for the restore
+        if not new_tables:
             raise RestoreError("the file contains no tables") from None
-        return (f"the previous database cannot be read, so it was not compared with the dump: {wrong}",)
-    loaded = _ask(server, name + BESIDE, _EXTENSIONS)
-    return (*lacking_tables(had, has), *lacking("extensions", extensions, loaded))
+        return (f"the previous database cannot be read, so it was not compared with the dump: {error}",)
+    loaded = _query(server, name + STAGING_SUFFIX, _EXTENSIONS)
+    return (
+        *missing_table_warnings(old_tables, new_tables),
+        *missing_object_warnings("extensions", extensions, loaded),
+    )
 
 
-def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
+def _load_staging_database(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
     """Create and fill the staging database, and return whether its locale and settings were known.
 
     A single transaction would hold one lock per large object and run out of locks.
     """
     server, name = restore.database.server, restore.database.name
-    new = name + BESIDE
+    new = name + STAGING_SUFFIX
     contents = dump.contents(lines)
     first = next(contents, b"")
-    described = dump if dump.options is not None else _as_it_is(restore) or dump
-    _ask(
+    described = dump if dump.options is not None else _dump_current_settings(restore) or dump
+    _query(
         server,
         "postgres",
         f'CREATE DATABASE "{new}" {described.options or "TEMPLATE template0;"}',
@@ -121,30 +128,32 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
         f'REVOKE ALL ON DATABASE "{new}" FROM PUBLIC',
     )
     # The final rename waits for the disk, which also flushes all earlier commits.
-    before = [*_confined(server), b"SET synchronous_commit = off;\n"]
+    before = [*_restrict_command(server), b"SET synchronous_commit = off;\n"]
     try:
-        run_sql(server, _psql(server, new), chain(before, [first], contents), "\0")
-    except RestoreError as wrong:
-        why = f"\n{NO_EXTENSIONS}" if dump.lacks_extensions and "does not exist" in str(wrong) else ""
-        way_out = wrong.command or _with_a_search_path(restore, str(wrong))
-        raise RestoreError(f"{wrong}{why}", way_out) from None
+        run_sql(server, _psql_command(server, new), chain(before, [first], contents), "\0")
+    except RestoreError as error:
+        why = f"\n{NO_EXTENSIONS}" if dump.lacks_extensions and "does not exist" in str(error) else ""
+        fix = error.command or _search_path_fix(restore, str(error))
+        raise RestoreError(f"{error}{why}", fix) from None
     restore.doing(f"transferring ownership to {restore.database.to}")
-    found = iter(_ask(server, new, NOT_ITS_OWN.replace(":owner", f"'{name}'")))
-    given = (giving(kind, thing, name) for kind, thing in zip(found, found, strict=True))
+    found = iter(_query(server, new, MISOWNED_OBJECTS.replace(":owner", f"'{name}'")))
+    reassignments = (
+        alter_owner_statement(kind, thing, name) for kind, thing in zip(found, found, strict=True)
+    )
     with suppress(RestoreError):  # the next pull reassigns the rest and reports failures
-        _ask(server, new, "SET synchronous_commit = off", *given)
+        _query(server, new, "SET synchronous_commit = off", *reassignments)
     with suppress(RestoreError):  # index functions may fail, and autovacuum analyses later
-        _ask(server, new, "SET search_path = public", "ANALYZE")
-    _ask(server, new, described.settings(new))
+        _query(server, new, "SET search_path = public", "ANALYZE")
+    _query(server, new, described.settings(new))
     return described.options is not None
 
 
-def _with_a_search_path(restore: Restore, complaint: str) -> str | None:
+def _search_path_fix(restore: Restore, message: str) -> str | None:
     """Return a fix command if `message` shows that a function body could not find an object.
 
     The load searches only `public`. From version 17, indexes and materialized views do not even search that.
     """
-    found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function (?:[^\s(]+\.)?"?([\w -]+)', complaint)
+    found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function (?:[^\s(]+\.)?"?([\w -]+)', message)
     source = f" --database={shlex.quote(restore.source)}" * (restore.source != restore.database.name)
     return found and (
         f"sed '/^CREATE FUNCTION [^(]*[.\"]{found[1]}\"*(/a SET search_path = public' FILE"
@@ -153,68 +162,70 @@ def _with_a_search_path(restore: Restore, complaint: str) -> str | None:
     )
 
 
-def _as_it_is(restore: Restore) -> PostgresDump | None:
+def _dump_current_settings(restore: Restore) -> PostgresDump | None:
     """Return an object-free dump of the current database, or None if it cannot be dumped.
 
     It supplies the encoding, locale and settings that a dump without `--create` lacks.
     """
     server, name = restore.database.server, restore.database.name
     options = (f"--username={server.login}", "--create", "--schema-only", "--exclude-schema=*", name)
-    dump = PostgresDump(replace(restore, source=name), _ask(server, "postgres", _ROLES))
+    dump = PostgresDump(replace(restore, source=name), _query(server, "postgres", _ROLES))
     try:
-        list(dump.contents(run_inside(server, "pg_dump", *options).splitlines(keepends=True)))
+        list(dump.contents(run_in_container(server, "pg_dump", *options).splitlines(keepends=True)))
     except RestoreError:
         return None
     return dump
 
 
-def _confined(server: DatabaseServer) -> Iterator[bytes]:
+def _restrict_command(server: DatabaseServer) -> Iterator[bytes]:
     """Yield the line that disables psql's meta-commands, if psql supports it (17.6, 16.10)."""
     line = f"\\restrict {uuid.uuid4().hex}\n".encode()
     with suppress(RestoreError):
-        run_inside(server, *_psql(server, "postgres"), feed=[line])
+        run_in_container(server, *_psql_command(server, "postgres"), feed=[line])
         yield line
 
 
-def _put_in_place(restore: Restore) -> str | None:
+def _promote_staging_database(restore: Restore) -> str | None:
     """Rename the staging database into place, and return the replaced database's new name, if any.
 
     Only a superuser can connect to the replaced database.
     """
     server, name = restore.database.server, restore.database.name
-    there = _ask(server, "postgres", "SELECT datname FROM pg_database")
-    arrive = f'ALTER DATABASE "{name}{BESIDE}" RENAME TO "{name}"'
-    if name not in there:
-        _ask(server, "postgres", arrive)
+    databases = _query(server, "postgres", "SELECT datname FROM pg_database")
+    rename_new = f'ALTER DATABASE "{name}{STAGING_SUFFIX}" RENAME TO "{name}"'
+    if name not in databases:
+        _query(server, "postgres", rename_new)
         return None
-    kept = restore.name_to_keep(there)
+    backup_name = restore.backup_name(databases)
     try:
-        leave = f'ALTER DATABASE "{name}" RENAME TO "{kept}"'
+        rename_old = f'ALTER DATABASE "{name}" RENAME TO "{backup_name}"'
         closed = f'ALTER DATABASE "{name}" CONNECTION LIMIT 0'
-        _ask(server, "postgres", closed, _END_SESSIONS.format(name), "BEGIN", leave, arrive, "COMMIT")
+        _query(
+            server, "postgres", closed, _END_SESSIONS.format(name), "BEGIN", rename_old, rename_new, "COMMIT"
+        )
     except BaseException:
         with suppress(RestoreError):  # otherwise the next pull removes the limit
-            _ask(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT -1')
+            _query(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT -1')
         raise
-    return kept
+    return backup_name
 
 
-def _drop(server: DatabaseServer, database: str) -> None:
+def _drop_database(server: DatabaseServer, database: str) -> None:
     """Drop a database, closing its sessions.
 
     The psql of an aborted load keeps running in the container and may connect late. `FORCE` closes sessions
     under the lock that blocks new sessions.
     """
-    _ask(server, "postgres", f'DROP DATABASE IF EXISTS "{database}" WITH (FORCE)')
+    _query(server, "postgres", f'DROP DATABASE IF EXISTS "{database}" WITH (FORCE)')
 
 
-def _ask(server: DatabaseServer, database: str, *statements: str) -> list[str]:
+def _query(server: DatabaseServer, database: str, *statements: str) -> list[str]:
     """Run statements with a search path that excludes consumer objects, and return all result fields."""
     script = ";\n".join(("SET search_path = pg_catalog", *statements, ""))
-    return run_sql(server, _psql(server, database), [os.fsencode(script)], "\0")
+    return run_sql(server, _psql_command(server, database), [os.fsencode(script)], "\0")
 
 
-def _psql(server: DatabaseServer, database: str) -> tuple[str, ...]:
+def _psql_command(server: DatabaseServer, database: str) -> tuple[str, ...]:
     options = ("--no-psqlrc", "--quiet", "--echo-errors", "--set=ON_ERROR_STOP=1")
     plain = ("--no-align", "--tuples-only", "--field-separator-zero", "--record-separator-zero")
     return ("psql", *options, *plain, f"--username={server.login}", f"--dbname={database}")

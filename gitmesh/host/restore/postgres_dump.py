@@ -14,24 +14,24 @@ from os import fsdecode, fsencode
 from gitmesh.host.restore.database import Restore, RestoreError
 
 _NAME = r'(?:"(?:[^"]|"")+"|[\w$]+)'
-_OPENS = re.compile(r"""--|/\*|'|"|(?<![\w$])\$(?:[^\W\d]\w*)?\$""")
+_OPENING_DELIMITER = re.compile(r"""--|/\*|'|"|(?<![\w$])\$(?:[^\W\d]\w*)?\$""")
 """The start of a comment or quoted text. Dumps double embedded quotes, even in `E` strings."""
 _CONNECT = re.compile(rf"""\\connect (?:-reuse-previous=on "dbname='(.*)'"|({_NAME}))""")
-_OF_DATABASE = re.compile(
+_DATABASE_STATEMENT = re.compile(
     rf"(?P<verb>(?:CREATE|DROP|ALTER|ALTER ROLE (?P<role>{_NAME}) IN|(?:COMMENT|SECURITY LABEL FOR \S+|"
     rf"(?:GRANT|REVOKE) [A-Z, ]+) ON) DATABASE )(?:IF EXISTS )?(?P<name>{_NAME})(?P<rest>.*)",
     re.DOTALL,
 )
-_ROLES_PATH = re.compile(rf"ALTER ROLE ({_NAME})( SET search_path .*)", re.DOTALL)
+_ROLE_SEARCH_PATH = re.compile(rf"ALTER ROLE ({_NAME})( SET search_path .*)", re.DOTALL)
 _OWNER = re.compile(rf"(ALTER (.*) OWNER TO )({_NAME});\s*", re.DOTALL)
 _POLICY = re.compile(
     rf"(CREATE POLICY {_NAME} ON {_NAME}\.{_NAME}[A-Z ]*? TO )({_NAME}(?:, {_NAME})*)(.*)", re.DOTALL
 )
-_SUPERUSERS_OWN = ("EVENT TRIGGER ", "FOREIGN DATA WRAPPER ", "SUBSCRIPTION ", "PUBLICATION ")
+_SUPERUSER_OBJECTS = ("EVENT TRIGGER ", "FOREIGN DATA WRAPPER ", "SUBSCRIPTION ", "PUBLICATION ")
 _RIGHTS = ("GRANT ", "REVOKE ", "ALTER DEFAULT PRIVILEGES ")
 _GRANTEE = re.compile(rf"(?:FOR ROLE|TO|FROM) ({_NAME})")
 _SESSION = ("SET ", "SELECT pg_catalog.set_config(")
-_LEFT_OUT = re.compile(r"SET (?:SESSION AUTHORIZATION|transaction_timeout|row_security) ")
+_SKIPPED_SETTING = re.compile(r"SET (?:SESSION AUTHORIZATION|transaction_timeout|row_security) ")
 """Settings to skip: owners have their own statements, servers before 17 lack `transaction_timeout`, and a
 materialized view must be filled under its owner's policies."""
 _PUBLIC = re.compile(r'CREATE SCHEMA "?public"?;')
@@ -40,9 +40,9 @@ NO_EXTENSIONS = (
     "the dump was created with --schema, which omits extensions; for each required extension, pipe the SQL "
     "through sed '/^CREATE SCHEMA /a CREATE EXTENSION IF NOT EXISTS \"NAME\";'"
 )
-_BETWEEN = ("--", "\\", "pg_dump: ", "pg_dumpall: ", "WARNING: ", "DETAIL: ", "HINT: ")
+_NON_STATEMENT = ("--", "\\", "pg_dump: ", "pg_dumpall: ", "WARNING: ", "DETAIL: ", "HINT: ")
 """Prefixes of lines outside any statement, including warnings that a terminal mixed into the dump."""
-_CLEANS = re.compile(r"DROP |ALTER .*\bDROP |SELECT .*lo_unlink|CREATE OR REPLACE VIEW ", re.DOTALL)
+_CLEAN_STATEMENT = re.compile(r"DROP |ALTER .*\bDROP |SELECT .*lo_unlink|CREATE OR REPLACE VIEW ", re.DOTALL)
 """The statements at the start of a `--clean` dump, which fail in a new database."""
 _COPY = re.compile(r"COPY .* FROM stdin;\s*", re.DOTALL)
 _USERS_SCHEMA = re.compile(r"""(['"])\$user\1""")
@@ -60,11 +60,13 @@ class PostgresDump:
         self._paths: dict[str, str] = {}
         self._owners: Counter[str] = Counter()
         self._schemas: set[str] = set()
-        self._unknown: set[str] = set()
+        self._unknown_roles: set[str] = set()
         self._names: set[str] = set()
-        self._is_inside = self._is_alone = True
+        self._in_source_database = self._is_single_database = True
         self._dumps = 0
-        self._has_begun = self._has_tables = self._has_rows = self._is_whole = self._has_row_security = False
+        self._has_begun = self._has_tables = self._has_rows = self._is_complete = self._has_row_security = (
+            False
+        )
 
     def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
         """Yield the source database's statements and rows. `options` is set before the first item.
@@ -72,8 +74,8 @@ class PostgresDump:
         Raises `RestoreError` for an unusable dump, at the latest after the last item.
         """
         lines, held = iter(dump), []
-        for statement in _statements(lines):
-            kept = self._take(statement)
+        for statement in _split_statements(lines):
+            kept = self._filter_statement(statement)
             if kept:
                 held.append(kept)
             if kept and not kept.startswith(_SESSION):
@@ -85,95 +87,97 @@ class PostgresDump:
                         yield row
                     if row == b"\\.\n":
                         break
-        self._check()
+        self._validate()
 
-    def _take(self, statement: str) -> str:
+    def _filter_statement(self, statement: str) -> str:
         """Return the statement as it should run, or "" to skip it."""
-        if statement.startswith(_BETWEEN) or statement.isspace():
-            self._note(statement.rstrip())
-        elif found := _OF_DATABASE.match(statement):
-            self._note_property(found)
-        elif found := _ROLES_PATH.match(statement):
-            self._paths[_plain(found[1])] = found[2]
-        elif self._is_inside and _PUBLIC.match(statement):
+        if statement.startswith(_NON_STATEMENT) or statement.isspace():
+            self._read_meta_line(statement.rstrip())
+        elif found := _DATABASE_STATEMENT.match(statement):
+            self._record_database_property(found)
+        elif found := _ROLE_SEARCH_PATH.match(statement):
+            self._paths[_unquote(found[1])] = found[2]
+        elif self._in_source_database and _PUBLIC.match(statement):
             self.lacks_extensions = True
-        elif self._is_inside and not _LEFT_OUT.match(statement):
+        elif self._in_source_database and not _SKIPPED_SETTING.match(statement):
             if statement.startswith(_SESSION):
                 # A function that a column or index calls may use unqualified names.
                 return statement.replace("('search_path', '',", "('search_path', 'public',")
-            self._has_begun = self._has_begun or not _CLEANS.match(statement)
-            return self._for_this_server(statement) if self._has_begun else ""
+            self._has_begun = self._has_begun or not _CLEAN_STATEMENT.match(statement)
+            return self._rewrite_statement(statement) if self._has_begun else ""
         return ""
 
-    def _note(self, line: str) -> None:
+    def _read_meta_line(self, line: str) -> None:
         """Track the current database and the dump's boundaries from a comment or psql command."""
         if found := _CONNECT.fullmatch(line):
-            self._names.add(name := _plain(found[1] or found[2]))
-            self._is_inside = name == self._restore.source
+            self._names.add(name := _unquote(found[1] or found[2]))
+            self._in_source_database = name == self._restore.source
         elif line == "-- PostgreSQL database cluster dump":
-            self._is_inside = self._is_alone = False
+            self._in_source_database = self._is_single_database = False
         elif line == "-- PostgreSQL database dump":
             self._dumps += 1
-            if self._is_alone and self._dumps > 1:
+            if self._is_single_database and self._dumps > 1:
                 raise RestoreError("the file contains several concatenated dumps")
         elif line == "-- PostgreSQL database dump complete":
-            self._is_whole, self._is_inside = self._is_whole or self._is_inside, False
+            self._is_complete, self._in_source_database = self._is_complete or self._in_source_database, False
         elif line.startswith("-- Data for Name: "):
-            self._has_rows = self._has_rows or self._is_inside
+            self._has_rows = self._has_rows or self._in_source_database
 
-    def _note_property(self, found: re.Match[str]) -> None:
-        if _plain(found["name"]) == self._restore.source:
+    def _record_database_property(self, found: re.Match[str]) -> None:
+        if _unquote(found["name"]) == self._restore.source:
             if found["verb"].startswith("CREATE"):
                 self.options = found["rest"]
             else:
                 self._properties.append(found)
 
-    def _for_this_server(self, statement: str) -> str:
+    def _rewrite_statement(self, statement: str) -> str:
         """Return the statement with replaced roles mapped to the consumer, or "" if it cannot apply here."""
         ours = f'"{self._restore.database.name}"'
         self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
         if statement.startswith("CREATE SCHEMA "):
-            self._schemas.add(_plain(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
+            self._schemas.add(_unquote(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
         elif statement.startswith("CREATE EXTENSION "):
             self.lacks_extensions = False
         elif statement.startswith(_RIGHTS):
-            return statement if self._are_here(_GRANTEE.findall(statement)) else ""
+            return statement if self._roles_exist(_GRANTEE.findall(statement)) else ""
         elif found := _OWNER.fullmatch(statement):
-            owner = _plain(found[3])
+            owner = _unquote(found[3])
             self._owners[owner] += found[2].startswith("TABLE ")
-            if self._makes_way(owner):
-                return "" if found[2].startswith(_SUPERUSERS_OWN) else f"{found[1]}{ours};\n"
-        elif (found := _POLICY.fullmatch(statement)) and self._makes_way(app := self._application):
-            roles = (ours if _plain(each) == app else each for each in re.findall(_NAME, found[2]))
+            if self._is_replaced_role(owner):
+                return "" if found[2].startswith(_SUPERUSER_OBJECTS) else f"{found[1]}{ours};\n"
+        elif (found := _POLICY.fullmatch(statement)) and self._is_replaced_role(
+            app := self._application_role
+        ):
+            roles = (ours if _unquote(each) == app else each for each in re.findall(_NAME, found[2]))
             return found[1] + ", ".join(roles) + found[3]
         elif statement.endswith(" ENABLE ROW LEVEL SECURITY;\n"):
             self._has_row_security = True
         return statement
 
-    def _makes_way(self, owner: str) -> bool:
+    def _is_replaced_role(self, owner: str) -> bool:
         """Return whether the consumer replaces `owner`: the role is unknown, or the dump is foreign."""
         return owner not in self._roles or self._restore.is_foreign
 
-    def _are_here(self, roles: Iterable[str]) -> bool:
+    def _roles_exist(self, roles: Iterable[str]) -> bool:
         """Return whether all `roles` exist on the target server, and record the missing roles."""
-        unknown = set(map(_plain, roles)) - self._roles
-        self._unknown |= unknown
+        unknown = set(map(_unquote, roles)) - self._roles
+        self._unknown_roles |= unknown
         return not unknown
 
-    def _check(self) -> None:
+    def _validate(self) -> None:
         """Raise `RestoreError` if the dump is of another database, is truncated or has no data."""
-        if not self._is_alone or self._names:
+        if not self._is_single_database or self._names:
             if self._restore.source not in self._names:
-                raise self._restore.other_database(self._names - {"template1"})
-        elif self._application in self._restore.database.neighbours - {self._restore.source}:
-            raise self._restore.other_database([self._application])
-        if not self._is_whole:
+                raise self._restore.wrong_database_error(self._names - {"template1"})
+        elif self._application_role in self._restore.database.neighbours - {self._restore.source}:
+            raise self._restore.wrong_database_error([self._application_role])
+        if not self._is_complete:
             raise RestoreError("the file is truncated")
         if self._has_tables and not self._has_rows:
             raise RestoreError("the file was created without data, for example with --schema-only")
 
     @property
-    def _application(self) -> str:
+    def _application_role(self) -> str:
         """Return the role that owns most of the dump's tables, or ""."""
         return next((name for name, tables in self._owners.most_common(1) if tables), "")
 
@@ -182,16 +186,16 @@ class PostgresDump:
 
         Settings of the application's role move to the database, because the consumer uses another role.
         """
-        app, ours = self._application, f'ALTER DATABASE "{database}"'
+        app, ours = self._application_role, f'ALTER DATABASE "{database}"'
         is_other = app not in ("", self._restore.database.name)
         has_schema = is_other and app in self._schemas
         general = [f"{ours} SET search_path TO '$user', public;\n"] if has_schema else []
-        its_own = [ours + self._paths[app]] if is_other and app in self._paths else []
+        from_role = [ours + self._paths[app]] if is_other and app in self._paths else []
         for found in self._properties:
             verb, role, rest = found["verb"], found["role"], found["rest"]
-            if role and is_other and _plain(role) == app:
-                its_own.append(ours + rest)
-            elif _comes_along(verb, rest) and self._are_here(
+            if role and is_other and _unquote(role) == app:
+                from_role.append(ours + rest)
+            elif _is_restored_property(verb, rest) and self._roles_exist(
                 [role] if role else _GRANTEE.findall(rest) if verb.startswith("GRANT") else []
             ):
                 general.append(f'{verb}"{database}"{rest}')
@@ -199,13 +203,13 @@ class PostgresDump:
         return "".join(
             # Otherwise the consumer would search the schema with its own name and find no tables.
             _USERS_SCHEMA.sub(lambda _: quoted, each) if has_schema and " search_path " in each else each
-            for each in (*general, *its_own)
+            for each in (*general, *from_role)
         )
 
     def remarks(self) -> tuple[str, ...]:
         """Return warnings about objects that were skipped or may behave differently."""
         remarks = [NO_EXTENSIONS] if self.lacks_extensions else []
-        if roles := ", ".join(sorted(self._unknown - set(self._owners))):
+        if roles := ", ".join(sorted(self._unknown_roles - set(self._owners))):
             remarks.append(f"skipped grants and settings for roles that do not exist on this server: {roles}")
         if self._has_row_security and self._restore.is_foreign:
             remarks.append(
@@ -215,18 +219,18 @@ class PostgresDump:
         return tuple(remarks)
 
 
-def _comes_along(verb: str, rest: str) -> bool:
+def _is_restored_property(verb: str, rest: str) -> bool:
     """Return whether to restore a database property. Ownership, public access and lockouts are skipped."""
     if verb.startswith("ALTER"):
         return bool(re.match(" SET | CONNECTION LIMIT = [1-9]", rest))
     return not verb.startswith(("DROP", "REVOKE")) and not rest.startswith(" TO PUBLIC")
 
 
-def _plain(name: str) -> str:
+def _unquote(name: str) -> str:
     return name[1:-1].replace('""', '"') if name.startswith('"') else name
 
 
-def _statements(lines: Iterator[bytes]) -> Iterator[str]:
+def _split_statements(lines: Iterator[bytes]) -> Iterator[str]:
     """Yield each statement and each line between statements, omitting a truncated statement.
 
     This never reads ahead, so the caller can consume the rows after a COPY.
@@ -234,24 +238,24 @@ def _statements(lines: Iterator[bytes]) -> Iterator[str]:
     pieces: list[str] = []
     closing = ""
     for line in map(fsdecode, lines):
-        if not pieces and (line.startswith(_BETWEEN) or line.isspace()):
+        if not pieces and (line.startswith(_NON_STATEMENT) or line.isspace()):
             yield line
             continue
         pieces.append(line)
-        closing = _still_open(line, closing)
+        closing = _pending_delimiter(line, closing)
         if not closing and line.rstrip().endswith(";"):
             yield "".join(pieces)
             pieces.clear()
 
 
-def _still_open(line: str, closing: str) -> str:
+def _pending_delimiter(line: str, closing: str) -> str:
     """Return the delimiter that closes the quote or comment still open after `line`, or "".
 
     `closing` is the result for the previous line.
     """
     at = 0
     while (end := line.find(closing, at)) >= 0:
-        found = _OPENS.search(line, end + len(closing))
+        found = _OPENING_DELIMITER.search(line, end + len(closing))
         if found is None or found[0] == "--":
             return ""
         at, closing = found.end(), "*/" if found[0] == "/*" else found[0]

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-_EVERY = 0.1
-_MOST_SPARED = 1 << 30
+_POLL_SECONDS = 0.1
+_MAX_RESERVE_BYTES = 1 << 30
 
 
 class StoppedError(Exception):
@@ -25,7 +25,7 @@ def watched(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], 
     Call the yielded function to stop watching once finishing is safer than aborting. `disk_alone` ignores a
     disconnected caller.
     """
-    spared = min(shutil.disk_usage(folder).free // 5, _MOST_SPARED)
+    reserve = min(shutil.disk_usage(folder).free // 5, _MAX_RESERVE_BYTES)
     # Ctrl-C on ssh without a terminal sends no signal here. The only sign is a pipe without a reader.
     output = select.poll()
     if not (disk_alone or os.isatty(1)):
@@ -36,9 +36,9 @@ def watched(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], 
         if output.poll(0):
             raise StoppedError("the calling process has disconnected")
         # PostgreSQL shuts down on a full disk, which affects all its consumers.
-        if shutil.disk_usage(folder).free < spared:
+        if shutil.disk_usage(folder).free < reserve:
             raise StoppedError(f"the restore would fill the disk of {folder}; free up space there")
-        signal.setitimer(signal.ITIMER_REAL, _EVERY)
+        signal.setitimer(signal.ITIMER_REAL, _POLL_SECONDS)
 
     def end() -> None:
         """Stop watching after one last check."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Protocol
 
 from gitmesh.core.model.condition import Condition
-from gitmesh.core.model.declaration import in_folder
+from gitmesh.core.model.declaration import in_consumer_folder
 from gitmesh.core.model.health import Health
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
@@ -177,15 +177,15 @@ class Runtime(Protocol):
         """Return the healthy state for the next pull to compare, or None if nothing can change."""
 
 
-def unit_of_job(job: str) -> str:
+def job_unit_name(job: str) -> str:
     """Return a job's name among its assignment's units, which cannot clash with a container's."""
     return f"{job}.job"
 
 
 def file_path(assignment: str, unit: str, container: FilledContainer, path: str) -> str:
     """Return the root-relative host path of the file that a container sees at `path`."""
-    closed = container.files[path].secret or in_folder(container.spec, path)
-    return f"{SECRETS if closed else FILES}/{assignment}/{unit}/{path.lstrip('/')}"
+    is_secret = container.files[path].secret or in_consumer_folder(container.spec, path)
+    return f"{SECRETS if is_secret else FILES}/{assignment}/{unit}/{path.lstrip('/')}"
 
 
 def folder_path(assignment: str, unit: str, folder: str) -> str:
@@ -203,16 +203,16 @@ def hosts_path(assignment: str, unit: str) -> str:
     return f"{FILES}/{assignment}/{unit}.hosts"
 
 
-def files_of(filled: FilledAssignment) -> dict[str, RuntimeFile]:
+def container_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
     """Return the container and job files that every runtime needs, by root-relative path."""
     units = dict(filled.containers) | {
-        unit_of_job(name): each.container for name, each in filled.jobs.items()
+        job_unit_name(name): each.container for name, each in filled.jobs.items()
     }
     items: dict[str, RuntimeFile] = {}
     for unit, container in units.items():
         for path, file in container.files.items():
-            where = file_path(filled.id, unit, container, path)
-            items[where] = RuntimeFile(
+            target = file_path(filled.id, unit, container, path)
+            items[target] = RuntimeFile(
                 content=file.blob(),
                 mode=file.mode,
                 owner=file.owner,
@@ -222,8 +222,8 @@ def files_of(filled: FilledAssignment) -> dict[str, RuntimeFile]:
             )
         for folder in container.spec.folders:
             # The folder must exist even while it has no files.
-            kept = f"{folder_path(filled.id, unit, folder)}/.keep"
-            items[kept] = RuntimeFile(b"", 0o444, None, unit, "empty", applied=True)
+            keep_file = f"{folder_path(filled.id, unit, folder)}/.keep"
+            items[keep_file] = RuntimeFile(b"", 0o444, None, unit, "empty", applied=True)
         if container.env_file is not None:
             file = container.env_file
             items[env_file_path(filled.id, unit)] = RuntimeFile(

@@ -18,14 +18,14 @@ from gitmesh.host.node.programs import run
 from gitmesh.host.runtimes.base import SECRETS
 
 SCRIPT = f"{HOME}/boot"
-COPY = f"{HOME}/secrets.tar.enc"
+SEALED_COPY = f"{HOME}/secrets.tar.enc"
 _KEY = f"{ETC}/keys/seal"
-_COPIED = "run/gitmesh/copied.json"
+_COPIED_MARKS = "run/gitmesh/copied.json"
 """The change marks of the copied files. A reboot clears them, so the copy is rebuilt after each boot."""
 _OPENSSL = ("openssl", "enc", "-aes-256-ctr", "-pbkdf2", "-pass", f"file:/{_KEY}")
 _ABOVE, _, _NAME = SECRETS.rpartition("/")
 
-OUT_OF_SWAP = (
+MOUNT_NOSWAP = (
     f"mkdir -p -m 755 /{_ABOVE} && mkdir -p /{SECRETS} && ! mountpoint -q /{SECRETS} && "
     f'test -z "$(ls -A /{SECRETS})" && for kind in tmpfs,noswap ramfs; do '
     f'mount -t "${{kind%,*}}" -o "mode=700,nosuid,nodev${{kind#*fs}}" secrets /{SECRETS} '
@@ -39,9 +39,9 @@ tmpfs supports `noswap` since Linux 6.4; ramfs is never swapped.
 TEXT = f"""\
 # gitmesh writes this file. At a boot systemd runs it with the gitmesh that pulled last.
 "$@" boot && exit
-echo "gitmesh did not put the secrets back, so they come from /{COPY}; mend it, or nothing is pulled"
+echo "gitmesh did not put the secrets back, so they come from /{SEALED_COPY}; mend it, or nothing is pulled"
 mkdir -p -m 755 /{_ABOVE}
-{" ".join(_OPENSSL)} -d -in /{COPY} | tar -C /{_ABOVE} -xp --numeric-owner --skip-old-files
+{" ".join(_OPENSSL)} -d -in /{SEALED_COPY} | tar -C /{_ABOVE} -xp --numeric-owner --skip-old-files
 """
 
 
@@ -49,14 +49,14 @@ def keep_out_of_swap(root: RootDir) -> list[str]:
     """Mount unswappable memory for secrets, or return a warning. Raises `ContainerError` and OSError."""
     folder = root.path / SECRETS
     if not folder.is_mount():
-        run("sh", "-c", OUT_OF_SWAP)
+        run("sh", "-c", MOUNT_NOSWAP)
     swaps = Path("/proc/swaps")
     if folder.is_mount() or not swaps.exists() or not swaps.read_text().splitlines()[1:]:
         return []
     return [f"the secrets in {folder} may be swapped out to a disk until the next boot"]
 
 
-def keep_copy(root: RootDir) -> None:
+def update_encrypted_copy(root: RootDir) -> None:
     """Rebuild the encrypted copy if a secret or the key has changed.
 
     If openssl or disk space is missing, booting depends on gitmesh alone and the next pull tries again.
@@ -64,13 +64,13 @@ def keep_copy(root: RootDir) -> None:
     if not (root.exists(SECRETS) and root.exists(_KEY)):
         return
     with suppress(OSError, subprocess.CalledProcessError):
-        marks = json.dumps(WatchedFiles.now(root, [SECRETS], [_KEY]).marks).encode()
-        if root.exists(_COPIED) and root.exists(COPY) and root.read(_COPIED) == marks:
+        marks = json.dumps(WatchedFiles.capture(root, [SECRETS], [_KEY]).marks).encode()
+        if root.exists(_COPIED_MARKS) and root.exists(SEALED_COPY) and root.read(_COPIED_MARKS) == marks:
             return
-        packed = _piped(("tar", "-C", str(root.path / _ABOVE), "--numeric-owner", "-c", _NAME), b"")
-        root.write(COPY, _piped(_OPENSSL, packed), 0o600)
-        root.write(_COPIED, marks, 0o600)
+        packed = _pipe_through(("tar", "-C", str(root.path / _ABOVE), "--numeric-owner", "-c", _NAME), b"")
+        root.write(SEALED_COPY, _pipe_through(_OPENSSL, packed), 0o600)
+        root.write(_COPIED_MARKS, marks, 0o600)
 
 
-def _piped(command: tuple[str, ...], given: bytes) -> bytes:
-    return subprocess.run(command, input=given, capture_output=True, check=True).stdout
+def _pipe_through(command: tuple[str, ...], stdin: bytes) -> bytes:
+    return subprocess.run(command, input=stdin, capture_output=True, check=True).stdout

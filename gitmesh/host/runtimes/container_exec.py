@@ -12,7 +12,7 @@ from msgspec import Struct
 from gitmesh.fsops import RootDir
 
 STARTED_BY = "GITMESH_STARTED_BY"
-END_INSIDE = f"""\
+KILL_STARTED_PROCESSES = f"""\
 for signal in TERM KILL; do
     left=$(grep -lszxF "{STARTED_BY}=$1" /proc/[0-9]*/environ | cut -d / -f 3)
     test -n "$left" && kill -s $signal $left && test $signal = TERM && sleep 3
@@ -21,7 +21,7 @@ done 2> /dev/null"""
 
 A process started by `podman exec` keeps running when podman is killed.
 """
-_LIMIT = 30
+_INSPECT_TIMEOUT_SECONDS = 30
 
 
 class NotRunningError(Exception):
@@ -52,32 +52,37 @@ AssignmentShellOpener = Callable[[str, str], AbstractContextManager[ContainerShe
 @contextmanager
 def enter_container(name: str, podman: Sequence[str] = ("podman",)) -> Iterator[ContainerShell]:
     """Open the podman container `name`. `podman` is the podman command with its global options."""
-    number = _number(name, podman)
+    pid = _container_pid(name, podman)
     try:
-        root = RootDir(Path(f"/proc/{number}/root"))
+        root = RootDir(Path(f"/proc/{pid}/root"))
     except OSError:
         raise NotRunningError(f"the container {name} has just exited") from None
     with root:
         # PIDs are reused. If the container still has this PID, the directory opened above belongs to it.
-        if _number(name, podman) != number:
+        if _container_pid(name, podman) != pid:
             raise NotRunningError(f"the container {name} has just been recreated")
         yield ContainerShell(
             root,
             (*podman, "exec", f"--env={STARTED_BY}={name}", name),
-            end=("sh", "-c", END_INSIDE, "sh", name),
+            end=("sh", "-c", KILL_STARTED_PROCESSES, "sh", name),
         )
 
 
-def _number(name: str, podman: Sequence[str]) -> str:
+def _container_pid(name: str, podman: Sequence[str]) -> str:
     """Return the host PID of the container's first process, or raise `NotRunningError`."""
     command = [*podman, "inspect", "--type=container", "--format={{.State.Pid}}", name]
     try:
-        done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=_LIMIT, check=False
+        result = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_INSPECT_TIMEOUT_SECONDS,
+            check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         raise NotRunningError("podman could not be queried") from None
-    number = done.stdout.strip()
-    if done.returncode or not number.isdigit() or number == "0":
+    pid = result.stdout.strip()
+    if result.returncode or not pid.isdigit() or pid == "0":
         raise NotRunningError(f"the container {name} is not running")
-    return number
+    return pid

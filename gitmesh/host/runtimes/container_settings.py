@@ -9,19 +9,19 @@ from gitmesh.core.model import file_formats
 from gitmesh.core.model.mesh import Json
 from gitmesh.host.fill.redact import MASK
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
-from gitmesh.host.runtimes.base import file_path, unit_of_job
+from gitmesh.host.runtimes.base import file_path, job_unit_name
 
 
-def settings_of(filled: FilledAssignment, names: Collection[str]) -> dict[str, dict[str, Json]]:
+def container_settings(filled: FilledAssignment, names: Collection[str]) -> dict[str, dict[str, Json]]:
     """Return the settings of the assignment's containers and jobs in `names`, by name."""
-    found = {name: _container(filled.id, name, each) for name, each in filled.containers.items()}
+    found = {name: _describe_container(filled.id, name, each) for name, each in filled.containers.items()}
     for name, job in filled.jobs.items():
-        settings = _container(filled.id, unit_of_job(name), job.container)
+        settings = _describe_container(filled.id, job_unit_name(name), job.container)
         found.setdefault(name, {**settings, "schedule": job.spec.schedule})
     return {name: each for name, each in found.items() if name in names}
 
 
-def _container(assignment: str, unit: str, container: FilledContainer) -> dict[str, Json]:
+def _describe_container(assignment: str, unit: str, container: FilledContainer) -> dict[str, Json]:
     spec = container.spec
     return {
         "image": spec.image,
@@ -43,20 +43,20 @@ def _container(assignment: str, unit: str, container: FilledContainer) -> dict[s
     }
 
 
-def as_text(assignment: str, containers: Mapping[str, Mapping[str, Json]]) -> Iterator[str]:
+def format_settings(assignment: str, containers: Mapping[str, Mapping[str, Json]]) -> Iterator[str]:
     """Yield the result of `container_settings` as lines of text."""
     for name, container in containers.items():
         yield f"{assignment}, {'job' if 'schedule' in container else 'container'} {name}"
         for key, value in container.items():
-            lines = list(_lines(key, value)) if value else []
+            lines = list(_format_value(key, value)) if value else []
             yield from (f"  {'' if number else key:<11}{each}" for number, each in enumerate(lines))
 
 
-def _lines(key: str, value: Json) -> Iterator[str]:
+def _format_value(key: str, value: Json) -> Iterator[str]:
     if isinstance(value, list):
         yield shlex.join(value)
     elif isinstance(value, dict) and key != "health":
-        between = {"variables": "=", "options": ": "}.get(key, "  <-  ")
-        yield from (f"{name}{between}{file_formats.as_text(each)}" for name, each in value.items())
+        separator = {"variables": "=", "options": ": "}.get(key, "  <-  ")
+        yield from (f"{name}{separator}{file_formats.as_text(each)}" for name, each in value.items())
     else:
         yield file_formats.as_text(value)

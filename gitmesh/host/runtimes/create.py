@@ -9,7 +9,7 @@ from gitmesh.host.node.runtime_table import RUNTIMES, detect_runtime, import_ent
 from gitmesh.host.runtimes.base import Runtime
 
 
-def runtime_of(root: RootDir, declaration: Declaration, values: Values, chosen: str | None) -> Runtime:
+def create_runtime(root: RootDir, declaration: Declaration, values: Values, chosen: str | None) -> Runtime:
     """Return the runtime `chosen` in `/etc/gitmesh/node.yaml`, or by default the detected runtime."""
     runtime: Runtime = import_entry(RUNTIMES[chosen or detect_runtime(root.path)].factory)(
         root, declaration, values

@@ -19,7 +19,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-_NEW_NETWORK = 0x40000000
+_CLONE_NEWNET = 0x40000000
 """The flag that makes setns(2) enter only the network namespace."""
 _TRIES, _LIMIT = 3, 1.0
 """The number of attempts, and the seconds that all lookups of an attempt share."""
@@ -48,16 +48,16 @@ def failed_lookups(lookups: Iterable[Lookup]) -> dict[Lookup, DnsFailure]:
         waiting = {}
         for each in lookups:
             with suppress(OSError):
-                waiting[each] = stack.enter_context(_socket_of(each.pid))
+                waiting[each] = stack.enter_context(_open_socket_in_namespace(each.pid))
         found = dict.fromkeys(waiting, DnsFailure.SILENT)
         for _ in range(_TRIES):
-            for each, knows in _ask(waiting).items():
+            for each, resolved in _query_all(waiting).items():
                 del waiting[each], found[each]
-                found |= {} if knows else {each: DnsFailure.FOREIGN}
+                found |= {} if resolved else {each: DnsFailure.FOREIGN}
     return found
 
 
-def _socket_of(pid: int) -> socket.socket:
+def _open_socket_in_namespace(pid: int) -> socket.socket:
     """Return a UDP socket that belongs to the network namespace of process `pid`."""
     import ctypes  # lazy: a node without containers does not need it
 
@@ -66,30 +66,30 @@ def _socket_of(pid: int) -> socket.socket:
         own, target = (os.open(f"/proc/{each}/ns/net", os.O_RDONLY) for each in ("thread-self", pid))
         for each in (own, target):
             stack.callback(os.close, each)
-        if libc.setns(target, _NEW_NETWORK):
+        if libc.setns(target, _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "cannot enter the container's network namespace")
-        stack.callback(libc.setns, own, _NEW_NETWORK)
+        stack.callback(libc.setns, own, _CLONE_NEWNET)
         return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
 
-def _ask(sockets: Mapping[Lookup, socket.socket]) -> dict[Lookup, bool]:
+def _query_all(sockets: Mapping[Lookup, socket.socket]) -> dict[Lookup, bool]:
     """Send every lookup once, and return for each response whether it contains an address."""
     answered = {}
-    with selectors.DefaultSelector() as waiting:
-        for each, one in sockets.items():
+    with selectors.DefaultSelector() as selector:
+        for each, sock in sockets.items():
             with suppress(OSError):
-                one.sendto(_question(each.name), (each.server, 53))
-                waiting.register(one, selectors.EVENT_READ, each)
-        end = time.monotonic() + _LIMIT
-        while waiting.get_map() and (left := end - time.monotonic()) > 0:
-            for key, _ in waiting.select(left):
-                waiting.unregister(key.fileobj)
+                sock.sendto(_encode_query(each.name), (each.server, 53))
+                selector.register(sock, selectors.EVENT_READ, each)
+        deadline = time.monotonic() + _LIMIT
+        while selector.get_map() and (left := deadline - time.monotonic()) > 0:
+            for key, _ in selector.select(left):
+                selector.unregister(key.fileobj)
                 with suppress(OSError, struct.error):
                     answered[key.data] = _HEADER.unpack_from(sockets[key.data].recv(512))[3] > 0
     return answered
 
 
-def _question(name: str) -> bytes:
+def _encode_query(name: str) -> bytes:
     """Return a DNS query for the IPv4 address of `name`."""
     labels = b"".join(bytes([len(each)]) + each.encode() for each in name.split("."))
     return _HEADER.pack(1, 0x0100, 1, 0, 0, 0) + labels + b"\0" + struct.pack("!2H", 1, 1)

@@ -13,7 +13,7 @@ from gitmesh.core.model import codec
 from gitmesh.core.model import file_formats as formats
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.health import NOTHING_SAYS, Health
+from gitmesh.core.model.health import NO_HEALTH_CHECK, Health
 from gitmesh.core.model.mesh import Json
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
@@ -25,10 +25,10 @@ from gitmesh.host.runtimes.base import (
     env_file_path,
     file_path,
     folder_path,
+    job_unit_name,
     text_file,
-    unit_of_job,
 )
-from gitmesh.host.runtimes.ownership import OF_ROOT, Ownership
+from gitmesh.host.runtimes.ownership import ROOT_OWNERSHIP, Ownership
 
 _SUFFIX = ".json"
 
@@ -46,12 +46,12 @@ class FilesRuntime:
         """Return the description file and environment file of each container and job."""
         items: dict[str, RuntimeFile] = {}
         for name, container in filled.containers.items():
-            items |= _items(filled.id, name, container, {})
+            items |= _description_files(filled.id, name, container, {})
         for name, job in filled.jobs.items():
             fields = {"schedule": job.spec.schedule, "where": job.spec.where}
             if job.spec.container is not None:
                 fields["container"] = job.spec.container
-            items |= _items(filled.id, unit_of_job(name), job.container, {"job": fields})
+            items |= _description_files(filled.id, job_unit_name(name), job.container, {"job": fields})
         return items
 
     def prepare(self) -> list[str]:
@@ -74,12 +74,12 @@ class FilesRuntime:
         for name in self._root.entries(f"{FILES}/{assignment}"):
             unit = name.removesuffix(_SUFFIX)
             if unit != name and "." not in unit:
-                identity = self._described(f"{FILES}/{assignment}/{name}")
+                identity = self._read_identity(f"{FILES}/{assignment}/{name}")
                 if identity is not None:
                     found[unit] = identity
         return found
 
-    def _described(self, path: str) -> str | None:
+    def _read_identity(self, path: str) -> str | None:
         """Return the identity in a description file, or None if the file is damaged."""
         try:
             document = json.loads(self._root.read(path))
@@ -112,7 +112,7 @@ class FilesRuntime:
 
     def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
         """Return root ownership: there is no image to inspect."""
-        return OF_ROOT
+        return ROOT_OWNERSHIP
 
     def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
         """Do nothing: there is no image to copy from."""
@@ -151,7 +151,7 @@ class FilesRuntime:
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
         """Return the health of a container without a check: nothing runs that could fail."""
-        return NOTHING_SAYS
+        return NO_HEALTH_CHECK
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return no failures: no job runs."""
@@ -184,21 +184,26 @@ def create(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
     return FilesRuntime(root)
 
 
-def _items(
-    assignment: str, unit: str, container: FilledContainer, more: Mapping[str, Json]
+def _description_files(
+    assignment: str, unit: str, container: FilledContainer, extra_fields: Mapping[str, Json]
 ) -> dict[str, RuntimeFile]:
     """Return the `.json` and `.environment` files of a container or job, by path."""
-    where = f"{FILES}/{assignment}/{unit}"
-    text = json.dumps({**_described(assignment, unit, container), **more}, indent=1, sort_keys=True) + "\n"
+    prefix = f"{FILES}/{assignment}/{unit}"
+    text = (
+        json.dumps(
+            {**_describe_container(assignment, unit, container), **extra_fields}, indent=1, sort_keys=True
+        )
+        + "\n"
+    )
     mode = 0o400 if container.holds_login else 0o444
     environment = formats.write_environment(dict(sorted(container.env.items())))
     return {
-        f"{where}{_SUFFIX}": text_file(text, unit, mode),
-        f"{where}.environment": text_file(environment, unit, mode),
+        f"{prefix}{_SUFFIX}": text_file(text, unit, mode),
+        f"{prefix}.environment": text_file(environment, unit, mode),
     }
 
 
-def _described(assignment: str, unit: str, container: FilledContainer) -> dict[str, Json]:
+def _describe_container(assignment: str, unit: str, container: FilledContainer) -> dict[str, Json]:
     """Return a container's settings, with the paths of its files instead of their contents."""
     spec = container.spec
     described: dict[str, Json] = {

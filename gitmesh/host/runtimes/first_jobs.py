@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from gitmesh.core.model.condition import Reason
 from gitmesh.fsops import RootDir
-from gitmesh.host.node.programs import ContainerError, state_of, systemctl
+from gitmesh.host.node.programs import ContainerError, systemctl, unit_state
 
-_BEGUN = "run/gitmesh/first-jobs"
+_STARTED_JOBS = "run/gitmesh/first-jobs"
 """One file per started job whose result no pull has seen yet, holding the assignment's digest."""
 
 
@@ -14,22 +14,22 @@ class JobPendingError(ContainerError):
     """A job has not finished but may do so soon."""
 
 
-def run_first_job(root: RootDir, job: str, unit: str, digest: str, fresh: set[str]) -> None:
+def run_init_job(root: RootDir, job: str, unit: str, digest: str, started_units: set[str]) -> None:
     """Start an init job once for this assignment digest, and raise `ContainerError` unless it succeeded.
 
     `started_units` collects the units that this pull started. If such a unit is still running, the error is a
     `JobPendingError`.
     """
-    begun = f"{_BEGUN}/{unit}"
-    if root.read_if_there(begun) != digest.encode():
+    digest_file = f"{_STARTED_JOBS}/{unit}"
+    if root.read_if_there(digest_file) != digest.encode():
         systemctl("restart", "--no-block", unit)
-        root.write(begun, digest.encode())
-        fresh.add(unit)
-    state = state_of(unit)
+        root.write(digest_file, digest.encode())
+        started_units.add(unit)
+    state = unit_state(unit)
     if state == "activating":
-        kind = JobPendingError if unit in fresh else ContainerError
+        kind = JobPendingError if unit in started_units else ContainerError
         raise kind(job_running_message(job), Reason.AWAITS_JOB)
-    root.remove(begun)
+    root.remove(digest_file)
     if state != "active":
         raise ContainerError(f"an init job failed; see `journalctl --unit={unit}`", Reason.START_FAILED)
 

@@ -24,25 +24,29 @@ from gitmesh.host.runtimes import (
     podman_state,
     sandbox,
 )
-from gitmesh.host.runtimes.images import remove_unneeded
-from gitmesh.host.runtimes.unit_text import unit_text, words
+from gitmesh.host.runtimes.images import remove_unused_images
+from gitmesh.host.runtimes.unit_text import quote_command, unit_text
 from gitmesh.host.runtimes.units import (
-    BOOT,
-    BOOTED,
+    BOOT_DROP_INS,
+    BOOT_SERVICE,
     ETC_UNITS,
     QUADLETS,
     UNITS,
     MeshOwner,
     description_lines,
-    is_ours,
+    is_managed_unit,
 )
 
-_READ = "run/gitmesh/units.json"
+_LOADED_MARKS_FILE = "run/gitmesh/units.json"
 """The change marks of the units that systemd last loaded. A reboot clears them and loads all units."""
-_MADE = re.compile(r"(.+)-(network|volume)\.service")
-_QUADLET = {"container": "{}.service", "network": "{}-network.service", "volume": "{}-volume.service"}
+_RESOURCE_SERVICE = re.compile(r"(.+)-(network|volume)\.service")
+_QUADLET_SERVICE_NAMES = {
+    "container": "{}.service",
+    "network": "{}-network.service",
+    "volume": "{}-volume.service",
+}
 """The name of the service that Quadlet generates, by file extension."""
-_COMES_BACK = ("activating", "active", "deactivating")
+_RESTART_STATES = ("activating", "active", "deactivating")
 """The states that an exited container's service passes through without any manual change."""
 
 
@@ -58,7 +62,7 @@ class InstalledUnits:
         """Return the state of each unit of this mesh that systemd knows, by name."""
         return podman_state.known_units(self._owner.name)
 
-    def forget(self) -> None:
+    def clear_cache(self) -> None:
         """Discard the cached unit states after a start or stop."""
         self.__dict__.pop("known", None)
 
@@ -74,7 +78,7 @@ class InstalledUnits:
         """Return whether the unit's last run failed."""
         return self._state(unit) == "failed"
 
-    def is_at_work(self, unit: str) -> bool:
+    def is_activating(self, unit: str) -> bool:
         """Return whether a job's service is running or queued."""
         return self._state(unit) == "activating"
 
@@ -83,27 +87,27 @@ class InstalledUnits:
         found = {}
         prefix = f"{self._owner.unit(assignment)}."
         for unit, known in self.known.items():
-            if known.active in _COMES_BACK and unit.startswith(prefix):
+            if known.active in _RESTART_STATES and unit.startswith(prefix):
                 container = unit.removeprefix(prefix).removesuffix(".service")
-                identity = self._identity(unit.removesuffix(".service"))
+                identity = self._read_identity_label(unit.removesuffix(".service"))
                 if identity is not None:
                     found[container] = identity
         return found
 
     def overruled(self, assignment: str) -> str:
         """Describe a manual change that blocks one of the assignment's containers, or return ""."""
-        whys = [
+        overrides = [
             manual_changes.blocking_override(self._root, each, self.known[each])
-            for each in self._containers(assignment)
+            for each in self._container_services(assignment)
         ]
-        return next(filter(None, whys), "")
+        return next(filter(None, overrides), "")
 
-    def _containers(self, assignment: str) -> list[str]:
+    def _container_services(self, assignment: str) -> list[str]:
         """Return the services of the assignment's containers. Job services have one more name part."""
         pattern = re.compile(rf"{re.escape(self._owner.unit(assignment))}\.[^.]+\.service")
-        return [each for each in self.known if pattern.fullmatch(each) and self._files(each)]
+        return [each for each in self.known if pattern.fullmatch(each) and self._unit_paths(each)]
 
-    def edited(self, assignment: str) -> Iterator[str]:
+    def manual_change_notes(self, assignment: str) -> Iterator[str]:
         """Yield notes on manual changes to the assignment's units, such as drop-ins and stopped timers."""
         for unit, known in sorted(self.known.items()):
             if unit.startswith(f"{self._owner.unit(assignment)}."):
@@ -117,48 +121,54 @@ class InstalledUnits:
 
     def resume(self, assignment: str) -> None:
         """Allow pulls to start the assignment's containers after a past or imminent manual stop."""
-        for unit in self._containers(assignment):
+        for unit in self._container_services(assignment):
             manual_changes.record_resume(self._root, unit)
 
-    def catch_up(self, job: str, at: str) -> None:
+    def catch_up(self, job: str, schedule: str) -> None:
         """Start a job that missed a scheduled run, unless its timer was stopped manually."""
         timer = f"{job.removesuffix('.service')}.timer"
-        due = job_ended.is_overdue(self._root, job, at, time.time()) or job_ended.was_skipped(self._root, job)
-        if due and self._runs(timer) and not self.is_at_work(job):
+        due = job_ended.is_overdue(self._root, job, schedule, time.time()) or job_ended.was_skipped(
+            self._root, job
+        )
+        if due and self._is_active(timer) and not self.is_activating(job):
             run("systemctl", "start", "--no-block", job)
-            self.forget()
+            self.clear_cache()
 
     def keep_trying(self, unit: str) -> None:
         """Start an inactive or failed service without waiting for it."""
         if self._state(unit) in ("inactive", "failed"):
             run("systemctl", "start", "--no-block", unit)
-            self.forget()
+            self.clear_cache()
 
-    def is_broken(self, timer: str) -> bool:
+    def is_timer_broken(self, timer: str) -> bool:
         """Return whether a timer is inactive without a manual stop, for example for a missing time zone."""
-        return not self._is_held(timer) and not self._runs(timer) and bool(self._files(timer))
+        return (
+            not self._is_manually_blocked(timer)
+            and not self._is_active(timer)
+            and bool(self._unit_paths(timer))
+        )
 
-    def _is_held(self, unit: str) -> bool:
+    def _is_manually_blocked(self, unit: str) -> bool:
         return unit in self.known and bool(
             manual_changes.blocking_override(self._root, unit, self.known[unit])
         )
 
     def image_of(self, name: str) -> str | None:
         """Return the image in the unit of container `name`, or None if there is no unit."""
-        return min(self._images(self._files(f"{name}.service")[:1]), default=None)
+        return min(self._images_in(self._unit_paths(f"{name}.service")[:1]), default=None)
 
-    def has(self, name: str) -> bool:
+    def has_unit(self, name: str) -> bool:
         """Return whether container `name` has a unit, which means that it was started here before."""
-        return bool(self._files(f"{name}.service"))
+        return bool(self._unit_paths(f"{name}.service"))
 
-    def _files(self, unit: str) -> list[str]:
+    def _unit_paths(self, unit: str) -> list[str]:
         """Return the files that gitmesh wrote for a unit, highest precedence first."""
         quadlet = f"{QUADLETS}/{unit.removesuffix('.service')}.container"
         paths = (f"{ETC_UNITS}/{unit}", quadlet, f"{UNITS}/{unit}")
-        return [each for each in paths if is_ours(self._root, each, self._owner.mesh)]
+        return [each for each in paths if is_managed_unit(self._root, each, self._owner.mesh)]
 
-    def _identity(self, name: str) -> str | None:
-        for path in self._files(f"{name}.service"):
+    def _read_identity_label(self, name: str) -> str | None:
+        for path in self._unit_paths(f"{name}.service"):
             match = re.search(r"gitmesh\.identity=([0-9a-f]+)", self._root.read(path).decode())
             return None if match is None else match[1]
         return None
@@ -170,76 +180,79 @@ class InstalledUnits:
         """
         in_shell = (may_start, boot_secrets, job_ended, job_turn, jobs_again)
         scripts = {each.SCRIPT: each.TEXT.encode() for each in in_shell}
-        for path, text in {**scripts, f"{ETC_UNITS}/{BOOT}": _boot()}.items():
+        for path, text in {**scripts, f"{ETC_UNITS}/{BOOT_SERVICE}": _boot_unit_text()}.items():
             self._root.update(path, text)
-        boot_secrets.keep_copy(self._root)
+        boot_secrets.update_encrypted_copy(self._root)
         install_manual(self._root)
-        earlier = False
+        removed_legacy = False
         for name in self._root.entries(ETC_UNITS):
             # A unit that 0.1.0 wrote here would take precedence over the new unit.
             if (
                 name.startswith(f"{self._owner.name}.")
-                and self._files(name)[1:]
-                and is_ours(self._root, f"{ETC_UNITS}/{name}")
+                and self._unit_paths(name)[1:]
+                and is_managed_unit(self._root, f"{ETC_UNITS}/{name}")
             ):
                 self._root.remove(f"{ETC_UNITS}/{name}")
-                earlier = True
-        before, marks = self._read(), dict(self._marks())
-        units = {started_by(path) for path in marks} - {""}
-        if earlier or before != marks:
-            self._read_anew(before or {}, units)
-            remove_unneeded(self._root, self._images(marks), int(time.time()))
-            job_ended.forget_others(self._root, units)
-            self._root.write(_READ, json.dumps(marks, sort_keys=True).encode())
-            self.forget()
-        timers = sorted(each for each in units if each.endswith(".timer") and self.is_broken(each))
+                removed_legacy = True
+        before, marks = self._load_marks(), dict(self._current_marks())
+        units = {unit_name_of_file(path) for path in marks} - {""}
+        if removed_legacy or before != marks:
+            self._reload_and_prune(before or {}, units)
+            remove_unused_images(self._root, self._images_in(marks), int(time.time()))
+            job_ended.prune_results(self._root, units)
+            self._root.write(_LOADED_MARKS_FILE, json.dumps(marks, sort_keys=True).encode())
+            self.clear_cache()
+        timers = sorted(each for each in units if each.endswith(".timer") and self.is_timer_broken(each))
         for each in timers:
             # A timer that fails to start is reported with its job and blocks no other timer.
             run("systemctl", "start", each)
             manual_changes.record_start(self._root, each)
-            self.forget()
+            self.clear_cache()
 
-    def _runs(self, unit: str) -> bool:
+    def _is_active(self, unit: str) -> bool:
         return self._state(unit) == "active"
 
-    def _read_anew(self, before: Iterable[str], units: set[str]) -> None:
+    def _reload_and_prune(self, before: Iterable[str], units: set[str]) -> None:
         """Reload systemd, then stop removed units and delete their networks and volumes."""
         systemctl("daemon-reload")
-        gone = sorted({started_by(path) for path in before} - units - {""})
+        gone = sorted({unit_name_of_file(path) for path in before} - units - {""})
         for each in gone:
             manual_changes.record_own_stop(self._root, each)
         if gone:
             run("systemctl", "stop", *gone)
             run("systemctl", "reset-failed", *gone)
-        for match in filter(None, map(_MADE.fullmatch, gone)):
+        for match in filter(None, map(_RESOURCE_SERVICE.fullmatch, gone)):
             run("podman", match[2], "rm", match[1])
 
-    def _images(self, units: Iterable[str]) -> set[str]:
+    def _images_in(self, units: Iterable[str]) -> set[str]:
         """Return the images referenced in the given unit files."""
         texts = (self._root.read(path).decode() for path in units)
         return {found for text in texts for found in re.findall(r"[^\s=]+@sha256:[0-9a-f]{64}", text)}
 
-    def _read(self) -> dict[str, list[int]] | None:
+    def _load_marks(self) -> dict[str, list[int]] | None:
         """Return the unit file marks saved at the last reload, or None if missing or damaged."""
         try:
-            marks = json.loads(self._root.read(_READ))
+            marks = json.loads(self._root.read(_LOADED_MARKS_FILE))
         except (FileNotFoundError, ValueError):
             return None
         return marks if isinstance(marks, dict) else None
 
-    def _marks(self) -> Iterator[tuple[str, list[int]]]:
+    def _current_marks(self) -> Iterator[tuple[str, list[int]]]:
         """Yield (path, [inode, mtime]) for the mesh's unit files and the shared boot unit."""
-        for path in (f"{ETC_UNITS}/{BOOT}", *unit_files(self._root, self._owner.mesh, self._owner.name)):
-            there = self._root.stat(path)
-            if there is not None and stat.S_ISREG(there.st_mode):
-                yield path, [there.st_ino, there.st_mtime_ns]
+        for path in (
+            f"{ETC_UNITS}/{BOOT_SERVICE}",
+            *unit_files(self._root, self._owner.mesh, self._owner.name),
+        ):
+            info = self._root.stat(path)
+            if info is not None and stat.S_ISREG(info.st_mode):
+                yield path, [info.st_ino, info.st_mtime_ns]
 
 
 def unit_files(root: RootDir, mesh: str = "", name: str = "") -> Iterator[str]:
     """Yield the systemd files that gitmesh wrote, optionally only for the given mesh ID and name."""
-    for folder in (UNITS, ETC_UNITS, QUADLETS, BOOTED):
+    for folder in (UNITS, ETC_UNITS, QUADLETS, BOOT_DROP_INS):
         paths = (f"{folder}/{each}" for each in root.entries(folder) if each.startswith(name))
-        yield from (each for each in paths if is_ours(root, each, mesh))
+        yield from (each for each in paths if is_managed_unit(root, each, mesh))
 
 
 def remove_handed_over_units(root: RootDir, name: str) -> None:
@@ -250,26 +263,26 @@ def remove_handed_over_units(root: RootDir, name: str) -> None:
     pattern = re.compile(rf"{re.escape(name)}(\.|-network\.service$)")
     paths = (
         f"{folder}/{each}"
-        for folder in (ETC_UNITS, QUADLETS, BOOTED)
+        for folder in (ETC_UNITS, QUADLETS, BOOT_DROP_INS)
         for each in root.entries(folder)
         if pattern.match(each)
     )
-    left = [
+    handed_over = [
         each
         for each in paths
         if (root.path / each).is_file()
         and (root.path / each).read_bytes().startswith(LEFT_UNIT_HEADER.encode())
     ]
-    started = sorted({started_by(each) for each in left} - {""})
+    started = sorted({unit_name_of_file(each) for each in handed_over} - {""})
     for each in started:
         manual_changes.record_own_stop(root, each)
     run("systemctl", "stop", *started)
-    for each in left:
+    for each in handed_over:
         root.remove(each)
     systemctl("daemon-reload")
 
 
-def _boot() -> bytes:
+def _boot_unit_text() -> bytes:
     """Return the unit that restores secrets with the current gitmesh before any container starts."""
     unit = (
         *description_lines("secrets back into memory, before containers start"),
@@ -277,21 +290,21 @@ def _boot() -> bytes:
         ("Before", "gitmesh.service"),
         ("ConditionPathExists", "/etc/gitmesh/node.yaml"),
     )
-    program = words([sys.executable, "-P", "-m", "gitmesh"])
+    program = quote_command([sys.executable, "-P", "-m", "gitmesh"])
     service = (
         ("Type", "oneshot"),
         ("RemainAfterExit", "yes"),
-        ("ExecStartPre", f"-+{words(['/bin/sh', '-c', boot_secrets.OUT_OF_SWAP])}"),
+        ("ExecStartPre", f"-+{quote_command(['/bin/sh', '-c', boot_secrets.MOUNT_NOSWAP])}"),
         ("ExecStart", f"/bin/sh /{boot_secrets.SCRIPT} {program}"),
-        *sandbox.BOOT,
+        *sandbox.BOOT_SANDBOX,
     )
     return unit_text({"Unit": unit, "Service": service}).encode()
 
 
-def started_by(path: str) -> str:
+def unit_name_of_file(path: str) -> str:
     """Return the name of the unit that a file defines, or "" for a drop-in."""
     folder, _, name = path.rpartition("/")
     if folder == QUADLETS:
         stem, _, end = name.rpartition(".")
-        return _QUADLET[end].format(stem)
+        return _QUADLET_SERVICE_NAMES[end].format(stem)
     return name if folder in (UNITS, ETC_UNITS) else ""

@@ -11,13 +11,13 @@ from collections.abc import Collection, Iterator
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import HOME
-from gitmesh.host.runtimes.container_exec import END_INSIDE
+from gitmesh.host.runtimes.container_exec import KILL_STARTED_PROCESSES
 
 SCRIPT = f"{HOME}/job-ended"
 _FAILED = f"{HOME}/failed-jobs"
 _SKIPPED = f"{HOME}/skipped-jobs"
 _RUNS = f"{HOME}/job-runs"
-_LONG = 3600
+_LONG_INTERVAL_SECONDS = 3600
 """The shortest interval whose last start is recorded. systemd resets intervals at each boot and reload."""
 TIMEOUT = "timeout"
 """systemd's result for a service that timed out."""
@@ -31,7 +31,7 @@ exec-condition) mkdir -p /{_SKIPPED} && exec touch "$skipped" ;;
 # podman exec ends with 0 when it is stopped, as many a program does.
 success) test -e "$skipped" || exit 0 ;;
 esac
-{END_INSIDE}
+{KILL_STARTED_PROCESSES}
 # A shutdown or the stop of a container has cut it off.
 shift
 {{ systemctl is-system-running; test $# = 0 || systemctl is-active "$@"; }} |
@@ -53,33 +53,33 @@ def was_skipped(root: RootDir, unit: str) -> bool:
     return root.exists(f"{_SKIPPED}/{unit}")
 
 
-def start_record_lines(unit: str, at: str) -> Iterator[tuple[str, str]]:
+def start_record_lines(unit: str, schedule: str) -> Iterator[tuple[str, str]]:
     """Yield the service lines that record the start of a scheduled job.
 
     A run counts as skipped until it finishes, so a run interrupted by a power cut is repeated.
     """
-    for folder in (_SKIPPED, _RUNS) if _interval(at) else (_SKIPPED,):
+    for folder in (_SKIPPED, _RUNS) if _long_interval_seconds(schedule) else (_SKIPPED,):
         yield "ExecStartPre", f"-+/usr/bin/install -D -m 644 /dev/null /{folder}/{unit}"
 
 
-def is_overdue(root: RootDir, unit: str, at: str, now: float) -> bool:
+def is_overdue(root: RootDir, unit: str, schedule: str, now: float) -> bool:
     """Return whether the job's interval has elapsed since its last start, or since the first call."""
-    if not _interval(at):
+    if not _long_interval_seconds(schedule):
         return False
     last = root.stat(f"{_RUNS}/{unit}")
-    if last is None or last.st_mtime > now + _LONG:  # never started, or the clock was ahead
+    if last is None or last.st_mtime > now + _LONG_INTERVAL_SECONDS:  # never started, or the clock was ahead
         root.write(f"{_RUNS}/{unit}", b"")
         return False
-    return now - last.st_mtime > _interval(at) + 60  # let the timer fire first
+    return now - last.st_mtime > _long_interval_seconds(schedule) + 60  # let the timer fire first
 
 
-def _interval(at: str) -> int:
+def _long_interval_seconds(schedule: str) -> int:
     """Return the interval of an `every` schedule of at least an hour, or 0 for other schedules."""
-    every = seconds(at.removeprefix("every ")) if at.startswith("every ") else 0
-    return every if every >= _LONG else 0
+    every = seconds(schedule.removeprefix("every ")) if schedule.startswith("every ") else 0
+    return every if every >= _LONG_INTERVAL_SECONDS else 0
 
 
-def forget_others(root: RootDir, units: Collection[str]) -> None:
+def prune_results(root: RootDir, units: Collection[str]) -> None:
     """Delete the recorded results of all jobs that are not in `units`."""
     for folder in (_FAILED, _SKIPPED, _RUNS):
         for each in set(root.entries(folder)).difference(units):

@@ -38,12 +38,12 @@ done
 """
 
 
-def count_file(unit: str) -> str:
+def restart_count_file(unit: str) -> str:
     """Return the root-relative file in which the script stores a service's restart count."""
     return f"run/{unit}.restarts"
 
 
-def jobs_again_lines(jobs: Sequence[str]) -> Iterator[tuple[str, str]]:
+def rerun_init_job_lines(jobs: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yield the service line that reruns `jobs`. It never fails; later lines report a blocked start."""
     if jobs:
         yield "ExecStartPre", f"-+/bin/sh /{SCRIPT} %n {' '.join(jobs)}"

@@ -14,17 +14,17 @@ from gitmesh.core.model.frozen_text import is_guard_refusal
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.node.programs import ERROR, run
 
-Entry = Mapping[str, Any]
+JournalEntry = Mapping[str, Any]
 
-LINES = 5
-_ENTRIES = 200
+MAX_OUTPUT_LINES = 5
+_MAX_ENTRIES = 200
 """Enough entries to reach the finished run behind a verbose run that has just started."""
 # Message IDs from systemd's catalogue.
 _STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
 _SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
 _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
-_OVER = frozenset((_EXITED, _SUCCEEDED, _FAILED))
+_FINISHED = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
 _NO_CONTROLLER = re.compile(r"/(?:memory|cpu)\.[a-z.]+: no such file|cgroup controller `?(?:memory|cpu)")
@@ -34,32 +34,34 @@ _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 
 def last_run(unit: str) -> Health:
     """Return an unhealthy result that explains why a service is down. Raises `ContainerError`."""
-    return ended(_journal(unit), unit)
+    return health_from_journal(_read_journal(unit), unit)
 
 
 def last_run_seconds(unit: str) -> int | None:
     """Return the duration of the last finished run, or None if unknown. Raises `ContainerError`."""
-    last = _last_ended(_journal(unit))
-    if not last or _id(last[0]) != _STARTING:
+    last = _last_finished_run(_read_journal(unit))
+    if not last or _systemd_message_id(last[0]) != _STARTING:
         return None
-    end = next(each for each in last if _id(each) in _OVER)
+    end = next(each for each in last if _systemd_message_id(each) in _FINISHED)
     return (int(end["__MONOTONIC_TIMESTAMP"]) - int(last[0]["__MONOTONIC_TIMESTAMP"])) // 1_000_000
 
 
 def last_lines(unit: str) -> tuple[str, ...]:
     """Return the last output lines of a job's last finished run. Raises `ContainerError`."""
-    return _lines(each for each in _last_ended(_journal(unit)) if each.get("_PID") != "1")
+    return _last_messages(each for each in _last_finished_run(_read_journal(unit)) if each.get("_PID") != "1")
 
 
-def _lines(entries: Iterable[Entry]) -> tuple[str, ...]:
-    return tuple(filter(None, (_text(each).strip() for each in entries)))[-LINES:]
+def _last_messages(entries: Iterable[JournalEntry]) -> tuple[str, ...]:
+    return tuple(filter(None, (_message_text(each).strip() for each in entries)))[-MAX_OUTPUT_LINES:]
 
 
-def _journal(unit: str) -> list[Entry]:
+def _read_journal(unit: str) -> list[JournalEntry]:
     run("journalctl", "--sync")
-    whose = journal_matches([unit.removesuffix(".service")])
-    output = run("journalctl", "--quiet", "--boot", f"--lines={_ENTRIES}", "--output=json", *whose).stdout
-    return list(_entries(output))
+    matches = journal_matches([unit.removesuffix(".service")])
+    output = run(
+        "journalctl", "--quiet", "--boot", f"--lines={_MAX_ENTRIES}", "--output=json", *matches
+    ).stdout
+    return list(_parse_entries(output))
 
 
 def journal_matches(names: Iterable[str]) -> list[str]:
@@ -71,17 +73,17 @@ def journal_matches(names: Iterable[str]) -> list[str]:
     return [word for name in names for each in fields for word in ("+", each.format(name))][1:]
 
 
-def _entries(output: str) -> Iterator[Entry]:
+def _parse_entries(output: str) -> Iterator[JournalEntry]:
     for line in output.splitlines():
         with suppress(ValueError):
             yield json.loads(line)
 
 
-def ended(entries: Sequence[Entry], unit: str) -> Health:
+def health_from_journal(entries: Sequence[JournalEntry], unit: str) -> Health:
     """Return an unhealthy result that explains how the last finished run in `entries` ended. Pure."""
-    last = _last_ended(entries)
+    last = _last_finished_run(entries)
     # Container output uses another transport than the service's stdout, so it cannot impersonate podman.
-    own = [_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
+    own = [_message_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
     errors = [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
     if errors and (lacking := _NO_ADDRESS.search(errors[-1])):
         return Health(
@@ -94,40 +96,40 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
         )
         return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
     if errors:
-        return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
-    if any(_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
+        return Health(HealthState.UNHEALTHY, errors[-1], _classify_start_error(errors[-1]))
+    if any(_systemd_message_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
         why = "an init job has failed or is still running"
         return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
-    lines = _lines(each for each in last if "CONTAINER_NAME" in each)
-    why = f"exited {_how(last)}" if last else f"is not running; see `journalctl --unit={unit}`"
+    lines = _last_messages(each for each in last if "CONTAINER_NAME" in each)
+    why = f"exited {_describe_exit(last)}" if last else f"is not running; see `journalctl --unit={unit}`"
     return Health(HealthState.UNHEALTHY, why, Reason.CONTAINER_ENDED, lines)
 
 
-def _last_ended(entries: Sequence[Entry]) -> Sequence[Entry]:
-    runs: list[list[Entry]] = [[]]
+def _last_finished_run(entries: Sequence[JournalEntry]) -> Sequence[JournalEntry]:
+    runs: list[list[JournalEntry]] = [[]]
     for each in entries:
-        if _id(each) == _STARTING:
+        if _systemd_message_id(each) == _STARTING:
             runs.append([])
         runs[-1].append(each)
-    over = (each for each in reversed(runs) if _OVER & set(map(_id, each)))
+    over = (each for each in reversed(runs) if _FINISHED & set(map(_systemd_message_id, each)))
     return next(over, ())
 
 
-def _id(entry: Entry) -> str:
+def _systemd_message_id(entry: JournalEntry) -> str:
     """Return the entry's message ID, or "" if systemd did not write the entry."""
     return str(entry.get("MESSAGE_ID", "")) if entry.get("_PID") == "1" else ""
 
 
-def _reason_of(error: str) -> Reason:
+def _classify_start_error(error: str) -> Reason:
     if _PORT_TAKEN.search(error):
         return Reason.PORT_TAKEN
     return Reason.DATA_MISSING if is_guard_refusal(error) else Reason.START_FAILED
 
 
-def _how(last: Sequence[Entry]) -> str:
-    if _NO_MEMORY in map(_id, last):
+def _describe_exit(last: Sequence[JournalEntry]) -> str:
+    if _NO_MEMORY in map(_systemd_message_id, last):
         return "after running out of memory"
-    exits = [each for each in last if _id(each) == _EXITED]
+    exits = [each for each in last if _systemd_message_id(each) == _EXITED]
     if not exits:
         # systemd logs no status for a success, which the unit defines as 0, 137 or 143.
         return "normally or was killed"
@@ -139,7 +141,7 @@ def _how(last: Sequence[Entry]) -> str:
     return f"with status {status}"
 
 
-def _text(entry: Entry) -> str:
+def _message_text(entry: JournalEntry) -> str:
     """Return an entry's message. The journal gives bytes for unprintable text and omits very long text."""
     message = entry.get("MESSAGE")
     return bytes(message).decode(errors="replace") if isinstance(message, list) else str(message or "")

@@ -19,7 +19,7 @@ from gitmesh.core.model.frozen_text import (
 )
 from gitmesh.host.node.expectations import MARKER, NEXT_PLACE, QUIET
 from gitmesh.host.node.home import HOME
-from gitmesh.host.runtimes.unit_text import words
+from gitmesh.host.runtimes.unit_text import quote_command
 
 SCRIPT = f"{HOME}/may-start"
 """The root-relative path of the script."""
@@ -99,19 +99,19 @@ _PLAIN = re.compile(rb"[A-Za-z0-9:_.]")
 def start_condition_lines(folders: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yield the service line that runs the guard. `folders` maps directories to expectation folders."""
     if folders:
-        given = words(part for pair in folders.items() for part in (pair[0], f"/{pair[1]}"))
+        arguments = quote_command(part for pair in folders.items() for part in (pair[0], f"/{pair[1]}"))
         # `+` runs the script as root, regardless of the service's user.
-        yield "ExecStartPre", f"+/bin/sh /{SCRIPT} {given}"
+        yield "ExecStartPre", f"+/bin/sh /{SCRIPT} {arguments}"
 
 
-def mounts_first(locations: Collection[str]) -> Iterator[tuple[str, str]]:
+def mount_dependency_lines(locations: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield unit lines that first mount every file system at or above `locations`.
 
     `RequiresMountsFor=` is unusable: a service that fails because of it is not retried.
     """
-    above = {"/".join(parts[:end]) for each in locations for parts in (each.strip("/").split("/"),)
+    ancestors = {"/".join(parts[:end]) for each in locations for parts in (each.strip("/").split("/"),)
              for end in range(1, len(parts) + 1)}  # fmt: skip
-    for path in sorted(above):
+    for path in sorted(ancestors):
         yield "Wants", mount_unit(path)
         yield "After", mount_unit(path)
 
@@ -119,13 +119,13 @@ def mounts_first(locations: Collection[str]) -> Iterator[tuple[str, str]]:
 def mount_unit(path: str) -> str:
     """Return the name of a path's mount unit, like `systemd-escape --path --suffix=mount`."""
     escaped = "".join(
-        "-" if each == "/" else each if _PLAIN.fullmatch(each.encode()) else _escaped(each)
+        "-" if each == "/" else each if _PLAIN.fullmatch(each.encode()) else _hex_escape(each)
         for each in path.strip("/")
     )
     if escaped.startswith("."):
-        escaped = _escaped(".") + escaped[1:]
+        escaped = _hex_escape(".") + escaped[1:]
     return f"{escaped}.mount"
 
 
-def _escaped(character: str) -> str:
+def _hex_escape(character: str) -> str:
     return "".join(f"\\x{byte:02x}" for byte in character.encode())

@@ -35,20 +35,20 @@ class NatClient(Struct, frozen=True):
     publishes: bool
 
 
-def without_rules(clients: Collection[NatClient]) -> set[NatClient]:
+def clients_without_rules(clients: Collection[NatClient]) -> set[NatClient]:
     """Return the clients whose NAT rules are missing, or none if podman uses another firewall driver."""
     lacking = set(clients)
     for command in _LISTINGS:
         if lacking:
             with suppress(ContainerError):  # the tool is not installed
-                lacking = not_in(run(*command, limit=20).stdout, lacking)
+                lacking = missing_from_listing(run(*command, limit=20).stdout, lacking)
     with suppress(OSError):
         if lacking and _DRIVER.read_text().strip() not in ("iptables", "nftables"):
             return set()
     return lacking
 
 
-def not_in(listing: str, clients: Collection[NatClient]) -> set[NatClient]:
+def missing_from_listing(listing: str, clients: Collection[NatClient]) -> set[NatClient]:
     """Return the clients that lack an outbound or inbound rule in a firewall listing. Pure."""
     subnets = [ip_network(each) for each in _MASQUERADED.findall(listing)]
     forwarded = set(_FORWARDED.findall(listing))

@@ -8,23 +8,29 @@ from collections.abc import Callable, Iterator, Mapping
 
 from msgspec import Struct
 
-from gitmesh.core.model.declaration import ContainerSpec, MountSpec, PublishSpec, in_folder, qualify_image
-from gitmesh.core.model.health import CommandCheck, check_of, health_interval, health_timeout
+from gitmesh.core.model.declaration import (
+    ContainerSpec,
+    MountSpec,
+    PublishSpec,
+    in_consumer_folder,
+    qualify_image,
+)
+from gitmesh.core.model.health import CommandCheck, health_check_of, health_interval, health_timeout
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.schedule import seconds
 from gitmesh.host.fill.result import FilledContainer
 from gitmesh.host.runtimes.base import env_file_path, file_path, folder_path, hosts_path
 
-VOLUME = "volume:"
+VOLUME_PREFIX = "volume:"
 """The prefix of a mount location that refers to a volume."""
-_AS_UNDER_DOCKER = ("net.ipv4.ip_unprivileged_port_start=0", "net.ipv4.ping_group_range=0 65534")
+_DOCKER_SYSCTLS = ("net.ipv4.ip_unprivileged_port_start=0", "net.ipv4.ping_group_range=0 65534")
 """Docker's defaults, which images rely on: any user may listen on port 80 and ping.
 
 The range ends at 65534 because a node that is itself a container has no higher group ID.
 """
 
 
-class Options(Struct, frozen=True):
+class PodmanOptions(Struct, frozen=True):
     """The arguments of `podman run`: long options with their values, the image and the command."""
 
     options: tuple[tuple[str, str], ...]
@@ -32,40 +38,40 @@ class Options(Struct, frozen=True):
     command: tuple[str, ...]
 
 
-def options_of(
+def build_run_options(
     assignment: str,
     unit: str,
     container: FilledContainer,
     networks: tuple[str, ...],
     volume: Callable[[str], str],
-) -> Options:
+) -> PodmanOptions:
     """Return the `podman run` arguments for a container or a `like` job.
 
     `networks` are podman network names, and `volume` maps a volume's location to its podman name.
     """
     spec = container.spec
-    alone = spec.in_host_network
+    in_host_network = spec.in_host_network
     options = [
         # gitmesh fetches the image beforehand. podman would pull it without credentials.
         ("pull", "never"),
-        *_identity(unit, container, networks, alone),
+        *_identity_options(unit, container, networks, in_host_network),
         *(("env", f"{name}={value}") for name, value in sorted(container.env.items())),
-        *_files(assignment, unit, container),
-        *(_mount(path, mount, volume) for path, mount in sorted(spec.mounts.items())),
-        *(() if alone else (each for port in spec.publish for each in _publish(port))),
-        *_health(spec),
-        *_plain(spec.plain),
+        *_file_options(assignment, unit, container),
+        *(_mount_option(path, mount, volume) for path, mount in sorted(spec.mounts.items())),
+        *(() if in_host_network else (each for port in spec.publish for each in _publish_options(port))),
+        *_health_options(spec),
+        *_passthrough_options(spec.plain),
     ]
     if container.entrypoint:
         options.append(("entrypoint", json.dumps(container.entrypoint, ensure_ascii=False)))
-    return Options(tuple(options), qualify_image(spec.image), container.command)
+    return PodmanOptions(tuple(options), qualify_image(spec.image), container.command)
 
 
-def _identity(
-    unit: str, container: FilledContainer, networks: tuple[str, ...], alone: bool
+def _identity_options(
+    unit: str, container: FilledContainer, networks: tuple[str, ...], in_host_network: bool
 ) -> Iterator[tuple[str, str]]:
     """Yield network, hostname and user options. The hostname is stable, as data may be named after it."""
-    if alone:
+    if in_host_network:
         yield "network", "host"
     else:
         hostname = container.hostname or unit.partition(".")[0]
@@ -74,23 +80,23 @@ def _identity(
             yield "network", network
         for name in dict.fromkeys((unit, hostname)):
             yield "network-alias", name
-        yield from (("sysctl", each) for each in _AS_UNDER_DOCKER)
+        yield from (("sysctl", each) for each in _DOCKER_SYSCTLS)
     if container.spec.user is not None:
         yield "user", container.spec.user
 
 
-def _files(assignment: str, unit: str, container: FilledContainer) -> Iterator[tuple[str, str]]:
+def _file_options(assignment: str, unit: str, container: FilledContainer) -> Iterator[tuple[str, str]]:
     """Yield the options that pass the container's env-file and mount its files."""
     if container.env_file is not None:
         yield "env-file", f"/{env_file_path(assignment, unit)}"
     yield "no-hosts", "true"
     if has_mesh_hosts(container):
-        yield _bind(f"/{hosts_path(assignment, unit)}", "/etc/hosts", read_only=True)
+        yield _bind_option(f"/{hosts_path(assignment, unit)}", "/etc/hosts", read_only=True)
     for folder in container.spec.folders:
-        yield _bind(f"/{folder_path(assignment, unit, folder)}", folder, read_only=True)
+        yield _bind_option(f"/{folder_path(assignment, unit, folder)}", folder, read_only=True)
     for path in single_files(container):
         file = container.files[path]
-        name, value = _bind(f"/{file_path(assignment, unit, container, path)}", path, read_only=True)
+        name, value = _bind_option(f"/{file_path(assignment, unit, container, path)}", path, read_only=True)
         # Debian mounts /run, which holds secrets, with `noexec`, and a bind mount would inherit that.
         yield name, f"{value},exec" if file.secret and file.mode & 0o111 else value
 
@@ -102,47 +108,50 @@ def has_mesh_hosts(container: FilledContainer) -> bool:
 
 def single_files(container: FilledContainer) -> list[str]:
     """Return the container paths of the files that are mounted individually."""
-    return sorted(path for path in container.files if not in_folder(container.spec, path))
+    return sorted(path for path in container.files if not in_consumer_folder(container.spec, path))
 
 
-def _mount(path: str, mount: MountSpec, volume: Callable[[str], str]) -> tuple[str, str]:
+def _mount_option(path: str, mount: MountSpec, volume: Callable[[str], str]) -> tuple[str, str]:
     if mount.kind == "device":
         return "device", f"{mount.location}:{path}" + (":r" if mount.read_only else "")
-    named = mount.location.startswith(VOLUME)
-    return _bind(volume(mount.location) if named else mount.location, path, mount.read_only)
+    named = mount.location.startswith(VOLUME_PREFIX)
+    return _bind_option(volume(mount.location) if named else mount.location, path, mount.read_only)
 
 
-def _bind(source: str, path: str, read_only: bool) -> tuple[str, str]:
+def _bind_option(source: str, path: str, read_only: bool) -> tuple[str, str]:
     """Return the option that mounts `source` at `path`. podman rejects a missing source."""
     if ":" in source or ":" in path:
         return "mount", f"type=bind,source={source},destination={path}" + (",readonly" if read_only else "")
     return "volume", f"{source}:{path}" + (":ro" if read_only else "")
 
 
-def _health(spec: ContainerSpec) -> Iterator[tuple[str, str]]:
+def _health_options(spec: ContainerSpec) -> Iterator[tuple[str, str]]:
     """Yield the options for a command or image health check. Port checks run outside the container."""
-    check = check_of(spec)
+    check = health_check_of(spec)
     if isinstance(check, CommandCheck):
         # podman runs a one-word list through a shell, which many images lack.
-        alone = len(check.command) == 1 and re.fullmatch(r"[\w./+-]+", check.command[0])
-        yield "health-cmd", f"CMD {alone[0]}" if alone else json.dumps(check.command, ensure_ascii=False)
+        single_word = len(check.command) == 1 and re.fullmatch(r"[\w./+-]+", check.command[0])
+        yield (
+            "health-cmd",
+            f"CMD {single_word[0]}" if single_word else json.dumps(check.command, ensure_ascii=False),
+        )
         yield "health-interval", f"{health_interval(spec)}s"
         yield "health-start-period", f"{health_timeout(spec)}s"
     elif spec.health != "image":
         yield "no-healthcheck", "true"
 
 
-def _publish(port: PublishSpec) -> Iterator[tuple[str, str]]:
+def _publish_options(port: PublishSpec) -> Iterator[tuple[str, str]]:
     address = f"[{port.address}]" if ":" in port.address else port.address
     for protocol in port.protocol.split("+"):
         yield "publish", f"{address}:{port.port}:{port.listens}/{protocol}"
 
 
-def _plain(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
+def _passthrough_options(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
     """Yield the options for module settings that map directly to podman, such as limits."""
     limits, stop = plain.get("limits", {}), plain.get("stop", {})
     if "memory" in limits:
-        yield "memory", _size(limits["memory"])
+        yield "memory", _format_size(limits["memory"])
     if "cpus" in limits:
         yield "cpus", str(limits["cpus"])
     if "nofile" in limits:
@@ -150,9 +159,9 @@ def _plain(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
     if plain.get("tty"):
         yield from (("tty", "true"), ("interactive", "true"))
     if "shm" in plain:
-        yield "shm-size", _size(plain["shm"])
+        yield "shm-size", _format_size(plain["shm"])
     for path, size in sorted(plain.get("tmpfs", {}).items()):
-        yield "tmpfs", f"{path}:size={_size(size)},mode=1777"
+        yield "tmpfs", f"{path}:size={_format_size(size)},mode=1777"
     if "signal" in stop:
         yield "stop-signal", stop["signal"]
     if "within" in stop:
@@ -165,6 +174,6 @@ def _plain(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
         yield "privileged", "true"
 
 
-def _size(size: Json) -> str:
+def _format_size(size: Json) -> str:
     """Format bytes, or a number with a unit, so that both podman and the kernel accept it."""
     return str(size).lower().removesuffix("b")

@@ -15,29 +15,29 @@ from gitmesh.host.node.programs import ContainerError, podman, run
 
 Ownership = tuple[Owner, int]
 """Owner and mode."""
-OF_ROOT: Ownership = ((0, 0), 0o755)
+ROOT_OWNERSHIP: Ownership = ((0, 0), 0o755)
 """The default if no image needs another owner or mode."""
 
 
-def from_images(filled: FilledAssignment, location: str) -> Ownership:
+def ownership_from_images(filled: FilledAssignment, location: str) -> Ownership:
     """Return the owner and mode needed by the containers that write to `location`.
 
     Root can write anywhere, so the first non-default result wins. The images must already be fetched. Raises
     `ContainerError` and OSError.
     """
     needs = (
-        _from_image(qualify_image(each.spec.image), each.spec.user, path)
+        _ownership_from_image(qualify_image(each.spec.image), each.spec.user, path)
         for each in filled.containers.values()
         for path, mount in each.spec.mounts.items()
         if not mount.read_only and is_at_or_below(mount.location, location)
     )
-    return next((each for each in needs if each != OF_ROOT), OF_ROOT)
+    return next((each for each in needs if each != ROOT_OWNERSHIP), ROOT_OWNERSHIP)
 
 
-def _from_image(image: str, user: str | None, path: str) -> Ownership:
+def _ownership_from_image(image: str, user: str | None, path: str) -> Ownership:
     user = user or podman("image", "inspect", "--format={{.Config.User}}", image).strip()
-    with _mounted(image) as files:
-        return _from_files(files, user, path)
+    with _mount_image(image) as files:
+        return _ownership_from_files(files, user, path)
 
 
 def populate(root: RootDir, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
@@ -48,9 +48,9 @@ def populate(root: RootDir, filled: FilledAssignment, location: str, ownership: 
     for each in filled.containers.values():
         for path, mount in each.spec.mounts.items():
             if mount.location == location and not mount.read_only:
-                with _mounted(qualify_image(each.spec.image)) as files:
+                with _mount_image(qualify_image(each.spec.image)) as files:
                     if _has_content(files, path):
-                        _copy(files.shown(path), root, location, ownership)
+                        _copy_atomically(files.shown(path), root, location, ownership)
                         return
 
 
@@ -61,28 +61,28 @@ def _has_content(image: RootDir, path: str) -> bool:
     return False
 
 
-def _copy(source: str, root: RootDir, location: str, ownership: Ownership) -> None:
+def _copy_atomically(source: str, root: RootDir, location: str, ownership: Ownership) -> None:
     """Copy `source` to `location` through a staging directory, so a partial copy is never used."""
     (owner, mode), staged = ownership, f"{location}.gitmesh-new"
     root.remove_tree(staged)
     root.make_directory(staged, 0o700)
     copy = f"{staged}/copy"
-    _step("cp", "--archive", source, root.shown(copy))
+    _run_copy_step("cp", "--archive", source, root.shown(copy))
     root.make_directory(copy, mode, owner)
-    _step("sync", "--file-system", root.shown(copy))
-    _step("mv", "--no-target-directory", root.shown(copy), root.shown(location))
+    _run_copy_step("sync", "--file-system", root.shown(copy))
+    _run_copy_step("mv", "--no-target-directory", root.shown(copy), root.shown(location))
     root.remove_directory(staged)
 
 
-def _step(*command: str) -> None:
-    done = run(*command)
-    if done.returncode:
-        why = done.stderr.strip().rpartition(": ")[2]
+def _run_copy_step(*command: str) -> None:
+    result = run(*command)
+    if result.returncode:
+        why = result.stderr.strip().rpartition(": ")[2]
         raise ContainerError(f"the directory's initial contents could not be copied from the image: {why}")
 
 
 @contextmanager
-def _mounted(image: str) -> Iterator[RootDir]:
+def _mount_image(image: str) -> Iterator[RootDir]:
     # Mount the image instead of running it, because many images have no tools to inspect files.
     folder = podman("image", "mount", image).strip()
     try:
@@ -92,34 +92,36 @@ def _mounted(image: str) -> Iterator[RootDir]:
         run("podman", "image", "unmount", image)
 
 
-def _from_files(image: RootDir, user: str, path: str) -> Ownership:
+def _ownership_from_files(image: RootDir, user: str, path: str) -> Ownership:
     """Return the owner and mode for a directory mounted at `path` in a container that runs as `user`.
 
     A container that starts as root may switch to any user, so the image's directory decides, as for a volume.
     """
-    owner, mode = OF_ROOT
+    owner, mode = ROOT_OWNERSHIP
     with suppress(OSError, PathEscapeError):
         found = image.stat(path)
         if found is not None and stat.S_ISDIR(found.st_mode):
             # Images allow writes by any user that they may run as, but here that would include host users.
             owner, mode = (found.st_uid, found.st_gid), found.st_mode & 0o775 | 0o700
-    writer = _numbers(image, user or "0")
+    writer = _resolve_user(image, user or "0")
     return (writer if writer[0] else owner), mode
 
 
-def _numbers(image: RootDir, user: str) -> Owner:
+def _resolve_user(image: RootDir, user: str) -> Owner:
     """Return the user and group IDs of `user[:group]` in the image."""
     name, _, group = user.partition(":")
-    uid, gid = _entry(image, "etc/passwd", name)
-    return uid, _entry(image, "etc/group", group)[0] if group else gid
+    uid, gid = _look_up_ids(image, "etc/passwd", name)
+    return uid, _look_up_ids(image, "etc/group", group)[0] if group else gid
 
 
-def _entry(image: RootDir, file: str, name: str) -> tuple[int, int]:
+def _look_up_ids(image: RootDir, file: str, name: str) -> tuple[int, int]:
     """Return (ID, primary group ID) for a name or number in the image's passwd or group `file`."""
     with suppress(OSError, PathEscapeError):
         for line in image.read(file).decode(errors="replace").splitlines():
             match line.split(":"):
-                case [called, _, number, group, *_] if name in (called, number) and number.isdecimal():
+                case [entry_name, _, number, group, *_] if (
+                    name in (entry_name, number) and number.isdecimal()
+                ):
                     return int(number), int(group) if group.isdecimal() else 0
     if name.isdecimal() or name == "root":
         return (0 if name == "root" else int(name)), 0

@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import ContainerSpec, Declaration, qualify_image
 from gitmesh.core.model.health import (
-    SETTLED,
+    SETTLE_SECONDS,
     Health,
     HealthState,
     HttpCheck,
     TcpCheck,
-    check_of,
+    health_check_of,
     health_from_uptime,
     health_timeout,
 )
@@ -51,44 +51,44 @@ from gitmesh.host.runtimes.base import (
     RuntimeFile,
     file_path,
     hosts_path,
+    job_unit_name,
     text_file,
-    unit_of_job,
 )
 from gitmesh.host.runtimes.boot_secrets import keep_out_of_swap
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener, enter_container
 from gitmesh.host.runtimes.container_probe import listening_address, probe
 from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
-from gitmesh.host.runtimes.download import PATIENCE
-from gitmesh.host.runtimes.first_jobs import JobPendingError, job_running_message, run_first_job
+from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
+from gitmesh.host.runtimes.first_jobs import JobPendingError, job_running_message, run_init_job
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
-from gitmesh.host.runtimes.images import fetch, is_here, variables_of
+from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_ended import TIMEOUT, failure_result
 from gitmesh.host.runtimes.jobs import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds
-from gitmesh.host.runtimes.nat_rules import NatClient, without_rules
+from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
 from gitmesh.host.runtimes.options import has_mesh_hosts, single_files
-from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
-from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeResult
+from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
+from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeTarget
 from gitmesh.host.runtimes.port_forwarding import blocked_ports, firewall_drops, forwarded_ports
 from gitmesh.host.runtimes.units import (
-    BOOTED,
+    BOOT_DROP_INS,
     MeshOwner,
-    Printer,
-    first_jobs,
-    job_unit,
-    quadlet,
-    started_before,
-    systemd,
-    units_of,
+    UnitPrinter,
+    assignment_units,
+    init_jobs_before,
+    job_service_name,
+    render_quadlet,
+    render_service,
+    start_dependencies,
 )
 
 _RELOADED = "run/gitmesh/reloaded"
 """The identities of containers that reloaded changed files without being recreated, by podman ID."""
-_IN_VAIN = "run/gitmesh/reconnected"
+_RECONNECT_FAILED = "run/gitmesh/reconnected"
 """The podman IDs of containers that stayed unreachable after a network reload."""
-_COMES_UP = 60
+_DEPENDENCY_WAIT_SECONDS = 60
 """How long a pull waits for a container listed in `after` to become healthy."""
 
 
@@ -97,7 +97,7 @@ class PodmanRuntime:
 
     starts_containers = True
 
-    def __init__(self, root: RootDir, declaration: Declaration, values: Values, printer: Printer) -> None:
+    def __init__(self, root: RootDir, declaration: Declaration, values: Values, printer: UnitPrinter) -> None:
         self._root = root
         self._declaration = declaration
         self._values = values
@@ -106,23 +106,23 @@ class PodmanRuntime:
         self._printer = printer
         self._units = InstalledUnits(root, self._owner)
         self._containers: tuple[PodmanContainer, ...] | None = None
-        self._closer: Mapping[str, ContainerDetails] | None = None
-        self._nameless: Mapping[str, DnsFailure] | None = None
-        self._ruleless: Collection[NatClient] | None = None
+        self._cached_details: Mapping[str, ContainerDetails] | None = None
+        self._cached_dns_failures: Mapping[str, DnsFailure] | None = None
+        self._missing_nat: Collection[NatClient] | None = None
         self._clashing: Collection[str] | None = None
         self._public = self._bridged = self._reconnected = False
-        self._looking = Lock()
+        self._state_lock = Lock()
         self._booting = not root.exists(APPLIED_SINCE_BOOT)
-        self._answered: list[ProbeResult] = []
+        self._probed: list[ProbeTarget] = []
         self._published: dict[Address, Reply] = {}
-        self._images_until = 0.0
+        self._image_deadline = 0.0
         self._job_images: set[str] = set()
         self._foreign_containers = ForeignContainers(root, declaration.mesh)
-        self._awaited: dict[tuple[str, str], float] = {}
+        self._health_deadlines: dict[tuple[str, str], float] = {}
         """The end of the wait for a dependency's health, by assignment and container."""
-        self._first: dict[str, ContainerError | None] = {}
+        self._init_job_errors: dict[str, ContainerError | None] = {}
         """The error of each init job that this pull handled, or None on success, by service."""
-        self._fresh: set[str] = set()
+        self._started_units: set[str] = set()
         """The init jobs and their dependencies that this pull started."""
 
     @property
@@ -135,21 +135,23 @@ class PodmanRuntime:
     def items(self, filled: FilledAssignment) -> Mapping[str, RuntimeFile]:
         """Return the assignment's units, its boot drop-in and each container's /etc/hosts, by path."""
         items = {}
-        head = self._owner.head(filled.id)
-        units = list(units_of(self._owner, filled))
+        head = self._owner.unit_header(filled.id)
+        units = list(assignment_units(self._owner, filled))
         for unit in units:
             path, text = self._printer(unit)
-            items[path] = text_file(head + text, unit.whose, mode=0o600 if unit.closed else 0o644)
-        root_only = {unit_of_job(name) for name, job in filled.jobs.items() if job.container.holds_login}
+            items[path] = text_file(head + text, unit.container, mode=0o600 if unit.root_only else 0o644)
+        root_only = {job_unit_name(name) for name, job in filled.jobs.items() if job.container.holds_login}
         for path, text, job_name in job_files(self._owner, filled):
             items[path] = text_file(head + text, job_name, mode=0o600 if job_name in root_only else 0o644)
-        started = [each.started for each in units if each.whose]
+        started = [each.service_name for each in units if each.container]
         started += [path.rpartition("/")[2] for path in items if path.endswith(".timer")]
         if started:
-            path = f"{BOOTED}/{self._owner.unit(filled.id)}.conf"
+            path = f"{BOOT_DROP_INS}/{self._owner.unit(filled.id)}.conf"
             items[path] = text_file(f"{head}[Unit]\nWants={' '.join(started)}\n", "")
         jobs = {
-            unit_of_job(name): job.container for name, job in filled.jobs.items() if job.spec.where == "like"
+            job_unit_name(name): job.container
+            for name, job in filled.jobs.items()
+            if job.spec.where == "like"
         }
         for name, container in (dict(filled.containers) | jobs).items():
             hosts = _hosts_text(self._declaration.addresses, container.spec.in_host_network)
@@ -170,10 +172,10 @@ class PodmanRuntime:
         Before the first start, also check that no unmanaged container uses the data or ports.
         """
         image = filled.containers[container].spec.image
-        self._fetch(image)
+        self._fetch_image(image)
         self.fetch_for_jobs(filled)
-        check_data_versions(self._root, filled, container, variables_of(image))
-        if not self._written_unit(filled.id, container):
+        check_data_versions(self._root, filled, container, image_environment(image))
+        if not self._installed_unit(filled.id, container):
             self._foreign_containers.check(filled, container)
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
@@ -181,15 +183,22 @@ class PodmanRuntime:
         for job in filled.jobs.values():
             if job.spec.where == "like" and job.spec.container is None:
                 self._job_images.add(qualify_image(job.spec.spec.image))
-                self._fetch(job.spec.spec.image)
+                self._fetch_image(job.spec.spec.image)
 
-    def _fetch(self, image: str) -> None:
-        self._images_until = self._images_until or time.monotonic() + PATIENCE
-        fetch(self._root, self._declaration, self._values, image, int(time.time()), self._images_until)
+    def _fetch_image(self, image: str) -> None:
+        self._image_deadline = self._image_deadline or time.monotonic() + IMAGE_WAIT_SECONDS
+        fetch_image(
+            self._root,
+            self._declaration,
+            self._values,
+            image=image,
+            now=int(time.time()),
+            deadline=self._image_deadline,
+        )
 
     def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
         """Return the owner and mode that the assignment's images need for a new directory."""
-        return from_images(filled, location)
+        return ownership_from_images(filled, location)
 
     def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
         """Create a missing directory from the image's content at the mount path, if there is any."""
@@ -197,12 +206,12 @@ class PodmanRuntime:
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """Stop the unmanaged containers that this container replaces, before its first start."""
-        if not self._written_unit(filled.id, container):
-            self._foreign_containers.end(filled, container)
+        if not self._installed_unit(filled.id, container):
+            self._foreign_containers.take_over(filled, container)
 
-    def _written_unit(self, assignment: str, container: str) -> str:
+    def _installed_unit(self, assignment: str, container: str) -> str:
         """Return the container's unit name, or "" if no unit is installed yet."""
-        return unit if self._units.has(unit := self._owner.unit(assignment, container)) else ""
+        return unit if self._units.has_unit(unit := self._owner.unit(assignment, container)) else ""
 
     def reload_units(self) -> None:
         """Reload systemd if a unit was added, changed or removed."""
@@ -215,11 +224,11 @@ class PodmanRuntime:
 
         A stopped container gets an empty identity, which matches no declaration.
         """
-        found = [each for each in self._look() if each.assignment == assignment]
-        lying = {each.container: "" for each in found if not each.runs}
-        running = {each.container: self._identity(each) for each in found if each.runs}
+        found = [each for each in self._list_containers() if each.assignment == assignment]
+        stopped = {each.container: "" for each in found if not each.runs}
+        running = {each.container: self._current_identity(each) for each in found if each.runs}
         # After a node rename, the same services run containers labelled with the old assignment.
-        names = {each.name for each in self._running()}
+        names = {each.name for each in self._running_containers()}
         # systemd cannot restart a container whose image is missing, because only a pull fetches images.
         starting = {
             name: identity
@@ -229,12 +238,12 @@ class PodmanRuntime:
         if self._clashing is None:
             self._clashing = subnets.clashing_networks(self._declaration.hosts.values())
         if self._owner.unit(assignment) in self._clashing:
-            return dict.fromkeys(lying | starting | running, "")  # all must be recreated in a new network
-        return lying | starting | running
+            return dict.fromkeys(stopped | starting | running, "")  # all must be recreated in a new network
+        return stopped | starting | running
 
     def overruled(self, assignment: str) -> str:
         """Describe a manual pause, stop or override of the assignment and how to undo it, or return ""."""
-        for each in self._look():
+        for each in self._list_containers():
             if each.assignment == assignment and each.paused:
                 return f"{each.name} was paused manually; to resume, run: podman unpause {each.name}"
         return self._units.overruled(assignment)
@@ -249,11 +258,11 @@ class PodmanRuntime:
 
     def _has_image(self, assignment: str, container: str) -> bool:
         image = self._units.image_of(self._owner.unit(assignment, container))
-        return image is None or is_here(image)
+        return image is None or image_exists(image)
 
     def runs(self, assignment: str, container: str) -> bool:
         """Return whether the container is running now."""
-        return self._find(assignment, container) is not None
+        return self._find_running(assignment, container) is not None
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """Return whether a running container has the directory currently at `location` mounted.
@@ -262,40 +271,40 @@ class PodmanRuntime:
         since.
         """
         for name, container in filled.containers.items():
-            there = self._find(filled.id, name)
+            instance = self._find_running(filled.id, name)
             for path, mount in container.spec.mounts.items():
-                if there is not None and is_at_or_below(mount.location, location):
+                if instance is not None and is_at_or_below(mount.location, location):
                     outside = self._root.stat(mount.location)
                     if outside is not None and os.path.samestat(
-                        outside, Path(f"/proc/{there.pid}/root{path}").stat()
+                        outside, Path(f"/proc/{instance.pid}/root{path}").stat()
                     ):
                         return True
         return False
 
-    def _look(self) -> tuple[PodmanContainer, ...]:
+    def _list_containers(self) -> tuple[PodmanContainer, ...]:
         if self._booting:
             # A container that starts between this listing and the end of the pull would mix an old unit with
             # new files.
             self._booting = False
             await_starts(self._owner.name)
         if self._containers is None:
-            self._containers = podman_state.containers(self._owner.mesh)
+            self._containers = podman_state.list_containers(self._owner.mesh)
         return self._containers
 
-    def _running(self) -> list[PodmanContainer]:
-        return [each for each in self._look() if each.runs]
+    def _running_containers(self) -> list[PodmanContainer]:
+        return [each for each in self._list_containers() if each.runs]
 
-    def _forget(self) -> None:
+    def _clear_cache(self) -> None:
         """Discard the cached container and unit state after a start or stop."""
-        self._containers = self._closer = self._nameless = self._ruleless = None
-        self._units.forget()
+        self._containers = self._cached_details = self._cached_dns_failures = self._missing_nat = None
+        self._units.clear_cache()
 
-    def _find(self, assignment: str, container: str) -> PodmanContainer | None:
+    def _find_running(self, assignment: str, container: str) -> PodmanContainer | None:
         mine = (assignment, container)
-        there = (each for each in self._running() if (each.assignment, each.container) == mine)
-        return next(there, None)
+        instance = (each for each in self._running_containers() if (each.assignment, each.container) == mine)
+        return next(instance, None)
 
-    def _identity(self, running: PodmanContainer) -> str:
+    def _current_identity(self, running: PodmanContainer) -> str:
         """Return the identity recorded at the container's last reload, or else at its creation."""
         reloaded = self._root.read_if_there(f"{_RELOADED}/{running.id}")
         return running.identity if reloaded is None else reloaded.decode()
@@ -304,28 +313,30 @@ class PodmanRuntime:
 
     def stop(self, assignment: str, container: str) -> None:
         """Stop the container's service, and remove any instance that the service did not manage."""
-        there = [
-            each for each in self._look() if (each.assignment, each.container) == (assignment, container)
+        instance = [
+            each
+            for each in self._list_containers()
+            if (each.assignment, each.container) == (assignment, container)
         ]
-        self._forget()
+        self._clear_cache()
         unit = self._owner.service(assignment, container)
         manual_changes.record_own_stop(self._root, unit)
         stop_container(unit)
-        for each in there:
+        for each in instance:
             podman("rm", "--force", "--ignore", "--volumes", each.id)
             self._root.remove(f"{_RELOADED}/{each.id}")
-            self._root.remove(f"{_IN_VAIN}/{each.id}")
+            self._root.remove(f"{_RECONNECT_FAILED}/{each.id}")
 
     def awaits_job(self, filled: FilledAssignment, container: str) -> bool:
         """Start the container's init jobs, and return whether a running job is worth waiting for."""
-        jobs = first_jobs(filled, container)
+        jobs = init_jobs_before(filled, container)
         with suppress(ContainerError, OSError):
             if jobs:
-                self._make_network(filled, container)
-            return any(self._do_first(filled, job, patient=True) for job in jobs)
+                self._create_network(filled, container)
+            return any(self._run_init_job(filled, job, allow_pending=True) for job in jobs)
         return False
 
-    def _make_network(self, filled: FilledAssignment, container: str) -> None:
+    def _create_network(self, filled: FilledAssignment, container: str) -> None:
         labels = [f"--{option}={value}" for option, value in self._owner.labels(filled.id)]
         if not filled.containers[container].spec.in_host_network:
             subnets.create_network(self._owner.unit(filled.id), labels, self._declaration.hosts.values())
@@ -333,24 +344,24 @@ class PodmanRuntime:
 
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Run the init jobs, then start the container's service and wait until the container runs."""
-        refuse_second_writer(filled, container, self._written_unit, self._declaration.root)
-        self._make_network(filled, container)
-        for job in first_jobs(filled, container):
-            self._do_first(filled, job, patient=False)
-        self._awaits_those_before(filled, filled.containers[container])
-        self._begin("start", self._owner.service(filled.id, container))
+        refuse_second_writer(filled, container, self._installed_unit, self._declaration.root)
+        self._create_network(filled, container)
+        for job in init_jobs_before(filled, container):
+            self._run_init_job(filled, job, allow_pending=False)
+        self._wait_for_dependencies(filled, filled.containers[container])
+        self._start_or_restart("start", self._owner.service(filled.id, container))
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Wait for any start in progress, then restart the service, which reruns its init jobs."""
-        refuse_second_writer(filled, container, self._written_unit, self._declaration.root)
+        refuse_second_writer(filled, container, self._installed_unit, self._declaration.root)
         unit = self._owner.service(filled.id, container)
-        for job in first_jobs(filled, container):
-            self._awaits_those_before(filled, filled.jobs[job].container)
+        for job in init_jobs_before(filled, container):
+            self._wait_for_dependencies(filled, filled.jobs[job].container)
         await_start(unit)
-        self._begin("restart", unit)
+        self._start_or_restart("restart", unit)
 
-    def _begin(self, verb: str, unit: str) -> None:
-        self._forget()
+    def _start_or_restart(self, verb: str, unit: str) -> None:
+        self._clear_cache()
         try:
             systemctl(verb, unit)
         except ContainerError:
@@ -358,50 +369,54 @@ class PodmanRuntime:
             raise ContainerError(last.why, last.reason) from None
         manual_changes.record_start(self._root, unit)
 
-    def _do_first(self, filled: FilledAssignment, job: str, *, patient: bool) -> bool:
+    def _run_init_job(self, filled: FilledAssignment, job: str, *, allow_pending: bool) -> bool:
         """Run an init job once per pull, and return False on success or raise `ContainerError`.
 
         With `allow_pending`, return True instead of raising if the job may finish soon.
         """
-        unit = job_unit(self._owner, filled.id, job)
-        if unit not in self._first:
-            self._first[unit] = None
+        unit = job_service_name(self._owner, filled.id, job)
+        if unit not in self._init_job_errors:
+            self._init_job_errors[unit] = None
             try:
-                for each in started_before(filled, filled.jobs[job].container):
-                    if (patient and self.awaits_job(filled, each)) or not self._comes_up(filled, each):
+                for each in start_dependencies(filled, filled.jobs[job].container):
+                    if (allow_pending and self.awaits_job(filled, each)) or not self._start_dependency(
+                        filled, each
+                    ):
                         why = f"the init job {job} is waiting for {each}, which is not healthy yet"
                         raise JobPendingError(why, Reason.START_FAILED)
-                run_first_job(self._root, job, unit, filled.digest, self._fresh)
+                run_init_job(self._root, job, unit, filled.digest, self._started_units)
             except ContainerError as failed:
-                self._first[unit] = failed
-            self._forget()
-            if patient and isinstance(self._first[unit], JobPendingError):
-                del self._first[unit]
+                self._init_job_errors[unit] = failed
+            self._clear_cache()
+            if allow_pending and isinstance(self._init_job_errors[unit], JobPendingError):
+                del self._init_job_errors[unit]
                 return True
-        if (undone := self._first[unit]) is not None:
+        if (undone := self._init_job_errors[unit]) is not None:
             raise undone
         return False
 
-    def _comes_up(self, filled: FilledAssignment, container: str) -> bool:
+    def _start_dependency(self, filled: FilledAssignment, container: str) -> bool:
         """Start a container that a job needs, and return whether it is healthy yet."""
-        if (name := self._owner.unit(filled.id, container)) not in self._fresh:
+        if (name := self._owner.unit(filled.id, container)) not in self._started_units:
             self.start(filled, container)
-            self._fresh.add(name)
+            self._started_units.add(name)
         return self._is_healthy(filled, container)
 
-    def _awaits_those_before(self, filled: FilledAssignment, container: FilledContainer) -> None:
+    def _wait_for_dependencies(self, filled: FilledAssignment, container: FilledContainer) -> None:
         """Wait for the containers in `after` to become healthy, with one deadline for each per pull.
 
         A timeout is not an error, because a dependency's health may itself depend on this container.
         """
-        for each in started_before(filled, container):
+        for each in start_dependencies(filled, container):
             if filled.containers[each].spec.health:
-                end = self._awaited.setdefault((filled.id, each), time.monotonic() + _COMES_UP)
-                while not self._is_healthy(filled, each) and time.monotonic() < end:
+                deadline = self._health_deadlines.setdefault(
+                    (filled.id, each), time.monotonic() + _DEPENDENCY_WAIT_SECONDS
+                )
+                while not self._is_healthy(filled, each) and time.monotonic() < deadline:
                     time.sleep(2)
 
     def _is_healthy(self, filled: FilledAssignment, container: str) -> bool:
-        self._forget()
+        self._clear_cache()
         if self.health(filled, container).state is HealthState.HEALTHY:
             return True
         # Trigger the check now: podman runs it only twice a minute.
@@ -411,20 +426,20 @@ class PodmanRuntime:
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Remount each of the container's files that was replaced on the host."""
         self.fetch_for_jobs(filled)  # a job's image may change alone, and the next boot needs it
-        there = self._find(filled.id, container)
-        if there is None:
+        instance = self._find_running(filled.id, container)
+        if instance is None:
             return
         try:
-            outdated = mounts.stale_mounts(there.pid)
+            outdated = mounts.stale_mounts(instance.pid)
             sources = _file_mount_sources(filled.id, container, filled.containers[container])
             for path, source in sources.items():
                 if path in outdated:
-                    mounts.remount_file(there.pid, self._root.path / source, path)
+                    mounts.remount_file(instance.pid, self._root.path / source, path)
         except OSError:
             # An exited container gets its files at the next start, and its exit is reported separately.
-            if mounts.has_mounts(there.pid):
+            if mounts.has_mounts(instance.pid):
                 raise
-            self._forget()
+            self._clear_cache()
 
     def reconnect(self, filled: FilledAssignment, container: str) -> str:
         """Restore the container's NAT rules or DNS. Return the name of the restored part, or "".
@@ -433,64 +448,64 @@ class PodmanRuntime:
         reload restarts the DNS server and drops connections, so it is not repeated for a container that it
         did not fix.
         """
-        there = self._find(filled.id, container)
-        if there is None:
+        instance = self._find_running(filled.id, container)
+        if instance is None:
             return ""
-        in_vain = f"{_IN_VAIN}/{there.id}"
-        lost = self._lost(filled, there)
-        if not lost and self._root.exists(in_vain):
-            self._root.remove(in_vain)
-        if not lost or self._root.exists(in_vain):
+        failure_file = f"{_RECONNECT_FAILED}/{instance.id}"
+        lost = self._missing_network_part(filled, instance)
+        if not lost and self._root.exists(failure_file):
+            self._root.remove(failure_file)
+        if not lost or self._root.exists(failure_file):
             return ""
         if not self._reconnected:
             self._reconnected = True
             # podman fails for containers in the host network but continues with the others.
-            run("podman", "network", "reload", *(each.id for each in self._running()))
-            self._forget()
-            if not self._lost(filled, there):
+            run("podman", "network", "reload", *(each.id for each in self._running_containers()))
+            self._clear_cache()
+            if not self._missing_network_part(filled, instance):
                 return lost
-        self._root.write(in_vain, b"")
+        self._root.write(failure_file, b"")
         return ""
 
-    def _lost(self, filled: FilledAssignment, there: PodmanContainer) -> str:
+    def _missing_network_part(self, filled: FilledAssignment, instance: PodmanContainer) -> str:
         """Return the name of the part of podman's network that the container has lost, or "".
 
         Another program on the DNS port is ignored: a reload would fail halfway and leave no network at all.
         """
-        clients = podman_state.nat_clients(self._inspected())
-        if self._ruleless is None:
-            self._ruleless = without_rules(clients.values())
-        ruleless = clients.get(there.id) in self._ruleless and mounts.has_mounts(there.pid)
-        if ruleless or self._blocked(filled.containers[there.container].spec, there):
+        clients = podman_state.nat_clients(self._container_details())
+        if self._missing_nat is None:
+            self._missing_nat = clients_without_rules(clients.values())
+        lacks_rules = clients.get(instance.id) in self._missing_nat and mounts.has_mounts(instance.pid)
+        if lacks_rules or self._blocked_ports(filled.containers[instance.container].spec, instance):
             return "podman's rules in the firewall"
-        silent = self._without_names().get(filled.id) is DnsFailure.SILENT
+        silent = self._dns_failures().get(filled.id) is DnsFailure.SILENT
         return "podman's name server" if silent and podman_state.has_name_server() else ""
 
-    def _blocked(self, spec: ContainerSpec, there: PodmanContainer) -> list[Address]:
+    def _blocked_ports(self, spec: ContainerSpec, instance: PodmanContainer) -> list[Address]:
         """Probe the container's published ports, and return those whose traffic does not reach it."""
         ports = forwarded_ports(spec, self._declaration.address)
         replies = probe_ports(ports)
         self._published |= replies
         # When a container exits, podman removes its rules before releasing its ports.
-        if all(each is Reply.OPEN for each in replies.values()) or not mounts.has_mounts(there.pid):
+        if all(each is Reply.OPEN for each in replies.values()) or not mounts.has_mounts(instance.pid):
             return []
-        with self._looking:
-            address = self._address(spec, 0, there)
+        with self._state_lock:
+            address = self._probe_address(spec, 0, instance)
         return blocked_ports(replies, ports, address)
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Remount changed files, send the reload signal or command, and record the new identity."""
         self.refresh(filled, container)
-        there = self._find(filled.id, container)
-        if there is None:
+        instance = self._find_running(filled.id, container)
+        if instance is None:
             raise ContainerError("the container is not running")
         if "signal" in how:
-            podman("kill", f"--signal={how['signal']}", there.id)
+            podman("kill", f"--signal={how['signal']}", instance.id)
         else:
-            done = run("podman", "exec", there.id, *map(str, how["command"]))
-            if done.returncode:
-                raise ContainerError(f"the reload command exited with status {done.returncode}")
-        self._root.write(f"{_RELOADED}/{there.id}", filled.containers[container].identity.encode())
+            result = run("podman", "exec", instance.id, *map(str, how["command"]))
+            if result.returncode:
+                raise ContainerError(f"the reload command exited with status {result.returncode}")
+        self._root.write(f"{_RELOADED}/{instance.id}", filled.containers[container].identity.encode())
 
     # --- health ----------------------------------------------------------------------------------------
 
@@ -499,55 +514,59 @@ class PodmanRuntime:
         unit = self._owner.service(filled.id, container)
         spec = filled.containers[container].spec
         # The first thread fills the cache for all others.
-        with self._looking:
-            there = self._find(filled.id, container)
+        with self._state_lock:
+            instance = self._find_running(filled.id, container)
             restarts = self._units.restarts(unit)
             runs = [
                 job
-                for job in first_jobs(filled, container)
-                if self._units.is_at_work(job_unit(self._owner, filled.id, job))
+                for job in init_jobs_before(filled, container)
+                if self._units.is_activating(job_service_name(self._owner, filled.id, job))
             ]
-        if there is None:
+        if instance is None:
             return (
                 Health(HealthState.STARTING, job_running_message(runs[0]), Reason.AWAITS_JOB)
                 if runs
                 else last_run(unit)
             )
-        up = int(time.time()) - there.since
-        before = last_run_seconds(unit) if restarts and SETTLED <= up < health_timeout(spec) else None
-        if before is not None and up > 2 * before:
+        uptime = int(time.time()) - instance.since
+        before = (
+            last_run_seconds(unit) if restarts and SETTLE_SECONDS <= uptime < health_timeout(spec) else None
+        )
+        if before is not None and uptime > 2 * before:
             restarts = 0  # it has run much longer than last time, so the cause of the crash is fixed
-        health = self._own_health(spec, there, up, restarts)
+        health = self._run_health_check(spec, instance, uptime, restarts)
         if health.works:
-            dead = ", ".join(f"{address}:{port}" for address, port in self._blocked(spec, there))
+            dead = ", ".join(f"{address}:{port}" for address, port in self._blocked_ports(spec, instance))
             why = f"traffic to {dead} does not reach the container"
             return Health(HealthState.UNHEALTHY, why, Reason.PORT_BLOCKED) if dead else health
-        if restarts and up < SETTLED:
+        if restarts and uptime < SETTLE_SECONDS:
             return last_run(unit)  # a crash loop, observed between two exits
-        if up >= health_timeout(spec) or there.tried == HealthState.UNHEALTHY:
+        if uptime >= health_timeout(spec) or instance.tried == HealthState.UNHEALTHY:
             return replace(health, reason=Reason.UNHEALTHY)
         return replace(health, lines=last_run(unit).lines) if restarts else health
 
-    def _own_health(self, spec: ContainerSpec, there: PodmanContainer, up: int, restarts: int) -> Health:
-        check = check_of(spec)
+    def _run_health_check(
+        self, spec: ContainerSpec, instance: PodmanContainer, uptime: int, restarts: int
+    ) -> Health:
+        check = health_check_of(spec)
         if isinstance(check, HttpCheck | TcpCheck):
-            with self._looking:
-                address = self._address(spec, check.port, there)
+            with self._state_lock:
+                address = self._probe_address(spec, check.port, instance)
             how = (check.path, check.https) if isinstance(check, HttpCheck) else ()
-            self._answered.append(ProbeResult(address, check.port, *how))
+            self._probed.append(ProbeTarget(address, check.port, *how))
             return probe(check, address)
-        if there.tried:
-            why = "the health check is failing" if there.tried == HealthState.UNHEALTHY else ""
-            return Health(HealthState(there.tried), why)
-        return health_from_uptime(up, restarts, health_timeout(spec))
+        if instance.tried:
+            why = "the health check is failing" if instance.tried == HealthState.UNHEALTHY else ""
+            return Health(HealthState(instance.tried), why)
+        return health_from_uptime(uptime, restarts, health_timeout(spec))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """Return the failure message of each job by name. A failed init job also fails the start."""
         found = {}
         for name, job in filled.jobs.items():
-            unit, at = job_unit(self._owner, filled.id, name), job.spec.schedule
+            unit, at = job_service_name(self._owner, filled.id, name), job.spec.schedule
             timer, how = f"{unit.removesuffix('.service')}.timer", failure_result(self._root, unit)
-            if self._units.is_broken(timer):
+            if self._units.is_timer_broken(timer):
                 zone = (
                     f": the machine may lack the time zone {zone_of(at)} (package tzdata)"
                     if zone_of(at)
@@ -571,14 +590,17 @@ class PodmanRuntime:
     def catch_up(self, filled: FilledAssignment) -> None:
         """Start the assignment's jobs that missed a scheduled run."""
         for name, job in filled.jobs.items():
-            self._units.catch_up(job_unit(self._owner, filled.id, name), job.spec.schedule)
+            self._units.catch_up(job_service_name(self._owner, filled.id, name), job.spec.schedule)
 
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
         """Yield notes on manual unit changes and on image health checks that podman does not run."""
-        yield from self._units.edited(filled.id)
+        yield from self._units.manual_change_notes(filled.id)
         for name, container in filled.containers.items():
-            there = self._find(filled.id, name) if container.spec.health == "image" else None
-            if there is not None and not self._inspected().get(there.id, ContainerDetails()).has_check:
+            instance = self._find_running(filled.id, name) if container.spec.health == "image" else None
+            if (
+                instance is not None
+                and not self._container_details().get(instance.id, ContainerDetails()).has_check
+            ):
                 yield (
                     f"{name} has no health check, because its image has no HEALTHCHECK or is in OCI format, "
                     "where podman ignores it; define a check under `health` in the module"
@@ -590,11 +612,12 @@ class PodmanRuntime:
         Consumers report other blocked ports.
         """
         node = self._declaration.node
-        nameless = sorted(self._without_names().keys() & {each.id for each in running})
-        if nameless:
-            server, why = self._lookups()[nameless[0]].server, self._without_names()[nameless[0]]
+        unresolved = sorted(self._dns_failures().keys() & {each.id for each in running})
+        if unresolved:
+            server, why = self._dns_lookups()[unresolved[0]].server, self._dns_failures()[unresolved[0]]
             message = (
-                f"has containers that cannot resolve names, such as those of {nameless[0]}: {server}:53 {why}"
+                f"has containers that cannot resolve names, such as those of {unresolved[0]}: "
+                f"{server}:53 {why}"
             )
             yield Condition(node, Reason.NAMES_UNRESOLVED, message)
         specs = [(each.id, one.spec) for each in running for one in each.containers.values()]
@@ -602,48 +625,50 @@ class PodmanRuntime:
         public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
         self._public, self._bridged = bool(public), bool(bridged)
         yield from firewall_drops(node, public) if bridged else ()
-        yield from second_writers(running, self._declaration.root, self._written_unit)
+        yield from second_writers(running, self._declaration.root, self._installed_unit)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """Return the last output lines of a job from the journal."""
-        return last_lines(job_unit(self._owner, filled.id, job))
+        return last_lines(job_service_name(self._owner, filled.id, job))
 
     def snapshot(self) -> PodmanSnapshot:
         """Return the state that this pull observed, for the next pull to compare."""
-        clients = podman_state.nat_clients(self._inspected())
+        clients = podman_state.nat_clients(self._container_details())
         return PodmanSnapshot(
             mesh=self._owner.mesh,
             name=self._owner.name,
-            containers=self._look(),
+            containers=self._list_containers(),
             units=self._units.known,
-            answered=tuple(self._answered),
+            answered=tuple(self._probed),
             published=tuple(PortProbe(*at, reply) for at, reply in sorted(self._published.items())),
-            lookups=tuple(self._lookups().values()),
+            lookups=tuple(self._dns_lookups().values()),
             public=self._public,
             bridged=self._bridged,
             job_images=tuple(sorted(self._job_images)),
-            translated=tuple(clients[id_] for id_ in clients if not self._root.exists(f"{_IN_VAIN}/{id_}")),
+            translated=tuple(
+                clients[id_] for id_ in clients if not self._root.exists(f"{_RECONNECT_FAILED}/{id_}")
+            ),
         )
 
-    def _address(self, spec: ContainerSpec, port: int, there: PodmanContainer) -> str:
-        own = self._inspected().get(there.id, ContainerDetails()).address
+    def _probe_address(self, spec: ContainerSpec, port: int, instance: PodmanContainer) -> str:
+        own = self._container_details().get(instance.id, ContainerDetails()).address
         return listening_address(spec, port, own, self._declaration.address)
 
-    def _inspected(self) -> Mapping[str, ContainerDetails]:
-        if self._closer is None:
-            self._closer = podman_state.inspect_containers(self._running())
-        return self._closer
+    def _container_details(self) -> Mapping[str, ContainerDetails]:
+        if self._cached_details is None:
+            self._cached_details = podman_state.inspect_containers(self._running_containers())
+        return self._cached_details
 
-    def _lookups(self) -> dict[str, Lookup]:
-        return podman_state.lookups(self._running(), self._inspected())
+    def _dns_lookups(self) -> dict[str, Lookup]:
+        return podman_state.dns_lookups(self._running_containers(), self._container_details())
 
-    def _without_names(self) -> Mapping[str, DnsFailure]:
+    def _dns_failures(self) -> Mapping[str, DnsFailure]:
         """Return the DNS failure of each assignment whose containers cannot resolve names."""
-        if self._nameless is None:
-            lookups = self._lookups()
+        if self._cached_dns_failures is None:
+            lookups = self._dns_lookups()
             found = failed_lookups(lookups.values())
-            self._nameless = {id_: found[each] for id_, each in lookups.items() if each in found}
-        return self._nameless
+            self._cached_dns_failures = {id_: found[each] for id_, each in lookups.items() if each in found}
+        return self._cached_dns_failures
 
 
 def _hosts_text(hosts: Mapping[str, str], in_host_network: bool) -> str:
@@ -664,9 +689,9 @@ def _file_mount_sources(assignment: str, unit: str, container: FilledContainer) 
 
 def with_quadlet(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
     """Create the `quadlet` runtime."""
-    return PodmanRuntime(root, declaration, values, quadlet)
+    return PodmanRuntime(root, declaration, values, render_quadlet)
 
 
 def with_services(root: RootDir, declaration: Declaration, values: Values) -> Runtime:
     """Create the `podman` runtime, whose services call podman directly."""
-    return PodmanRuntime(root, declaration, values, systemd)
+    return PodmanRuntime(root, declaration, values, render_service)

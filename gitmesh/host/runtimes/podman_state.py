@@ -19,12 +19,12 @@ from gitmesh.host.node.firewall import blocking_rules
 from gitmesh.host.node.port_probe import PortProbe, ports_unchanged
 from gitmesh.host.node.programs import podman, run, systemctl
 from gitmesh.host.runtimes.dns import Lookup, failed_lookups
-from gitmesh.host.runtimes.nat_rules import NatClient, without_rules
+from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
 
 if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json
 
-AT_ONCE = 16
+MAX_PARALLEL_PROBES = 16
 """The number of concurrent probes, so that a hung container does not delay the others."""
 
 
@@ -69,7 +69,7 @@ class ContainerDetails(Struct, frozen=True):
     publishes: bool = False
 
 
-class ProbeResult(Struct, frozen=True):
+class ProbeTarget(Struct, frozen=True):
     """A container port that a health check probed. `path` is empty for a TCP check."""
 
     address: str
@@ -85,7 +85,7 @@ class PodmanSnapshot(Struct, frozen=True):
     name: str
     containers: tuple[PodmanContainer, ...]
     units: Mapping[str, UnitState]
-    answered: tuple[ProbeResult, ...]
+    answered: tuple[ProbeTarget, ...]
     published: tuple[PortProbe, ...] = ()
     lookups: tuple[Lookup, ...] = ()
     public: bool = False
@@ -99,14 +99,14 @@ class PodmanSnapshot(Struct, frozen=True):
 
     def still(self) -> bool:
         """Return whether containers, units, network and health are unchanged. Raises `ContainerError`."""
-        if containers(self.mesh) != self.containers or known_units(self.name) != self.units:
+        if list_containers(self.mesh) != self.containers or known_units(self.name) != self.units:
             return False
         if (
             not ports_unchanged(self.published)
             or failed_lookups(self.lookups)
-            or without_rules(self.translated)
+            or clients_without_rules(self.translated)
             or (self.job_images and run("podman", "image", "inspect", *self.job_images).returncode)
-            or (self.bridged and any(self.public or each.cuts_off for each in blocking_rules()))
+            or (self.bridged and any(self.public or each.blocks_outbound for each in blocking_rules()))
         ):
             return False
         if not self.answered:
@@ -117,25 +117,25 @@ class PodmanSnapshot(Struct, frozen=True):
         from gitmesh.core.model.health import HttpCheck, TcpCheck
         from gitmesh.host.runtimes.container_probe import probe
 
-        def still_responds(target: ProbeResult) -> bool:
+        def still_responds(target: ProbeTarget) -> bool:
             check = (
                 HttpCheck(target.port, target.path, target.https) if target.path else TcpCheck(target.port)
             )
             return probe(check, target.address).works
 
-        with ThreadPoolExecutor(AT_ONCE) as several:
-            return all(several.map(still_responds, self.answered))
+        with ThreadPoolExecutor(MAX_PARALLEL_PROBES) as pool:
+            return all(pool.map(still_responds, self.answered))
 
 
-def containers(mesh: str) -> tuple[PodmanContainer, ...]:
+def list_containers(mesh: str) -> tuple[PodmanContainer, ...]:
     """Return the containers that carry the mesh's label. Raises `ContainerError`."""
     output = podman("ps", "--all", f"--filter=label=gitmesh.mesh={mesh}", "--format=json")
     return tuple(
-        _container(each) for each in json.loads(output or "[]") if "gitmesh.container" in each["Labels"]
+        _parse_container(each) for each in json.loads(output or "[]") if "gitmesh.container" in each["Labels"]
     )
 
 
-def _container(entry: Mapping[str, Json]) -> PodmanContainer:
+def _parse_container(entry: Mapping[str, Json]) -> PodmanContainer:
     labels = entry["Labels"]
     tried = re.search(r"\((starting|healthy|unhealthy)\)", entry["Status"])
     return PodmanContainer(
@@ -155,14 +155,14 @@ def _container(entry: Mapping[str, Json]) -> PodmanContainer:
 
 def known_units(name: str) -> dict[str, UnitState]:
     """Return the state of each unit prefixed with the mesh's `name`. Raises `ContainerError`."""
-    shown = systemctl(
+    output = systemctl(
         "show",
         "--all",
         "--property=Id,ActiveState,NRestarts,Job,LoadState,FragmentPath,DropInPaths",
         f"{name}.*",
     )
     found = {}
-    for block in shown.strip().split("\n\n"):
+    for block in output.strip().split("\n\n"):
         fields = dict(line.partition("=")[::2] for line in block.splitlines())
         if "Id" in fields:
             # Between restarts, a service is inactive while it waits for its network service.
@@ -195,19 +195,21 @@ def inspect_containers(containers: Iterable[PodmanContainer]) -> dict[str, Conta
     return found
 
 
-def nat_clients(closer: Mapping[str, ContainerDetails]) -> dict[str, NatClient]:
+def nat_clients(details: Mapping[str, ContainerDetails]) -> dict[str, NatClient]:
     """Return the containers that need NAT rules, by podman ID."""
-    return {id_: NatClient(each.address, each.publishes) for id_, each in closer.items() if each.gateway}
+    return {id_: NatClient(each.address, each.publishes) for id_, each in details.items() if each.gateway}
 
 
-def lookups(running: Sequence[PodmanContainer], closer: Mapping[str, ContainerDetails]) -> dict[str, Lookup]:
+def dns_lookups(
+    running: Sequence[PodmanContainer], details: Mapping[str, ContainerDetails]
+) -> dict[str, Lookup]:
     """Return one test query to podman's DNS server for each assignment that depends on it.
 
     Without that server, podman uses the host's resolver, which is enough for a single container.
     """
     found = {}
     for each in running:
-        gateway = closer.get(each.id, ContainerDetails()).gateway
+        gateway = details.get(each.id, ContainerDetails()).gateway
         neighbours = sum(one.assignment == each.assignment for one in running) > 1
         if gateway and (neighbours or has_name_server()):
             found[each.assignment] = Lookup(each.pid, gateway, each.container)

@@ -36,11 +36,11 @@ def blocked_ports(
     podman listens on each port to reserve it, so without its rules a connection is accepted but never read. A
     port is not blocked if the container also rejects direct connections.
     """
-    doubtful = [at for at, reply in replies.items() if not reply.taken]
+    doubtful = [at for at, reply in replies.items() if not reply.is_listening]
     inside = probe_ports((container, ports[at]) for at in doubtful)
     # A starting server may have begun to listen between the two probes.
-    again = probe_ports(at for at in doubtful if inside[container, ports[at]].taken)
-    lost = [at for at, reply in again.items() if not reply.taken]
+    again = probe_ports(at for at in doubtful if inside[container, ports[at]].is_listening)
+    lost = [at for at, reply in again.items() if not reply.is_listening]
     return sorted([*lost, *(at for at, reply in replies.items() if reply is Reply.LOCAL)])
 
 
@@ -48,13 +48,13 @@ def firewall_drops(node: str, public: Sequence[str]) -> Iterator[Condition]:
     """Yield a condition if a firewall blocks the `public` assignments' ports or outbound traffic."""
     blocking = blocking_rules()
     inbound = [each for each in blocking if Traffic.INBOUND in each.traffic]
-    outbound = [each.whose for each in blocking if each.cuts_off]
+    outbound = [each.firewall for each in blocking if each.blocks_outbound]
     if public and inbound:
-        whose = " and ".join(each.whose for each in inbound)
-        by = f" on {inbound[0].by}" if all(each.by for each in inbound) else ""
+        firewalls = " and ".join(each.firewall for each in inbound)
+        interface = f" on {inbound[0].by}" if all(each.by for each in inbound) else ""
         message = (
-            f"blocks incoming connections{by} to {', '.join(public)}: {whose} drops traffic to the public "
-            "ports"
+            f"blocks incoming connections{interface} to {', '.join(public)}: "
+            f"{firewalls} drops traffic to the public ports"
         )
         yield Condition(node, Reason.FIREWALL_DROPS, message)
     elif outbound:

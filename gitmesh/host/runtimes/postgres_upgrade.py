@@ -18,7 +18,7 @@ OLD_SOCKETS = "/old-sockets"
 """The path of the old server's socket directory inside the new server's container."""
 NO_LIMIT = 14 * 86_400
 """The timeout in seconds for steps whose duration depends on the amount of data."""
-_STARTS = 600
+_START_TIMEOUT_SECONDS = 600
 _DONE = "done."
 """A script's last output line. `podman exec` exits with 0 even if it is interrupted."""
 
@@ -32,7 +32,7 @@ export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off'
 sql() { psql -XqtAw -v ON_ERROR_STOP=1 "$@"; }
 """
 # Drop the objects that `POSTGRES_DB` and init scripts created, because the dump contains them too.
-_EMPTY = r"""sql <<'END'
+_CLEAR_CLUSTER = r"""sql <<'END'
 UPDATE pg_database SET datistemplate = false WHERE oid > 16383;
 SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
     WHERE datname NOT IN ('template0', 'template1') \gexec
@@ -42,7 +42,7 @@ END"""
 # Skip the superuser's CREATE ROLE, but only the first match: later matches are table rows. With QUIET=off,
 # psql prints each database that it enters. The `postgres` database is dumped separately, because pg_dumpall
 # omits its owner, privileges and settings.
-_LOAD = f"""\
+_DUMP_AND_LOAD = f"""\
 made=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
 pg_dumpall -w -h {OLD_SOCKETS} -p "$1" --exclude-database=postgres | {{
     while IFS= read -r line && [[ $line != "$made" ]]; do printf '%s\\n' "$line"; done
@@ -66,7 +66,7 @@ UNION SELECT format('%s SET %s', CASE setdatabase WHEN 0 THEN 'ALTER ROLE ALL' E
   END, split_part(unnest(setconfig), '=', 1)) FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase < 2"""
 """A query for state that is in no dump or settings file. It omits values, which may be passwords."""
 _MD5_LOGINS = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'"
-_SETTINGS = {
+_SETTINGS_FILES = {
     "postgresql.auto.conf": "ALTER SYSTEM settings",
     **dict.fromkeys(("postgresql.conf", "pg_hba.conf", "pg_ident.conf"), "custom settings"),
 }
@@ -82,84 +82,86 @@ class ClusterServer(Struct, frozen=True):
     container: str
     cluster: str
 
-    def lock(self) -> list[str]:
+    def read_pid_file(self) -> list[str]:
         """Return the lines of postmaster.pid, which exists from start until a clean shutdown."""
         return (self.root.read_if_there(f"{self.cluster}/postmaster.pid") or b"").decode().splitlines()
 
-    def port(self) -> str:
+    def wait_for_port(self) -> str:
         """Wait until the server is ready, and return its port."""
-        end = time.monotonic() + _STARTS
+        end = time.monotonic() + _START_TIMEOUT_SECONDS
         while time.monotonic() < end:
-            match self.lock():
+            match self.read_pid_file():
                 # Ignore the entrypoint's temporary setup server, which has no listen address.
                 case [process, _, _, port, _, address, _, state] if process == "1" or address:
                     if state.strip() in ("ready", "standby"):
                         return port
             if podman("inspect", "--format={{.State.Running}}", self.container).strip() != "true":
-                said = run("podman", "logs", "--tail=20", self.container)
+                output = run("podman", "logs", "--tail=20", self.container)
                 raise ContainerError(
-                    f"the server on {self.root.shown(self.cluster)} exited: {_why(said.stdout + said.stderr)}"
+                    f"the server on {self.root.shown(self.cluster)} exited: "
+                    f"{_summarise_error(output.stdout + output.stderr)}"
                 )
             time.sleep(0.2)
         raise ContainerError(
-            f"the server on {self.root.shown(self.cluster)} was not ready within {_STARTS} s"
+            f"the server on {self.root.shown(self.cluster)} was not ready within {_START_TIMEOUT_SECONDS} s"
         )
 
-    def shell(self, script: str, *arguments: str, database: str = "postgres") -> str:
+    def run_script(self, script: str, *arguments: str, database: str = "postgres") -> str:
         """Run a bash script in the container with the superuser's credentials, and return its output."""
-        port, files = self.port(), self.root.stat(self.cluster)
+        port, files = self.wait_for_port(), self.root.stat(self.cluster)
         user = () if files is None else (f"--user={files.st_uid}:{files.st_gid}",)
         variables = (f"--env=PGHOST={SOCKETS}", f"--env=PGPORT={port}", f"--env=PGDATABASE={database}")
         program = ("bash", "-eo", "pipefail", "-c", f"{_SIGN_IN}{script}\necho {_DONE}", "bash", *arguments)
-        done = run("podman", "exec", *user, *variables, self.container, *program, limit=NO_LIMIT)
-        if done.returncode or not done.stdout.endswith(f"{_DONE}\n"):
+        result = run("podman", "exec", *user, *variables, self.container, *program, limit=NO_LIMIT)
+        if result.returncode or not result.stdout.endswith(f"{_DONE}\n"):
             raise ContainerError(
-                _why(done.stderr)
-                or f"a program in the container was interrupted (exit status {done.returncode})"
+                _summarise_error(result.stderr)
+                or f"a program in the container was interrupted (exit status {result.returncode})"
             )
-        return done.stdout.removesuffix(f"{_DONE}\n")
+        return result.stdout.removesuffix(f"{_DONE}\n")
 
-    def names(self, query: str, database: str = "postgres") -> set[str]:
+    def query_names(self, query: str, database: str = "postgres") -> set[str]:
         """Return the values of a single-column query."""
         statement = f"SELECT json_agg(name) FROM ({query}) AS found (name)"  # noqa: S608 - constant queries
-        return set(json.loads(self.shell('sql -c "$1"', statement, database=database).strip() or "[]"))
+        return set(json.loads(self.run_script('sql -c "$1"', statement, database=database).strip() or "[]"))
 
     def analyse(self) -> None:
         """Collect planner statistics in every database. `vacuumdb` would skip partitioned tables."""
-        for database in sorted(self.names(_DATABASES)):
-            self.shell("sql -c ANALYZE", database=database)
+        for database in sorted(self.query_names(_DATABASES)):
+            self.run_script("sql -c ANALYZE", database=database)
 
     def stop(self) -> None:
         """Stop the server, and wait until it has written all data."""
         podman("stop", f"--time={NO_LIMIT}", self.container, limit=NO_LIMIT)
-        if self.lock():
+        if self.read_pid_file():
             raise ContainerError(f"the server on {self.root.shown(self.cluster)} did not stop cleanly")
 
 
 def check_dump(old: ClusterServer, new: ClusterServer) -> None:
     """Raise `ContainerError` if a dump of `old` would be incomplete or would not work in `new`."""
-    if closed := old.names(f"{_DATABASES} AND NOT datallowconn"):
+    if closed := old.query_names(f"{_DATABASES} AND NOT datallowconn"):
         raise ContainerError(
-            f"a dump would omit {_listed(closed)}, which allows no connections; drop the database, or run "
-            "ALTER DATABASE … ALLOW_CONNECTIONS true"
+            f"a dump would omit {_format_names(closed)}, which allows no connections; drop the database, "
+            "or run ALTER DATABASE … ALLOW_CONNECTIONS true"
         )
-    superuser = new.names("SELECT current_user")
-    if not superuser <= old.names("SELECT rolname FROM pg_roles WHERE rolsuper"):
+    superuser = new.query_names("SELECT current_user")
+    if not superuser <= old.query_names("SELECT rolname FROM pg_roles WHERE rolsuper"):
         raise ContainerError(
-            f"the old server has no superuser {_listed(superuser)}; keep `POSTGRES_USER` unchanged"
+            f"the old server has no superuser {_format_names(superuser)}; keep `POSTGRES_USER` unchanged"
         )
     # Up to version 13 the image stores and accepts MD5 passwords; later versions require SCRAM.
-    if _accepts_md5(old) and not _accepts_md5(new) and (locked_out := old.names(_MD5_LOGINS)):
+    if _accepts_md5(old) and not _accepts_md5(new) and (locked_out := old.query_names(_MD5_LOGINS)):
         raise ContainerError(
-            f"the new server would refuse the password of {_listed(locked_out)}, which is stored as MD5; "
+            f"the new server would refuse the password of {_format_names(locked_out)}, "
+            "which is stored as MD5; "
             "set `POSTGRES_HOST_AUTH_METHOD: md5` in the module's `env` to accept both MD5 and SCRAM"
         )
-    available = new.names("SELECT name FROM pg_available_extensions")
-    for database in sorted(old.names(_DATABASES)):
-        if lacking := old.names("SELECT extname FROM pg_extension", database) - available:
+    available = new.query_names("SELECT name FROM pg_available_extensions")
+    for database in sorted(old.query_names(_DATABASES)):
+        if missing := old.query_names("SELECT extname FROM pg_extension", database) - available:
             raise ContainerError(
-                f"the database {database} has the extension {_listed(lacking)}, which the new image lacks; "
-                "choose an image that includes it, or drop the extension"
+                f"the database {database} has the extension {_format_names(missing)}, "
+                "which the new image lacks; choose an image that includes it, or drop the extension"
             )
 
 
@@ -168,51 +170,51 @@ def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
 
     `old` must have no other clients. Raises `ContainerError` at the first error.
     """
-    databases = sorted(old.names(_DATABASES))
+    databases = sorted(old.query_names(_DATABASES))
     yield f"dumping and loading the roles and {len(databases)} databases"
-    new.shell(_EMPTY, database="template1")
-    new.shell(_LOAD, old.port(), database="template1")
-    yield from (f"not migrated: {each}" for each in sorted(old.names(_UNDUMPED)))
+    new.run_script(_CLEAR_CLUSTER, database="template1")
+    new.run_script(_DUMP_AND_LOAD, old.wait_for_port(), database="template1")
+    yield from (f"not migrated: {each}" for each in sorted(old.query_names(_UNDUMPED)))
     yield "comparing the tables"
-    if lacking := set(databases) - new.names(_DATABASES):
-        raise ContainerError(f"the database {_listed(lacking)} was not migrated")
+    if missing := set(databases) - new.query_names(_DATABASES):
+        raise ContainerError(f"the database {_format_names(missing)} was not migrated")
     for database in databases:
-        if lacking := old.names(_TABLES, database) - new.names(_TABLES, database):
-            raise ContainerError(f"the table {_listed(lacking)} of {database} was not migrated")
+        if missing := old.query_names(_TABLES, database) - new.query_names(_TABLES, database):
+            raise ContainerError(f"the table {_format_names(missing)} of {database} was not migrated")
     yield "analysing the tables"
     new.analyse()
 
 
 def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
     """Yield a note for each settings file with lines that `new` lacks, never quoting possible passwords."""
-    for file, what in _SETTINGS.items():
-        if _settings(old, file) - _settings(new, file):
+    for file, what in _SETTINGS_FILES.items():
+        if _read_settings(old, file) - _read_settings(new, file):
             yield f"{what} in {old.root.shown(old.cluster)}/{file}"
 
 
-def _settings(server: ClusterServer, file: str) -> set[bytes]:
+def _read_settings(server: ClusterServer, file: str) -> set[bytes]:
     lines = (server.root.read_if_there(f"{server.cluster}/{file}") or b"").splitlines()
     return {re.sub(rb"#.*|[\s']", b"", each) for each in lines} - {b""}
 
 
 def _accepts_md5(server: ClusterServer) -> bool:
-    return any(re.fullmatch(rb"host.*(md5|password)", each) for each in _settings(server, "pg_hba.conf"))
+    return any(re.fullmatch(rb"host.*(md5|password)", each) for each in _read_settings(server, "pg_hba.conf"))
 
 
-def _listed(names: set[str], most: int = 5) -> str:
+def _format_names(names: set[str], most: int = 5) -> str:
     return ", ".join(sorted(names)[:most]) + (" and more" if len(names) > most else "")
 
 
-def _why(said: str) -> str:
+def _summarise_error(output: str) -> str:
     """Return the first error in `output` and its database, without details that may contain row data."""
-    errors: list[str] = re.findall(r"(?im)^.*\b(?:error|fatal|panic): .*", said)
+    errors: list[str] = re.findall(r"(?im)^.*\b(?:error|fatal|panic): .*", output)
     if not errors:
-        return last_line(said)
+        return last_line(output)
     why = errors[0]
-    if entered := re.findall(r'(?m)^You are now connected to database (".*") as user', said):
+    if entered := re.findall(r'(?m)^You are now connected to database (".*") as user', output):
         why += f", in the database {entered[-1]}"
     # A dump is loaded with an empty search path, which the function of an index or a view may not expect.
-    called = re.search(r'(?m)^(?:CONTEXT: +)?(?:SQL|PL/pgSQL) function "?([^"(\n]+)', said)
+    called = re.search(r'(?m)^(?:CONTEXT: +)?(?:SQL|PL/pgSQL) function "?([^"(\n]+)', output)
     if called and "does not exist" in errors[0]:
         why += (
             "; on the old server, set the calling function's search path to the schemas that it uses, for "

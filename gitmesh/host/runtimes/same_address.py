@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gitmesh.host.runtimes.unit_text import words
+from gitmesh.host.runtimes.unit_text import quote_command
 
 LAST_ADDRESS = "$LAST_ADDRESS"
 """The address options for `podman run`. systemd expands an unset variable to no argument."""
 _FOLDER = "/run/gitmesh/addresses"
 """The saved addresses. A reboot clears them, and all peers then resolve names again."""
-_SET_BY_HAND = 3
+_NET_ADDR_SET = 3
 """The kernel's `addr_assign_type` for an explicitly set MAC address."""
 _OPTIONS = (
     "{{range .NetworkSettings.Networks}}{{if .IPAddress}}"
@@ -26,32 +26,32 @@ _OPTIONS = (
 )
 
 
-def same_address_lines(podman: str, container: str, network: str) -> Iterator[tuple[str, str]]:
+def stable_address_lines(podman: str, container: str, network: str) -> Iterator[tuple[str, str]]:
     """Yield the service lines that save and reuse the address. They must precede the stop lines."""
     file = f"{_FOLDER}/{container}"
-    note = (
+    save_address = (
         f"it=$({podman} container inspect --format='{_OPTIONS}' {container} 2>/dev/null); "
         f'test -z "$it" || {{ mkdir -p {_FOLDER} && echo "LAST_ADDRESS=$it" >{file}; }}'
     )
     yield "EnvironmentFile", f"-{file}"
-    yield "ExecStartPost", _shell(note)
+    yield "ExecStartPost", _optional_shell_command(save_address)
     fix_bridge = (
         f"it=$({podman} network inspect --format='{{{{.NetworkInterface}}}}' {network}) && "
         "cd /sys/class/net/$it && "
-        f"{{ grep -qx {_SET_BY_HAND} addr_assign_type || ip link set dev $it address $(cat address); }}"
+        f"{{ grep -qx {_NET_ADDR_SET} addr_assign_type || ip link set dev $it address $(cat address); }}"
     )
-    yield "ExecStartPost", _shell(fix_bridge)
+    yield "ExecStartPost", _optional_shell_command(fix_bridge)
     # The container may have started without these lines, before it had a peer.
-    yield "ExecStop", _shell(f"test -e {file} || {{ {note}; }}")
+    yield "ExecStop", _optional_shell_command(f"test -e {file} || {{ {save_address}; }}")
     # podman exits with these codes if the address is unavailable. The retry then takes any address.
-    yield "ExecStopPost", _shell(f"case $EXIT_STATUS in 125|126) rm -f {file};; esac")
+    yield "ExecStopPost", _optional_shell_command(f"case $EXIT_STATUS in 125|126) rm -f {file};; esac")
 
 
-def forget_command(network: str) -> str:
+def forget_addresses_command(network: str) -> str:
     """Return a shell command that deletes saved addresses, as a new network may get another subnet."""
     return f"rm -f {_FOLDER}/{network}.*"
 
 
-def _shell(script: str) -> str:
+def _optional_shell_command(script: str) -> str:
     """Return an Exec value that runs `script` and whose failure systemd ignores."""
-    return f"-{words(['/bin/sh', '-c', script])}"
+    return f"-{quote_command(['/bin/sh', '-c', script])}"

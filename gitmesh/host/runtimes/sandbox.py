@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.host.node.home import ETC, HOME
-from gitmesh.host.runtimes.unit_text import setting
+from gitmesh.host.runtimes.unit_text import quote_setting
 
-TIGHT = (
+BASE_SANDBOX = (
     ("NoNewPrivileges", "yes"),
     ("CapabilityBoundingSet", ""),
     ("ProtectSystem", "strict"),
@@ -42,18 +42,18 @@ TIGHT = (
 )
 """The shared settings: run as root, who owns the node's keys, without privileges. Services extend them."""
 
-_KEEPS_PRIVATE = "CAP_DAC_READ_SEARCH CAP_IPC_LOCK"
+_BASE_CAPABILITIES = "CAP_DAC_READ_SEARCH CAP_IPC_LOCK"
 """The capabilities to run gitmesh from a private home directory and to keep keys out of swap."""
 
-BOOT = (
-    *TIGHT,
+BOOT_SANDBOX = (
+    *BASE_SANDBOX,
     # Secret files must be owned by their containers' users.
-    ("CapabilityBoundingSet", f"{_KEEPS_PRIVATE} CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER"),
+    ("CapabilityBoundingSet", f"{_BASE_CAPABILITIES} CAP_CHOWN CAP_DAC_OVERRIDE CAP_FOWNER"),
     ("ReadWritePaths", "-/run/gitmesh"),
     ("PrivateNetwork", "yes"),
 )
 
-_OF_THE_NODE = (
+_NODE_PRIVATE_PATHS = (
     *(f"{ETC}/{each}" for each in ("keys", "vault", "credentials", "root.key", "recovery.age")),
     *(f"{HOME}/{each}" for each in ("boot", "may-start", "job-ended", "job-turn", "jobs-again")),
     *(f"{HOME}/{each}" for each in ("secrets.tar.enc", "applied.json")),
@@ -69,16 +69,16 @@ def controller_sandbox(origin: str, directories: Sequence[str]) -> Iterator[tupl
 
     `directories` are the node's service directories, which are hidden from the controller.
     """
-    yield from TIGHT
-    yield "CapabilityBoundingSet", _KEEPS_PRIVATE
+    yield from BASE_SANDBOX
+    yield "CapabilityBoundingSet", _BASE_CAPABILITIES
     # `deploy.clock` checks whether the clock is synchronised, which ProtectClock= would also forbid.
     yield "SystemCallFilter", "adjtimex clock_adjtime"
     yield "ReadWritePaths", f"/{HOME}"
     folder = origin.removeprefix("file://")
-    for each in (*(f"/{path}" for path in _OF_THE_NODE), *directories):
+    for each in (*(f"/{path}" for path in _NODE_PRIVATE_PATHS), *directories):
         if not is_at_or_below(folder, each):
-            yield "InaccessiblePaths", setting(f"-{each}")
+            yield "InaccessiblePaths", quote_setting(f"-{each}")
     if folder.startswith("/"):
         # The controller pushes directly into the repository, which the git account may own.
-        yield "ReadWritePaths", setting(folder)
+        yield "ReadWritePaths", quote_setting(folder)
         yield "CapabilityBoundingSet", "CAP_DAC_OVERRIDE CAP_FOWNER CAP_FSETID"

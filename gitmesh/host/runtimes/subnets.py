@@ -13,22 +13,22 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 from gitmesh.host.node.programs import ContainerError, podman, run
-from gitmesh.host.node.routes import ROUTES, routes_in
-from gitmesh.host.runtimes.same_address import forget_command
+from gitmesh.host.node.routes import ROUTES, routed_networks
+from gitmesh.host.runtimes.same_address import forget_addresses_command
 
-_PODMANS = IPv4Network("10.89.0.0/16")
-_SPARE = tuple(map(IPv4Network, ("10.90.0.0/15", "10.92.0.0/14", "172.28.0.0/14", "192.168.192.0/18")))
+_PODMAN_POOL = IPv4Network("10.89.0.0/16")
+_SPARE_POOLS = tuple(map(IPv4Network, ("10.90.0.0/15", "10.92.0.0/14", "172.28.0.0/14", "192.168.192.0/18")))
 
 
-def in_the_way(hosts: Iterable[str]) -> list[IPv4Address]:
+def addresses_in_podman_pool(hosts: Iterable[str]) -> list[IPv4Address]:
     """Return the addresses in `hosts` that podman could allocate to a network."""
-    return [each for each in _addresses(hosts) if each in _PODMANS]
+    return [each for each in _ipv4_addresses(hosts) if each in _PODMAN_POOL]
 
 
 def clashing_networks(hosts: Collection[str]) -> set[str]:
     """Return the names of podman networks that contain a node's address. Raises `ContainerError`."""
-    endangered = in_the_way(hosts)
-    subnets = _subnets() if endangered else []
+    endangered = addresses_in_podman_pool(hosts)
+    subnets = _list_podman_subnets() if endangered else []
     return {name for name, subnet in subnets if any(each in subnet for each in endangered)}
 
 
@@ -37,33 +37,33 @@ def create_network(name: str, labels: Iterable[str], hosts: Collection[str]) -> 
 
     Otherwise the network's unit creates it. No container may be attached. Raises `ContainerError`.
     """
-    if not in_the_way(hosts):
+    if not addresses_in_podman_pool(hosts):
         return
     if name in clashing_networks(hosts):
         podman("network", "rm", name)
-    subnets = _subnets()
+    subnets = _list_podman_subnets()
     if name not in dict(subnets):
-        taken = [*(subnet for _, subnet in subnets), *routes_in(Path(ROUTES).read_text())]
-        run("sh", "-c", forget_command(name))
-        podman("network", "create", f"--subnet={free(hosts, taken)}", *labels, name)
+        taken = [*(subnet for _, subnet in subnets), *routed_networks(Path(ROUTES).read_text())]
+        run("sh", "-c", forget_addresses_command(name))
+        podman("network", "create", f"--subnet={find_free_subnet(hosts, taken)}", *labels, name)
 
 
-def free(hosts: Iterable[str], taken: Iterable[IPv4Network]) -> IPv4Network:
+def find_free_subnet(hosts: Iterable[str], taken: Iterable[IPv4Network]) -> IPv4Network:
     """Return an unused /24 outside each node's /16, where new nodes are likely. Raises `ContainerError`."""
-    avoided = [*taken, *(IPv4Network(each).supernet(new_prefix=16) for each in _addresses(hosts))]
-    for subnet in (each for spare in _SPARE for each in spare.subnets(new_prefix=24)):
+    avoided = [*taken, *(IPv4Network(each).supernet(new_prefix=16) for each in _ipv4_addresses(hosts))]
+    for subnet in (each for spare in _SPARE_POOLS for each in spare.subnets(new_prefix=24)):
         if not any(map(subnet.overlaps, avoided)):
             return subnet
     raise ContainerError("no private subnet is left for the service's network")
 
 
-def _addresses(hosts: Iterable[str]) -> Iterator[IPv4Address]:
+def _ipv4_addresses(hosts: Iterable[str]) -> Iterator[IPv4Address]:
     for each in hosts:
         with suppress(ValueError):  # a host name or an IPv6 address
             yield IPv4Address(each)
 
 
-def _subnets() -> list[tuple[str, IPv4Network]]:
+def _list_podman_subnets() -> list[tuple[str, IPv4Network]]:
     networks = json.loads(podman("network", "ls", "--format=json") or "[]")
     pairs = ((each["name"], one["subnet"]) for each in networks for one in each.get("subnets") or ())
     return [(name, IPv4Network(subnet)) for name, subnet in pairs if ":" not in subnet]

@@ -25,17 +25,17 @@ def load_takeovers(root: RootDir) -> dict[str, str]:
         stored = json.loads(root.read(_FILE))
     except (FileNotFoundError, ValueError):
         return {}
-    plain = isinstance(stored, dict) and all(isinstance(each, str) for each in stored.values())
-    return stored if plain else {}
+    is_valid = isinstance(stored, dict) and all(isinstance(each, str) for each in stored.values())
+    return stored if is_valid else {}
 
 
 def allow_takeover(root: RootDir, running: Collection[RunningContainer], names: Collection[str]) -> None:
     """Record that the containers `names` may be replaced, or raise `UnknownContainerError` and save none."""
     takeovers = load_takeovers(root)
     for name in names:
-        found = [each for each in running if each.name == name and not each.is_of_gitmesh]
+        found = [each for each in running if each.name == name and not each.is_managed]
         if not found:
-            others = ", ".join(sorted(each.name for each in running if not each.is_of_gitmesh))
+            others = ", ".join(sorted(each.name for each in running if not each.is_managed))
             raise UnknownContainerError(
                 f"no running unmanaged container is named {name}; running: {others or 'none'}"
             )

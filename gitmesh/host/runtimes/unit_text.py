@@ -26,36 +26,36 @@ def unit_text(sections: Mapping[str, Lines]) -> str:
     return "\n".join(parts)
 
 
-def plain(text: str) -> str:
+def escape_description(text: str) -> str:
     """Return `text` as one display line in which systemd expands no specifier."""
     return " ".join(text.replace("%", "%%").split()).rstrip("\\")
 
 
-def word(text: str) -> str:
+def quote_argument(text: str) -> str:
     """Quote one argument so that the program receives exactly `text`, even if empty or multi-line."""
-    return _quoted(text.replace("%", "%%").replace("$", "$$"))
+    return _quote_if_needed(text.replace("%", "%%").replace("$", "$$"))
 
 
-def setting(text: str, specified: str = "") -> str:
+def quote_setting(text: str, raw_suffix: str = "") -> str:
     """Quote one item of a setting without variable expansion, such as `Environment=`.
 
     `raw_suffix` is appended with its `%` specifiers intact.
     """
-    return _quoted(text.replace("%", "%%") + specified)
+    return _quote_if_needed(text.replace("%", "%%") + raw_suffix)
 
 
-def words(texts: Iterable[str]) -> str:
+def quote_command(texts: Iterable[str]) -> str:
     """Quote and join arguments into a systemd command line."""
-    return " ".join(word(each) for each in texts)
+    return " ".join(quote_argument(each) for each in texts)
 
 
-def _quoted(text: str) -> str:
+def _quote_if_needed(text: str) -> str:
     if _BARE.fullmatch(text):
         return text
-    return '"' + "".join(_character(each) for each in text) + '"'
+    return '"' + "".join(_escape_character(each) for each in text) + '"'
 
 
-def _character(character: str) -> str:
+def _escape_character(character: str) -> str:
     if character < " " or character == "\x7f":
         return _ESCAPED.get(character, f"\\x{ord(character):02x}")
     return _ESCAPED.get(character, character)

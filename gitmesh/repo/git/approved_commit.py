@@ -6,7 +6,7 @@ import os
 import re
 from pathlib import Path
 
-from gitmesh.repo.git.run import ask_git, environment, in_repository, run_detached
+from gitmesh.repo.git.run import environment, git_command_for, query_git, run_detached
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
 FETCH_SECONDS = 5.0
@@ -20,7 +20,7 @@ def fetch_deployed(clone: Path, branch: str) -> bool:
     """
     options = ("--quiet", "--atomic", "--refmap=", "--no-tags", "--no-write-fetch-head", "--no-auto-gc")
     refspecs = (f"refs/heads/{each}:refs/remotes/origin/{each}" for each in (branch, "main"))
-    command = [*in_repository(clone.absolute()), "fetch", *options, "origin", *refspecs]
+    command = [*git_command_for(clone.absolute()), "fetch", *options, "origin", *refspecs]
     ssh = {name: value for name, value in os.environ.items() if name.startswith(("GIT_SSH", "GIT_SSL"))}
     unasked = {"GIT_ASKPASS": "", "SSH_ASKPASS_REQUIRE": "never"}
     done = run_detached(command, environment(None) | ssh | unasked, FETCH_SECONDS)
@@ -35,19 +35,19 @@ def approved_commit(repo: Path, branch: str) -> str | None:
     baseline of a plan.
     """
     for ref in (f"refs/remotes/origin/{branch}", f"refs/heads/{branch}"):
-        done = ask_git(repo, "cat-file", "blob", f"{ref}:approval.json")
+        done = query_git(repo, "cat-file", "blob", f"{ref}:approval.json")
         if done.returncode == 0:
-            return _source(done.stdout)
+            return _approval_source_commit(done.stdout)
     return None
 
 
-def newest_main(repo: Path) -> str:
+def default_base_revision(repo: Path) -> str:
     """Return the baseline before the first deployment: origin/main, or HEAD if never pushed."""
-    done = ask_git(repo, "for-each-ref", "--count=1", "refs/remotes/")
+    done = query_git(repo, "for-each-ref", "--count=1", "refs/remotes/")
     return "origin/main" if done.stdout else "HEAD"
 
 
-def _source(blob: bytes) -> str | None:
+def _approval_source_commit(blob: bytes) -> str | None:
     # Imported lazily: checking a mesh that was never deployed reads no signed documents.
     from gitmesh.trust.envelope import DocumentKind, read_unverified
     from gitmesh.trust.errors import VerificationError

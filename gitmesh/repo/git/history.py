@@ -7,68 +7,70 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO
 
-from gitmesh.repo.git.run import DamagedRepoError, environment, in_repository
+from gitmesh.repo.git.run import DamagedRepoError, environment, git_command_for
 
 
 def first_parents(repo: Path, tip: str) -> tuple[str, ...]:
     """Return the first-parent history of `tip`, newest first. Raises `DamagedRepoError`."""
-    return _lines(repo, "rev-list", "--first-parent", tip)
+    return _git_output_lines(repo, "rev-list", "--first-parent", tip)
 
 
 def removed_files(repo: Path, tip: str, pattern: str) -> Iterator[bytes]:
     """Yield the last content of files matching `pattern` deleted up to `tip`. Raises `DamagedRepoError`."""
     listed = ["--first-parent", "--no-renames", "--diff-filter=D", "--raw", "--no-abbrev", "--format="]
-    lines = _lines(repo, "log", *listed, tip, "--", pattern)
+    lines = _git_output_lines(repo, "log", *listed, tip, "--", pattern)
     return filter(None, files_at(repo, [line.split()[2] for line in lines if line.startswith(":")]))
 
 
 def versions(repo: Path, tip: str, *paths: str) -> Iterator[bytes]:
     """Yield every version of the files under `paths` up to `tip`. Raises `DamagedRepoError`."""
     listed = ["--full-history", "-m", "--root", "--no-renames", "--diff-filter=AM", "--raw", "--no-abbrev"]
-    lines = _lines(repo, "log", *listed, "--format=", tip, "--", *paths)
+    lines = _git_output_lines(repo, "log", *listed, "--format=", tip, "--", *paths)
     return filter(None, files_at(repo, sorted({line.split()[3] for line in lines if line.startswith(":")})))
 
 
-def _lines(repo: Path, *arguments: str) -> tuple[str, ...]:
-    command = [*in_repository(repo), *arguments]
+def _git_output_lines(repo: Path, *arguments: str) -> tuple[str, ...]:
+    command = [*git_command_for(repo), *arguments]
     done = subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)
     if done.returncode:
-        raise _damaged(repo)
+        raise _incomplete_history_error(repo)
     return tuple(done.stdout.splitlines())
 
 
 def blob_ids_at(repo: Path, commits: Sequence[str], path: str) -> Iterator[str | None]:
     """Yield the blob id of `path` in each commit, or None if absent. Raises `DamagedRepoError`."""
-    for _, header in _asked(repo, "--batch-check", [f"{commit}:{path}" for commit in commits]):
+    for _, header in _cat_file_batch(repo, "--batch-check", [f"{commit}:{path}" for commit in commits]):
         yield header[0] if header[1:2] == ["blob"] else None
 
 
-def files_at(repo: Path, places: Sequence[str]) -> Iterator[bytes | None]:
+def files_at(repo: Path, object_names: Sequence[str]) -> Iterator[bytes | None]:
     """Yield the content of each `commit:path` or blob id, or None if absent. Raises `DamagedRepoError`."""
-    for out, header in _asked(repo, "--batch", places):
+    for out, header in _cat_file_batch(repo, "--batch", object_names):
         yield out.read(int(header[2]) + 1)[:-1] if len(header) == 3 else None
 
 
-def _asked(repo: Path, how: str, places: Sequence[str]) -> Iterator[tuple[IO[bytes], list[str]]]:
+def _cat_file_batch(
+    repo: Path, batch_option: str, object_names: Sequence[str]
+) -> Iterator[tuple[IO[bytes], list[str]]]:
     """Yield (output stream, header fields) per object from one process. Missing objects have no fields."""
-    if not places:
+    if not object_names:
         return
     from tempfile import TemporaryFile  # lazy: slow to import and rarely needed
 
-    command = [*in_repository(repo), "cat-file", how]
+    command = [*git_command_for(repo), "cat-file", batch_option]
     with TemporaryFile() as given:
-        given.write("".join(f"{each}\n" for each in places).encode())
+        given.write("".join(f"{each}\n" for each in object_names).encode())
         given.seek(0)
         with subprocess.Popen(
             command, env=environment(), stdin=given, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
         ) as git:
             assert git.stdout is not None
-            for _ in places:
+            for _ in object_names:
                 line = git.stdout.readline().decode()
                 if not line:
-                    raise _damaged(repo)
+                    raise _incomplete_history_error(repo)
                 yield git.stdout, [] if line.endswith(" missing\n") else line.split()
 
 
-def _damaged(repo: Path) -> DamagedRepoError:
+def _incomplete_history_error(repo: Path) -> DamagedRepoError:
     return DamagedRepoError(f"{repo} has an incomplete history", f"git --git-dir={repo} fsck --full")

@@ -12,7 +12,7 @@ from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import EMPTY, Record, from_json
 from gitmesh.core.resolve.old_record import complete_record, supplement_paths
-from gitmesh.repo.git.run import OTHER_NAMES, RepoError, ask_git, refuse_foreign
+from gitmesh.repo.git.run import SHA256_UNSUPPORTED, RepoError, query_git, raise_if_dubious_ownership
 
 _BRANCH = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/-]{0,99}")
 
@@ -30,23 +30,23 @@ def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> 
         return EMPTY, f"empty, because {repo} is not a git repository"
     bare, names = output.split()
     if names != b"sha1":
-        raise RepoError(f"{repo}: {OTHER_NAMES}", _with_sha1(repo))
+        raise RepoError(f"{repo}: {SHA256_UNSUPPORTED}", _sha1_conversion_command(repo))
     if bare == b"true":
         refs[f"refs/heads/{branch}"] = branch
     for ref, shown in refs.items():
-        found = _lookup(repo, ref)
+        found = _find_record_blob(repo, ref)
         if found is not None:
             commit, blob = found
-            record = _read(repo, shown, blob, mesh)
+            record = _read_record(repo, shown, blob, mesh)
             record = complete_record(
-                confirm_provider_moves(record, _confirmed(repo, ref)),
-                _files(repo, ref, supplement_paths(record)),
+                confirm_provider_moves(record, _confirmed_moves(repo, ref)),
+                _read_files(repo, ref, supplement_paths(record)),
             )
             return record, f"{shown} at {commit[:12]}, as last fetched"
     return EMPTY, f"empty, because branch `{branch}` has not been fetched from origin"
 
 
-def _lookup(repo: Path, ref: str) -> tuple[str, str] | None:
+def _find_record_blob(repo: Path, ref: str) -> tuple[str, str] | None:
     """Return (commit id, record blob id) for `ref`, or None if the ref does not exist."""
     asked = f"{ref}^{{commit}}\n{ref}:record.json\n".encode()
     lines = (_git(repo, "cat-file", "--batch-check", given=asked) or b"").decode().splitlines()
@@ -54,25 +54,29 @@ def _lookup(repo: Path, ref: str) -> tuple[str, str] | None:
     if commit[1:2] != ["commit"]:
         return None
     if record[1:2] != ["blob"]:
-        raise RepoError(f"{ref} has no record.json, so it is not a gitmesh deploy branch", _fetch(repo))
+        raise RepoError(
+            f"{ref} has no record.json, so it is not a gitmesh deploy branch", _fetch_command(repo)
+        )
     if int(record[2]) > size_limits.RECORD:
         raise RepoError(f"the record on {ref} is larger than {size_limits.RECORD >> 20} MiB")
     return commit[0], record[0]
 
 
-def _read(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
+def _read_record(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
     content = _git(repo, "cat-file", "blob", blob) or b""
     try:
         value = json.loads(content)
         record = from_json(value)
     except (ValueError, RecursionError, DecodeError) as error:
-        raise RepoError(f"the record on {shown} is not a valid gitmesh record", _fetch(repo)) from error
+        raise RepoError(
+            f"the record on {shown} is not a valid gitmesh record", _fetch_command(repo)
+        ) from error
     if mesh and value["mesh"] != mesh:
         raise RepoError(f"the record on {shown} belongs to another mesh: it does not match `id` in mesh.yaml")
     return record
 
 
-def _files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
+def _read_files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
     """Return the content of the `paths` that exist on `ref`."""
     asked = "".join(f"{ref}:{path}\n" for path in paths).encode()
     found, rest = {}, (_git(repo, "cat-file", "--batch", given=asked) if paths else None) or b""
@@ -84,7 +88,7 @@ def _files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
     return found
 
 
-def _confirmed(repo: Path, ref: str) -> tuple[str, ...]:
+def _confirmed_moves(repo: Path, ref: str) -> tuple[str, ...]:
     """Return the requirements whose consumer has left its previous provider, per deploy.json.
 
     As with the record, the signature is not verified here.
@@ -101,24 +105,24 @@ def _confirmed(repo: Path, ref: str) -> tuple[str, ...]:
         return ()
 
 
-def _with_sha1(repo: Path) -> str:
+def _sha1_conversion_command(repo: Path) -> str:
     """Return the command that copies the repository into a SHA-1 repository next to it."""
     old, new = (shlex.quote(str(each)) for each in (repo, f"{repo.resolve()}-sha1"))
     return f"git init --object-format=sha1 {new} && git -C {old} fast-export --all | git -C {new} fast-import"
 
 
-def _fetch(repo: Path) -> str:
+def _fetch_command(repo: Path) -> str:
     return f"git -C {shlex.quote(str(repo))} fetch origin"
 
 
 def _git(repo: Path, *arguments: str, given: bytes = b"") -> bytes | None:
     """Run git and return its stdout, or None outside a repository."""
-    done = ask_git(repo, *arguments, given=given)
+    done = query_git(repo, *arguments, given=given)
     if done.returncode == 0:
         return done.stdout
     if b"not a git repository" in done.stderr:
         return None
-    refuse_foreign(repo, done.stderr)
+    raise_if_dubious_ownership(repo, done.stderr)
     raise RepoError(
         f"{repo}: git cannot read the latest record", f"git -C {shlex.quote(str(repo))} fsck --full"
     )

@@ -11,11 +11,11 @@ from pathlib import Path, PurePosixPath
 
 from msgspec import Struct
 
-from gitmesh.repo.git.run import environment, in_repository
+from gitmesh.repo.git.run import environment, git_command_for
 
 _REVERTS = re.compile("This reverts commit ([0-9a-f]{40,64})")
 """The line that `git revert` and the forges' revert buttons write."""
-_MOST = 1000
+_MAX_COMMITS = 1000
 
 
 class Commit(Struct, frozen=True):
@@ -50,7 +50,7 @@ def fork_point(repo: Path, commit: str) -> str | None:
     return _git(repo, "merge-base", "HEAD", commit).stdout.decode().strip() or None
 
 
-def ever_had(repo: Path, tip: str, content: bytes) -> bool:
+def history_contains(repo: Path, tip: str, content: bytes) -> bool:
     """Return whether any file in the available history of `tip` had this content."""
     blob = hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
     return bool(_git(repo, "log", "-1", "--format=%H", f"--find-object={blob}", tip, "--").stdout)
@@ -76,7 +76,7 @@ def commits(repo: Path, after: str, upto: str) -> tuple[Commit, ...]:
     """
     span = f"{after}..{upto}" if after else upto
     form = "--format=%H%x00%an%x00%ct%x00%B"
-    done = _git(repo, "log", "-z", f"--max-count={_MOST}", "--topo-order", form, span, "--")
+    done = _git(repo, "log", "-z", f"--max-count={_MAX_COMMITS}", "--topo-order", form, span, "--")
     if done.returncode:
         return ()
     fields = done.stdout.decode("utf-8", "replace").split("\0")
@@ -107,13 +107,13 @@ def main_line(repo: Path, after: str, upto: str) -> tuple[str, ...]:
     return tuple(reversed(found))
 
 
-def first_revert(which: Iterable[Commit], since: Iterable[Commit]) -> Commit | None:
+def first_revert(targets: Iterable[Commit], since: Iterable[Commit]) -> Commit | None:
     """Return the first commit in `since` that reverts any of `targets`, or None."""
-    ids = {each.id for each in which}
+    ids = {each.id for each in targets}
     return next((each for each in since if ids & set(_REVERTS.findall(each.message))), None)
 
 
 def _git(repo: Path, *arguments: str) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(
-        [*in_repository(repo), *arguments], env=environment(), capture_output=True, check=False
+        [*git_command_for(repo), *arguments], env=environment(), capture_output=True, check=False
     )

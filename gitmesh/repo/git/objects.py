@@ -52,10 +52,10 @@ def write_commit(
     repo_path: Path,
     files: Mapping[str, bytes],
     parents: Sequence[str],
+    *,
     message: str,
     when: int,
     author: str,
-    *,
     durable: bool = True,
 ) -> str:
     """Write a commit of exactly `files` and return its id, without moving a ref.
@@ -64,18 +64,18 @@ def write_commit(
     and existing objects are reused. Disable `durable` to skip syncing for a cache that `rebuild` can repair
     after a power cut. Raises `RepoError`.
     """
-    pygit2 = _library()
-    repo = _open(repo_path)
+    pygit2 = _load_pygit2()
+    repo = _open_repository(repo_path)
     pygit2.settings.enable_fsync_gitdir(durable and len(files) <= SYNC_EACH)
     try:
-        tree = _write_tree(repo, _nested(files))
+        tree = _write_tree(repo, _nest_by_directory(files))
         who = pygit2.Signature(author, f"{author}@gitmesh", when, 0, "utf-8")
         commit = str(repo.create_commit(None, who, who, message, tree, list(parents)))
         if durable and len(files) > SYNC_EACH:
             os.sync()
         return commit
     except (pygit2.GitError, ValueError, KeyError, OSError) as error:
-        raise _damaged(repo_path, "cannot be written to", error) from error
+        raise _damaged_repo_error(repo_path, "cannot be written to", error) from error
 
 
 def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[str, bytes]:
@@ -84,7 +84,7 @@ def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[s
     Raises `MalformedCommitError` for irregular or oversized files, `DamagedRepoError` for missing or broken
     objects.
     """
-    store = _Store(repo_path)
+    store = _ObjectStore(repo_path)
     files: dict[str, bytes] = {}
     total, limit = 0, size_limits.FILE if limit is None else limit
     for path, blob in store.walk(commit):
@@ -101,26 +101,26 @@ def read_file(repo_path: Path, commit: str, path: str, limit: int = size_limits.
     Raises `MalformedCommitError` for an irregular or oversized file, `DamagedRepoError` for a missing or
     broken object.
     """
-    store = _Store(repo_path)
+    store = _ObjectStore(repo_path)
     tree = store.tree_of(commit)
     *folders, name = path.split("/")
     for folder in folders:
         found = store.children(tree, path).get(folder)
         if found is None:
             return None
-        tree = _expect(found, _FOLDER, path)
+        tree = _require_mode(found, _FOLDER, path)
     last = store.children(tree, path).get(name)
-    return None if last is None else store.read(_expect(last, _PLAIN, path), _BLOB, limit, path)
+    return None if last is None else store.read(_require_mode(last, _PLAIN, path), _BLOB, limit, path)
 
 
 def tree_of(repo_path: Path, commit: str) -> str:
     """Return a commit's tree id. Raises `MalformedCommitError`, `DamagedRepoError`."""
-    return _Store(repo_path).tree_of(commit)
+    return _ObjectStore(repo_path).tree_of(commit)
 
 
 def trees_of(repo_path: Path, commits: Iterable[str]) -> dict[str, str]:
     """Return tree ids by commit. Raises `MalformedCommitError`, `DamagedRepoError`."""
-    store = _Store(repo_path)
+    store = _ObjectStore(repo_path)
     return {commit: store.tree_of(commit) for commit in commits}
 
 
@@ -130,46 +130,46 @@ def folders_of(repo_path: Path, commit: str, folder: str) -> dict[str, str]:
     A commit of only a subdirectory's files has that tree id. Raises `MalformedCommitError`,
     `DamagedRepoError`.
     """
-    store = _Store(repo_path)
+    store = _ObjectStore(repo_path)
     found = store.children(store.tree_of(commit), folder).get(folder)
     if found is None:
         return {}
-    inside = store.children(_expect(found, _FOLDER, folder), folder)
+    inside = store.children(_require_mode(found, _FOLDER, folder), folder)
     return {name: oid for name, (mode, oid) in inside.items() if mode == _FOLDER}
 
 
 def parents_of(repo_path: Path, commit: str) -> tuple[str, ...]:
     """Return a commit's parent ids, fetched or not. Raises `MalformedCommitError`, `DamagedRepoError`."""
-    return _Store(repo_path).parents_of(commit)
+    return _ObjectStore(repo_path).parents_of(commit)
 
 
 def descends(repo_path: Path, commit: str, from_: str) -> bool:
     """Return whether `from_` is `commit` or its ancestor. Raises `DamagedRepoError`."""
-    pygit2, repo = _library(), _open(repo_path)
+    pygit2, repo = _load_pygit2(), _open_repository(repo_path)
     try:
         return commit == from_ or bool(repo.descendant_of(commit, from_))
     except (pygit2.GitError, KeyError, ValueError) as error:
-        raise _damaged(repo_path, f"has an incomplete history of {commit}", error) from error
+        raise _damaged_repo_error(repo_path, f"has an incomplete history of {commit}", error) from error
 
 
 def set_refs(repo_path: Path, refs: Mapping[str, str]) -> None:
     """Point local refs at commits, which protects them from pruning. Raises `DamagedRepoError`."""
-    pygit2, repo = _library(), _open(repo_path)
+    pygit2, repo = _load_pygit2(), _open_repository(repo_path)
     try:
         for ref, commit in refs.items():
             repo.references.create(ref, commit, force=True)
     except (pygit2.GitError, KeyError, ValueError, OSError) as error:
-        raise _damaged(repo_path, "cannot be written to", error) from error
+        raise _damaged_repo_error(repo_path, "cannot be written to", error) from error
 
 
 def read_ref(repo_path: Path, ref: str) -> str | None:
     """Return the commit of a local ref, or None if it is missing. Raises `DamagedRepoError`."""
-    found = _open(repo_path).references.get(ref)
+    found = _open_repository(repo_path).references.get(ref)
     return None if found is None else str(found.target)
 
 
 @functools.cache
-def _library() -> ModuleType:
+def _load_pygit2() -> ModuleType:
     """Import and configure pygit2 lazily, because the import takes longer than an idle pull."""
     import pygit2
 
@@ -178,8 +178,8 @@ def _library() -> ModuleType:
     return pygit2
 
 
-def _open(path: Path) -> Repository:
-    pygit2 = _library()
+def _open_repository(path: Path) -> Repository:
+    pygit2 = _load_pygit2()
     try:
         repo: Repository = pygit2.Repository(str(path))
         return repo
@@ -192,14 +192,14 @@ def _open(path: Path) -> Repository:
         raise DamagedRepoError(f"{path} is not a git repository, or is damaged") from error
 
 
-def _damaged(path: Path, what: str, error: Exception | str) -> DamagedRepoError:
+def _damaged_repo_error(path: Path, what: str, error: Exception | str) -> DamagedRepoError:
     return DamagedRepoError(f"{path} {what}: {error}", f"git --git-dir={shlex.quote(str(path))} fsck --full")
 
 
 # --- writing -------------------------------------------------------------------------------------------
 
 
-def _nested(files: Mapping[str, bytes]) -> dict[str, Any]:
+def _nest_by_directory(files: Mapping[str, bytes]) -> dict[str, Any]:
     root: dict[str, Any] = {}
     for path, content in files.items():
         folder = root
@@ -223,22 +223,22 @@ def _write_tree(repo: Repository, folder: Mapping[str, Any]) -> Oid:
 # --- reading -------------------------------------------------------------------------------------------
 
 
-class _Store:
+class _ObjectStore:
     """A reader of git objects that checks their type and size."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.repo = _open(path)
+        self.repo = _open_repository(path)
         self.folder = Path(self.repo.path, "objects")
 
     def read(self, oid: str, kind: int, limit: int, place: str) -> bytes:
         """Return an object's content after checking its size, hash and type. `place` labels errors."""
-        found, content = self._loose(oid, limit, place) or self._packed(oid, limit, place)
+        found, content = self._read_loose(oid, limit, place) or self._read_packed(oid, limit, place)
         if found != kind:
-            raise MalformedCommitError(f"{_shown(place)}: object {oid} has an unexpected type")
+            raise MalformedCommitError(f"{_escape_ascii(place)}: object {oid} has an unexpected type")
         return content
 
-    def _loose(self, oid: str, limit: int, place: str) -> tuple[int, bytes] | None:
+    def _read_loose(self, oid: str, limit: int, place: str) -> tuple[int, bytes] | None:
         """Return (type, content) of a loose object, or None if the object is not loose.
 
         This avoids libgit2 (1.9.7), which hangs on a truncated loose object.
@@ -251,37 +251,39 @@ class _Store:
         except FileNotFoundError:
             return None
         except (OSError, zlib.error) as error:
-            raise _damaged(self.path, f"has a broken object {oid}", error) from error
+            raise _damaged_repo_error(self.path, f"has a broken object {oid}", error) from error
         header, _, content = raw.partition(b"\0")
         kind, _, size = header.partition(b" ")
         if size.isdigit() and int(size) > limit:
-            raise _too_large(place, int(size), limit)
+            raise _too_large_error(place, int(size), limit)
         algorithm = hashlib.sha1 if len(oid) == 40 else hashlib.sha256
         if not inflate.eof or kind not in _KINDS or algorithm(raw).hexdigest() != oid:
-            raise _damaged(self.path, f"has a broken object {oid}", "its content does not match its hash")
+            raise _damaged_repo_error(
+                self.path, f"has a broken object {oid}", "its content does not match its hash"
+            )
         return _KINDS[kind], content
 
-    def _packed(self, oid: str, limit: int, place: str) -> tuple[int, bytes]:
-        pygit2 = _library()
+    def _read_packed(self, oid: str, limit: int, place: str) -> tuple[int, bytes]:
+        pygit2 = _load_pygit2()
         try:
             _, size = self.repo.odb.read_header(oid)
             if size > limit:
-                raise _too_large(place, size, limit)
+                raise _too_large_error(place, size, limit)
             kind, content = self.repo.odb.read(oid)
         except (pygit2.GitError, KeyError, ValueError, OSError) as error:
-            raise _damaged(self.path, f"has a missing or broken object {oid}", error) from error
+            raise _damaged_repo_error(self.path, f"has a missing or broken object {oid}", error) from error
         return int(kind), bytes(content)
 
     def tree_of(self, commit: str) -> str:
-        return self._headers(commit, b"tree")[0]
+        return self._header_ids(commit, b"tree")[0]
 
     def parents_of(self, commit: str) -> tuple[str, ...]:
-        return self._headers(commit, b"parent")
+        return self._header_ids(commit, b"parent")
 
-    def _headers(self, commit: str, word: bytes) -> tuple[str, ...]:
+    def _header_ids(self, commit: str, word: bytes) -> tuple[str, ...]:
         """Return the ids in the commit headers named `word`. Require exactly one tree header, first."""
         if not _ID.fullmatch(commit.encode()):
-            raise MalformedCommitError(f"{_shown(commit)} is not a commit id")
+            raise MalformedCommitError(f"{_escape_ascii(commit)} is not a commit id")
         headers, _, _ = self.read(commit, _COMMIT, FOLDER_LIMIT, f"commit {commit}").partition(b"\n\n")
         named = [line.partition(b" ")[::2] for line in headers.split(b"\n")]
         ids = [(key, value) for key, value in named if key in (b"tree", b"parent")]
@@ -302,12 +304,12 @@ class _Store:
             mode, _, encoded = raw[position:end].partition(b" ")
             position = end + 1 + width
             name = encoded.decode("utf-8", "surrogateescape")
-            if end < 0 or position > len(raw) or not _MODE.fullmatch(mode) or _is_strange(name):
+            if end < 0 or position > len(raw) or not _MODE.fullmatch(mode) or _is_unsafe_name(name):
                 raise MalformedCommitError(
-                    f"{_shown(place)}: the git tree is malformed or contains an invalid file name"
+                    f"{_escape_ascii(place)}: the git tree is malformed or contains an invalid file name"
                 )
             if name in children:
-                raise MalformedCommitError(f"{_shown(place)}: the git tree contains a duplicate name")
+                raise MalformedCommitError(f"{_escape_ascii(place)}: the git tree contains a duplicate name")
             children[name] = (int(mode, 8), raw[end + 1 : position].hex())
         return children
 
@@ -323,28 +325,28 @@ class _Store:
                     f"commit {commit} has more than {ENTRY_LIMIT} entries or {DEPTH_LIMIT} levels"
                 )
             if entry[0] != _FOLDER:
-                yield path, _expect(entry, _PLAIN, path)
+                yield path, _require_mode(entry, _PLAIN, path)
                 continue
             found = self.children(entry[1], path or f"commit {commit}")
             prefix = f"{path}/" if path else ""
             waiting += [(prefix + name, found[name]) for name in sorted(found, reverse=True)]
 
 
-def _too_large(place: str, size: int, limit: int) -> MalformedCommitError:
-    return MalformedCommitError(f"{_shown(place)} has {size} bytes, but the limit is {limit}")
+def _too_large_error(place: str, size: int, limit: int) -> MalformedCommitError:
+    return MalformedCommitError(f"{_escape_ascii(place)} has {size} bytes, but the limit is {limit}")
 
 
-def _is_strange(name: str) -> bool:
+def _is_unsafe_name(name: str) -> bool:
     return name.casefold() in ("", ".", "..", ".git") or "/" in name or "\\" in name or not name.isprintable()
 
 
-def _expect(entry: tuple[int, str], mode: int, path: str) -> str:
+def _require_mode(entry: tuple[int, str], mode: int, path: str) -> str:
     """Return the id of a (mode, id) entry. Raise `MalformedCommitError` if the mode differs."""
     found, oid = entry
     if found != mode:
-        raise MalformedCommitError(f"{_shown(path)}: expected mode {mode:06o}, found {found:06o}")
+        raise MalformedCommitError(f"{_escape_ascii(path)}: expected mode {mode:06o}, found {found:06o}")
     return oid
 
 
-def _shown(text: str) -> str:
+def _escape_ascii(text: str) -> str:
     return ascii(text)[1:-1]

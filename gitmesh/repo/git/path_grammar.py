@@ -26,9 +26,9 @@ SOURCE_DEPTH = 4
 _NAME = re.compile(NAME)
 _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})?", re.ASCII)
 _DROP_IN = re.compile(r"[a-z0-9][a-z0-9@.-]*", re.ASCII)
-_ASIDE = re.compile(r"\.yaml\.|\.(?:md|txt)$|^readme$")
+_NOTE_OR_BACKUP = re.compile(r"\.yaml\.|\.(?:md|txt)$|^readme$")
 """A note or a backup file, such as `a.yaml.orig`."""
-_OVERLOOKED = re.compile(
+_WRONG_EXTENSION = re.compile(
     rf"(?P<stem>(?:contracts|nodes|spreads|values|assignments/{_NAME.pattern})/(?!readme$){_NAME.pattern})"
     r"(?:\.(?:yam|ymal|yalm|yamll|json|ya?ml\.txt))?"
 )
@@ -84,49 +84,51 @@ def classify_path(path: str, shape: Shape) -> PathMeaning | PathFault:
     """Return the role or fault of `path`, whose parent directories are already accepted."""
     parts = path.split("/")
     if parts[0] == "catalogue" and len(parts) > 1:
-        return _in_catalogue(parts, shape)
-    return _in_mesh(parts, shape)
+        return _classify_catalogue_path(parts, shape)
+    return _classify_mesh_path(parts, shape)
 
 
-def _in_catalogue(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
+def _classify_catalogue_path(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
     if len(parts) == 2:
-        return _named_folder(parts[1], shape)
+        return _classify_named_folder(parts[1], shape)
     if parts[2:] == ["seats.yaml"]:
-        return _document(shape)
+        return _expect_document(shape)
     if parts[2] not in ("contracts", "modules"):
         return PathMeaning.IGNORED
-    return _folder(shape) if len(parts) == 3 else _in_mesh(parts[2:], shape)
+    return _expect_folder(shape) if len(parts) == 3 else _classify_mesh_path(parts[2:], shape)
 
 
-def _in_mesh(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
+def _classify_mesh_path(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
     top, *rest = parts
     if not rest:
-        return _at_top(top, shape)
+        return _classify_top_level(top, shape)
     if top in _YAML_FOLDERS:
-        return _yaml_file(rest[0], shape, _YAML_FOLDERS[top]) if len(rest) == 1 else PathMeaning.IGNORED
+        return (
+            _classify_yaml_file(rest[0], shape, _YAML_FOLDERS[top]) if len(rest) == 1 else PathMeaning.IGNORED
+        )
     if top == "trust":
-        return _root_file(rest[0], shape) if len(rest) == 1 else PathMeaning.IGNORED
+        return _classify_trust_file(rest[0], shape) if len(rest) == 1 else PathMeaning.IGNORED
     if len(rest) == 1:
-        return _named_folder(rest[0], shape)
+        return _classify_named_folder(rest[0], shape)
     if top == "assignments":
-        return _yaml_file(rest[1], shape, _NAME) if len(rest) == 2 else PathMeaning.IGNORED
-    return _module_file(rest[1:], shape)
+        return _classify_yaml_file(rest[1], shape, _NAME) if len(rest) == 2 else PathMeaning.IGNORED
+    return _classify_module_file(rest[1:], shape)
 
 
-def _at_top(name: str, shape: Shape) -> PathMeaning | PathFault:
+def _classify_top_level(name: str, shape: Shape) -> PathMeaning | PathFault:
     if name in TOP_FOLDERS:
-        return _folder(shape)
+        return _expect_folder(shape)
     if name == ".sops.yaml":  # read by the sops command
-        return _document(shape)
+        return _expect_document(shape)
     stem, _, extension = name.partition(".")
     if stem.casefold() in _TOP_FILES and extension.casefold() in ("yaml", "yml"):
-        return _document_called(f"{stem.casefold()}.yaml", name, shape)
+        return _expect_document_name(f"{stem.casefold()}.yaml", name, shape)
     if name.casefold() in TOP_FOLDERS and shape is not Shape.FILE:
         return PathFault(Code.FILE_NAME, f"this directory must be named {name.casefold()}", name.casefold())
     return PathMeaning.IGNORED
 
 
-def _named_folder(name: str, shape: Shape) -> PathMeaning | PathFault:
+def _classify_named_folder(name: str, shape: Shape) -> PathMeaning | PathFault:
     """Classify a directory that is named after a module, node or catalogue."""
     if shape in (Shape.FILE, Shape.EXECUTABLE):
         if name.casefold().endswith((".yaml", ".yml")):
@@ -135,11 +137,11 @@ def _named_folder(name: str, shape: Shape) -> PathMeaning | PathFault:
     if name.startswith("."):
         return PathMeaning.IGNORED
     if not _NAME.fullmatch(name):
-        return PathFault(Code.FILE_NAME, f"invalid directory name: {_NAME_RULE}", _nearest(name))
-    return _folder(shape)
+        return PathFault(Code.FILE_NAME, f"invalid directory name: {_NAME_RULE}", _suggest_name(name))
+    return _expect_folder(shape)
 
 
-def _folder(shape: Shape) -> PathMeaning | PathFault:
+def _expect_folder(shape: Shape) -> PathMeaning | PathFault:
     if shape is Shape.FOLDER:
         return PathMeaning.FOLDER
     if shape is Shape.REPOSITORY:
@@ -148,7 +150,7 @@ def _folder(shape: Shape) -> PathMeaning | PathFault:
     return PathFault(Code.FILE_KIND, f"expected a directory, found {shape.value}; links are not followed")
 
 
-def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning | PathFault:
+def _classify_yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning | PathFault:
     stem, dot, extension = name.rpartition(".")
     if name.startswith("."):
         return PathMeaning.IGNORED
@@ -157,11 +159,11 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning
             grammar is _DROP_IN
             and shape is Shape.FILE
             and grammar.fullmatch(name)
-            and not _ASIDE.search(name)
+            and not _NOTE_OR_BACKUP.search(name)
         ):
             # Other programs read every file in a drop-in directory, so ignoring this one would go unnoticed.
             return PathFault(Code.FILE_NAME, "the name of a drop-in file must end in .yaml", f"{name}.yaml")
-        if _printable(name):
+        if _is_printable(name):
             return PathMeaning.IGNORED
         return PathFault(Code.FILE_NAME, "the name contains an unprintable character")
     if not grammar.fullmatch(stem):
@@ -170,14 +172,14 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning
             if grammar is _HANDED
             else ""
         )
-        better = "" if more else _nearest(stem, ".yaml")
+        better = "" if more else _suggest_name(stem, ".yaml")
         return PathFault(Code.FILE_NAME, f"invalid file name: {_NAME_RULE}{more}", better)
     if dot + extension != ".yaml":
         return PathFault(Code.FILE_NAME, f"the file name must end in .yaml, not .{extension}", f"{stem}.yaml")
-    return _document(shape)
+    return _expect_document(shape)
 
 
-def _root_file(name: str, shape: Shape) -> PathMeaning | PathFault:
+def _classify_trust_file(name: str, shape: Shape) -> PathMeaning | PathFault:
     if name.endswith(".pub") and _NAME.fullmatch(name.removesuffix(".pub")) and shape is Shape.FILE:
         return PathMeaning.DOCUMENT  # maps public keys to their owner
     if not name.casefold().endswith(".root.json"):
@@ -187,16 +189,16 @@ def _root_file(name: str, shape: Shape) -> PathMeaning | PathFault:
             Code.FILE_NAME,
             "a trust root must be named <number>.root.json (without leading zeros) or next.root.json",
         )
-    return _document(shape)
+    return _expect_document(shape)
 
 
-def _module_file(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
+def _classify_module_file(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
     name = parts[-1]
     if name.startswith(".#"):  # an editor's lock, a link that dangles while a file is being edited
         return PathMeaning.IGNORED
     if len(parts) == 1 and name.casefold() in ("module.yaml", "module.yml"):
-        return _document_called("module.yaml", name, shape)
-    if not _printable(name) or "\\" in name or name.casefold() in (".", "..", ".git", "git~1") or not name:
+        return _expect_document_name("module.yaml", name, shape)
+    if not _is_printable(name) or "\\" in name or name.casefold() in (".", "..", ".git", "git~1") or not name:
         return PathFault(Code.FILE_NAME, "this file name is not allowed in a module directory")
     if len(parts) > SOURCE_DEPTH or (shape is Shape.FOLDER and len(parts) == SOURCE_DEPTH):
         return PathFault(
@@ -209,14 +211,14 @@ def _module_file(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
     return PathFault(Code.FILE_KIND, f"expected a regular file, found {shape.value}; links are not followed")
 
 
-def _document_called(right: str, name: str, shape: Shape) -> PathMeaning | PathFault:
+def _expect_document_name(correct: str, name: str, shape: Shape) -> PathMeaning | PathFault:
     """Accept a document only if `name` has the `correct` spelling."""
-    if name != right:
-        return PathFault(Code.FILE_NAME, f"this file must be named {right}", right)
-    return _document(shape)
+    if name != correct:
+        return PathFault(Code.FILE_NAME, f"this file must be named {correct}", correct)
+    return _expect_document(shape)
 
 
-def _document(shape: Shape) -> PathMeaning | PathFault:
+def _expect_document(shape: Shape) -> PathMeaning | PathFault:
     if shape is Shape.FILE:
         return PathMeaning.DOCUMENT
     if shape is Shape.EXECUTABLE:
@@ -224,13 +226,13 @@ def _document(shape: Shape) -> PathMeaning | PathFault:
     return PathFault(Code.FILE_KIND, f"expected a regular file, found {shape.value}; links are not followed")
 
 
-def _printable(name: str) -> bool:
+def _is_printable(name: str) -> bool:
     """Return whether `name` is NFC without control, format, separator or undecodable characters."""
     categories = {unicodedata.category(character)[0] for character in name if character != " "}
     return not categories & {"C", "Z"} and unicodedata.is_normalized("NFC", name)
 
 
-def _nearest(name: str, extension: str = "") -> str:
+def _suggest_name(name: str, extension: str = "") -> str:
     """Return a valid name similar to `name`, or an empty string."""
     plain = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode().casefold()
     near = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")
@@ -239,7 +241,7 @@ def _nearest(name: str, extension: str = "") -> str:
 
 def intended_names(path: str) -> list[str]:
     """Return the closest valid name for each component of a refused path, without the extension."""
-    return [_nearest(each) for each in re.sub(r"(?i)\.ya?ml$", "", path).split("/")]
+    return [_suggest_name(each) for each in re.sub(r"(?i)\.ya?ml$", "", path).split("/")]
 
 
 # --- classifying a whole tree ---
@@ -262,22 +264,22 @@ def classify_entries(entries: Iterable[TreeEntry]) -> tuple[dict[str, TreeEntry]
             accepted.pop(entry.path, None)
         seen[entry.path] = verdict
         if isinstance(verdict, PathMeaning) and entry.size > (limit := LIMITS.get(verdict, entry.size)):
-            verdict = _too_large(limit)
+            verdict = _too_large_fault(limit)
         if isinstance(verdict, PathFault):
             faults.append((entry.path, verdict))
         elif verdict is PathMeaning.FOLDER:
             opened.add(entry.path)
         elif verdict is not PathMeaning.IGNORED:
             accepted[entry.path] = entry
-    refusals = [_refusal(path, fault, taken=seen) for path, fault in faults]
-    refusals += _collisions(accepted)
+    refusals = [_fault_to_refusal(path, fault, taken=seen) for path, fault in faults]
+    refusals += _refuse_case_collisions(accepted)
     return accepted, refusals
 
 
 def ignored_file_warnings(entries: Iterable[TreeEntry]) -> tuple[Refusal, ...]:
     """Return warnings about ignored files that look like documents with a wrong extension."""
     shapes = {each.path: each.shape for each in entries}
-    found = (_OVERLOOKED.fullmatch(path) for path, shape in shapes.items() if shape is Shape.FILE)
+    found = (_WRONG_EXTENSION.fullmatch(path) for path, shape in shapes.items() if shape is Shape.FILE)
     return tuple(
         Refusal(
             Code.FILE_NAME,
@@ -291,7 +293,7 @@ def ignored_file_warnings(entries: Iterable[TreeEntry]) -> tuple[Refusal, ...]:
     )
 
 
-def _collisions(accepted: dict[str, TreeEntry]) -> list[Refusal]:
+def _refuse_case_collisions(accepted: dict[str, TreeEntry]) -> list[Refusal]:
     """Remove paths that differ only by case from `accepted`, and return their refusals."""
     first: dict[str, str] = {}
     refusals: list[Refusal] = []
@@ -308,27 +310,29 @@ def _collisions(accepted: dict[str, TreeEntry]) -> list[Refusal]:
                 Code.FILE_NAME,
                 f"this name differs from {escape_path(other)} only by case; rename one of them",
             )
-            refusals.append(_refusal(path, fault, (RelatedPlace(At(escape_path(other)), "the other name"),)))
+            refusals.append(
+                _fault_to_refusal(path, fault, (RelatedPlace(At(escape_path(other)), "the other name"),))
+            )
             del accepted[path]
             break
     return refusals
 
 
-def _too_large(limit: int) -> PathFault:
+def _too_large_fault(limit: int) -> PathFault:
     return PathFault(Code.FILE_TOO_LARGE, f"the file is larger than {limit >> 10} KiB and was not read")
 
 
-def _refusal(
+def _fault_to_refusal(
     path: str, fault: PathFault, related: tuple[RelatedPlace, ...] = (), taken: Container[str] = ()
 ) -> Refusal:
     safe = escape_path(path)
     answers: tuple[Fix, ...] = ()
     if fault.better:
-        right = "/".join((*path.split("/")[:-1], fault.better))
-        command = f"git mv {shlex.quote(path)} {shlex.quote(right)}" if safe == path else None
-        answers = (Fix(f"rename it to {right}", command),)
-        if right in taken:  # `git mv` would nest the directory in the existing one
-            answers = (Fix(f"{right} already exists: merge the two, then remove this one"),)
+        correct = "/".join((*path.split("/")[:-1], fault.better))
+        command = f"git mv {shlex.quote(path)} {shlex.quote(correct)}" if safe == path else None
+        answers = (Fix(f"rename it to {correct}", command),)
+        if correct in taken:  # `git mv` would nest the directory in the existing one
+            answers = (Fix(f"{correct} already exists: merge the two, then remove this one"),)
         elif re.search(r"(?i)[ ._](?:bak|backup|old|orig|copy)\b", path.rpartition("/")[2]):
             answers = (Fix("if it is a spare copy, move it out of the repository"), *answers)
     elif fault.command and safe == path:
@@ -339,6 +343,6 @@ def _refusal(
 def escape_path(path: str) -> str:
     """Return `path` with unprintable and terminal control characters escaped."""
     return "".join(
-        character if character == " " or _printable(character) else ascii(character)[1:-1]
+        character if character == " " or _is_printable(character) else ascii(character)[1:-1]
         for character in path
     )

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 OWN_CONFIG = "gitmesh.config"
 """The file that replaces the user's git configuration in a repository created by `init_bare`."""
-OTHER_NAMES = "the repository uses SHA-256 object names, which gitmesh does not support"
+SHA256_UNSUPPORTED = "the repository uses SHA-256 object names, which gitmesh does not support"
 RECEIVER = {"receive.unpackLimit": "1", "gc.cruftPacks": "true", "core.fsync": "committed,reference"}
 """Settings for a repository that receives pushes.
 
@@ -33,13 +33,19 @@ _NOT_INHERITED = re.compile(r"GIT_|LANGUAGE$|LC_")
 _QUARANTINE = ("GIT_QUARANTINE_PATH", "GIT_OBJECT_DIRECTORY", "GIT_ALTERNATE_OBJECT_DIRECTORIES")
 _FOREIGN = re.compile(r"detected dubious ownership in repository at '([^']*)'")
 _CREDENTIALS = re.compile(r"(?<=://)[^/@\s]*@")
-_OURS = ("GIT_CONFIG_NOSYSTEM", "GIT_CONFIG_GLOBAL", "GIT_CONFIG_PARAMETERS", "GIT_CONFIG_COUNT", "GIT_DIR")
+_ISOLATION_VARIABLES = (
+    "GIT_CONFIG_NOSYSTEM",
+    "GIT_CONFIG_GLOBAL",
+    "GIT_CONFIG_PARAMETERS",
+    "GIT_CONFIG_COUNT",
+    "GIT_DIR",
+)
 """The environment variables that hide the user's git configuration."""
-ALIVE = ("-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3")
+SSH_KEEPALIVE = ("-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3")
 """Options that make ssh disconnect from a server that is unresponsive for 20 seconds."""
 
 
-def in_repository(path: Path) -> list[str]:
+def git_command_for(path: Path) -> list[str]:
     """Return the git command prefix for a bare repository or a directory in a working tree.
 
     git 3.0 does not discover bare repositories automatically (`safe.bareRepository`).
@@ -62,18 +68,18 @@ class RepoError(Exception):
         self.command = command
 
 
-def foreign_folder(errors: str) -> str | None:
+def dubious_ownership_path(errors: str) -> str | None:
     """Return the directory of a "dubious ownership" error in git's stderr, or None."""
     found = _FOREIGN.search(errors)
     return None if found is None else found[1]
 
 
-def refuse_foreign(path: Path, errors: bytes) -> None:
+def raise_if_dubious_ownership(path: Path, errors: bytes) -> None:
     """Raise `RepoError` if git's stderr reports that another user owns the repository.
 
     The suggested fix names the directory that git reported, which may be a parent of `path`.
     """
-    found = foreign_folder(errors.decode(errors="backslashreplace"))
+    found = dubious_ownership_path(errors.decode(errors="backslashreplace"))
     if found is not None:
         command = f"git config --global --add safe.directory {shlex.quote(found)}"
         raise RepoError(f"{path} belongs to another user, so git refuses to read it", command)
@@ -133,7 +139,7 @@ def environment(config: str | None = os.devnull) -> dict[str, str]:
     which lists trusted directories, and the quarantine variables that let hooks read incoming commits.
     """
     kept = {name: value for name, value in os.environ.items() if not _NOT_INHERITED.match(name)}
-    own = {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": config} if config else _local_settings()
+    own = {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": config} if config else _inherited_git_variables()
     return (
         kept
         | own
@@ -146,7 +152,7 @@ def environment(config: str | None = os.devnull) -> dict[str, str]:
     )
 
 
-def _local_settings() -> dict[str, str]:
+def _inherited_git_variables() -> dict[str, str]:
     quarantine = _QUARANTINE if "GIT_QUARANTINE_PATH" in os.environ else ()
     return {
         name: value
@@ -155,14 +161,14 @@ def _local_settings() -> dict[str, str]:
     }
 
 
-def ask_git(
+def query_git(
     path: Path, *arguments: str, given: bytes | None = None, index: str | None = None
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a git query in an operator's repository with the user's configuration.
 
     `given` is sent to stdin, and `index` selects an alternative index file.
     """
-    command = [*in_repository(path), "-c", "core.fsmonitor=false", *arguments]
+    command = [*git_command_for(path), "-c", "core.fsmonitor=false", *arguments]
     own = environment(None) | ({} if index is None else {"GIT_INDEX_FILE": index})
     return subprocess.run(command, input=given, env=own, capture_output=True, check=False)
 
@@ -173,13 +179,13 @@ def run_git(
     """Run git under resource limits. A timeout or Ctrl-C kills its whole process group."""
     own = access.config or (repo / OWN_CONFIG if repo else None)
     scope = [f"--git-dir={repo.absolute()}"] if repo else []
-    command = [*_limited(limits), "git", *scope, *_settings(url, access), *arguments]
+    command = [*_ulimit_prefix(limits), "git", *scope, *_config_arguments(url, access), *arguments]
     env = environment(str(own.absolute()) if own and own.is_file() else os.devnull)
     try:
         return run_detached(command, env, limits.seconds)
     except BaseException:
         if repo:
-            sweep(repo)
+            remove_git_leftovers(repo)
         raise
 
 
@@ -201,15 +207,15 @@ def run_detached(
     try:
         out, errors = child.communicate(timeout=seconds)
     except subprocess.TimeoutExpired:
-        _end(child)
+        _kill_process_group(child)
         return subprocess.CompletedProcess(child.args, 124, "", f"no response within {seconds:g} seconds")
     except BaseException:
-        _end(child)
+        _kill_process_group(child)
         raise
     return subprocess.CompletedProcess(child.args, child.returncode, out, errors)
 
 
-def _settings(url: str, access: Access) -> list[str]:
+def _config_arguments(url: str, access: Access) -> list[str]:
     protocols = [
         "ssh",
         "https",
@@ -234,19 +240,21 @@ def _settings(url: str, access: Access) -> list[str]:
         "http.followRedirects": "false",
         "pack.threads": "1",
         "credential.helper": "",
-        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *ALIVE, *access.ssh]),
+        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *SSH_KEEPALIVE, *access.ssh]),
     }
     arguments = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
     if access.credentials:
-        arguments += _asking(f"git credential-store --file={shlex.quote(str(access.credentials))} get")
+        arguments += _credential_helper_arguments(
+            f"git credential-store --file={shlex.quote(str(access.credentials))} get"
+        )
     if access.helpers:
-        without = " ".join(f"-u {name}" for name in _OURS)
+        without = " ".join(f"-u {name}" for name in _ISOLATION_VARIABLES)
         folder = shlex.quote(str(access.helpers.absolute()))
-        arguments += _asking(f"env {without} git -C {folder} credential fill")
+        arguments += _credential_helper_arguments(f"env {without} git -C {folder} credential fill")
     return arguments
 
 
-def _asking(read: str) -> list[str]:
+def _credential_helper_arguments(read: str) -> list[str]:
     """Return git arguments that use the command `read` as a read-only credential helper.
 
     Otherwise git would erase a login after one rejection and rewrite the store on every use.
@@ -259,24 +267,24 @@ def is_local(url: str) -> bool:
     return url.startswith(("/", "./", "../", "file://"))
 
 
-def _limited(limits: ResourceLimits) -> list[str]:
+def _ulimit_prefix(limits: ResourceLimits) -> list[str]:
     """Return a command prefix that applies `limits` to a process and its children.
 
     A shell sets them, because Python would need a full fork, which costs more than many git commands.
     """
-    memory = _allowed(resource.RLIMIT_AS, limits.memory) // 1024
-    file = _allowed(resource.RLIMIT_FSIZE, limits.file) // 512
+    memory = _clamp_to_hard_limit(resource.RLIMIT_AS, limits.memory) // 1024
+    file = _clamp_to_hard_limit(resource.RLIMIT_FSIZE, limits.file) // 512
     lower = f'ulimit -c 0 && ulimit -v {memory} && ulimit -f {file} && exec "$@"'
     return ["/bin/sh", "-c", lower, "limited"]
 
 
-def _allowed(kind: int, most: int) -> int:
+def _clamp_to_hard_limit(kind: int, most: int) -> int:
     """Return the lower of `most` and the resource's hard limit, which cannot be raised."""
     hard = resource.getrlimit(kind)[1]
     return most if hard == resource.RLIM_INFINITY else min(most, hard)
 
 
-def _end(child: subprocess.Popen[str]) -> None:
+def _kill_process_group(child: subprocess.Popen[str]) -> None:
     """Kill the child's process group, with SIGTERM first so that git removes temporary files."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
@@ -288,7 +296,7 @@ def _end(child: subprocess.Popen[str]) -> None:
             stream.close()
 
 
-def sweep(repo: Path) -> None:
+def remove_git_leftovers(repo: Path) -> None:
     """Remove the partial packs, partial objects and locks left by a killed git process."""
     leftovers = [
         *repo.glob("objects/pack/tmp_*"),

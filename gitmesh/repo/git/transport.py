@@ -19,7 +19,13 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.repo.git.error_messages import failure, last_line, local_disk_error, lock_file, push_failure
+from gitmesh.repo.git.error_messages import (
+    classify_git_error,
+    error_summary,
+    local_disk_error,
+    lock_file,
+    push_failure,
+)
 from gitmesh.repo.git.run import (
     AS_RECEIVER,
     OWN_CONFIG,
@@ -33,8 +39,8 @@ from gitmesh.repo.git.run import (
     ResourceLimits,
     environment,
     is_local,
+    remove_git_leftovers,
     run_git,
-    sweep,
     without_credentials,
 )
 
@@ -63,13 +69,13 @@ __all__ = [
 
 PACKS = 50
 """Maximum number of packs before repacking."""
-LOOSE = 20
+MAX_LOOSE_PER_FOLDER = 20
 """Maximum loose objects before repacking, sampled in one of the 256 evenly filled directories."""
-FEW = 50
+MAX_GLOB_REFS = 50
 """Maximum refs for `_optional_refspecs`. At about 90 arguments each, hundreds would overflow a command."""
-_TOLD = 7 * 86_400
+_SHALLOW_MAX_AGE_SECONDS = 7 * 86_400
 """How long a server is assumed to keep unreachable commits. git keeps them for 14 days."""
-_LOCKED = 3.0
+_LOCK_WAIT_SECONDS = 3.0
 """Time for a concurrent push to release a ref. Older locks are considered stale."""
 FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
 """The repository formats that pygit2 reads. git 3.0 has different defaults."""
@@ -107,7 +113,7 @@ def init_bare(path: Path) -> None:
     arguments = ["git", "init", "--quiet", "--bare", "--template=", "--initial-branch=main", "--", str(path)]
     done = subprocess.run(arguments, env=environment() | FORMATS, capture_output=True, text=True, check=False)
     if done.returncode:
-        message = f"cannot create a repository at {path}: {last_line(done.stderr)}"
+        message = f"cannot create a repository at {path}: {error_summary(done.stderr)}"
         raise local_disk_error(done.stderr, path) or RepoError(message)
 
 
@@ -150,13 +156,13 @@ def fetch(
 
     The caller must have exclusive use of `repo`. Raises `RemoteError`, `DamagedRepoError`, `DiskFullError`.
     """
-    pairs = dict(_pair(refspec) for refspec in refspecs)
+    pairs = dict(_split_refspec(refspec) for refspec in refspecs)
     if not pairs:
         return {}
-    _refuse_unsafe(name for pair in pairs.items() for name in pair)
-    remote_url, limits, access = _absolute(remote_url), limits or ResourceLimits(), access or Access()
+    _validate_ref_names(name for pair in pairs.items() for name in pair)
+    remote_url, limits, access = _absolute_url(remote_url), limits or ResourceLimits(), access or Access()
     run = functools.partial(
-        _fetch,
+        _run_fetch,
         repo,
         remote_url,
         prune=any("*" in source for source in pairs),
@@ -164,8 +170,8 @@ def fetch(
         limits=limits,
         access=access,
     )
-    exact = len(pairs) > FEW
-    done = run(_exactly(pairs) if exact else _may_be_absent(pairs))
+    exact = len(pairs) > MAX_GLOB_REFS
+    done = run(_exact_refspecs(pairs) if exact else _optional_refspecs(pairs))
     if exact and done.returncode and _MISSING_REF.search(done.stderr):
         folders = sorted({f"{source.rpartition('/')[0]}/*" for source in pairs})
         same_way = replace(access, config=access.config or repo / OWN_CONFIG)
@@ -173,18 +179,20 @@ def fetch(
         pairs = {source: target for source, target in pairs.items() if "*" in source or source in listed}
         if not pairs:
             return {}
-        done = run(_exactly(pairs))
+        done = run(_exact_refspecs(pairs))
     present = pairs
     if not exact:
         shown = {match.group(2) for match in _STATUS_LINE.finditer(done.stderr)}
-        present = {source: pairs[source] for source in pairs if "*" in source or _shown(source) in shown}
+        present = {
+            source: pairs[source] for source in pairs if "*" in source or _short_ref_name(source) in shown
+        }
     # With `--depth`, git exits with 1 and no message if none of the refs exist.
     nothing = newest and not exact and done.returncode == 1 and not done.stderr.strip()
     if done.returncode and not nothing:
-        sweep(repo)
-        raise local_disk_error(done.stderr, repo) or failure(done.stderr, remote_url, repo)
+        remove_git_leftovers(repo)
+        raise local_disk_error(done.stderr, repo) or classify_git_error(done.stderr, remote_url, repo)
     _compact(repo, limits)
-    return _fetched(repo, present)
+    return _fetched_commits(repo, present)
 
 
 def up_to_date_refs(repo: Path, listed: Mapping[str, str]) -> dict[str, str]:
@@ -193,7 +201,7 @@ def up_to_date_refs(repo: Path, listed: Mapping[str, str]) -> dict[str, str]:
     Returns {} on errors, which the following fetch reports.
     """
     try:
-        _refuse_unsafe(listed)
+        _validate_ref_names(listed)
         here = _local_refs(repo, list(listed)) if listed else {}
     except RepoError:
         return {}
@@ -214,12 +222,12 @@ def push(
     Raises `PushRaceError` if a ref does not match `expect` or cannot fast-forward, `PushDeclinedError` if a
     hook rejects the push, and `RemoteError` otherwise.
     """
-    _refuse_unsafe(update.ref for update in updates)
-    remote_url = _absolute(remote_url)
+    _validate_ref_names(update.ref for update in updates)
+    remote_url = _absolute_url(remote_url)
     leases = [
         f"--force-with-lease={update.ref}:{update.expect}" for update in updates if update.expect is not None
     ]
-    specs = [f"{_plus(update)}{update.new or ''}:{update.ref}" for update in updates]
+    specs = [f"{_force_prefix(update)}{update.new or ''}:{update.ref}" for update in updates]
     arguments = (
         ["push", "--porcelain", "--no-verify", "--no-signed", "--no-follow-tags", "--recurse-submodules=no"]
         + ["--atomic"] * atomic
@@ -229,13 +237,13 @@ def push(
     limits, access = limits or ResourceLimits(), access or Access()
     done = run_git(arguments, remote_url, repo, limits, access)
     if done.returncode and lock_file(done.stderr):
-        time.sleep(_LOCKED)
+        time.sleep(_LOCK_WAIT_SECONDS)
         done = run_git(arguments, remote_url, repo, limits, access)
     if done.returncode:
         raise push_failure(done, remote_url, repo)
 
 
-def _plus(update: Update) -> str:
+def _force_prefix(update: Update) -> str:
     """Return `+` for a forced update without a lease. A `+` would make git ignore the lease."""
     return "+" if update.force and update.expect is None else ""
 
@@ -250,24 +258,24 @@ def remote_refs(
 
     The remote advertises all of its refs, so nodes use `fetch` instead. Raises `RemoteError`.
     """
-    _refuse_unsafe(patterns)
-    url = _absolute(url)
+    _validate_ref_names(patterns)
+    url = _absolute_url(url)
     arguments = ["ls-remote", "--refs", "--quiet", "--", url, *patterns]
     done = run_git(arguments, url, None, limits or ResourceLimits(), access or Access())
     if done.returncode:
-        raise failure(done.stderr, url, None, config=(access or Access()).config)
+        raise classify_git_error(done.stderr, url, None, config=(access or Access()).config)
     lines = (line.split("\t", 1) for line in done.stdout.splitlines())
     return {name: commit for commit, name in lines}
 
 
-def _refuse_unsafe(refs: Iterable[str]) -> None:
+def _validate_ref_names(refs: Iterable[str]) -> None:
     """Raise `RepoError` for a ref name that is unsafe to pass to git."""
     for ref in refs:
         if not _REF.fullmatch(ref) or any(wrong in ref for wrong in ("..", "//", "/.", ".lock/")):
             raise RepoError(f"{ref!a} is not a valid ref name")
 
 
-def _fetch(
+def _run_fetch(
     repo: Path,
     url: str,
     specs: Sequence[str],
@@ -286,7 +294,7 @@ def _fetch(
     arguments = ["fetch", *options, "--", url, *specs]
     done = run_git(arguments, url, repo, limits, access)
     if done.returncode and ".lock': File exists" in done.stderr:
-        sweep(repo)
+        remove_git_leftovers(repo)
         done = run_git(arguments, url, repo, limits, access)
     if done.returncode == 1 and shallow:
         # With `--depth`, git fails without a message if none of the refs exist.
@@ -303,7 +311,7 @@ def _is_shallow(repo: Path) -> bool:
     """
     marker = repo / "shallow"
     try:
-        if time.time() - marker.stat().st_mtime < _TOLD:
+        if time.time() - marker.stat().st_mtime < _SHALLOW_MAX_AGE_SECONDS:
             return True
         marker.unlink()
     except FileNotFoundError:
@@ -311,16 +319,16 @@ def _is_shallow(repo: Path) -> bool:
     return False
 
 
-def _pair(refspec: str) -> tuple[str, str]:
+def _split_refspec(refspec: str) -> tuple[str, str]:
     source, _, target = refspec.removeprefix("+").partition(":")
     return source, target or source
 
 
-def _exactly(pairs: Mapping[str, str]) -> list[str]:
+def _exact_refspecs(pairs: Mapping[str, str]) -> list[str]:
     return [f"+{source}:{target}" for source, target in pairs.items()]
 
 
-def _may_be_absent(pairs: Mapping[str, str]) -> list[str]:
+def _optional_refspecs(pairs: Mapping[str, str]) -> list[str]:
     """Return refspecs that fetch each source without failing if it is missing.
 
     Each source becomes a glob, which may match nothing. Negative refspecs, one per following character,
@@ -334,25 +342,25 @@ def _may_be_absent(pairs: Mapping[str, str]) -> list[str]:
             continue
         specs.append(f"+{source}*:{target}*")
         beyond = (source + character for character in _NAME_CHARACTERS)
-        specs += [f"^{each}*" for each in beyond if not _is_asked(each, asked)]
+        specs += [f"^{each}*" for each in beyond if not _is_prefix_requested(each, asked)]
     return specs
 
 
-def _is_asked(beyond: str, asked: Sequence[tuple[str, str, str]]) -> bool:
+def _is_prefix_requested(prefix: str, asked: Sequence[tuple[str, str, str]]) -> bool:
     """Return whether any requested ref or glob covers a name that starts with `prefix`."""
-    return any(head.startswith(beyond) or (star and beyond.startswith(head)) for head, star, _ in asked)
+    return any(head.startswith(prefix) or (star and prefix.startswith(head)) for head, star, _ in asked)
 
 
-def _shown(ref: str) -> str:
+def _short_ref_name(ref: str) -> str:
     """Return `ref` as git abbreviates it in fetch output."""
     for prefix in ("refs/heads/", "refs/tags/", "refs/remotes/"):
         ref = ref.removeprefix(prefix)
     return ref
 
 
-def _fetched(repo: Path, pairs: Mapping[str, str]) -> dict[str, str]:
+def _fetched_commits(repo: Path, pairs: Mapping[str, str]) -> dict[str, str]:
     """Return commits by remote ref, read from the local targets in `pairs`."""
-    refs = _local_refs(repo, [_below(target) for target in pairs.values()])
+    refs = _local_refs(repo, [_strip_glob(target) for target in pairs.values()])
     commits: dict[str, str] = {}
     for source, target in pairs.items():
         head, star, tail = target.partition("*")
@@ -369,7 +377,7 @@ def _fetched(repo: Path, pairs: Mapping[str, str]) -> dict[str, str]:
     return commits
 
 
-def _below(target: str) -> str:
+def _strip_glob(target: str) -> str:
     head, star, _ = target.partition("*")
     return head.rpartition("/")[0] if star else target
 
@@ -395,7 +403,7 @@ def _local_refs(repo: Path, patterns: Sequence[str]) -> dict[str, str]:
     return {name: commit for name, _, commit in (line.partition(" ") for line in done.stdout.splitlines())}
 
 
-def _absolute(url: str) -> str:
+def _absolute_url(url: str) -> str:
     return str(Path(url).absolute()) if url.startswith(("./", "../")) else url
 
 
@@ -407,11 +415,11 @@ def _compact(repo: Path, limits: ResourceLimits) -> None:
     """
     sizes = [pack.stat().st_size for pack in repo.glob("objects/pack/*.pack")]
     few = len(sizes) <= PACKS and sum(sizes) - max(sizes, default=0) <= limits.file
-    few = few and sum(1 for _ in repo.glob("objects/17/*")) <= LOOSE
+    few = few and sum(1 for _ in repo.glob("objects/17/*")) <= MAX_LOOSE_PER_FOLDER
     if few or not (repo / OWN_CONFIG).exists():
         return
     for arguments in (["repack", "-a", "-d", "-q", "--no-write-bitmap-index"], ["prune", "--expire=now"]):
         done = run_git(arguments, "", repo, limits, Access())
         if done.returncode:
-            sweep(repo)
-            raise failure(done.stderr, "", repo)
+            remove_git_leftovers(repo)
+            raise classify_git_error(done.stderr, "", repo)

@@ -29,7 +29,13 @@ from gitmesh.repo.git.path_grammar import (
     escape_path,
     ignored_file_warnings,
 )
-from gitmesh.repo.git.run import RepoError, ask_git, environment, in_repository, refuse_foreign
+from gitmesh.repo.git.run import (
+    RepoError,
+    environment,
+    git_command_for,
+    query_git,
+    raise_if_dubious_ownership,
+)
 
 ENTRY_LIMIT = 1 << 20
 TOTAL_LIMIT = 512 << 20
@@ -57,9 +63,9 @@ def open_tree(path: Path, revision: str | None = None) -> Tree:
     Raises `RepoError` if the repository or revision is missing or unreadable.
     """
     if revision is None:
-        return _Disk().read(path)
-    commit = _resolve(path, revision)
-    return _read(path, _listed(path, commit), commit)
+        return _WorkingTreeReader().read(path)
+    commit = _resolve_commit(path, revision)
+    return _read_entries(path, _list_commit(path, commit), commit)
 
 
 def open_staged(path: Path) -> Tree:
@@ -67,28 +73,28 @@ def open_staged(path: Path) -> Tree:
 
     Raises `RepoError` if the repository is unreadable or has an unresolved merge conflict.
     """
-    return _read(path, _staged(path), None)
+    return _read_entries(path, _list_index(path), None)
 
 
 def would_commit(path: Path, file: str) -> bool:
     """Return whether `git add --all` includes `file`, which is true if tracked or not ignored."""
-    return bool(ask_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
+    return bool(query_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
 
 
 def ignored(path: Path) -> list[str]:
     """Return the untracked, ignored files in the mesh's directories."""
-    return _others(path, "--ignored", "--", *TOP_FOLDERS)
+    return _untracked_files(path, "--ignored", "--", *TOP_FOLDERS)
 
 
 def unadded(path: Path) -> list[str]:
     """Return the untracked files that `git add -A` would stage."""
-    return _others(path)
+    return _untracked_files(path)
 
 
-def _others(path: Path, *arguments: str) -> list[str]:
+def _untracked_files(path: Path, *arguments: str) -> list[str]:
     if not (path / ".git").exists():
         return []
-    done = ask_git(path, "ls-files", "--others", "--exclude-standard", "-z", *arguments)
+    done = query_git(path, "ls-files", "--others", "--exclude-standard", "-z", *arguments)
     return os.fsdecode(done.stdout).split("\0")[:-1]
 
 
@@ -98,7 +104,9 @@ def unmerged(path: Path, files: Container[str]) -> tuple[str, ...]:
     These are in `handed/` or `trust/`, which git never merges, or are `files` that one side lacks.
     """
     stages: dict[str, set[str]] = {}
-    for record in filter(None, os.fsdecode(ask_git(path, "ls-files", "--unmerged", "-z").stdout).split("\0")):
+    for record in filter(
+        None, os.fsdecode(query_git(path, "ls-files", "--unmerged", "-z").stdout).split("\0")
+    ):
         head, _, name = record.partition("\t")
         stages.setdefault(name, set()).add(head[-1])
     return tuple(
@@ -108,13 +116,13 @@ def unmerged(path: Path, files: Container[str]) -> tuple[str, ...]:
     )
 
 
-def _read(path: Path, listed: Iterable[TreeEntry], commit: str | None) -> Tree:
+def _read_entries(path: Path, listed: Iterable[TreeEntry], commit: str | None) -> Tree:
     listed = list(listed)
     entries, refusals = classify_entries(listed)
     sizes = {entry.id: entry.size for entry in entries.values()}
     if sum(sizes.values()) > TOTAL_LIMIT:
-        raise _flood()
-    contents = _contents(path, sizes.keys())
+        raise _repo_too_large_error()
+    contents = _read_blobs(path, sizes.keys())
     files = {name: contents[entry.id] for name, entry in sorted(entries.items())}
     ids = {name: entry.id for name, entry in sorted(entries.items())}
     return Tree(files, commit, tuple(refusals), ids, ignored_file_warnings(listed))
@@ -123,7 +131,7 @@ def _read(path: Path, listed: Iterable[TreeEntry], commit: str | None) -> Tree:
 # --- a working tree ------------------------------------------------------------------------------------
 
 
-class _Disk:
+class _WorkingTreeReader:
     """A working tree reader that uses descriptors, so links cannot be followed or swapped in."""
 
     def __init__(self) -> None:
@@ -137,21 +145,25 @@ class _Disk:
             folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
             raise RepoError(f"cannot read the directory {path}: {error.strerror}") from error
-        self._folder(folder, "")
+        self._read_folder(folder, "")
         accepted, refusals = classify_entries(self.entries)
         files = {name: self.files[name] for name in sorted(accepted)}
         return Tree(
-            files | _as_committed(path, files), None, tuple(refusals), {}, ignored_file_warnings(self.entries)
+            files | _normalise_line_endings(path, files),
+            None,
+            tuple(refusals),
+            {},
+            ignored_file_warnings(self.entries),
         )
 
-    def _folder(self, folder: int, prefix: str) -> None:
+    def _read_folder(self, folder: int, prefix: str) -> None:
         """Read the mesh files under the directory descriptor `folder`, then close it."""
         try:
             with os.scandir(folder) as found:
                 names = sorted(found, key=lambda entry: entry.name)
             for found_entry in names:
                 entry = TreeEntry(prefix + found_entry.name, _disk_shape(found_entry))
-                self._entry(folder, found_entry.name, entry)
+                self._read_entry(folder, found_entry.name, entry)
         except OSError as error:
             place = prefix + error.filename if isinstance(error.filename, str) else prefix
             raise RepoError(
@@ -160,52 +172,52 @@ class _Disk:
         finally:
             os.close(folder)
 
-    def _entry(self, folder: int, name: str, entry: TreeEntry) -> None:
+    def _read_entry(self, folder: int, name: str, entry: TreeEntry) -> None:
         verdict = classify_path(entry.path, entry.shape)
         if verdict is PathMeaning.FOLDER:
             self.entries.append(entry)
             flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-            self._folder(os.open(name, flags, dir_fd=folder), f"{entry.path}/")
+            self._read_folder(os.open(name, flags, dir_fd=folder), f"{entry.path}/")
         elif isinstance(verdict, PathMeaning) and verdict in LIMITS:
-            self._file(folder, name, entry, LIMITS[verdict])
+            self._read_file(folder, name, entry, LIMITS[verdict])
         else:
             self.entries.append(entry)
 
-    def _file(self, folder: int, name: str, entry: TreeEntry, limit: int) -> None:
+    def _read_file(self, folder: int, name: str, entry: TreeEntry, limit: int) -> None:
         descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=folder)
         try:
             status = os.fstat(descriptor)
             shape = _mode_shape(status.st_mode)
             whole = stat.S_ISREG(status.st_mode) and status.st_size <= limit
-            content = _content(descriptor, status.st_size, limit) if whole else b""
+            content = _read_bounded(descriptor, status.st_size, limit) if whole else b""
         finally:
             os.close(descriptor)
         self.entries.append(TreeEntry(entry.path, shape, size=max(status.st_size, len(content))))
         self.files[entry.path] = content
         self.total += len(content)
         if self.total > TOTAL_LIMIT or len(self.entries) > ENTRY_LIMIT:
-            raise _flood()
+            raise _repo_too_large_error()
 
 
-def _as_committed(path: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
+def _normalise_line_endings(path: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return LF versions of the byte-sensitive files whose CRLF git would convert on commit.
 
     Other files mean the same with either line ending, and edits preserve theirs.
     """
-    suspects = {name for name, blob in files.items() if b"\r\n" in blob and _counts_by_bytes(name)}
-    converted = suspects.intersection(_converted(path)) if suspects else ()
+    suspects = {name for name, blob in files.items() if b"\r\n" in blob and _is_byte_sensitive(name)}
+    converted = suspects.intersection(_eol_converted_files(path)) if suspects else ()
     return {name: files[name].replace(b"\r\n", b"\n") for name in converted}
 
 
-def _counts_by_bytes(name: str) -> bool:
+def _is_byte_sensitive(name: str) -> bool:
     return name.startswith(("catalogue/", "handed/")) or classify_path(name, Shape.FILE) is PathMeaning.SOURCE
 
 
-def _converted(path: Path) -> Iterator[str]:
+def _eol_converted_files(path: Path) -> Iterator[str]:
     """Yield the files whose line endings git converts, following gitattributes(5)."""
-    setting = ask_git(path, "config", "--type=bool-or-str", "core.autocrlf").stdout
+    setting = query_git(path, "config", "--type=bool-or-str", "core.autocrlf").stdout
     autocrlf = setting.strip() in (b"true", b"input")
-    listed = ask_git(path, "ls-files", "--eol", "--cached", "--others", "-z", "--", *TOP_FOLDERS).stdout
+    listed = query_git(path, "ls-files", "--eol", "--cached", "--others", "-z", "--", *TOP_FOLDERS).stdout
     for record in filter(None, listed.decode("utf-8", "surrogateescape").split("\0")):
         info, _, name = record.partition("\t")
         index, disk, attribute, *_ = info.split()
@@ -214,7 +226,7 @@ def _converted(path: Path) -> Iterator[str]:
             yield name
 
 
-def _content(descriptor: int, size: int, limit: int) -> bytes:
+def _read_bounded(descriptor: int, size: int, limit: int) -> bytes:
     """Read up to `limit` + 1 bytes, even if `size` is outdated, without the cost of a file object."""
     content = os.read(descriptor, size + 1)
     while len(content) != size and (more := os.read(descriptor, limit + 1 - len(content))):
@@ -252,19 +264,19 @@ _UNSAFE = re.compile(r"\A(?:-|\Z)|\.\.|[\x00-\x20\x7f]")
 """Text that must not reach git as a revision: an option, a range or an invalid character."""
 
 
-def _resolve(path: Path, revision: str) -> str:
+def _resolve_commit(path: Path, revision: str) -> str:
     """Return the commit id of `revision`, or raise `RepoError` with the cause and a fix."""
     folder = shlex.quote(str(path))
     if _UNSAFE.search(revision):
         raise RepoError(f"`{escape_path(revision)}` is not a valid revision", f"git -C {folder} branch --all")
-    done = ask_git(path, "rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
+    done = query_git(path, "rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
     if done.returncode == 0:
         return done.stdout.decode().strip()
-    refuse_foreign(path, done.stderr)
-    inside = ask_git(path, "rev-parse", "--is-shallow-repository")
+    raise_if_dubious_ownership(path, done.stderr)
+    inside = query_git(path, "rev-parse", "--is-shallow-repository")
     if inside.returncode:
         raise RepoError(f"{path} is not a git repository", f"git init {folder}")
-    if ask_git(path, "rev-list", "-n1", "--all").stdout == b"":
+    if query_git(path, "rev-list", "-n1", "--all").stdout == b"":
         raise RepoError(f"{path} has no commit yet", f"git -C {folder} commit")
     if inside.stdout.strip() == b"true":
         raise RepoError(
@@ -274,55 +286,57 @@ def _resolve(path: Path, revision: str) -> str:
     raise RepoError(f"{path} has no commit {escape_path(revision)}", f"git -C {folder} fetch")
 
 
-def _listed(path: Path, commit: str) -> Iterator[TreeEntry]:
+def _list_commit(path: Path, commit: str) -> Iterator[TreeEntry]:
     """Yield a commit's top-level entries and the contents of mesh directories, parents first."""
-    top = list(_entries(path, commit, ()))
+    top = list(_ls_tree(path, commit, ()))
     yield from top
     places = [entry.path for entry in top if entry.shape is Shape.FOLDER and entry.path in TOP_FOLDERS]
     if places:
-        within = _entries(path, commit, tuple(dict.fromkeys(places)))
+        within = _ls_tree(path, commit, tuple(dict.fromkeys(places)))
         yield from (entry for entry in within if "/" in entry.path)
 
 
-def _entries(path: Path, commit: str, places: tuple[str, ...]) -> Iterator[TreeEntry]:
+def _ls_tree(path: Path, commit: str, places: tuple[str, ...]) -> Iterator[TreeEntry]:
     recursion = ["-r", "-t"] if places else []
-    command = [*in_repository(path), "ls-tree", "-z", "-l", *recursion, commit, "--", *places]
+    command = [*git_command_for(path), "ls-tree", "-z", "-l", *recursion, commit, "--", *places]
     with subprocess.Popen(
         command, env=environment(None), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     ) as child:
         assert child.stdout is not None
-        for number, record in enumerate(_records(child.stdout)):
+        for number, record in enumerate(_split_on_nul(child.stdout)):
             if number > ENTRY_LIMIT:
                 child.kill()
-                raise _flood()
-            yield _entry(record)
+                raise _repo_too_large_error()
+            yield _parse_tree_entry(record)
     if child.returncode:
-        raise _unreadable(path, commit)
+        raise _unreadable_error(path, commit)
 
 
-def _records(stream: IO[bytes]) -> Iterator[bytes]:
+def _split_on_nul(stream: IO[bytes]) -> Iterator[bytes]:
     rest = b""
     while block := stream.read(1 << 16):
         *records, rest = (rest + block).split(b"\0")
         yield from records
 
 
-def _entry(record: bytes) -> TreeEntry:
+def _parse_tree_entry(record: bytes) -> TreeEntry:
     head, _, name = record.partition(b"\t")
     mode, _, blob, size = head.decode().split()
     shape = _GIT_SHAPES.get(mode, Shape.OTHER)
     return TreeEntry(name.decode("utf-8", "surrogateescape"), shape, blob, int(size) if size.isdigit() else 0)
 
 
-def _staged(path: Path) -> Iterator[TreeEntry]:
+def _list_index(path: Path) -> Iterator[TreeEntry]:
     """Yield the entries of the index, with each directory before its contents."""
-    done = ask_git(path, "ls-files", "--stage", "-z", index=_index_at_hand(path))
+    done = query_git(path, "ls-files", "--stage", "-z", index=_hook_index_file(path))
     if done.returncode:
-        refuse_foreign(path, done.stderr)
+        raise_if_dubious_ownership(path, done.stderr)
         raise RepoError(f"{path} is not a git repository", f"git init {shlex.quote(str(path))}")
-    found = [_staged_entry(record) for record in done.stdout.split(b"\0") if record]
+    found = [_parse_index_entry(record) for record in done.stdout.split(b"\0") if record]
     asked = "".join(f"{entry.id}\n" for entry in found).encode()
-    sizes = ask_git(path, "cat-file", "--batch-check=%(objectsize)", given=asked).stdout.decode().splitlines()
+    sizes = (
+        query_git(path, "cat-file", "--batch-check=%(objectsize)", given=asked).stdout.decode().splitlines()
+    )
     folders: set[str] = set()
     for entry, size in zip(found, sizes, strict=True):
         parts = entry.path.split("/")
@@ -333,15 +347,15 @@ def _staged(path: Path) -> Iterator[TreeEntry]:
         yield TreeEntry(entry.path, entry.shape, entry.id, int(size) if size.isdigit() else 0)
 
 
-def _index_at_hand(path: Path) -> str | None:
+def _hook_index_file(path: Path) -> str | None:
     """Return GIT_INDEX_FILE if git set it for a hook of this repository, otherwise None."""
     variable = os.environ.get("GIT_INDEX_FILE")
-    own = ask_git(path, "rev-parse", "--absolute-git-dir").stdout.decode().strip()
+    own = query_git(path, "rev-parse", "--absolute-git-dir").stdout.decode().strip()
     at_hand = Path(variable or "").absolute()
     return str(at_hand) if variable and own and at_hand.parent.resolve() == Path(own).resolve() else None
 
 
-def _staged_entry(record: bytes) -> TreeEntry:
+def _parse_index_entry(record: bytes) -> TreeEntry:
     head, _, name = record.partition(b"\t")
     mode, blob, stage = head.decode().split()
     path = name.decode("utf-8", "surrogateescape")
@@ -350,11 +364,11 @@ def _staged_entry(record: bytes) -> TreeEntry:
     return TreeEntry(path, _GIT_SHAPES.get(mode, Shape.OTHER), blob)
 
 
-def _contents(path: Path, blobs: Set[str]) -> dict[str, bytes]:
+def _read_blobs(path: Path, blobs: Set[str]) -> dict[str, bytes]:
     """Return content by blob id. The caller must have checked the sizes."""
     if not blobs:
         return {}
-    done = ask_git(
+    done = query_git(
         path, "cat-file", "--batch", "--buffer", given="".join(f"{blob}\n" for blob in sorted(blobs)).encode()
     )
     contents: dict[str, bytes] = {}
@@ -368,15 +382,15 @@ def _contents(path: Path, blobs: Set[str]) -> dict[str, bytes]:
         contents[blob] = done.stdout[end + 1 : end + 1 + size]
         position = end + size + 2
     if done.returncode or contents.keys() != blobs:
-        raise _unreadable(path, "the commit")
+        raise _unreadable_error(path, "the commit")
     return contents
 
 
-def _flood() -> RepoError:
+def _repo_too_large_error() -> RepoError:
     return RepoError(
         f"the mesh repository exceeds the limit of {ENTRY_LIMIT} files or {TOTAL_LIMIT >> 20} MiB"
     )
 
 
-def _unreadable(path: Path, what: str) -> RepoError:
+def _unreadable_error(path: Path, what: str) -> RepoError:
     return RepoError(f"{path}: git cannot read {what}", f"git -C {shlex.quote(str(path))} fsck --full")

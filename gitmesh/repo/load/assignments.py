@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import place_fix, suggest, value_fix
-from gitmesh.core.definition.reads import plain
+from gitmesh.core.definition.reads import literal_value
 from gitmesh.core.model.mesh import (
     Assignment,
     Contract,
@@ -23,7 +23,7 @@ from gitmesh.core.model.mesh import (
     ValueLayers,
 )
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 from gitmesh.core.resolve.next_record import with_content
 
 PLACED = ("directory", "access", "device", "port")
@@ -70,8 +70,8 @@ def read_assignment(
         grants=tuple(settings.get("grants", ())),
         as_=settings.get("as"),
         spread=spread,
-        fresh=_all_or_some(settings.get("fresh", False)),
-        moved=_all_or_some(settings.get("moved", False)),
+        fresh=_bool_or_names(settings.get("fresh", False)),
+        moved=_bool_or_names(settings.get("moved", False)),
         from_={name: _read_source(each) for name, each in settings.get("from", {}).items()},
     )
 
@@ -88,11 +88,11 @@ def _read_source(entry: Mapping[str, Json]) -> SourceDatabase:
     )
 
 
-def _all_or_some(value: Json) -> bool | tuple[str, ...]:
+def _bool_or_names(value: Json) -> bool | tuple[str, ...]:
     return tuple(value) if isinstance(value, list) else bool(value)
 
 
-def expand(
+def expand_spreads(
     spreads: Iterable[Spread],
     nodes: Mapping[str, Node],
     assigned: Mapping[str, Assignment],
@@ -119,12 +119,12 @@ def expand(
                 spread,
                 read_assignment(module, node.name, spread.file, spread.value, spread.name),
             )
-    refusals += [_twice(*each) for each in shared.values()]
+    refusals += [_spread_overlap_refusal(*each) for each in shared.values()]
     twice = {f"{second.value['module']}@{node}" for _, second, on in shared.values() for node in on}
     return [assignment for _, assignment in expanded.values()], twice
 
 
-def _twice(first: Spread, second: Spread, nodes: list[str]) -> Refusal:
+def _spread_overlap_refusal(first: Spread, second: Spread, nodes: list[str]) -> Refusal:
     module = second.value["module"]
     where = f"`{nodes[0]}`" + (f" and {len(nodes) - 1} more nodes" if len(nodes) > 1 else "")
     return Refusal(
@@ -162,7 +162,9 @@ def check_assignments(
             if name not in module.requires:
                 optional = [each.name for each in module.requires.values() if each.optional]
                 at = assignment.at.child("uses", number)
-                yield _unknown(subject, module, name, at, optional, "optional requirement")
+                yield _unknown_name_refusal(
+                    subject, module, name, at=at, known=optional, noun="optional requirement"
+                )
         if assignment.values:
             if module.name not in keys:
                 keys[module.name] = value_keys(module, contracts)
@@ -173,28 +175,30 @@ def check_assignments(
         yield from _check_has_content(assignment, module, contracts, subject)
 
 
-def _unset(subject: str, command: str, key: str) -> str | None:
+def _unset_command(subject: str, command: str, key: str) -> str | None:
     """Return the command that unsets `key`, or None for a spread or shared values."""
     return shlex.join(("gitmesh", command, subject, key, "--unset")) if "@" in subject else None
 
 
-def _removing(text: str, command: str | None) -> Fix:
+def _removal_fix(text: str, command: str | None) -> Fix:
     return Fix(text, command, edits=() if command else (Drop(),))
 
 
-def _left_over(refusal: Refusal, command: str | None) -> Refusal:
+def _with_removal_fix(refusal: Refusal, command: str | None) -> Refusal:
     """Add a removal fix to an unknown-key refusal, since the module may have dropped the key."""
-    return replace(refusal, answers=(*refusal.answers, _removing("or remove it", command)))
+    return replace(refusal, answers=(*refusal.answers, _removal_fix("or remove it", command)))
 
 
-def _unknown(subject: str, module: Module, name: str, at: At, known: Iterable[str], what: str) -> Refusal:
+def _unknown_name_refusal(
+    subject: str, module: Module, name: str, *, at: At, known: Iterable[str], noun: str
+) -> Refusal:
     return Refusal(
         Code.KEY_UNKNOWN,
         f"{subject}.{name}",
-        f"`{module.name}` has no {what} named `{name}`",
+        f"`{module.name}` has no {noun} named `{name}`",
         at,
         related=(RelatedPlace(module.at, "the module's requirements are defined here"),),
-        answers=(suggest(name, known, what),),
+        answers=(suggest(name, known, noun),),
     )
 
 
@@ -207,8 +211,10 @@ def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterato
         requirement = module.requires.get(name)
         if requirement is None:
             pinned = [each.name for each in module.requires.values() if _pin_fault(each) is None]
-            unknown = _unknown(subject, module, name, at, pinned, "pinnable requirement")
-            yield _left_over(unknown, _unset(subject, "pin", name))
+            unknown = _unknown_name_refusal(
+                subject, module, name, at=at, known=pinned, noun="pinnable requirement"
+            )
+            yield _with_removal_fix(unknown, _unset_command(subject, "pin", name))
             continue
         fault = _pin_fault(requirement)
         if fault is not None:
@@ -219,7 +225,10 @@ def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterato
                 message,
                 at,
                 related=(RelatedPlace(requirement.at, "required here"),),
-                answers=(_removing("remove the pin", _unset(subject, "pin", name)), *map(Fix, further)),
+                answers=(
+                    _removal_fix("remove the pin", _unset_command(subject, "pin", name)),
+                    *map(Fix, further),
+                ),
             )
 
 
@@ -267,7 +276,7 @@ def value_keys(module: Module, contracts: Mapping[str, Contract]) -> dict[str, b
             contract = contracts.get(requirement.contract)
             if contract is None:
                 keys[f"{name}."] = None
-            elif contract.name == "secret" and _source(requirement, contract) == "operator":
+            elif contract.name == "secret" and _secret_source(requirement, contract) == "operator":
                 keys[name] = True
             for ask, declared in contract.asks.items() if contract is not None else ():
                 if declared.from_operator:
@@ -275,10 +284,10 @@ def value_keys(module: Module, contracts: Mapping[str, Contract]) -> dict[str, b
     return keys
 
 
-def _source(requirement: Requirement, contract: Contract) -> Json:
+def _secret_source(requirement: Requirement, contract: Contract) -> Json:
     source = requirement.asks.get("source")
     if isinstance(source, tuple):
-        return plain(source)
+        return literal_value(source)
     return contract.asks["source"].default if "source" in contract.asks else None
 
 
@@ -289,10 +298,12 @@ def _check_values(
         if key not in keys:
             if f"{key.partition('.')[0]}." not in keys:
                 known = [each for each, handed in keys.items() if handed is not None]
-                unknown = _unknown(subject, module, key, at.child(key), known, "operator value")
-                unknown = _left_over(unknown, _unset(subject, "set", key))
+                unknown = _unknown_name_refusal(
+                    subject, module, key, at=at.child(key), known=known, noun="operator value"
+                )
+                unknown = _with_removal_fix(unknown, _unset_command(subject, "set", key))
                 # Do not also report a misspelt value as missing.
-                yield replace(unknown, root=f"value {subject}.{nearest(key, known) or key}")
+                yield replace(unknown, root=f"value {subject}.{closest_match(key, known) or key}")
         elif keys[key] and not isinstance(value, str):
             yield Refusal(
                 Code.VALUE_TYPE,
@@ -321,11 +332,13 @@ def check_layers(
         own = {key for key in values if "." in key and key in keys}
         shared = {key: value for key, value in values.items() if key not in own}
         refusals += _check_values(shared, keys, module, f"values/{module.name}", at)
-        refusals += [_given_by_each(module, contracts, key, at.child(key)) for key in values if key in own]
+        refusals += [
+            _shared_ask_refusal(module, contracts, key, at.child(key)) for key in values if key in own
+        ]
     return refusals + _check_labels(layers, module, assignments, nodes)
 
 
-def _given_by_each(module: Module, contracts: Mapping[str, Contract], key: str, at: At) -> Refusal:
+def _shared_ask_refusal(module: Module, contracts: Mapping[str, Contract], key: str, at: At) -> Refusal:
     """Return the refusal for an operator ask in shared values. It must be set per assignment."""
     name, _, ask = key.partition(".")
     requirement = module.requires[name]
@@ -339,7 +352,7 @@ def _given_by_each(module: Module, contracts: Mapping[str, Contract], key: str, 
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(
             value_fix(f"{module.name}@NODE", key, schema, "set the value in the assignment"),
-            _removing("then remove it here", None),
+            _removal_fix("then remove it here", None),
         ),
     )
 
@@ -355,24 +368,34 @@ def _check_labels(
             continue
         labels = [each for each in sorted(node.labels) if each in layers.labels]
         for key in {key: None for label in labels for key in layers.labels[label]}:
-            saying = [each for each in labels if key in layers.labels[each]]
-            other = next((each for each in saying if _differ(layers, key, saying[0], each)), None)
+            labels_with_key = [each for each in labels if key in layers.labels[each]]
+            other = next(
+                (
+                    each
+                    for each in labels_with_key
+                    if _label_values_differ(layers, key, labels_with_key[0], each)
+                ),
+                None,
+            )
             if other is not None and key not in assignment.values:
-                clashes.setdefault((key, saying[0], other), []).append(assignment)
-    return [_value_twice(layers, module, *names, which) for names, which in clashes.items()]
+                clashes.setdefault((key, labels_with_key[0], other), []).append(assignment)
+    return [
+        _label_conflict_refusal(layers, module, key, one=one, other=other, affected=affected)
+        for (key, one, other), affected in clashes.items()
+    ]
 
 
-def _differ(layers: ValueLayers, key: str, one: str, other: str) -> bool:
+def _label_values_differ(layers: ValueLayers, key: str, one: str, other: str) -> bool:
     # 1 and true are equal in Python, and not in YAML.
     values = [layers.labels[each][key] for each in (one, other)]
     return json.dumps(values[0], sort_keys=True) != json.dumps(values[1], sort_keys=True)
 
 
-def _value_twice(
-    layers: ValueLayers, module: Module, key: str, one: str, other: str, which: list[Assignment]
+def _label_conflict_refusal(
+    layers: ValueLayers, module: Module, key: str, *, one: str, other: str, affected: list[Assignment]
 ) -> Refusal:
-    more = f" (as do {len(which) - 1} more)" if len(which) > 1 else ""
-    first = which[0]
+    more = f" (as do {len(affected) - 1} more)" if len(affected) > 1 else ""
+    first = affected[0]
     schema = module.requires[key].schema if key in module.requires else None
     return Refusal(
         Code.VALUE_TWICE,
@@ -400,8 +423,10 @@ def _check_places(assignment: Assignment, module: Module, subject: str) -> Itera
             or requirement.contract not in PLACED
         ):
             placed = [each.name for each in module.requires.values() if each.contract in PLACED]
-            unknown = _unknown(subject, module, name, at, placed, "placeable requirement")
-            yield _left_over(unknown, _unset(subject, "place", name))
+            unknown = _unknown_name_refusal(
+                subject, module, name, at=at, known=placed, noun="placeable requirement"
+            )
+            yield _with_removal_fix(unknown, _unset_command(subject, "place", name))
         elif isinstance(value, str) == (requirement.contract == "port"):
             port = requirement.contract == "port"
             yield Refusal(
@@ -425,7 +450,9 @@ def _check_grants(assignment: Assignment, module: Module, subject: str) -> Itera
         known = [each.name for each in module.requires.values() if each.contract == contract]
         if name not in known:
             at = assignment.at.child("grants", number)
-            yield _unknown(subject, module, name, at, known, f"{contract} requirement")
+            yield _unknown_name_refusal(
+                subject, module, name, at=at, known=known, noun=f"{contract} requirement"
+            )
 
 
 def _check_has_content(
@@ -443,9 +470,13 @@ def _check_has_content(
     provided = [name for name in able if module.requires[name].contract not in ("directory", "secret")]
     for name in assignment.from_:
         if name not in provided:
-            yield _unknown(subject, module, name, assignment.at.child("from", name), provided, "database")
+            yield _unknown_name_refusal(
+                subject, module, name, at=assignment.at.child("from", name), known=provided, noun="database"
+            )
     for word, names in listed.items():
         for number, name in enumerate(names):
             if name not in able:
                 at = assignment.at.child(word, number)
-                yield _unknown(subject, module, name, at, able, "stateful requirement")
+                yield _unknown_name_refusal(
+                    subject, module, name, at=at, known=able, noun="stateful requirement"
+                )

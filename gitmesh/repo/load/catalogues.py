@@ -44,15 +44,15 @@ def check_pins(files: Mapping[str, bytes], pins: Mapping[str, Mapping[str, Json]
         yield from check_remote(pin["from"], At(FILE, (name, "from"), value=True))
     for name, content in folders.items():
         if name not in pins:
-            yield _unpinned(name)
+            yield _unpinned_refusal(name)
         elif digest(content) != pins[name]["sha256"]:
-            yield _changed(name)
+            yield _digest_mismatch_refusal(name)
     for name in pins:
         if name not in folders:
-            yield _missing(name)
+            yield _missing_catalogue_refusal(name)
 
 
-def _unpinned(name: str) -> Refusal:
+def _unpinned_refusal(name: str) -> Refusal:
     return Refusal(
         Code.CATALOGUE_UNPINNED,
         f"catalogue {name}",
@@ -65,7 +65,7 @@ def _unpinned(name: str) -> Refusal:
     )
 
 
-def _changed(name: str) -> Refusal:
+def _digest_mismatch_refusal(name: str) -> Refusal:
     return Refusal(
         Code.CATALOGUE_CHANGED,
         f"catalogue {name}",
@@ -85,7 +85,7 @@ def _changed(name: str) -> Refusal:
     )
 
 
-def _missing(name: str) -> Refusal:
+def _missing_catalogue_refusal(name: str) -> Refusal:
     return Refusal(
         Code.CATALOGUE_MISSING,
         f"catalogue {name}",
@@ -110,14 +110,14 @@ def seats_in(files: Mapping[str, bytes], known: Mapping[str, str | None]) -> tup
     delivers: dict[str, str] = {}
     places: dict[str, At] = {}
     refusals: list[Refusal] = []
-    for file in sorted(each for each in files if _is_seats(each)):
-        value, wrong = document.read(file, files[file])
-        wrong = wrong or document.check("seats", file, value)
-        refusals += wrong
-        for name, contract in (value or {}).items() if not wrong else ():
+    for file in sorted(each for each in files if _is_seats_file(each)):
+        value, file_refusals = document.read(file, files[file])
+        file_refusals = file_refusals or document.check("seats", file, value)
+        refusals += file_refusals
+        for name, contract in (value or {}).items() if not file_refusals else ():
             at = At(file, (name,))
             if {**delivers, **known}.get(name, contract) != contract:
-                refusals.append(_twice(name, contract, at, places.get(name)))
+                refusals.append(_seat_conflict_refusal(name, contract, at, places.get(name)))
             elif name not in known:
                 delivers[name] = contract
                 places.setdefault(name, at)
@@ -137,12 +137,12 @@ def check_seats(seats: Seats, contracts: Mapping[str, Contract], broken: Set[str
             )
 
 
-def _is_seats(path: str) -> bool:
+def _is_seats_file(path: str) -> bool:
     parts = path.split("/")
     return parts[-1] == SEATS and (len(parts) == 1 or (parts[0] == "catalogue" and len(parts) == 3))
 
 
-def _twice(name: str, contract: str, at: At, first: At | None) -> Refusal:
+def _seat_conflict_refusal(name: str, contract: str, at: At, first: At | None) -> Refusal:
     return Refusal(
         Code.DEFINED_TWICE,
         f"seat {name}",

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from gitmesh.core.contract.builtin import SECRET
+from gitmesh.core.contract.builtin import SECRET_CONTRACT
 from gitmesh.core.contract.parse import parse_contract
 from gitmesh.core.definition.check import check_module
 from gitmesh.core.definition.checker import suggest
@@ -28,22 +28,22 @@ from gitmesh.core.model.refusal import (
     drop_fix,
     relocate_refusal,
 )
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 from gitmesh.repo.git.path_grammar import intended_names
 from gitmesh.repo.load import drop_ins
 from gitmesh.repo.load.assignments import (
     Spread,
     check_assignments,
     check_layers,
-    expand,
+    expand_spreads,
     read_assignment,
     without_empty_sections,
 )
 from gitmesh.repo.load.catalogues import check_pins, check_seats, seats_in
 from gitmesh.repo.load.earlier_names import (
     layers_with_current_names,
-    renamed_in,
     requests_with_current_ids,
+    requirement_renames,
     with_current_names,
 )
 from gitmesh.repo.load.mesh_file import (
@@ -76,7 +76,7 @@ from gitmesh.repo.load.paths import classify_paths
 from gitmesh.repo.load.request_files import OPTIONS, check_reveals, check_rotations, read_handed
 from gitmesh.repo.load.retired_keys import explain_retired_keys
 from gitmesh.repo.load.root_keys import check_reveal_keys, check_sops_rules
-from gitmesh.repo.load.roots import WAITS, check_roots, newest, vault_node
+from gitmesh.repo.load.roots import PENDING_ROOT_PATH, check_roots, newest_root_blob, vault_node
 from gitmesh.repo.yaml import document
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import artifact_refusal
@@ -103,7 +103,7 @@ class _CommitLoader:
         self.files = files
         self.cache = cache
         self.paths, self.refusals = classify_paths(files)
-        self.unread = {each.at.file: _stands_for(each.at.file) for each in unread}
+        self.unread = {each.at.file: _definition_id(each.at.file) for each in unread}
         self.broken = {each for each in self.unread.values() if each is not None}
         self.dropped_in: dict[At, At] = {}
 
@@ -131,34 +131,34 @@ class _CommitLoader:
             self.refusals += refused
             return None, False
         value = {} if value is None and kind != "purges" else value
-        wrong = document.check(kind, file, value)
-        self.refusals += explain_retired_keys(wrong, value) if kind == "module" else wrong
-        if not wrong:
+        violations = document.check(kind, file, value)
+        self.refusals += explain_retired_keys(violations, value) if kind == "module" else violations
+        if not violations:
             self.cache.add(kind, blob, value)
-        return without_empty_sections(kind, value), not wrong
+        return without_empty_sections(kind, value), not violations
 
     def mesh(self) -> Mesh:
         """Load and cross-check all files, and return the mesh."""
-        settings = self._mesh_file()
+        settings = self._load_mesh_file()
         known = seats_of(settings)
         added, refused = seats_in(self.files, known)
         self.refusals += refused
         seats = {**added.delivers, **known}
         self.refusals += check_mesh_file(settings)
-        contracts = self._contracts()
+        contracts = self._load_contracts()
         self.refusals += check_seats(added, contracts, self.broken)
-        modules = self._modules(contracts, seats)
-        nodes = self._nodes()
-        assignments = self._assignments(modules, nodes)
-        self.refusals += _cannot_run(modules, assignments)
-        values = self._values(modules, contracts, assignments, nodes)
+        modules = self._load_modules(contracts, seats)
+        nodes = self._load_nodes()
+        assignments = self._load_assignments(modules, nodes)
+        self.refusals += _runtime_failure_refusals(modules, assignments)
+        values = self._load_values(modules, contracts, assignments, nodes)
         checked = (each for each in assignments.values() if each.id not in self.broken)
         self.refusals += check_assignments(checked, modules, contracts)
-        acts = {kind: self._joined(kind, settings) for kind in drop_ins.SHARED}
-        settings = {**settings, "choose": acts["choose"]}
-        pins = self._act("catalogue", "catalogue.yaml")
+        requests = {kind: self._load_with_drop_ins(kind, settings) for kind in drop_ins.SHARED}
+        settings = {**settings, "choose": requests["choose"]}
+        pins = self._read_optional("catalogue", "catalogue.yaml")
         rotations, reveals = (
-            requests_with_current_ids(acts[kind], modules) for kind in ("rotations", "reveals")
+            requests_with_current_ids(requests[kind], modules) for kind in ("rotations", "reveals")
         )
         if "catalogue.yaml" not in self.broken:
             self.refusals += check_pins(self.files, pins)
@@ -167,8 +167,8 @@ class _CommitLoader:
         handed, refused = read_handed(self.paths.handed, self.files)
         self.refusals += refused
         refused = check_roots(self.files, settings.get("id", ""), self.cache)
-        vault = None if refused else vault_node(newest(self.files))
-        next_vault = None if refused else vault_node(self.files.get(WAITS))
+        vault = None if refused else vault_node(newest_root_blob(self.files))
+        next_vault = None if refused else vault_node(self.files.get(PENDING_ROOT_PATH))
         self.refusals += refused or check_sops_rules(self.files, self.cache)
         self.refusals += check_reveal_keys(reveals, self.files, self.cache)
         beside = CommitContents(
@@ -205,7 +205,7 @@ class _CommitLoader:
             rotations={key: each for key, each in rotations.items() if key not in OPTIONS},
             abandon=tuple(rotations.get("abandon", ())),
             cut_off={key: tuple(each) for key, each in rotations.get("cut-off", {}).items()},
-            purges=tuple(acts["purges"]),
+            purges=tuple(requests["purges"]),
             reveals=reveals,
             catalogues=pins,
             overrides={
@@ -221,7 +221,7 @@ class _CommitLoader:
 
     # --- mesh.yaml ---
 
-    def _mesh_file(self) -> Mapping[str, Json]:
+    def _load_mesh_file(self) -> Mapping[str, Json]:
         if "mesh.yaml" not in self.files:
             if "mesh.yaml" in self.broken:
                 return {}
@@ -234,20 +234,20 @@ class _CommitLoader:
                 "start from gitmesh's mesh-repo-template",
             )
             return {}
-        value, fits = self.read("mesh", "mesh.yaml")
-        if not fits:
+        value, is_valid = self.read("mesh", "mesh.yaml")
+        if not is_valid:
             self.broken.add("mesh.yaml")
-        return value if fits else _salvaged_mesh(value)
+        return value if is_valid else _salvage_seats(value)
 
     # --- contracts and modules ---
 
-    def _contracts(self) -> dict[str, Contract]:
+    def _load_contracts(self) -> dict[str, Contract]:
         contracts = {}
         for name, files in self.paths.contracts.items():
-            file = self._only("contract", name, files)
-            value, fits = self.read("contract", file)
+            file = self._select_definition("contract", name, files)
+            value, is_valid = self.read("contract", file)
             contract = None
-            if fits and self._same("contract", name, file, value):
+            if is_valid and self._check_name_matches("contract", name, file, value):
                 contract, refused = parse_contract(file, value)
                 self.refusals += refused
             if contract is None:
@@ -255,10 +255,10 @@ class _CommitLoader:
             else:
                 contracts[name] = contract
         if "secret" not in self.paths.contracts:
-            contracts["secret"] = SECRET
+            contracts["secret"] = SECRET_CONTRACT
         return contracts
 
-    def _only(self, kind: str, name: str, files: list[str]) -> str:
+    def _select_definition(self, kind: str, name: str, files: list[str]) -> str:
         """Return a definition's file, preferring a local one, and refuse any duplicates (A6)."""
         files = sorted(files, key=lambda each: each.startswith("catalogue/"))
         is_own = not files[0].startswith("catalogue/")
@@ -279,7 +279,7 @@ class _CommitLoader:
             )
         return files[0]
 
-    def _same(self, kind: str, name: str, file: str, value: Mapping[str, Json]) -> bool:
+    def _check_name_matches(self, kind: str, name: str, file: str, value: Mapping[str, Json]) -> bool:
         """Return whether the declared name matches the file's path, and add a refusal if not."""
         own_name = value[kind]
         if own_name == name:
@@ -293,17 +293,17 @@ class _CommitLoader:
         self.refuse(Code.SCHEMA, file, message, At(file, (kind,), value=True), *answers)
         return False
 
-    def _modules(
+    def _load_modules(
         self, contracts: Mapping[str, Contract], seats: Mapping[str, str | None]
     ) -> dict[str, Module]:
         modules = {}
         broken = {each.removeprefix("contracts/") for each in self.broken if each.startswith("contracts/")}
         for name, files in self.paths.modules.items():
-            file = self._only("module", name, files)
-            value, fits = self.read("module", file)
+            file = self._select_definition("module", name, files)
+            value, is_valid = self.read("module", file)
             overridden = f"modules/{name}/{OVERRIDE}" in self.files
-            if fits and overridden:
-                value, fits = self._overridden(file, value, f"modules/{name}/{OVERRIDE}")
+            if is_valid and overridden:
+                value, is_valid = self._apply_override(file, value, f"modules/{name}/{OVERRIDE}")
             folder = file.removesuffix("/module.yaml")
             own = self.paths.beside.get(f"modules/{name}", {}) if overridden else {}
             beside = {**self.paths.beside.get(folder, {}), **own}
@@ -313,7 +313,7 @@ class _CommitLoader:
             )
             artifacts = [each for each in sources if each is not None]
             self.refusals += [each for each in artifacts if each not in self.refusals]
-            if fits and self._same("module", name, file, value):
+            if is_valid and self._check_name_matches("module", name, file, value):
                 module, refused = read_module(file, value, beside)
                 refused += check_module(module, contracts, seats, broken)
                 self.refusals += refused
@@ -327,7 +327,7 @@ class _CommitLoader:
             self.refusals += check_unread(module, contracts, consumed)
         return modules
 
-    def _overridden(self, file: str, value: Json, override: str) -> tuple[Json, bool]:
+    def _apply_override(self, file: str, value: Json, override: str) -> tuple[Json, bool]:
         """Return a vendored definition merged with its override, and whether the result is valid."""
         patch, refused = document.read(override, self.files[override])
         patch = {} if patch is None else patch
@@ -359,13 +359,13 @@ class _CommitLoader:
 
     # --- nodes ---
 
-    def _nodes(self) -> dict[str, Node]:
+    def _load_nodes(self) -> dict[str, Node]:
         nodes = {}
         for name, file in self.paths.nodes.items():
-            value, fits = self.read("node", file)
-            wrong = list(check_node(name, file, value)) if fits else []
-            self.refusals += wrong
-            if fits and not wrong:
+            value, is_valid = self.read("node", file)
+            violations = list(check_node(name, file, value)) if is_valid else []
+            self.refusals += violations
+            if is_valid and not violations:
                 nodes[name] = read_node(name, file, value)
             else:
                 self.broken.add(f"nodes/{name}")
@@ -377,14 +377,16 @@ class _CommitLoader:
 
     # --- assignments ---
 
-    def _assignments(self, modules: Mapping[str, Module], nodes: Mapping[str, Node]) -> dict[str, Assignment]:
+    def _load_assignments(
+        self, modules: Mapping[str, Module], nodes: Mapping[str, Node]
+    ) -> dict[str, Assignment]:
         assignments: dict[str, Assignment] = {}
         unknown: dict[tuple[Code, str], list[Assignment]] = {}
         for module, node, file in self.paths.assignments:
-            value, fits = self.read("assignment", file)
-            assignment = read_assignment(module, node, file, value if fits else _salvaged(value))
+            value, is_valid = self.read("assignment", file)
+            assignment = read_assignment(module, node, file, value if is_valid else _salvage_holds(value))
             assignments[assignment.id] = assignment
-            if not fits:
+            if not is_valid:
                 self.broken.add(assignment.id)
             if node not in nodes and f"nodes/{node}" not in self.broken:
                 unknown.setdefault((Code.NODE_UNKNOWN, node), []).append(assignment)
@@ -395,12 +397,22 @@ class _CommitLoader:
             if id_ is not None and "@" in id_:
                 module, node = id_.split("@")
                 assignments.setdefault(id_, read_assignment(module, node, file, {}))
-        for (code, name), which in unknown.items():
-            self._unknown(code, name, which[0].id, which[0].at, len(which), modules, nodes)
-        expanded, twice = expand(self._spreads(modules, nodes), nodes, assignments, self.refusals)
+        for (code, name), affected in unknown.items():
+            self._refuse_unknown_name(
+                code,
+                name,
+                affected[0].id,
+                at=affected[0].at,
+                count=len(affected),
+                modules=modules,
+                nodes=nodes,
+            )
+        expanded, twice = expand_spreads(
+            self._load_spreads(modules, nodes), nodes, assignments, self.refusals
+        )
         assignments |= {each.id: each for each in expanded}
         self.broken |= twice
-        names = {name: renamed_in(each) for name, each in modules.items()}
+        names = {name: requirement_renames(each) for name, each in modules.items()}
         return {
             id_: with_current_names(each, names.get(each.module, {})) for id_, each in assignments.items()
         }
@@ -414,11 +426,12 @@ class _CommitLoader:
                 message, answer = f"there is no node `{source.node}`", suggest(source.node, nodes, "node")
                 self.refuse(Code.NODE_UNKNOWN, f"{assignment.id}.{name}", message, at, answer)
 
-    def _unknown(
+    def _refuse_unknown_name(
         self,
         code: Code,
         name: str,
         subject: str,
+        *,
         at: At,
         count: int,
         modules: Mapping[str, Module],
@@ -429,8 +442,10 @@ class _CommitLoader:
         more = f"; {count - 1} more assignments refer to it" if count > 1 else ""
         message = f"there is no {kind} `{name}`{more}"
         answers = [suggest(name, known, kind), Fix(f"or add {place}")]
-        if at.file.startswith("assignments/") and (near := nearest(name, known)):
-            answers[0] = Fix(answers[0].text, self._renaming(at.file, kind, near), is_spelling_guess=True)
+        if at.file.startswith("assignments/") and (near := closest_match(name, known)):
+            answers[0] = Fix(
+                answers[0].text, self._rename_command(at.file, kind, near), is_spelling_guess=True
+            )
         became = next((each.name for each in nodes.values() if each.was == name), None)
         if code is Code.MODULE_UNKNOWN:
             answers.append(
@@ -451,33 +466,41 @@ class _CommitLoader:
         missing = () if became else (place.replace("/module.yaml", "/*"),)
         self.refusals.append(Refusal(code, subject, message, at, answers=tuple(answers), missing=missing))
 
-    def _renaming(self, file: str, kind: str, right: str) -> str | None:
+    def _rename_command(self, file: str, kind: str, correct: str) -> str | None:
         """Return the command that corrects the node or module in a path, or None if the target exists.
 
         It uses `mv` instead of `git mv`, because the file is usually untracked.
         """
         _, node, name = file.split("/")
-        folder = f"assignments/{right if kind == 'node' else node}"
-        target = f"{folder}/{name}" if kind == "node" else f"{folder}/{right}.yaml"
+        folder = f"assignments/{correct if kind == 'node' else node}"
+        target = f"{folder}/{name}" if kind == "node" else f"{folder}/{correct}.yaml"
         if target in self.files:
             return None
         return f"mkdir -p {folder} && mv {file} {target}" if kind == "node" else f"mv {file} {target}"
 
-    def _spreads(self, modules: Mapping[str, Module], nodes: Mapping[str, Node]) -> list[Spread]:
+    def _load_spreads(self, modules: Mapping[str, Module], nodes: Mapping[str, Node]) -> list[Spread]:
         spreads = []
         for name, file in self.paths.spreads.items():
-            value, fits = self.read("spread", file)
-            if not fits:
+            value, is_valid = self.read("spread", file)
+            if not is_valid:
                 self.broken.add(f"spreads/{name}")
                 continue
             module = value["module"]
             if module not in modules and f"modules/{module}" not in self.broken:
                 at = At(file, ("module",), value=True)
-                self._unknown(Code.MODULE_UNKNOWN, module, f"spread {name}", at, 1, modules, nodes)
+                self._refuse_unknown_name(
+                    Code.MODULE_UNKNOWN,
+                    module,
+                    f"spread {name}",
+                    at=at,
+                    count=1,
+                    modules=modules,
+                    nodes=nodes,
+                )
             spreads.append(Spread(name, file, value))
         return spreads
 
-    def _values(
+    def _load_values(
         self,
         modules: Mapping[str, Module],
         contracts: Mapping[str, Contract],
@@ -486,26 +509,34 @@ class _CommitLoader:
     ) -> dict[str, ValueLayers]:
         layers = {}
         for name, file in self.paths.values.items():
-            value, fits = self.read("values", file)
-            if not fits:
+            value, is_valid = self.read("values", file)
+            if not is_valid:
                 self.broken.add(f"values/{name}")
                 continue
             written = ValueLayers(At(file), value.get("mesh", {}), value.get("labels", {}))
-            layers[name] = layers_with_current_names(written, renamed_in(modules.get(name)))
+            layers[name] = layers_with_current_names(written, requirement_renames(modules.get(name)))
             if name in modules:
                 mine = [each for each in assignments.values() if each.module == name]
                 self.refusals += check_layers(layers[name], modules[name], contracts, mine, nodes)
             elif f"modules/{name}" not in self.broken:
-                self._unknown(Code.MODULE_UNKNOWN, name, f"values/{name}", At(file), 1, modules, {})
+                self._refuse_unknown_name(
+                    Code.MODULE_UNKNOWN,
+                    name,
+                    f"values/{name}",
+                    at=At(file),
+                    count=1,
+                    modules=modules,
+                    nodes={},
+                )
         return layers
 
     # --- requests ---
 
-    def _joined(self, kind: str, mesh_file: Mapping[str, Json]) -> Any:
+    def _load_with_drop_ins(self, kind: str, mesh_file: Mapping[str, Json]) -> Any:
         """Return the entries of `kind`, merged from its shared file and drop-in directory."""
         found = []
         for at in drop_ins.places(kind, self.files):
-            section = mesh_file.get(kind, {}) if at.keys else self._act(kind, at.file)
+            section = mesh_file.get(kind, {}) if at.keys else self._read_optional(kind, at.file)
             found += drop_ins.entries(section or {}, at)
         counts, refused = drop_ins.effective_entries(found)
         self.refusals += refused
@@ -513,15 +544,15 @@ class _CommitLoader:
         self.dropped_in |= places
         return whole
 
-    def _act(self, kind: str, file: str) -> Any:
+    def _read_optional(self, kind: str, file: str) -> Any:
         """Return a file's validated value, or {} if it is missing or refused."""
-        value, fits = self.read(kind, file) if file in self.files else ({}, True)
-        if not fits:
+        value, is_valid = self.read(kind, file) if file in self.files else ({}, True)
+        if not is_valid:
             self.broken.add(file)
-        return value if fits else {}
+        return value if is_valid else {}
 
 
-def _stands_for(path: str) -> str | None:
+def _definition_id(path: str) -> str | None:
     """Return the `Mesh.broken` id that an unread file would have defined, or None."""
     names = intended_names(path)
     match names[2:] if names[0] == "catalogue" else names:
@@ -537,7 +568,9 @@ def _stands_for(path: str) -> str | None:
             return None
 
 
-def _cannot_run(modules: Mapping[str, Module], assignments: Mapping[str, Assignment]) -> list[Refusal]:
+def _runtime_failure_refusals(
+    modules: Mapping[str, Module], assignments: Mapping[str, Assignment]
+) -> list[Refusal]:
     """Return refusals for assigned modules that are certain to fail. The lint covers unassigned ones."""
     assigned = {each.module for each in assignments.values()}
     return [
@@ -549,7 +582,7 @@ def _cannot_run(modules: Mapping[str, Module], assignments: Mapping[str, Assignm
     ]
 
 
-def _salvaged_mesh(value: Json) -> Mapping[str, Json]:
+def _salvage_seats(value: Json) -> Mapping[str, Json]:
     """Extract the seats of a refused mesh.yaml, so modules that use them are not also refused."""
     seats = value.get("seats") if isinstance(value, dict) else None
     if not isinstance(seats, dict) or not all(isinstance(each, str | None) for each in seats.values()):
@@ -557,7 +590,7 @@ def _salvaged_mesh(value: Json) -> Mapping[str, Json]:
     return {"seats": seats}
 
 
-def _salvaged(value: Json) -> Mapping[str, Json]:
+def _salvage_holds(value: Json) -> Mapping[str, Json]:
     """Extract `holds` from a refused assignment, so its seats do not appear free."""
     holds = value.get("holds") if isinstance(value, dict) else None
     whole = isinstance(holds, list) and all(isinstance(each, str) for each in holds)

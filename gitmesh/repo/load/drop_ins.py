@@ -57,12 +57,12 @@ def effective_entries(found: Iterable[DropInEntry]) -> tuple[dict[Keys, DropInEn
 
     Generations never conflict: the higher one wins, so no request is lost.
     """
-    counts: dict[Keys, DropInEntry] = {}
+    effective: dict[Keys, DropInEntry] = {}
     refusals = []
     for each in found:
-        first = counts.setdefault(each.keys, each)
+        first = effective.setdefault(each.keys, each)
         if isinstance(each.value, int):
-            counts[each.keys] = each if each.value > first.value else first
+            effective[each.keys] = each if each.value > first.value else first
         elif each.value != first.value:
             refusals.append(
                 Refusal(
@@ -74,13 +74,13 @@ def effective_entries(found: Iterable[DropInEntry]) -> tuple[dict[Keys, DropInEn
                     answers=(drop_fix("remove one of the two entries"),),
                 )
             )
-    return counts, refusals
+    return effective, refusals
 
 
-def merge_entries(kind: str, counts: Mapping[Keys, DropInEntry]) -> tuple[Json, dict[At, At]]:
+def merge_entries(kind: str, effective: Mapping[Keys, DropInEntry]) -> tuple[Json, dict[At, At]]:
     """Return the merged section, and a map from its locations to the entries' real locations."""
     whole: dict[str, Json] = {}
-    for keys, each in counts.items():
+    for keys, each in effective.items():
         *above, name, last = kind, *keys
         within = whole.setdefault(kind, {}) if above else whole
         if each.value is True:
@@ -88,5 +88,5 @@ def merge_entries(kind: str, counts: Mapping[Keys, DropInEntry]) -> tuple[Json, 
         else:
             within.setdefault(name, {})[last] = each.value
     section = whole.get(kind, {})
-    places = {each.at: counts[each.keys].at for each in entries(section, SHARED[kind])}
+    places = {each.at: effective[each.keys].at for each in entries(section, SHARED[kind])}
     return section, {at: real for at, real in places.items() if at != real}

@@ -19,7 +19,7 @@ RequirementRenames = Mapping[str, str]
 """Current requirement names by former name."""
 
 
-def renamed_in(module: Module | None) -> RequirementRenames:
+def requirement_renames(module: Module | None) -> RequirementRenames:
     """Return a module's current requirement names by former name."""
     requires = () if module is None else module.requires.values()
     return {each.was: each.name for each in requires if each.was is not None}
@@ -31,38 +31,38 @@ def with_current_names(each: Assignment, names: RequirementRenames) -> Assignmen
         return each
     return replace(
         each,
-        pins=_keyed(each.pins, names),
-        uses=_listed(each.uses, names),
-        values=_keyed(each.values, names),
-        place=_keyed(each.place, names),
-        from_=_keyed(each.from_, names),
-        grants=_listed(each.grants, names, ":"),
-        fresh=each.fresh if isinstance(each.fresh, bool) else _listed(each.fresh, names),
-        moved=each.moved if isinstance(each.moved, bool) else _listed(each.moved, names),
+        pins=_rename_keys(each.pins, names),
+        uses=_rename_items(each.uses, names),
+        values=_rename_keys(each.values, names),
+        place=_rename_keys(each.place, names),
+        from_=_rename_keys(each.from_, names),
+        grants=_rename_items(each.grants, names, ":"),
+        fresh=each.fresh if isinstance(each.fresh, bool) else _rename_items(each.fresh, names),
+        moved=each.moved if isinstance(each.moved, bool) else _rename_items(each.moved, names),
     )
 
 
 def layers_with_current_names(each: ValueLayers, names: RequirementRenames) -> ValueLayers:
     """Return the shared values with former requirement names replaced."""
-    labels = {label: _keyed(values, names) for label, values in each.labels.items()}
-    return replace(each, mesh=_keyed(each.mesh, names), labels=labels) if names else each
+    labels = {label: _rename_keys(values, names) for label, values in each.labels.items()}
+    return replace(each, mesh=_rename_keys(each.mesh, names), labels=labels) if names else each
 
 
 def current_secret_id(id_: str, modules: Mapping[str, Module]) -> str:
     """Return the secret id with its requirement's current name."""
     assignment, dot, requirement = id_.rpartition(".")
-    names = renamed_in(modules.get(module_of(assignment)))
+    names = requirement_renames(modules.get(module_of(assignment)))
     return f"{assignment}{dot}{names.get(requirement, requirement)}"
 
 
-def requests_with_current_ids(acts: Mapping[str, Json], modules: Mapping[str, Module]) -> dict[str, Json]:
+def requests_with_current_ids(requests: Mapping[str, Json], modules: Mapping[str, Module]) -> dict[str, Json]:
     """Return the entries of rotations.yaml or reveals.yaml with current secret ids."""
 
     def of_today(id_: str) -> str:
         return current_secret_id(id_, modules)
 
-    found = {of_today(id_): value for id_, value in acts.items() if of_today(id_) not in acts}
-    found |= {id_: value for id_, value in acts.items() if of_today(id_) == id_}
+    found = {of_today(id_): value for id_, value in requests.items() if of_today(id_) not in requests}
+    found |= {id_: value for id_, value in requests.items() if of_today(id_) == id_}
     if "abandon" in found:
         found["abandon"] = [of_today(id_) for id_ in found["abandon"]]
     if "cut-off" in found:
@@ -79,27 +79,27 @@ def without_duplicate_pins(path: str, blob: bytes, modules: Mapping[str, Module]
 
     document = read("", blob)[0] if path.startswith("assignments/") else None
     pins = document.get("pins") if isinstance(document, dict) else None
-    for earlier, today in renamed_in(modules.get(PurePosixPath(path).stem)).items():
-        if isinstance(pins, dict) and today in pins:
+    for earlier, current in requirement_renames(modules.get(PurePosixPath(path).stem)).items():
+        if isinstance(pins, dict) and current in pins:
             blob = drop(blob, ["pins", earlier])
     return blob
 
 
-def _keyed(entries: Mapping[str, Any], names: RequirementRenames) -> dict[str, Any]:
+def _rename_keys(entries: Mapping[str, Any], names: RequirementRenames) -> dict[str, Any]:
     """Rename `requirement` and `requirement.ask` keys. An entry under the current name wins."""
     found = {}
     for key, value in entries.items():
         name, dot, ask = key.partition(".")
-        today = f"{names.get(name, name)}{dot}{ask}"
-        if today == key or today not in entries:
-            found[today] = value
+        current = f"{names.get(name, name)}{dot}{ask}"
+        if current == key or current not in entries:
+            found[current] = value
     return found
 
 
-def _listed(keys: Iterable[str], names: RequirementRenames, before: str = "") -> tuple[str, ...]:
+def _rename_items(keys: Iterable[str], names: RequirementRenames, separator: str = "") -> tuple[str, ...]:
     """Rename and deduplicate requirement names, which may follow `separator` as in `access:media`."""
     found = []
     for each in keys:
-        kind, colon, name = each.rpartition(before) if before else ("", "", each)
+        kind, colon, name = each.rpartition(separator) if separator else ("", "", each)
         found.append(f"{kind}{colon}{names.get(name, name)}")
     return tuple(dict.fromkeys(found))

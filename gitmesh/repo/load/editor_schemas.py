@@ -61,8 +61,8 @@ class EditorSchema(Struct, frozen=True):
 def editor_schemas(mesh: Mesh) -> list[EditorSchema]:
     """Return a schema for each kind of file. Refused modules get the generic assignment schema."""
     contracts, chosen, acts = (
-        rules.contract_names(mesh),
-        rules.choices(mesh),
+        rules.contract_name_schema(mesh),
+        rules.choose_schema(mesh),
         rules.secret_request_rules(mesh),
     )
     zones = rules.one_of(time_zones(), "expected a time zone such as Europe/Berlin")
@@ -75,21 +75,27 @@ def editor_schemas(mesh: Mesh) -> list[EditorSchema]:
         "rotations": acts,
         "reveals": acts,
     }
-    schemas = [_made(kind, files, schema(kind), more.get(kind, {})) for kind, files in _PLAIN.items()]
-    schemas += [_made(f"{kind}.d", f"{kind}.d/*.yaml", schema(kind), more.get(kind, {})) for kind in SHARED]
-    schemas.append(_made("spread", "spreads/*.yaml", spread_schema(schema("spread"), mesh)))
-    standing = _standing(mesh)
-    for name in _modules(mesh):
+    schemas = [
+        _combine_schemas(kind, files, schema(kind), more.get(kind, {})) for kind, files in _PLAIN.items()
+    ]
+    schemas += [
+        _combine_schemas(f"{kind}.d", f"{kind}.d/*.yaml", schema(kind), more.get(kind, {})) for kind in SHARED
+    ]
+    schemas.append(_combine_schemas("spread", "spreads/*.yaml", spread_schema(schema("spread"), mesh)))
+    existing = _valid_assignments(mesh)
+    for name in _all_module_names(mesh):
         assignment, values, beside = schema("assignment"), schema("values"), []
         if module := mesh.modules.get(name):
             assignment, values = (
                 assignment_schema(assignment, mesh, module),
                 values_schema(values, mesh, module),
             )
-            others = (each for each in standing if each.module != name)
-            beside = [rules.provided_uses(mesh, module), *rules.free_names(mesh, module, others)]
-        schemas.append(_made(f"assignment/{name}", f"assignments/*/{name}.yaml", assignment, *beside))
-        schemas.append(_made(f"values/{name}", f"values/{name}.yaml", values))
+            others = (each for each in existing if each.module != name)
+            beside = [rules.provided_uses_rule(mesh, module), *rules.unique_name_rules(mesh, module, others)]
+        schemas.append(
+            _combine_schemas(f"assignment/{name}", f"assignments/*/{name}.yaml", assignment, *beside)
+        )
+        schemas.append(_combine_schemas(f"values/{name}", f"values/{name}.yaml", values))
     return schemas
 
 
@@ -97,41 +103,45 @@ def file_schemas(mesh: Mesh, record: Record, files: Mapping[str, bytes]) -> Iter
     """Yield additional schemas for single files. A language server applies all matching schemas."""
 
     def file_schema(name: str, file: str, *parts: Schema) -> EditorSchema:
-        return _made(f"file/{name}", file, {"$schema": DIALECT, "title": file, **parts[0]}, *parts[1:])
+        return _combine_schemas(
+            f"file/{name}", file, {"$schema": DIALECT, "title": file, **parts[0]}, *parts[1:]
+        )
 
     for name, node in mesh.nodes.items():
-        yield file_schema(f"node.{name}", node.at.file, rules.free_address(mesh, name))
-    standing = _standing(mesh)
-    for own in (each for each in standing if each.spread is None):
-        alike = (each for each in standing if each.module == own.module and each is not own)
-        near = (each for each in standing if each.node == own.node and each is not own)
+        yield file_schema(f"node.{name}", node.at.file, rules.unique_address_rule(mesh, name))
+    existing = _valid_assignments(mesh)
+    for own in (each for each in existing if each.spread is None):
+        alike = (each for each in existing if each.module == own.module and each is not own)
+        near = (each for each in existing if each.node == own.node and each is not own)
         if free := [
-            *rules.free_names(mesh, mesh.modules[own.module], alike),
-            *rules.free_ports(mesh, record, own, near),
+            *rules.unique_name_rules(mesh, mesh.modules[own.module], alike),
+            *rules.unique_port_rules(mesh, record, own, near),
         ]:
             # yaml-language-server does not find a schema with an `@` in its name.
             yield file_schema(f"assignment.{own.node}.{own.module}", own.at.file, *free)
-    for name in _modules(mesh):
+    for name in _all_module_names(mesh):
         # Reread the file, because the mesh omits modules with the very errors to be highlighted.
         file = f"modules/{name}/module.yaml"
         written, _ = read(file, files.get(file, b""))
         if written and not check("module", file, written) and f"modules/{name}/{OVERRIDE}" not in files:
             yield file_schema(
-                f"module.{name}", file, rules.known_reads(mesh, read_module(file, written, {})[0], written)
+                f"module.{name}",
+                file,
+                rules.known_references_schema(mesh, read_module(file, written, {})[0], written),
             )
 
 
-def _made(name: str, files: str, general: Schema, *more: Schema) -> EditorSchema:
+def _combine_schemas(name: str, files: str, general: Schema, *more: Schema) -> EditorSchema:
     parts = [*general.get("allOf", ()), *filter(None, more)]
     document = {**general, "allOf": parts} if parts else general
     return EditorSchema(f"{FOLDER}/{name}.json", files, rules.with_patterns(document))
 
 
-def _standing(mesh: Mesh) -> list[Assignment]:
+def _valid_assignments(mesh: Mesh) -> list[Assignment]:
     return [each for each in mesh.assignments.values() if loaded_cleanly(mesh, each)]
 
 
-def _modules(mesh: Mesh) -> list[str]:
+def _all_module_names(mesh: Mesh) -> list[str]:
     broken = {each.removeprefix("modules/") for each in mesh.broken if each.startswith("modules/")}
     return sorted(mesh.modules.keys() | broken)
 
@@ -145,18 +155,18 @@ def schema_of_file(mesh: Mesh, path: str) -> Mapping[str, Json] | None:
             return schema("ratchet")
         case ["catalogue", _, *inside] if inside:
             path = "/".join(inside)
-    return next((each.schema for each in editor_schemas(mesh) if _is_one_of(path, each.files)), None)
+    return next((each.schema for each in editor_schemas(mesh) if _matches_glob(path, each.files)), None)
 
 
-def _is_one_of(path: str, files: str) -> bool:
-    return path.count("/") == files.count("/") and PurePosixPath(path).match(files)
+def _matches_glob(path: str, pattern: str) -> bool:
+    return path.count("/") == pattern.count("/") and PurePosixPath(path).match(pattern)
 
 
 def schema_of_assignment(mesh: Mesh, module: str, node: str) -> Mapping[str, Json]:
     """Return the schema for an existing or new assignment of a known module to `node`."""
     new = Assignment(module, node, At(f"assignments/{node}/{module}.yaml"))
-    standing = mesh.assignments.get(new.id, new)
-    return assignment_schema(schema("assignment"), mesh, mesh.modules[module], standing)
+    existing = mesh.assignments.get(new.id, new)
+    return assignment_schema(schema("assignment"), mesh, mesh.modules[module], existing)
 
 
 def with_schemas(settings: bytes | None, schemas: Iterable[EditorSchema]) -> bytes | None:

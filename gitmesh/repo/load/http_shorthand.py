@@ -20,14 +20,14 @@ def expand_http(at: At, module: Mapping[str, Json]) -> tuple[Mapping[str, Json],
             continue
         here = at.child("containers", name, "http")
         if PORT in requires:
-            refusals.append(_twice(module["module"], here, first))
+            refusals.append(_port_conflict_refusal(module["module"], here, first))
             continue
         if ROUTE in requires and "module" not in requires[ROUTE]:
-            refusals.append(_no_route(module["module"], here, at.child("requires", ROUTE)))
+            refusals.append(_route_conflict_refusal(module["module"], here, at.child("requires", ROUTE)))
         first = here
         number, slash, path = str(container["http"]).partition("/")
         if path in ("tcp", "udp"):
-            refusals.append(_no_page(here, int(number), path))
+            refusals.append(_protocol_suffix_refusal(here, int(number), path))
         requires[PORT] = {"host": "port", "listens": int(number)}
         requires.setdefault(ROUTE, {"module": "route", "upstream": f"${{{PORT}:address}}"})
         containers[name] = {
@@ -46,7 +46,7 @@ def requirement_at(at: At, module: Mapping[str, Json], name: str) -> At:
     return at.child("containers", container, "http")
 
 
-def _twice(module: str, at: At, first: At) -> Refusal:
+def _port_conflict_refusal(module: str, at: At, first: At) -> Refusal:
     return Refusal(
         Code.DEFINED_TWICE,
         f"module {module}",
@@ -60,7 +60,7 @@ def _twice(module: str, at: At, first: At) -> Refusal:
     )
 
 
-def _no_route(module: str, at: At, other: At) -> Refusal:
+def _route_conflict_refusal(module: str, at: At, other: At) -> Refusal:
     return Refusal(
         Code.DEFINED_TWICE,
         f"module {module}",
@@ -71,7 +71,7 @@ def _no_route(module: str, at: At, other: At) -> Refusal:
     )
 
 
-def _no_page(at: At, number: int, protocol: str) -> Refusal:
+def _protocol_suffix_refusal(at: At, number: int, protocol: str) -> Refusal:
     """Refuse Docker's `8080/tcp` syntax, which would fail every health check if read as a path."""
     message = f"`http` expects a health check path after the port, but `/{protocol}` is a protocol"
     answer = Fix(f"write `http: {number}`", edits=(Put(at, number),))

@@ -21,7 +21,7 @@ def merge_like(
     """
     when = {name: replace(each, publish=()) for name, each in base.when.items()}
     for name, each in own.when.items():
-        when[name] = _both(when[name], each) if name in when else each
+        when[name] = _merge_conditional_parts(when[name], each) if name in when else each
     plain = dict(base.plain)
     for key, value in own.plain.items():
         both_maps = isinstance(value, dict) and isinstance(plain.get(key), dict)
@@ -44,22 +44,22 @@ def merge_like(
         plain=plain,
         when=when,
         written={
-            **(base.written or dict(_written(base_entry, base.at))),
-            **dict(_written(entry, own.at)),
+            **(base.written or dict(_key_locations(base_entry, base.at))),
+            **dict(_key_locations(entry, own.at)),
         },
     )
 
 
-def _written(entry: Mapping[str, Json], at: At, above: Keys = ()) -> Iterator[tuple[Keys, At]]:
+def _key_locations(entry: Mapping[str, Json], at: At, above: Keys = ()) -> Iterator[tuple[Keys, At]]:
     """Yield (key path, source location) for every nested key in `entry`."""
     for key, value in entry.items():
         keys, place = (*above, key), at.child(key)
         yield keys, place
         if isinstance(value, dict):
-            yield from _written(value, place, keys)
+            yield from _key_locations(value, place, keys)
 
 
-def _both(base: ConditionalPart, own: ConditionalPart) -> ConditionalPart:
+def _merge_conditional_parts(base: ConditionalPart, own: ConditionalPart) -> ConditionalPart:
     return ConditionalPart(
         env={**base.env, **own.env},
         env_file={**base.env_file, **own.env_file},

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import handed_value_fix, suggest
-from gitmesh.core.model.hostname import STRAY, has_invalid_character
+from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Module, Node, Registry, RolloutPolicy
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, as_fixes, drop_fix, fill_fix
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 
 FILE = "mesh.yaml"
 
@@ -85,21 +85,23 @@ def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
     yield from _check_remotes(settings)
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")
     if zone not in time_zones():
-        yield _value("timezone", f"unknown time zone `{zone}`", near_zone(zone))
+        yield _invalid_value_refusal("timezone", f"unknown time zone `{zone}`", suggest_time_zone(zone))
     if domain is not None and not FORMATS["hostname"][1](domain):
         message = (
-            STRAY if has_invalid_character(domain) else "expected a domain without a scheme, port or path"
+            INVALID_CHARACTER_HINT
+            if has_invalid_character(domain)
+            else "expected a domain without a scheme, port or path"
         )
-        yield _value("domain", message, "use a domain such as `example.org`")
+        yield _invalid_value_refusal("domain", message, "use a domain such as `example.org`")
 
 
-def check_mesh_references(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
+def check_mesh_references(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
     """Yield refusals for invalid references in mesh.yaml, except to already refused definitions."""
-    yield from _check_seat_contracts(settings, beside)
+    yield from _check_seat_contracts(settings, contents)
     for contract, provider in settings.get("choose", {}).items():
-        yield from _check_choice(contract, provider, beside)
-    yield from _check_registries(settings, beside)
-    yield from _check_rollout(settings, beside)
+        yield from _check_choice(contract, provider, contents)
+    yield from _check_registries(settings, contents)
+    yield from _check_rollout(settings, contents)
 
 
 @cache
@@ -109,31 +111,31 @@ def time_zones() -> frozenset[str]:
     return frozenset(Path(tzdata.__file__).with_name("zones").read_text(encoding="ascii").split())
 
 
-def near_zone(zone: str) -> Fix:
+def suggest_time_zone(zone: str) -> Fix:
     """Return a fix that suggests a zone with the same city or the closest spelling."""
     known = sorted(time_zones())
     city = zone.rpartition("/")[2].lower()
     same = [each for each in known if each.rpartition("/")[2].lower() == city]
-    near = same[0] if same else nearest(zone, known)
+    near = same[0] if same else closest_match(zone, known)
     if near is None:
         return Fix("use a time zone such as `Europe/Berlin` or `UTC`")
     return Fix(f"did you mean `{near}`?", edits=(Respell(zone, near),))
 
 
-def _wrong(
+def _mesh_refusal(
     message: str, at: At, *answers: str | Fix, code: Code = Code.SCHEMA, subject: str = FILE
 ) -> Refusal:
     return Refusal(code, subject, message, at, answers=as_fixes(answers))
 
 
-def _value(key: str, message: str, answer: str | Fix) -> Refusal:
-    return _wrong(message, At(FILE, (key,), value=True), answer)
+def _invalid_value_refusal(key: str, message: str, answer: str | Fix) -> Refusal:
+    return _mesh_refusal(message, At(FILE, (key,), value=True), answer)
 
 
 def _check_seats(settings: Mapping[str, Json]) -> Iterator[Refusal]:
     for name in settings.get("seats", {}):
         if name in SHIPPED_SEATS:
-            yield _wrong(
+            yield _mesh_refusal(
                 f"`{name}` is a built-in seat and cannot be redefined",
                 At(FILE, ("seats", name)),
                 "remove or rename your seat",
@@ -149,7 +151,7 @@ def _check_remotes(settings: Mapping[str, Json]) -> Iterator[Refusal]:
 def check_remote(remote: str, at: At) -> Iterator[Refusal]:
     """Yield a refusal if `remote` is not an allowed git remote or contains a password."""
     if _PASSWORD.match(remote):
-        yield _wrong(
+        yield _mesh_refusal(
             "the URL contains a password, which every node and every clone can read",
             at,
             fill_fix("remove the password from the URL, and change it because it is exposed", _A_REMOTE),
@@ -159,51 +161,55 @@ def check_remote(remote: str, at: At) -> Iterator[Refusal]:
         )
     elif not _REMOTE.fullmatch(remote):
         message = "expected a git remote: an SSH URL, an HTTPS URL or an absolute path"
-        yield _wrong(message, at, fill_fix(f"use a remote such as `{_EXAMPLE}`", _A_REMOTE), subject=at.file)
+        yield _mesh_refusal(
+            message, at, fill_fix(f"use a remote such as `{_EXAMPLE}`", _A_REMOTE), subject=at.file
+        )
 
 
-def _check_seat_contracts(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
+def _check_seat_contracts(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
     for name, contract in settings.get("seats", {}).items():
-        unknown = contract is not None and contract not in beside.contracts
-        if unknown and f"contracts/{contract}" not in beside.broken:
-            yield _wrong(
+        unknown = contract is not None and contract not in contents.contracts
+        if unknown and f"contracts/{contract}" not in contents.broken:
+            yield _mesh_refusal(
                 f"the seat `{name}` delivers the unknown contract `{contract}`",
                 At(FILE, ("seats", name)),
-                suggest(contract, beside.contracts, "contract"),
+                suggest(contract, contents.contracts, "contract"),
                 code=Code.CONTRACT_UNKNOWN,
             )
 
 
-def _check_choice(contract: str, provider: str, beside: CommitContents) -> Iterator[Refusal]:
+def _check_choice(contract: str, provider: str, contents: CommitContents) -> Iterator[Refusal]:
     at = At(FILE, ("choose", contract))
-    if contract not in beside.contracts:
-        if f"contracts/{contract}" not in beside.broken:
+    if contract not in contents.contracts:
+        if f"contracts/{contract}" not in contents.broken:
             message = f"there is no contract `{contract}`"
-            answer = suggest(contract, beside.contracts, "contract")
-            yield _wrong(message, at, answer, code=Code.CONTRACT_UNKNOWN)
+            answer = suggest(contract, contents.contracts, "contract")
+            yield _mesh_refusal(message, at, answer, code=Code.CONTRACT_UNKNOWN)
         return
     if contract == "secret":
         message = "secrets are always provided by the holder of `mesh-vault`"
-        yield _wrong(message, at, drop_fix("remove the line"), code=Code.SECRET_RESERVED)
+        yield _mesh_refusal(message, at, drop_fix("remove the line"), code=Code.SECRET_RESERVED)
         return
-    module = beside.modules.get(module_of(provider))
-    if provider in beside.assignments and (module is None or contract in module.provides):
+    module = contents.modules.get(module_of(provider))
+    if provider in contents.assignments and (module is None or contract in module.provides):
         return
-    able = [
+    providers = [
         each.id
-        for each in beside.assignments.values()
-        if each.module in beside.modules and contract in beside.modules[each.module].provides
+        for each in contents.assignments.values()
+        if each.module in contents.modules and contract in contents.modules[each.module].provides
     ]
     message = f"the chosen provider `{provider}` is not an assignment that provides `{contract}`"
-    wrong = _wrong(message, at, suggest(provider, able, f"provider of `{contract}`"), code=Code.PIN_BAD)
+    refusal = _mesh_refusal(
+        message, at, suggest(provider, providers, f"provider of `{contract}`"), code=Code.PIN_BAD
+    )
     # If the provider was unassigned while it had consumers, that is the root cause.
-    yield wrong if provider in beside.assignments else replace(wrong, root=f"assignment {provider}")
+    yield refusal if provider in contents.assignments else replace(refusal, root=f"assignment {provider}")
 
 
-def _check_registries(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
+def _check_registries(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
     for host, registry in registries_of(settings).items():
         name = registry.credential
-        if name is not None and name not in beside.handed:
+        if name is not None and name not in contents.handed:
             yield Refusal(
                 Code.HANDED_MISSING,
                 f"registry {host}",
@@ -212,18 +218,18 @@ def _check_registries(settings: Mapping[str, Json], beside: CommitContents) -> I
                 f"handed/{name}.yaml is missing",
                 answers=(
                     handed_value_fix(name, "supply the secret to the vault"),
-                    *([suggest(name, beside.handed, "handed secret")] if beside.handed else ()),
+                    *([suggest(name, contents.handed, "handed secret")] if contents.handed else ()),
                 ),
             )
 
 
-def _check_rollout(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
+def _check_rollout(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
     rollout = rollout_of(settings)
-    labels = sorted({label for node in beside.nodes.values() for label in node.labels})
-    silent = any(each.startswith("nodes/") for each in beside.broken)
+    labels = sorted({label for node in contents.nodes.values() for label in node.labels})
+    silent = any(each.startswith("nodes/") for each in contents.broken)
     if rollout is None or rollout.first in labels or silent:
         return
-    yield _wrong(
+    yield _mesh_refusal(
         f"no node has the label `{rollout.first}`, so a rollout has no node to start with",
         At(FILE, ("rollout", "first"), value=True),
         suggest(rollout.first, labels, "label")

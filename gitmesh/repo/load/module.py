@@ -12,8 +12,8 @@ from gitmesh.core.definition.retired_forms import retired_fix
 from gitmesh.core.model.mesh import (
     ConditionalPart,
     Container,
-    Content,
     EnvFile,
+    FileContent,
     Job,
     Json,
     Module,
@@ -31,7 +31,7 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal, as_fixes, fill_fi
 from gitmesh.core.model.schedule import zone_of
 from gitmesh.repo.load.http_shorthand import expand_http, requirement_at
 from gitmesh.repo.load.like import merge_like
-from gitmesh.repo.load.mesh_file import near_zone, time_zones
+from gitmesh.repo.load.mesh_file import suggest_time_zone, time_zones
 
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age")
@@ -50,7 +50,7 @@ _PLAIN = (
     "privileged",
     "within",
 )
-_NOT_OF_A_JOB = ("after", "reload", "rollback", "tty")
+_NOT_INHERITED_BY_JOBS = ("after", "reload", "rollback", "tty")
 _NUMBERS = {"major": 1, "minor": 2, "patch": 3}
 """The number of version components at each upgrade level."""
 _PROVISIONER = ("adapter", "at", "keys", "login", "admin")
@@ -86,18 +86,22 @@ class _ModuleParser:
     def module(self) -> Module:
         """Build the module, substituting an empty text or container for each refused part."""
         document = self.value
-        containers = self._containers(document.get("containers", {}))
+        containers = self._parse_containers(document.get("containers", {}))
         return Module(
             name=self.name,
             at=self.at,
             seats=tuple(document.get("seats", ())),
             requires={
-                name: self._requirement(name, each) for name, each in document.get("requires", {}).items()
+                name: self._parse_requirement(name, each)
+                for name, each in document.get("requires", {}).items()
             },
             containers=containers,
-            jobs={name: self._job(name, each, containers) for name, each in document.get("jobs", {}).items()},
+            jobs={
+                name: self._parse_job(name, each, containers)
+                for name, each in document.get("jobs", {}).items()
+            },
             provides={
-                name: self._provision(name, each) for name, each in document.get("provides", {}).items()
+                name: self._parse_provision(name, each) for name, each in document.get("provides", {}).items()
             },
             unused=document.get("unused", {}),
             exceptions=document.get("exceptions", {}),
@@ -113,16 +117,16 @@ class _ModuleParser:
             return ("true" if value else "false",)
         if not isinstance(value, str):
             return (str(value),)
-        return self._parsed(value, at.of_value())
+        return self._parse_references(value, at.of_value())
 
-    def _parsed(self, value: str, at: At) -> Text:
+    def _parse_references(self, value: str, at: At) -> Text:
         try:
             return parse(value)
         except ReferenceSyntaxError as bad:
-            self._bad_form(bad, at)
+            self._refuse_reference_syntax(bad, at)
             return ()
 
-    def _bad_form(self, bad: ReferenceSyntaxError, at: At) -> None:
+    def _refuse_reference_syntax(self, bad: ReferenceSyntaxError, at: At) -> None:
         if bad.retired:
             head = bad.found.removeprefix("${").partition(":")[0].rstrip("}")
             message = f"the `${{{head}:…}}` syntax is no longer supported"
@@ -145,7 +149,7 @@ class _ModuleParser:
             return [self.tree(each, at.child(number)) for number, each in enumerate(value)]
         if isinstance(value, dict):
             return {
-                self._literal(key, at.child(key)): self.tree(each, at.child(key))
+                self._parse_literal_text(key, at.child(key)): self.tree(each, at.child(key))
                 for key, each in value.items()
             }
         return value  # type: ignore[no-any-return]  # JSON's other values: None, bool, int
@@ -158,10 +162,10 @@ class _ModuleParser:
             return {key: self.literal(each, at.child(key)) for key, each in value.items()}
         if not isinstance(value, str) or "${" not in value:
             return value
-        return self._literal(value, at.of_value())
+        return self._parse_literal_text(value, at.of_value())
 
-    def _literal(self, value: str, at: At) -> str:
-        text = self._parsed(value, at)
+    def _parse_literal_text(self, value: str, at: At) -> str:
+        text = self._parse_references(value, at)
         if any(isinstance(each, Ref) for each in text):
             self.refuse(
                 Code.REFERENCE_FORM,
@@ -173,7 +177,7 @@ class _ModuleParser:
 
     # --- requirements ----------------------------------------------------------------------------------
 
-    def _requirement(self, name: str, entry: Mapping[str, Json]) -> Requirement:
+    def _parse_requirement(self, name: str, entry: Mapping[str, Json]) -> Requirement:
         at = requirement_at(self.at, self.written, name)
         optional = entry.get("optional", False)
         if "operator" in entry:
@@ -218,12 +222,12 @@ class _ModuleParser:
 
     # --- containers ------------------------------------------------------------------------------------
 
-    def _containers(self, entries: Mapping[str, Mapping[str, Json]]) -> dict[str, Container]:
+    def _parse_containers(self, entries: Mapping[str, Mapping[str, Json]]) -> dict[str, Container]:
         at = self.at.child("containers")
-        own = {name: self._container(name, each, at.child(name)) for name, each in entries.items()}
-        return {name: self._like(name, entries, own, ()) for name in entries}
+        own = {name: self._parse_container(name, each, at.child(name)) for name, each in entries.items()}
+        return {name: self._resolve_like(name, entries, own, ()) for name in entries}
 
-    def _like(
+    def _resolve_like(
         self,
         name: str,
         entries: Mapping[str, Mapping[str, Json]],
@@ -245,25 +249,25 @@ class _ModuleParser:
                 answer = answer if answer.edits else fill_fix(answer.text, {"enum": known})
                 self.refuse(Code.CONTAINER_UNKNOWN, message, at, answer)
             return own[name]
-        base = self._like(other, entries, own, (*path, name))
+        base = self._resolve_like(other, entries, own, (*path, name))
         return merge_like(base, own[name], entries[other], entries[name])
 
-    def _container(self, name: str, entry: Mapping[str, Json], at: At) -> Container:
+    def _parse_container(self, name: str, entry: Mapping[str, Json], at: At) -> Container:
         """Parse a container's own settings, without resolving `like`."""
         plain = {key: self.literal(entry[key], at.child(key)) for key in _PLAIN if key in entry}
-        env_file, reason = self._env_file(entry, at)
+        env_file, reason = self._parse_env_file(entry, at)
         return Container(
             name=name,
             at=at,
             image=self.literal(entry.get("image", ""), at.child("image")),
-            entrypoint=self._texts(entry, "entrypoint", at),
-            command=self._texts(entry, "command", at),
-            env=self._env(entry, at),
+            entrypoint=self._parse_text_list(entry, "entrypoint", at),
+            command=self._parse_text_list(entry, "command", at),
+            env=self._parse_env(entry, at),
             env_from=entry.get("env-from"),
             env_file=env_file,
             env_file_reason=reason,
-            files=self._files(entry, at),
-            mounts=self._mounts(entry, at),
+            files=self._parse_files(entry, at),
+            mounts=self._parse_mounts(entry, at),
             publish=tuple(entry.get("publish", ())),
             health=self.literal(entry.get("health"), at.child("health")),
             hostname=self.text(entry["hostname"], at.child("hostname")) if "hostname" in entry else None,
@@ -272,26 +276,27 @@ class _ModuleParser:
             image_paths=tuple(entry.get("image-paths", ())),
             plain=plain,
             when={
-                key: self._when(each, at.child("when", key)) for key, each in entry.get("when", {}).items()
+                key: self._parse_when(each, at.child("when", key))
+                for key, each in entry.get("when", {}).items()
             },
-            upgrade=_upgrade(entry["upgrade"]) if "upgrade" in entry else None,
+            upgrade=_parse_upgrade(entry["upgrade"]) if "upgrade" in entry else None,
         )
 
-    def _when(self, entry: Mapping[str, Json], at: At) -> ConditionalPart:
-        env_file, reason = self._env_file(entry, at)
+    def _parse_when(self, entry: Mapping[str, Json], at: At) -> ConditionalPart:
+        env_file, reason = self._parse_env_file(entry, at)
         return ConditionalPart(
-            env=self._env(entry, at),
+            env=self._parse_env(entry, at),
             env_file=env_file,
             env_file_reason=reason,
-            files=self._files(entry, at),
-            mounts=self._mounts(entry, at),
+            files=self._parse_files(entry, at),
+            mounts=self._parse_mounts(entry, at),
             publish=tuple(entry.get("publish", ())),
         )
 
-    def _texts(self, entry: Mapping[str, Json], key: str, at: At) -> tuple[Text, ...]:
+    def _parse_text_list(self, entry: Mapping[str, Json], key: str, at: At) -> tuple[Text, ...]:
         return tuple(self.text(each, at.child(key, number)) for number, each in enumerate(entry.get(key, ())))
 
-    def _env(self, entry: Mapping[str, Json], at: At) -> dict[str, Text | EnvFile]:
+    def _parse_env(self, entry: Mapping[str, Json], at: At) -> dict[str, Text | EnvFile]:
         env: dict[str, Text | EnvFile] = {}
         for name, value in entry.get("env", {}).items():
             here = at.child("env", name)
@@ -302,14 +307,14 @@ class _ModuleParser:
                 env[name] = self.text(value, here)
         return env
 
-    def _env_file(self, entry: Mapping[str, Json], at: At) -> tuple[dict[str, Text], str]:
+    def _parse_env_file(self, entry: Mapping[str, Json], at: At) -> tuple[dict[str, Text], str]:
         """Return the variables and the reason of an `env-file` section."""
         given = entry.get("env-file", {})
         here = at.child("env-file", "env")
         env = {name: self.text(each, here.child(name)) for name, each in given.get("env", {}).items()}
         return env, given.get("reason", "")
 
-    def _mounts(self, entry: Mapping[str, Json], at: At) -> dict[str, Mount]:
+    def _parse_mounts(self, entry: Mapping[str, Json], at: At) -> dict[str, Mount]:
         mounts = {}
         for path, value in entry.get("mounts", {}).items():
             given = value if isinstance(value, dict) else {"from": value}
@@ -318,27 +323,29 @@ class _ModuleParser:
             self.literal(given["from"], at.child("mounts", path))
         return mounts
 
-    def _files(self, entry: Mapping[str, Json], at: At) -> dict[Text, Content]:
+    def _parse_files(self, entry: Mapping[str, Json], at: At) -> dict[Text, FileContent]:
         files = {}
         for path, value in entry.get("files", {}).items():
             here = at.child("files", path)
-            files[self._parsed(path, here)] = self._content(value, here)
+            files[self._parse_references(path, here)] = self._parse_content(value, here)
         return files
 
-    def _content(self, value: Json, at: At) -> Content:
+    def _parse_content(self, value: Json, at: At) -> FileContent:
         if not isinstance(value, dict):
-            return Content("text", at, self.text(value, at))
+            return FileContent("text", at, self.text(value, at))
         kind = next(each for each in _FORMATS if each in value)
         here, given = at.child(kind), value[kind]
-        content = Content(kind, at, owner=value.get("owner"), mode=value.get("mode"), each=value.get("each"))
+        content = FileContent(
+            kind, at, owner=value.get("owner"), mode=value.get("mode"), each=value.get("each")
+        )
         if kind == "text":
             return replace(content, text=self.text(given, here))
         if kind == "from":
-            self._source(given, here)
+            self._include_source_file(given, here)
             return replace(content, source=given)
         return replace(content, tree=self.tree(given, here))
 
-    def _source(self, name: str, at: At) -> None:
+    def _include_source_file(self, name: str, at: At) -> None:
         if name in self.beside:
             self.sources[name] = self.beside[name]
             return
@@ -353,7 +360,7 @@ class _ModuleParser:
 
     # --- jobs and provisions ---------------------------------------------------------------------------
 
-    def _job(self, name: str, entry: Mapping[str, Json], containers: Mapping[str, Container]) -> Job:
+    def _parse_job(self, name: str, entry: Mapping[str, Json], containers: Mapping[str, Container]) -> Job:
         at = self.at.child("jobs", name)
         where = next((each for each in ("in", "host") if each in entry), "like")
         container = None if where == "host" else entry.get(where)
@@ -369,24 +376,25 @@ class _ModuleParser:
             )
         if (zone := zone_of(entry["at"])) and zone not in time_zones():
             self.refuse(
-                Code.SCHEMA, f"unknown time zone `{zone}`", at.child("at").of_value(), near_zone(zone)
+                Code.SCHEMA, f"unknown time zone `{zone}`", at.child("at").of_value(), suggest_time_zone(zone)
             )
-        spec = self._container(name, entry, at)
+        spec = self._parse_container(name, entry, at)
         other = containers.get(container or "")
         if other is not None and where == "like":
             spec = merge_like(other, spec, self.value["containers"][container], entry)
             spec = replace(
-                spec, plain={k: v for k, v in spec.plain.items() if k in entry or k not in _NOT_OF_A_JOB}
+                spec,
+                plain={k: v for k, v in spec.plain.items() if k in entry or k not in _NOT_INHERITED_BY_JOBS},
             )
         elif other is not None:
             user, reads_as = (spec.user, None) if spec.user else (other.user, other.reads_as)
             spec = replace(spec, image=other.image, user=user, reads_as=reads_as)
         elif where == "host":
-            program = self._texts(entry, "host", at)
+            program = self._parse_text_list(entry, "host", at)
             spec = replace(spec, command=program, written={("command",): at.child("host")})
         return Job(name=name, at=at, schedule=entry["at"], where=where, container=container, spec=spec)
 
-    def _provision(self, contract: str, entry: Mapping[str, Json]) -> Provision:
+    def _parse_provision(self, contract: str, entry: Mapping[str, Json]) -> Provision:
         at = self.at.child("provides", contract)
         given = entry.get("provisioner")
         return Provision(
@@ -398,10 +406,10 @@ class _ModuleParser:
                 for name, each in entry.get("serves", {}).items()
             },
             answers=tuple(entry.get("answers", ())),
-            provisioner=None if given is None else self._provisioner(given, at.child("provisioner")),
+            provisioner=None if given is None else self._parse_provisioner(given, at.child("provisioner")),
         )
 
-    def _provisioner(self, entry: Mapping[str, Json], at: At) -> Provisioner:
+    def _parse_provisioner(self, entry: Mapping[str, Json], at: At) -> Provisioner:
         given = self.literal(entry, at)
         return Provisioner(
             adapter=given["adapter"],
@@ -413,7 +421,7 @@ class _ModuleParser:
         )
 
 
-def _upgrade(entry: Mapping[str, Json]) -> Upgrade:
+def _parse_upgrade(entry: Mapping[str, Json]) -> Upgrade:
     number = next(each for each in _NUMBERS if each in entry)
     return Upgrade(
         _NUMBERS[number], entry[number] == "manual", entry.get("version"), entry[number] == "confirmed"

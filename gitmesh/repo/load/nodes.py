@@ -8,7 +8,7 @@ from ipaddress import ip_address
 
 from gitmesh.core.contract.string_formats import FORMATS
 from gitmesh.core.definition.checker import address_fix
-from gitmesh.core.model.hostname import STRAY, has_invalid_character
+from gitmesh.core.model.hostname import INVALID_CHARACTER_HINT, has_invalid_character
 from gitmesh.core.model.mesh import Json, Keys, Node, Pause
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.wireguard import PREFIX, is_endpoint, network_of
@@ -29,7 +29,7 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
         labels=tuple(settings.get("labels", ())),
         keys=None if keys is None else Keys(**keys),
         state=state if isinstance(state, str) else "paused",
-        pause=None if isinstance(state, str) else _pause(**state["paused"]),
+        pause=None if isinstance(state, str) else _parse_pause(**state["paused"]),
         machine=settings.get("machine", {}),
         enrol=settings.get("enrol"),
         was=settings.get("was"),
@@ -38,7 +38,7 @@ def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
     )
 
 
-def _pause(reason: str, until: str) -> Pause:
+def _parse_pause(reason: str, until: str) -> Pause:
     return Pause(reason, until, parse_time(until))
 
 
@@ -55,35 +55,47 @@ def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[R
             FORMATS[each][1](settings[key]) for each in ("ipv4", "ipv6", "hostname")
         ):
             message = (
-                STRAY if has_invalid_character(settings[key]) else "expected an IP address or a host name"
+                INVALID_CHARACTER_HINT
+                if has_invalid_character(settings[key])
+                else "expected an IP address or a host name"
             )
-            yield _wrong(name, message, At(file, (key,), value=True), "use an address such as 10.7.0.11")
-    if _is_no_address(address := settings.get("address", "")):
+            yield _node_refusal(
+                name, message, At(file, (key,), value=True), "use an address such as 10.7.0.11"
+            )
+    if _is_unusable_address(address := settings.get("address", "")):
         message = f"{address} is not a usable host address, so ports cannot be published on it"
-        yield _wrong(name, message, At(file, ("address",), value=True), "use an address such as 10.7.0.11")
+        yield _node_refusal(
+            name, message, At(file, ("address",), value=True), "use an address such as 10.7.0.11"
+        )
     elif "wireguard" in settings and network_of(address) is None:
         message = "a node that uses WireGuard needs a private IPv4 address"
-        yield _wrong(name, message, At(file, ("address",), value=True), "use an address such as 10.213.0.1")
+        yield _node_refusal(
+            name, message, At(file, ("address",), value=True), "use an address such as 10.213.0.1"
+        )
     if (endpoint := settings.get("wireguard", {}).get("endpoint")) and not is_endpoint(endpoint):
         at = At(file, ("wireguard", "endpoint"), value=True)
-        yield _wrong(name, "expected a host and a UDP port", at, "use an endpoint such as 198.51.100.4:51830")
+        yield _node_refusal(
+            name, "expected a host and a UDP port", at, "use an endpoint such as 198.51.100.4:51830"
+        )
     if {"..", "."} & set(settings.get("root", "/").split("/")):
         message = "expected an absolute path without `.` and `..`"
-        yield _wrong(name, message, At(file, ("root",)), "use a path such as /var/lib/mesh")
+        yield _node_refusal(name, message, At(file, ("root",)), "use a path such as /var/lib/mesh")
     state = settings.get("state")
     if isinstance(state, Mapping):
         try:
             parse_time(state["paused"]["until"])
         except ValueError:
             at = At(file, ("state", "paused", "until"), value=True)
-            yield _wrong(name, "this date does not exist", at, "use a date such as '2027-01-31'")
+            yield _node_refusal(name, "this date does not exist", at, "use a date such as '2027-01-31'")
     ports = settings.get("ports")
     if ports is not None and ports["from"] > ports["to"]:
         message = "the port range ends before it begins"
-        yield _wrong(name, message, At(file, ("ports",)), "use a range such as {from: 31000, to: 31999}")
+        yield _node_refusal(
+            name, message, At(file, ("ports",)), "use a range such as {from: 31000, to: 31999}"
+        )
 
 
-def _is_no_address(text: str) -> bool:
+def _is_unusable_address(text: str) -> bool:
     """Return whether `text` is an unspecified address or a numeric host name like `10.7.0.256`."""
     if not FORMATS["ipv4"][1](text) and not FORMATS["ipv6"][1](text):
         return bool(FORMATS["hostname"][1](text)) and text.replace(".", "").isdigit()
@@ -94,7 +106,7 @@ def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
     """Yield refusals for nodes that share an address and would receive each other's traffic."""
     owners: dict[str, Node] = {}
     for node in nodes:
-        first = owners.setdefault(_plain(node.address), node)
+        first = owners.setdefault(_normalise_address(node.address), node)
         if first is not node:
             yield Refusal(
                 Code.ADDRESS_HELD,
@@ -108,13 +120,13 @@ def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
 
 def check_one_network(nodes: Iterable[Node]) -> Iterator[Refusal]:
     """Yield refusals for WireGuard nodes outside the first one's network, which have no route."""
-    on_it = [each for each in nodes if each.wireguard and network_of(each.address)]
-    for node in on_it[1:]:
-        if (network := network_of(on_it[0].address)) != network_of(node.address):
+    members = [each for each in nodes if each.wireguard and network_of(each.address)]
+    for node in members[1:]:
+        if (network := network_of(members[0].address)) != network_of(node.address):
             message = (
-                f"WireGuard nodes must share one /{PREFIX} network, and `{on_it[0].name}` is in {network}"
+                f"WireGuard nodes must share one /{PREFIX} network, and `{members[0].name}` is in {network}"
             )
-            yield _wrong(
+            yield _node_refusal(
                 node.name, message, node.at.child("address").of_value(), f"use an address in {network}"
             )
 
@@ -126,7 +138,7 @@ def check_keys_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
     """
     owners: dict[str, Node] = {}
     for node in nodes:
-        keys = _keys_of(node)
+        keys = _public_keys(node)
         shared = [(name, owners[key]) for name, key in keys.items() if key in owners]
         owners |= {key: node for key in keys.values() if key not in owners}
         if shared:
@@ -178,7 +190,7 @@ def check_earlier_names(nodes: Mapping[str, Node]) -> Iterator[Refusal]:
             )
 
 
-def _keys_of(node: Node) -> dict[str, str]:
+def _public_keys(node: Node) -> dict[str, str]:
     """Return a node's public keys by purpose."""
     keys = node.keys
     if keys is None:
@@ -187,7 +199,7 @@ def _keys_of(node: Node) -> dict[str, str]:
     return {name: key for name, key in found.items() if key is not None}
 
 
-def _plain(address: str) -> str:
+def _normalise_address(address: str) -> str:
     """Return a canonical IP address or lower-case host name for comparison."""
     try:
         return str(ip_address(address))
@@ -195,5 +207,5 @@ def _plain(address: str) -> str:
         return address.lower().removesuffix(".")
 
 
-def _wrong(name: str, message: str, at: At, answer: str) -> Refusal:
+def _node_refusal(name: str, message: str, at: At, answer: str) -> Refusal:
     return Refusal(Code.SCHEMA, f"node {name}", message, at, answers=(Fix(answer),))

@@ -12,7 +12,7 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 from gitmesh.repo.yaml.document import locate
 
 OVERRIDE = "module.override.yaml"
-_MEANT = re.compile(r"(?i)(module[._-])?overr?ides?\.ya?ml|module\.ya?ml\.override")
+_MISNAMED_OVERRIDE = re.compile(r"(?i)(module[._-])?overr?ides?\.ya?ml|module\.ya?ml\.override")
 
 
 def merge_patch(value: Json, patch: Json) -> Json:
@@ -50,14 +50,14 @@ def empty_keys(at: At, blob: bytes, patch: Json) -> Iterator[Refusal]:
     """Yield refusals for implicit nulls: commenting out a key's last entry would remove the key."""
     for key, each in patch.items() if isinstance(patch, dict) else ():
         here = at.child(key)
-        if each is None and not _says_null(blob, here):
+        if each is None and not _is_explicit_null(blob, here):
             message = f"`{key}` is empty, which would remove it from the module"
             answers = Fix("remove this line"), Fix(f"to remove the key from the module, write `{key}: null`")
             yield Refusal(Code.SCHEMA, at.file, message, here, answers=answers)
         yield from empty_keys(here, blob, each)
 
 
-def _says_null(blob: bytes, at: At) -> bool:
+def _is_explicit_null(blob: bytes, at: At) -> bool:
     span = locate(blob, replace(at, value=True))
     line = blob.decode("utf-8-sig").split("\n")[span.line - 1]
     return line[span.column - 1 : span.end_column - 1].lower() in ("null", "~")
@@ -65,7 +65,7 @@ def _says_null(blob: bytes, at: At) -> bool:
 
 def misnamed_overrides(folder: str, names: Collection[str]) -> Iterator[Refusal]:
     """Yield refusals for files that look like an override but would be ignored."""
-    for name in () if OVERRIDE in names else filter(_MEANT.fullmatch, names):
+    for name in () if OVERRIDE in names else filter(_MISNAMED_OVERRIDE.fullmatch, names):
         path = f"{folder}/{name}"
         answer = Fix("rename it", f"mv {path} {folder}/{OVERRIDE}")
         message = f"an override file must be named {OVERRIDE}"

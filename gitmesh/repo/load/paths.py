@@ -37,31 +37,31 @@ def classify_paths(files: Mapping[str, bytes]) -> tuple[Paths, list[Refusal]]:
     paths = Paths()
     refusals: list[Refusal] = []
     seen: dict[str, str] = {}
-    folded = {path: _folded(path) for path in files}
+    folded = {path: _casefold_path(path) for path in files}
     # In a collision, the canonical spelling wins.
     for path in sorted(files, key=lambda each: (folded[each], each != folded[each], each)):
         first = seen.setdefault(folded[path], path)
         if first != path:
-            refusals.append(_same_name(path, first))
+            refusals.append(_name_collision_refusal(path, first))
             continue
         parts = path.split("/")
         inside = parts[2:] if parts[0] == "catalogue" and len(parts) > 3 else parts
-        for name in _names(inside):
+        for name in _name_components(inside):
             if not _NAME.fullmatch(name):
-                refusals.append(_bad_name(path))
+                refusals.append(_invalid_name_refusal(path))
                 break
         else:
-            _place(paths, path, inside, files)
+            _register_path(paths, path, inside, files)
     return paths, refusals
 
 
-def _folded(path: str) -> str:
+def _casefold_path(path: str) -> str:
     if path.isascii():
         return path.lower()
     return unicodedata.normalize("NFC", unicodedata.normalize("NFC", path).casefold())
 
 
-def _same_name(path: str, first: str) -> Refusal:
+def _name_collision_refusal(path: str, first: str) -> Refusal:
     return Refusal(
         Code.ASSIGNMENT_TWICE if path.lower().startswith("assignments/") else Code.FILE_NAME,
         path,
@@ -72,7 +72,7 @@ def _same_name(path: str, first: str) -> Refusal:
     )
 
 
-def _bad_name(path: str) -> Refusal:
+def _invalid_name_refusal(path: str) -> Refusal:
     return Refusal(
         Code.FILE_NAME,
         path,
@@ -82,7 +82,7 @@ def _bad_name(path: str) -> Refusal:
     )
 
 
-def _names(parts: list[str]) -> list[str]:
+def _name_components(parts: list[str]) -> list[str]:
     """Return the path components that must be valid names."""
     last = parts[-1].removesuffix(".yaml")
     match parts:
@@ -96,7 +96,7 @@ def _names(parts: list[str]) -> list[str]:
             return []
 
 
-def _place(paths: Paths, path: str, parts: list[str], files: Mapping[str, bytes]) -> None:
+def _register_path(paths: Paths, path: str, parts: list[str], files: Mapping[str, bytes]) -> None:
     last = parts[-1].removesuffix(".yaml")
     match parts:
         case ["modules", module, "module.yaml"]:

@@ -9,8 +9,8 @@ from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Module, Node
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Respell, drop_fix
-from gitmesh.core.model.sops_file import fault_of, first_non_string
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.sops_file import find_sops_fault, first_non_string
+from gitmesh.core.model.wording import closest_match
 from gitmesh.repo.yaml import document
 
 
@@ -23,30 +23,30 @@ def read_handed(paths: Mapping[str, str], files: Mapping[str, bytes]) -> tuple[d
     refusals: list[Refusal] = []
     for name, file in paths.items():
         value, refused = document.read(file, files[file])
-        refusals += refused or _handed_faults(name, file, value)
+        refusals += refused or _check_handed_file(name, file, value)
         handed[name] = hashlib.sha256(files[file]).hexdigest()
     return handed, refusals
 
 
-def _handed_faults(name: str, file: str, value: Json) -> Iterator[Refusal]:
-    anew = handed_value_fix(name, "supply the secret again")
+def _check_handed_file(name: str, file: str, value: Json) -> Iterator[Refusal]:
+    supply_again = handed_value_fix(name, "supply the secret again")
     if not isinstance(value, dict) or set(value) != {"id", "value", "sops"}:
         message = "a handed secret's file must have exactly the keys `id`, `value` and `sops`"
-        yield Refusal(Code.SCHEMA, file, message, At(file), answers=(anew,))
-    elif fault := fault_of(value, exact=False) or first_non_string(value):
+        yield Refusal(Code.SCHEMA, file, message, At(file), answers=(supply_again,))
+    elif fault := find_sops_fault(value, exact=False) or first_non_string(value):
         at = At(file, fault.path)
         if fault.clear:
             gone = "supply a new value, because the unencrypted one is exposed"
             message = f"`{'.'.join(map(str, fault.path))}` is not encrypted"
             yield Refusal(Code.SECRET_EXPOSED, file, message, at, answers=(handed_value_fix(name, gone),))
         else:
-            yield Refusal(Code.SCHEMA, file, fault.message, at, answers=(anew,))
+            yield Refusal(Code.SCHEMA, file, fault.message, at, answers=(supply_again,))
 
 
 OPTIONS = ("abandon", "cut-off")
 """The keys of rotations.yaml that are not secret ids."""
-_LEFT_OVER = drop_fix("remove this entry if the secret is gone")
-_MISSPELT = 0.85
+_REMOVE_ENTRY_FIX = drop_fix("remove this entry if the secret is gone")
+_MIN_SIMILARITY = 0.85
 """A high threshold: ids on one node look alike, and a wrong suggestion would rotate the wrong secret."""
 
 
@@ -60,16 +60,16 @@ def check_rotations(
     at = At("rotations.yaml")
     for key in rotations:
         if key not in OPTIONS:
-            yield from _unknown_secret(at.child(key), key, assignments, modules)
+            yield from _check_secret_id(at.child(key), key, assignments, modules)
     for key, names in rotations.get("cut-off", {}).items():
-        yield from _unknown_secret(at.child("cut-off", key), key, assignments, modules)
+        yield from _check_secret_id(at.child("cut-off", key), key, assignments, modules)
         for number, name in enumerate(names):
             if name not in nodes:
                 where, message = at.child("cut-off", key, number), f"there is no node `{name}`"
                 answer = suggest(name, nodes, "node")
                 yield Refusal(Code.NODE_UNKNOWN, key, message, where, answers=(answer,))
     for number, key in enumerate(rotations.get("abandon", ())):
-        yield from _unknown_secret(at.child("abandon", number), key, assignments, modules)
+        yield from _check_secret_id(at.child("abandon", number), key, assignments, modules)
 
 
 def check_reveals(
@@ -77,23 +77,27 @@ def check_reveals(
 ) -> list[Refusal]:
     """Return refusals for reveal requests that name an unknown assignment or requirement."""
     at = At("reveals.yaml")
-    return [each for key in reveals for each in _unknown_secret(at.child(key), key, assignments, modules)]
+    return [each for key in reveals for each in _check_secret_id(at.child(key), key, assignments, modules)]
 
 
-def _unknown_secret(
+def _check_secret_id(
     at: At, key: str, assignments: Mapping[str, Assignment], modules: Mapping[str, Module]
 ) -> Iterator[Refusal]:
-    which, _, requirement = key.rpartition(".")
-    assignment = assignments.get(which)
+    assignment_id, _, requirement = key.rpartition(".")
+    assignment = assignments.get(assignment_id)
     module = None if assignment is None else modules.get(assignment.module)
     if assignment is None:
-        same = (id_ for id_ in assignments if id_.startswith(f"{module_of(which)}@"))
-        near = nearest(which, assignments, _MISSPELT) or next(same, None)
-        meant = [Fix(f"or did you mean `{near}`?", edits=(Respell(which, near),))] if near else []
+        same = (id_ for id_ in assignments if id_.startswith(f"{module_of(assignment_id)}@"))
+        near = closest_match(assignment_id, assignments, _MIN_SIMILARITY) or next(same, None)
+        meant = [Fix(f"or did you mean `{near}`?", edits=(Respell(assignment_id, near),))] if near else []
         yield Refusal(
-            Code.KEY_UNKNOWN, key, f"there is no assignment `{which}`", at, answers=(_LEFT_OVER, *meant)
+            Code.KEY_UNKNOWN,
+            key,
+            f"there is no assignment `{assignment_id}`",
+            at,
+            answers=(_REMOVE_ENTRY_FIX, *meant),
         )
     elif module is not None and requirement not in module.requires:
         message = f"`{module.name}` has no requirement `{requirement}`"
         answer = suggest(requirement, module.requires, "requirement")
-        yield Refusal(Code.KEY_UNKNOWN, key, message, at, answers=(answer, _LEFT_OVER))
+        yield Refusal(Code.KEY_UNKNOWN, key, message, at, answers=(answer, _REMOVE_ENTRY_FIX))

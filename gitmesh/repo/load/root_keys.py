@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
-from gitmesh.repo.load.roots import newest
+from gitmesh.repo.load.roots import newest_root_blob
 from gitmesh.repo.yaml import document
 from gitmesh.repo.yaml.cache import Cache
 
@@ -21,9 +21,9 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
     """
     if _FILE not in files:
         return []
-    root = newest(files)
+    root = newest_root_blob(files)
     if root is None:
-        return [_refusal("this file is generated from the trust root, which does not exist yet")]
+        return [_sops_rules_refusal("this file is generated from the trust root, which does not exist yet")]
     key = b"\n".join([files[_FILE], root])
     if cache.find(_KIND, key)[0]:
         return []
@@ -38,7 +38,7 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
         return []  # the root itself is refused
     value, refused = document.read(_FILE, files[_FILE])
     if refused or value != expected:
-        return [_refusal("the keys or rules in this file do not match the latest trust root")]
+        return [_sops_rules_refusal("the keys or rules in this file do not match the latest trust root")]
     cache.add(_KIND, key, None)
     return []
 
@@ -47,22 +47,24 @@ def check_reveal_keys(
     reveals: Mapping[str, Json], files: Mapping[str, bytes], cache: Cache
 ) -> Iterator[Refusal]:
     """Yield refusals for reveals to keys outside the newest trust root, which the vault would reject."""
-    root = newest(files) if reveals else None
+    root = newest_root_blob(files) if reveals else None
     if root is None:
         return
     key = b"\n".join([repr(sorted(reveals.items())).encode(), root])
     if cache.find(_REVEALS, key)[0]:
         return
     from gitmesh.trust.errors import VerificationError
-    from gitmesh.trust.reveals import may_read
+    from gitmesh.trust.reveals import reveal_recipients
     from gitmesh.trust.root import open_root
 
     try:
-        able = may_read(open_root(root).root)
+        reader_keys = reveal_recipients(open_root(root).root)
     except VerificationError:
         return  # the root itself is refused
-    wrong = [secret for secret, text in reveals.items() if " ".join(str(text).split()[:2]) not in able]
-    for secret in wrong:
+    unauthorised = [
+        secret for secret, text in reveals.items() if " ".join(str(text).split()[:2]) not in reader_keys
+    ]
+    for secret in unauthorised:
         text = (
             "this key is neither a recovery key in the trust root nor an approver's key that "
             "supports encryption"
@@ -70,17 +72,17 @@ def check_reveal_keys(
         answers = (
             *(
                 Fix("use a key from the trust root", f"gitmesh reveal {secret} --to '{each}'")
-                for each in able
+                for each in reader_keys
             ),
             Fix("cancel the reveal request", f"gitmesh reveal {secret} --done"),
         )
         yield Refusal(
             Code.KEY_UNKNOWN, secret, text, At("reveals.yaml", (secret,), value=True), answers=answers
         )
-    if not wrong:
+    if not unauthorised:
         cache.add(_REVEALS, key, None)
 
 
-def _refusal(message: str) -> Refusal:
+def _sops_rules_refusal(message: str) -> Refusal:
     answer = Fix("remove the file; `gitmesh hand` recreates it from the trust root", f"rm {_FILE}")
     return Refusal(Code.SOPS_RULES, _FILE, message, At(_FILE), answers=(answer,))

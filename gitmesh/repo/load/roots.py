@@ -15,7 +15,7 @@ from gitmesh.repo.yaml.git_artifacts import root_conflict_fix
 _FOLDER = "trust/"
 _ROOT = re.compile(r"trust/([1-9][0-9]{0,8})\.root\.json", re.ASCII)
 _KIND = "roots"
-WAITS = "trust/next.root.json"
+PENDING_ROOT_PATH = "trust/next.root.json"
 """The path of a trust root that still needs signatures."""
 
 
@@ -34,13 +34,13 @@ def check_roots(files: Mapping[str, bytes], mesh: str, cache: Cache) -> list[Ref
         return []
     from gitmesh.trust.root_chain import check_chain
 
-    refusals = [_refusal(*each) for each in check_chain(roots, mesh)]
+    refusals = [_bad_root_refusal(*each) for each in check_chain(roots, mesh)]
     if not refusals:
         cache.add(_KIND, key, None)
     return refusals
 
 
-def newest(files: Mapping[str, bytes]) -> bytes | None:
+def newest_root_blob(files: Mapping[str, bytes]) -> bytes | None:
     """Return the highest-numbered trust root without verifying it, or None."""
     numbered = [(int(found[1]), blob) for path, blob in files.items() if (found := _ROOT.fullmatch(path))]
     return max(numbered, default=(0, None))[1]
@@ -56,6 +56,6 @@ def vault_node(root: bytes | None) -> str | None:
     return node if isinstance(node, str) else None
 
 
-def _refusal(path: str, message: str) -> Refusal:
+def _bad_root_refusal(path: str, message: str) -> Refusal:
     answers = (root_conflict_fix(), Fix("or remove the file and create the trust root again", f"rm {path}"))
     return Refusal(Code.ROOT_BAD, path, message, At(path), answers=answers)

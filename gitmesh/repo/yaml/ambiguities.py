@@ -22,29 +22,29 @@ def find_ambiguities(text: str, root: YamlNode) -> Iterator[YamlProblem]:
     todo: list[tuple[YamlNode, int]] = [(root, -1)]
     while todo:
         node, indent = todo.pop()
-        yield from _own(text, node, indent)
+        yield from _check_node(text, node, indent)
         if node.style in ("|", ">"):
             blocks.append(node)
         if not node.flow:
             indent = column(text, node.start)
-        yield from _gaps(text, node)
+        yield from _check_gaps(text, node)
         todo += [(child, indent if not node.flow else -1) for child in node.children()]
-    yield from _tabs(text, blocks)
+    yield from _check_tab_indentation(text, blocks)
 
 
-def _own(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
+def _check_node(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
     quoted = node.style in ("'", '"')
     if (quoted or node.flow) and text.startswith("#", node.end):
-        yield _comment(node.end)
+        yield _unspaced_comment_problem(node.end)
     if (quoted or node.flow) and indent >= 0:
-        yield from _continuation(text, node, indent)
+        yield from _check_continuation_lines(text, node, indent)
     if node.plain and (node.value == "-" or node.value.startswith("?")):
         yield YamlProblem("syntax", "this text looks like a YAML indicator", node.start, node.end, "quote it")
     if node.style in ("|", ">"):
-        yield from _block(text, node)
+        yield from _check_block_scalar(text, node)
 
 
-def _continuation(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
+def _check_continuation_lines(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
     """Yield a problem if quoted text or a flow collection continues without deeper indentation."""
     position = text.find("\n", node.start, node.end) + 1
     while position:
@@ -58,9 +58,9 @@ def _continuation(text: str, node: YamlNode, indent: int) -> Iterator[YamlProble
         position = text.find("\n", position, node.end) + 1
 
 
-def _block(text: str, node: YamlNode) -> Iterator[YamlProblem]:
+def _check_block_scalar(text: str, node: YamlNode) -> Iterator[YamlProblem]:
     if _HEADER_COMMENT.match(text, node.start):
-        yield _comment(text.index("#", node.start))
+        yield _unspaced_comment_problem(text.index("#", node.start))
     deepest = 0
     position = text.find("\n", node.start) + 1
     for line in text[position:].split("\n") if position else ():
@@ -84,23 +84,23 @@ def _block(text: str, node: YamlNode) -> Iterator[YamlProblem]:
         )
 
 
-def _gaps(text: str, node: YamlNode) -> Iterator[YamlProblem]:
+def _check_gaps(text: str, node: YamlNode) -> Iterator[YamlProblem]:
     """Yield the problems in the text between a collection's children."""
     end = node.start
     for child in node.children():
-        yield from _gap(text, end, child.start)
+        yield from _check_gap(text, end, child.start)
         end = max(end, child.end)
     if node.flow:
-        yield from _gap(text, end, node.end)
+        yield from _check_gap(text, end, node.end)
 
 
-def _gap(text: str, start: int, end: int) -> Iterator[YamlProblem]:
+def _check_gap(text: str, start: int, end: int) -> Iterator[YamlProblem]:
     """Yield problems for unspaced comments and explicit keys in `text[start:end]`."""
     position = start
     for line in text[start:end].split("\n"):
         code, mark, _ = line.partition("#")
         if mark and code and code[-1] not in " \t":
-            yield _comment(position + len(code))
+            yield _unspaced_comment_problem(position + len(code))
         if "?" in code:
             where = position + code.index("?")
             yield YamlProblem(
@@ -109,7 +109,7 @@ def _gap(text: str, start: int, end: int) -> Iterator[YamlProblem]:
         position += len(line) + 1
 
 
-def _tabs(text: str, blocks: list[YamlNode]) -> Iterator[YamlProblem]:
+def _check_tab_indentation(text: str, blocks: list[YamlNode]) -> Iterator[YamlProblem]:
     """Yield one problem for all tab-indented lines, since they share a cause."""
     found = [
         match
@@ -124,7 +124,7 @@ def _tabs(text: str, blocks: list[YamlNode]) -> Iterator[YamlProblem]:
         )
 
 
-def _comment(where: int) -> YamlProblem:
+def _unspaced_comment_problem(where: int) -> YamlProblem:
     return YamlProblem(
         "syntax", "a comment needs a space before `#`", where, where + 1, "add a space before `#`"
     )

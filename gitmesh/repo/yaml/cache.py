@@ -26,9 +26,9 @@ from gitmesh.core.model.mesh import Json
 
 LIMIT = 64 << 20
 """Maximum bytes per repository. The least recently used entries are evicted first."""
-MOST_FILES = 16
+MAX_FILES = 16
 """Maximum cached repositories. The least recently written is evicted first."""
-WORTH = 16
+REWRITE_RATIO = 16
 """Rewrite only if new entries exceed 1/N of the stored ones. Fewer are cheaper to parse again."""
 SUFFIX = ".read"
 _READERS = ("ambiguities", "document", "fast_path", "git_artifacts", "parse", "strict", "validate")
@@ -40,14 +40,14 @@ class Cache:
 
     def __init__(self, path: Path | None = None) -> None:
         self.path = path
-        self._kept: dict[str, str] = {} if path is None else _kept(path)
+        self._kept: dict[str, str] = {} if path is None else _load_entries(path)
         self._used: dict[str, str] = {}
         self._new = 0
 
     @classmethod
     def of(cls, repo: Path, environment: Mapping[str, str] = os.environ) -> Self:
         """Open the cache for the repository at `repo`."""
-        folder = _folder(environment)
+        folder = _cache_directory(environment)
         if folder is None:
             return cls()
         name = hashlib.sha256(os.fsencode(repo.resolve())).hexdigest()[:24]
@@ -57,7 +57,7 @@ class Cache:
         """Return (True, a fresh copy of the value) on a cache hit, otherwise (False, None)."""
         if self.path is None:
             return False, None
-        key = _key(kind, blob)
+        key = _cache_key(kind, blob)
         text = self._used.get(key) or self._kept.get(key)
         if text is None:
             return False, None
@@ -71,20 +71,20 @@ class Cache:
     def add(self, kind: str, blob: bytes, value: Json) -> None:
         """Cache the value of a file that passed validation."""
         if self.path is not None:
-            self._used[_key(kind, blob)] = json.dumps(value, separators=(",", ":"))
+            self._used[_cache_key(kind, blob)] = json.dumps(value, separators=(",", ":"))
             self._new += 1
 
     def keep(self) -> None:
         """Write the cache to disk if it has enough new entries, ignoring I/O errors."""
-        if self.path is None or self._new * WORTH <= len(self._kept):
+        if self.path is None or self._new * REWRITE_RATIO <= len(self._kept):
             return
         with suppress(OSError):
             fsops.make_directory(self.path.parent, 0o700)
-            fsops.write(self.path, _written(self._kept, self._used), 0o600)
-            _bound(self.path.parent)
+            fsops.write(self.path, _serialise_entries(self._kept, self._used), 0o600)
+            _evict_old_files(self.path.parent)
 
 
-def _folder(environment: Mapping[str, str]) -> Path | None:
+def _cache_directory(environment: Mapping[str, str]) -> Path | None:
     """Return the XDG cache directory, or None if caching is off or there is no home directory."""
     if environment.get("GITMESH_CACHE") == "off":
         return None
@@ -95,12 +95,12 @@ def _folder(environment: Mapping[str, str]) -> Path | None:
     return Path(home) / ".cache" / "gitmesh" if home.startswith("/") else None
 
 
-def _key(kind: str, blob: bytes) -> str:
+def _cache_key(kind: str, blob: bytes) -> str:
     return f"{kind} {hashlib.sha256(blob).hexdigest()}"
 
 
 @cache
-def _maker() -> str:
+def _reader_fingerprint() -> str:
     """Return a digest of the gitmesh version, schemas, parser sources and parser libraries."""
     digest = hashlib.sha256(__version__.encode())
     schemas, here = asset("schemas"), Path(__file__).parent
@@ -114,25 +114,25 @@ def _maker() -> str:
     return digest.hexdigest()
 
 
-def _head(body: bytes) -> bytes:
-    return f"gitmesh {_maker()} {hashlib.sha256(body).hexdigest()}\n".encode()
+def _checksum_header(body: bytes) -> bytes:
+    return f"gitmesh {_reader_fingerprint()} {hashlib.sha256(body).hexdigest()}\n".encode()
 
 
-def _kept(path: Path) -> dict[str, str]:
+def _load_entries(path: Path) -> dict[str, str]:
     """Return JSON text by key, least recently used first, or {} if corrupt, stale or not private."""
     try:
         head, _, body = fsops.read_private(path, LIMIT).partition(b"\n")
-        if head + b"\n" != _head(body):
+        if head + b"\n" != _checksum_header(body):
             return {}
         return dict(line.split("\t", 1) for line in body.decode("ascii").splitlines())
     except (OSError, ValueError):
         return {}
 
 
-def _written(kept: Mapping[str, str], used: Mapping[str, str]) -> bytes:
+def _serialise_entries(kept: Mapping[str, str], used: Mapping[str, str]) -> bytes:
     """Return the cache file's content, with used entries last and the oldest dropped to fit."""
     lines: list[bytes] = []
-    room = LIMIT - len(_head(b""))
+    room = LIMIT - len(_checksum_header(b""))
     unused = {key: text for key, text in kept.items() if key not in used}
     for key, text in reversed([*unused.items(), *used.items()]):
         line = f"{key}\t{text}\n".encode("ascii")
@@ -141,11 +141,11 @@ def _written(kept: Mapping[str, str], used: Mapping[str, str]) -> bytes:
             break
         lines.append(line)
     body = b"".join(reversed(lines))
-    return _head(body) + body
+    return _checksum_header(body) + body
 
 
-def _bound(folder: Path) -> None:
+def _evict_old_files(folder: Path) -> None:
     """Remove all but the newest `MAX_FILES` cache files."""
     found = sorted(folder.glob(f"*{SUFFIX}"), key=lambda each: each.stat().st_mtime_ns)
-    for each in found[:-MOST_FILES]:
+    for each in found[:-MAX_FILES]:
         fsops.remove(each)

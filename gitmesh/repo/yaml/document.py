@@ -69,19 +69,21 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
     All problems that one pass can find are reported (S24, S25, S26).
     """
     if len(blob) > MAX_BYTES:
-        return None, [_too_large(file, f"the file has {len(blob):,} bytes, but the limit is {MAX_BYTES:,}")]
+        return None, [
+            _too_large_refusal(file, f"the file has {len(blob):,} bytes, but the limit is {MAX_BYTES:,}")
+        ]
     if (left_by_git := artifact_refusal(file, blob)) is not None:
         return None, [left_by_git]
     try:
         text = blob.decode("utf-8").removeprefix("\ufeff")
     except UnicodeDecodeError as error:
-        return None, [_not_utf8(file, blob, error.start)]
+        return None, [_invalid_utf8_refusal(file, blob, error.start)]
     if is_safe_for_fast_reader(text):
         try:
             value = _load(text)
-            _check_plain(value)
+            _check_fast_result(value)
         except _TooManyNodesError:
-            return None, [_too_large(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
+            return None, [_too_large_refusal(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
         except (ValueError, _NeedsSlowReaderError):
             pass
         else:
@@ -89,7 +91,7 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
     return _read_slowly(file, text)
 
 
-def _check_plain(value: Json) -> None:
+def _check_fast_result(value: Json) -> None:
     """Raise `_NeedsSlowReaderError` if `value` is not strict JSON, `_TooManyNodesError` if too large."""
     if value is not None and type(value) is not dict and type(value) is not list:
         raise _NeedsSlowReaderError
@@ -131,7 +133,7 @@ def _check_keys(mapping: dict[Json, Json]) -> None:
 
 
 @lru_cache(maxsize=16)
-def _document(text: str) -> Document:
+def _parse_document(text: str) -> Document:
     from gitmesh.repo.yaml.ambiguities import find_ambiguities
     from gitmesh.repo.yaml.parse import parse
     from gitmesh.repo.yaml.typography import with_typography_problems
@@ -143,18 +145,18 @@ def _document(text: str) -> Document:
 
 
 def _read_slowly(file: str, text: str) -> tuple[Json, list[Refusal]]:
-    document = _document(text)
+    document = _parse_document(text)
     reading = _ValueBuilder(file, text)
     refusals = reading.refusals
     for problem in document.problems:
         reading.problem(problem)
     value = None if document.root is None else reading.value(document.root, ())
     if not refusals:
-        refusals += _second_opinion(file, text, value)
+        refusals += _cross_check_with_ryaml(file, text, value)
     return (None, refusals) if refusals else (value, [])
 
 
-def _second_opinion(file: str, text: str, value: Json) -> Iterator[Refusal]:
+def _cross_check_with_ryaml(file: str, text: str, value: Json) -> Iterator[Refusal]:
     """Yield a refusal if ryaml rejects `text` or reads a different value.
 
     ruamel alone is too lenient: it accepts 14 of the YAML test suite's 94 invalid cases.
@@ -193,57 +195,59 @@ class _ValueBuilder:
     def value(self, node: YamlNode, keys: tuple[str | int, ...]) -> Json:
         """Return the JSON value of `node`, whose key path is `keys`."""
         if node.kind == "map":
-            return self._mapping(node, keys)
+            return self._build_mapping(node, keys)
         if node.kind == "list":
             return [self.value(each, (*keys, index)) for index, each in enumerate(node.items)]
-        return self._scalar(node, keys, is_key=False)
+        return self._build_scalar(node, keys, is_key=False)
 
-    def _mapping(self, node: YamlNode, keys: tuple[str | int, ...]) -> dict[str, Json]:
+    def _build_mapping(self, node: YamlNode, keys: tuple[str | int, ...]) -> dict[str, Json]:
         result: dict[str, Json] = {}
         seen: dict[str, _Entry] = {}
         for key_node, value_node in node.entries:
-            key = self._key(key_node, keys)
+            key = self._build_key(key_node, keys)
             if key is None:
                 self.value(value_node, keys)
                 continue
             composed = unicodedata.normalize("NFC", key)
             if composed in seen:
-                self._duplicate(key, seen[composed], (key_node, value_node), keys)
+                self._refuse_duplicate_key(key, seen[composed], (key_node, value_node), keys)
             elif composed != key:
                 self.refuse(
                     Code.YAML_SCALAR,
                     f"`{format_keys((*keys, key))}`: the key is not in Unicode's normal form C",
                     key_node,
-                    (*keys, key),
-                    "write its accented characters as single characters",
+                    keys=(*keys, key),
+                    answer="write its accented characters as single characters",
                 )
             seen.setdefault(composed, (key_node, value_node))
             result[key] = self.value(value_node, (*keys, key))
         return result
 
-    def _key(self, node: YamlNode, keys: tuple[str | int, ...]) -> str | None:
+    def _build_key(self, node: YamlNode, keys: tuple[str | int, ...]) -> str | None:
         where = f"in `{format_keys(keys)}`" if keys else "at the top level"
         if node.kind != "scalar":
             self.refuse(
                 Code.YAML_FEATURE,
                 f"a {node.kind} cannot be used as a key {where}",
                 node,
-                keys,
-                "use text as a key",
+                keys=keys,
+                answer="use text as a key",
             )
             return None
         if node.plain and node.value == "<<":
             message = f"a merge key (`<<`) is not supported {where}"
-            self.refuse(Code.YAML_FEATURE, message, node, keys, "write the merged keys out")
+            self.refuse(Code.YAML_FEATURE, message, node, keys=keys, answer="write the merged keys out")
             return None
-        value = self._scalar(node, keys, is_key=True)
+        value = self._build_scalar(node, keys, is_key=True)
         if isinstance(value, str):
             return value
         if value is not _REFUSED:
-            self._unquoted(node, keys, f"a key {where} is not text", is_key=True)
+            self._refuse_unquoted(node, keys, f"a key {where} is not text", is_key=True)
         return None
 
-    def _duplicate(self, key: str, first: _Entry, second: _Entry, keys: tuple[str | int, ...]) -> None:
+    def _refuse_duplicate_key(
+        self, key: str, first: _Entry, second: _Entry, keys: tuple[str | int, ...]
+    ) -> None:
         if len(self.refusals) >= MAX_PROBLEMS:
             return
         here, there = self._span(second[0]), self._span(first[0])
@@ -256,11 +260,14 @@ class _ValueBuilder:
                 At(self.file, (*keys, key), span=here),
                 label="again here",
                 related=(RelatedPlace(At(self.file, (*keys, key), span=there), "first here"),),
-                answers=(self._without(second, "keep the first"), self._without(first, "or keep the second")),
+                answers=(
+                    self._remove_entry_fix(second, "keep the first"),
+                    self._remove_entry_fix(first, "or keep the second"),
+                ),
             )
         )
 
-    def _without(self, entry: _Entry, text: str) -> Fix:
+    def _remove_entry_fix(self, entry: _Entry, text: str) -> Fix:
         """Return a fix that removes `entry`. It has an edit only if the entry is on its own lines."""
         start = self.text.rfind("\n", 0, entry[0].start) + 1
         rest = re.compile(r"[ \t]*(#.*)?\r?(\n|\Z)").match(self.text, entry[1].end)
@@ -268,11 +275,18 @@ class _ValueBuilder:
             return Fix(text)
         return Fix(text, edits=(Overwrite(((start, rest.end(), ""),)),), cost=Cost.DISCARDS_TEXT)
 
-    def _scalar(self, node: YamlNode, keys: tuple[str | int, ...], *, is_key: bool) -> Json:
+    def _build_scalar(self, node: YamlNode, keys: tuple[str | int, ...], *, is_key: bool) -> Json:
         text = node.value
         if "\0" in text or any("\ud800" <= each <= "\udfff" for each in text):
             message = f"`{format_keys(keys)}`: the text contains an escaped NUL or a Unicode surrogate"
-            self.refuse(Code.YAML_SCALAR, message, node, keys, "remove the escape sequence", value=not is_key)
+            self.refuse(
+                Code.YAML_SCALAR,
+                message,
+                node,
+                keys=keys,
+                answer="remove the escape sequence",
+                value=not is_key,
+            )
             return _REFUSED
         if not node.plain:
             return text
@@ -281,7 +295,7 @@ class _ValueBuilder:
         if INTEGER.fullmatch(text):
             if len(text) <= 17 and abs(int(text)) <= MAX_INTEGER:
                 return int(text)
-            self._unquoted(
+            self._refuse_unquoted(
                 node,
                 keys,
                 f"`{format_keys(keys)}`: the number is too large (the limit is 2^53)",
@@ -290,13 +304,15 @@ class _ValueBuilder:
             return _REFUSED
         looks_like = ambiguous(text)
         if looks_like:
-            self._unquoted(
+            self._refuse_unquoted(
                 node, keys, f"`{format_keys(keys)}`: {looks_like} is ambiguous without quotes", is_key=is_key
             )
             return _REFUSED
         return text
 
-    def _unquoted(self, node: YamlNode, keys: tuple[str | int, ...], message: str, *, is_key: bool) -> None:
+    def _refuse_unquoted(
+        self, node: YamlNode, keys: tuple[str | int, ...], message: str, *, is_key: bool
+    ) -> None:
         short = len(node.value) <= 40 and node.kind == "scalar"
         text = f"if it is text, quote it: '{node.value}'" if short else "if it is text, quote it"
         answer = Fix(text, edits=(Quote(),))
@@ -305,7 +321,7 @@ class _ValueBuilder:
             answer = Fix(
                 f"a file mode is four octal digits in quotes: {mode}", edits=(Respell(node.value, mode),)
             )
-        self.refuse(Code.YAML_SCALAR, message, node, keys, answer, value=not is_key)
+        self.refuse(Code.YAML_SCALAR, message, node, keys=keys, answer=answer, value=not is_key)
 
     def problem(self, problem: YamlProblem) -> None:
         """Record a parser problem as a refusal."""
@@ -319,6 +335,7 @@ class _ValueBuilder:
         code: Code,
         message: str,
         node: YamlNode,
+        *,
         keys: tuple[str | int, ...],
         answer: str | Fix,
         value: bool = False,
@@ -339,14 +356,14 @@ _REFUSED = object()
 """A sentinel for a refused scalar, which prevents a second refusal."""
 
 
-def _too_large(file: str, message: str) -> Refusal:
+def _too_large_refusal(file: str, message: str) -> Refusal:
     at = At(file, span=Span(1, 1, 1, 1))
     return Refusal(
         Code.FILE_TOO_LARGE, file, message, at, answers=(Fix("split the file, or store it elsewhere"),)
     )
 
 
-def _not_utf8(file: str, blob: bytes, position: int) -> Refusal:
+def _invalid_utf8_refusal(file: str, blob: bytes, position: int) -> Refusal:
     line = blob.count(b"\n", 0, position) + 1
     start = blob.rfind(b"\n", 0, position) + 1
     column = len(blob[start:position].decode("utf-8", "replace")) + 1
@@ -372,12 +389,12 @@ def locate(blob: bytes, at: At) -> Span:
     from gitmesh.repo.yaml import parse as nodes
 
     text = blob[:MAX_BYTES].decode("utf-8", "replace").removeprefix("\ufeff")
-    node = _document(text).root
+    node = _parse_document(text).root
     if node is None:
         return Span(1, 1, 1, 1)
     key_node: YamlNode | None = None
     for index, key in enumerate(at.keys):
-        found = _child(node, key)
+        found = _find_child(node, key)
         if found is None:
             at = At(at.file, at.keys[:index])
             break
@@ -388,7 +405,7 @@ def locate(blob: bytes, at: At) -> Span:
     return nodes.span(text, chosen.start, chosen.end)
 
 
-def _child(node: YamlNode, key: str | int) -> tuple[YamlNode | None, YamlNode] | None:
+def _find_child(node: YamlNode, key: str | int) -> tuple[YamlNode | None, YamlNode] | None:
     """Return (key node, value node) for `key`, or None if absent. List items have no key node."""
     if node.kind == "list":
         if isinstance(key, int) and 0 <= key < len(node.items):

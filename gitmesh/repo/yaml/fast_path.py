@@ -69,7 +69,7 @@ def is_safe_for_fast_reader(text: str) -> bool:
     """Return whether both readers treat `text` identically and ryaml reads it in linear time."""
     return (
         not _may_nest_deeply(text)
-        and not (_suspicious(text) and re.search(_DOUBTFUL, _QUOTED_VALUE.sub(r"\1'", text)))
+        and not (_may_be_ambiguous(text) and re.search(_DOUBTFUL, _QUOTED_VALUE.sub(r"\1'", text)))
         and not (_has_open_flow(text) and _has_open_flow(_BLOCK_SCALAR.sub("", text)))
         and (text.isascii() or not (re.search(_INVISIBLE, text) or re.search(_PASTED, text)))
     )
@@ -80,23 +80,23 @@ def _may_nest_deeply(text: str) -> bool:
     return excess > 0 and excess > len(re.findall(_CLOSED_PAIR, text))
 
 
-def _suspicious(text: str) -> bool:
+def _may_be_ambiguous(text: str) -> bool:
     return (
         text.endswith(" ")
         or "---" in text
         or "..." in text
         or "\ufeff" in text
         or (_ANY_SIGN.search(text) is not None and any(pattern.search(text) for pattern in _SUSPICIOUS))
-        or any(map(_is_odd_number, _NUMBERS.findall(text)))
+        or any(map(_is_ambiguous_number, _NUMBERS.findall(text)))
     )
 
 
 def _has_open_flow(text: str) -> bool:
-    return any(map(_goes_on, _FLOW.findall(text)))
+    return any(map(_has_unclosed_bracket, _FLOW.findall(text)))
 
 
 @lru_cache(maxsize=4096)
-def _goes_on(line: str) -> bool:
+def _has_unclosed_bracket(line: str) -> bool:
     """Return whether `line` leaves a flow collection open, ignoring quoted text."""
     if "'" in line or '"' in line:
         line = _QUOTED.sub("", line)
@@ -104,6 +104,6 @@ def _goes_on(line: str) -> bool:
 
 
 @lru_cache(maxsize=4096)
-def _is_odd_number(token: str) -> bool:
+def _is_ambiguous_number(token: str) -> bool:
     token = token.removesuffix(":")
     return ambiguous(token) is not None and INTEGER.fullmatch(token) is None

@@ -24,16 +24,19 @@ with git, and `sed -i` is not portable."""
 _WHOLE_SIDES = ("git checkout --ours --", "git checkout --theirs --")
 _UNMERGEABLE = ("handed/", "trust/")
 """Directories whose files are encrypted or signed as a whole."""
-_MAINS = "git restore --source=origin/main --staged --worktree"
+_RESTORE_FROM_MAIN = "git restore --source=origin/main --staged --worktree"
 
 
 def unmerged_refusal(file: str) -> Refusal:
     """Return the refusal for a file with a merge conflict but no conflict markers."""
     if not file.startswith(_UNMERGEABLE):
-        return _removed_on_one_side(file)
+        return _modify_delete_refusal(file)
     message = "unresolved merge conflict: git cannot merge this file, so it contains only one side"
     answers: tuple[Fix, ...] = (
-        Fix("restore the version from main, then supply your secret again", f"{_MAINS} {shlex.quote(file)}"),
+        Fix(
+            "restore the version from main, then supply your secret again",
+            f"{_RESTORE_FROM_MAIN} {shlex.quote(file)}",
+        ),
         Fix("or keep this version if the file does not exist on main", f"git add {shlex.quote(file)}"),
     )
     if file.startswith("trust/"):
@@ -41,7 +44,7 @@ def unmerged_refusal(file: str) -> Refusal:
     return Refusal(Code.FILE_CONFLICT, file, message, At(file), "only one side of the merge", answers=answers)
 
 
-def _removed_on_one_side(file: str) -> Refusal:
+def _modify_delete_refusal(file: str) -> Refusal:
     message = (
         "unresolved merge conflict: one side changed this file, "
         "and the other removed or moved the file or its directory"
@@ -58,7 +61,9 @@ def _removed_on_one_side(file: str) -> Refusal:
 
 def root_conflict_fix() -> Fix:
     """Return the fix for conflicting changes to the trust root."""
-    return Fix("restore trust/ from main, then run your `gitmesh trust` command again", f"{_MAINS} trust")
+    return Fix(
+        "restore trust/ from main, then run your `gitmesh trust` command again", f"{_RESTORE_FROM_MAIN} trust"
+    )
 
 
 def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
@@ -66,14 +71,14 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
     if blob.startswith(_POINTER) and len(blob) <= _POINTER_LIMIT:
         quoted = shlex.quote(file)
         message = "this file is a Git LFS pointer, so its content is not in the repository"
-        mend = f"git lfs untrack {quoted} && git add --renormalize {quoted}"
-        answer = Fix("store the file directly in git", mend)
+        command = f"git lfs untrack {quoted} && git add --renormalize {quoted}"
+        answer = Fix("store the file directly in git", command)
         return Refusal(Code.FILE_KIND, file, message, At(file), answers=(answer,))
     if line := conflict_line(file, blob):
         at = At(file, span=Span(line, 1, line, 8))
         message = "unresolved merge conflict: the file still contains conflict markers"
-        ways = _conflict_fixes(file, blob)
-        return Refusal(Code.FILE_CONFLICT, file, message, at, "the conflict starts here", answers=ways)
+        fixes = _conflict_fixes(file, blob)
+        return Refusal(Code.FILE_CONFLICT, file, message, at, "the conflict starts here", answers=fixes)
     return None
 
 

@@ -43,7 +43,7 @@ def headings(text: str, key: YamlNode | None, node: YamlNode) -> list[Heading]:
     above = -1 if key is None else column(text, key.start)
     found = [
         Heading(heading[2], len(heading[1]), line.end())
-        for line in _lines(text, 0 if key is None else key.end, node)
+        for line in _lines_through_node(text, 0 if key is None else key.end, node)
         if (heading := _HEADING.fullmatch(line[0]))
     ]
     if node.empty:
@@ -56,12 +56,12 @@ def headings(text: str, key: YamlNode | None, node: YamlNode) -> list[Heading]:
 def end_of(text: str, node: YamlNode, indent: int) -> int:
     """Return the end offset of the node's last line, including trailing headings at `indent` or deeper."""
     start = text.rfind("\n", 0, node.end) + 1
-    own, *after = _lines(text, start, node)
+    own, *after = _lines_through_node(text, start, node)
     found = ((_HEADING.fullmatch(each[0]), each.end()) for each in after)
     return max((end for each, end in found if each and len(each[1]) >= indent), default=own.end())
 
 
-def _lines(text: str, start: int, node: YamlNode) -> Iterator[re.Match[str]]:
+def _lines_through_node(text: str, start: int, node: YamlNode) -> Iterator[re.Match[str]]:
     """Yield the lines from `start` through `node` and its trailing comments."""
     for line in _LINE.finditer(text, start):
         if line.start() > node.end and line[0].strip()[:1] not in ("", "#"):

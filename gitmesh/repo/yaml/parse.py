@@ -95,7 +95,7 @@ def parse(text: str) -> Document:
     document = Document()
     readable = _blank_invisible(text, document)
     readable = _blank_directives(readable, document)
-    builder = _Builder(document, readable)
+    builder = _YamlTreeBuilder(document, readable)
     try:
         for count, event in enumerate(YAML(typ="safe", pure=True).parse(readable)):
             if count >= MAX_EVENTS:
@@ -109,7 +109,7 @@ def parse(text: str) -> Document:
             if not builder.take(event) or len(document.problems) >= MAX_PROBLEMS:
                 break
     except MarkedYAMLError as error:
-        document.problems.append(_syntax(error, readable))
+        document.problems.append(_syntax_problem(error, readable))
     # ruamel's scanner raises built-in exceptions for some malformed escapes and indicators.
     except (YAMLError, YAMLStreamError, ValueError, OverflowError, LookupError, TypeError, AttributeError):
         end = builder.position
@@ -147,7 +147,7 @@ def _blank_directives(text: str, document: Document) -> str:
     return text
 
 
-class _Builder:
+class _YamlTreeBuilder:
     """A builder of the first document's nodes from parser events."""
 
     def __init__(self, document: Document, text: str) -> None:
@@ -162,21 +162,21 @@ class _Builder:
         """Process one event, and return whether parsing should continue."""
         match event:
             case DocumentStartEvent():
-                return self._begin(event)
+                return self._start_document(event)
             case ScalarEvent():
-                self._scalar(event)
+                self._add_scalar(event)
             case AliasEvent():
                 self._refuse(event, "an alias (`*`) is not supported", "replace the alias with its value")
-                self._place(self._node("scalar", event))
+                self._attach_to_parent(self._new_node("scalar", event))
             case MappingStartEvent() | SequenceStartEvent():
-                return self._collection(event)
+                return self._open_collection(event)
             case MappingEndEvent() | SequenceEndEvent():
-                self._close(event)
+                self._close_collection(event)
             case DocumentEndEvent() if event.explicit:
                 self.position = event.end_mark.index
         return True
 
-    def _begin(self, event: Any) -> bool:
+    def _start_document(self, event: Any) -> bool:
         self.documents += 1
         if self.documents > 1:
             self._refuse(
@@ -184,33 +184,33 @@ class _Builder:
             )
         return self.documents == 1
 
-    def _node(self, kind: str, event: Any) -> YamlNode:
+    def _new_node(self, kind: str, event: Any) -> YamlNode:
         self.position = max(self.position, event.end_mark.index)
         return YamlNode(kind, event.start_mark.index, event.end_mark.index)
 
-    def _scalar(self, event: Any) -> None:
-        self._check_properties(event)
-        node = self._node("scalar", event)
+    def _add_scalar(self, event: Any) -> None:
+        self._refuse_anchor_or_tag(event)
+        node = self._new_node("scalar", event)
         node.value = event.value
         node.style = event.style or ""
         node.plain = not event.style and not event.tag
         if event.style in ("|", ">"):
-            node.end = self._trim(node.end)
-        self._place(node)
+            node.end = self._block_scalar_end(node.end)
+        self._attach_to_parent(node)
 
-    def _collection(self, event: Any) -> bool:
-        self._check_properties(event)
-        node = self._node("map" if isinstance(event, MappingStartEvent) else "list", event)
+    def _open_collection(self, event: Any) -> bool:
+        self._refuse_anchor_or_tag(event)
+        node = self._new_node("map" if isinstance(event, MappingStartEvent) else "list", event)
         node.flow = bool(event.flow_style)
         if len(self.open) == MAX_DEPTH:
             self._refuse(event, f"the value is nested deeper than {MAX_DEPTH} levels", "flatten it")
             return False
-        self._place(node)
+        self._attach_to_parent(node)
         self.open.append(node)
         self.keys.append(None)
         return True
 
-    def _close(self, event: Any) -> None:
+    def _close_collection(self, event: Any) -> None:
         node = self.open.pop()
         self.keys.pop()
         if node.flow:
@@ -219,7 +219,7 @@ class _Builder:
             node.end = max((child.end for child in node.children()), default=node.end)
         self.position = max(self.position, node.end)
 
-    def _place(self, node: YamlNode) -> None:
+    def _attach_to_parent(self, node: YamlNode) -> None:
         if not self.open:
             self.document.root = node
             return
@@ -235,11 +235,11 @@ class _Builder:
                 colon = self.text.find(":", key.end)
                 node.start = node.end = colon + 1 if 0 <= colon < node.start else key.end
 
-    def _trim(self, end: int) -> int:
+    def _block_scalar_end(self, end: int) -> int:
         """Return the end of a block scalar's text, given ruamel's `end` at the next token."""
         return len(self.text[:end].rstrip(" \t\r\n"))
 
-    def _check_properties(self, event: Any) -> None:
+    def _refuse_anchor_or_tag(self, event: Any) -> None:
         if event.anchor is not None:
             found = re.compile(rf"&{re.escape(event.anchor)} *").match(self.text, event.start_mark.index)
             answer = Fix("repeat the value wherever it is needed")
@@ -253,17 +253,17 @@ class _Builder:
                 event, "a tag (`!`) is not supported", "remove the tag; a value's syntax determines its type"
             )
 
-    def _refuse(self, event: Any, what: str, answer: str | Fix) -> None:
+    def _refuse(self, event: Any, message: str, answer: str | Fix) -> None:
         start = event.start_mark.index
         end = max(start, min(event.end_mark.index, self._line_end(start)))
-        self.document.problems.append(YamlProblem("feature", what, start, end, answer))
+        self.document.problems.append(YamlProblem("feature", message, start, end, answer))
 
     def _line_end(self, start: int) -> int:
         end = self.text.find("\n", start)
         return len(self.text) if end < 0 else end
 
 
-_SAYINGS = (
+_SYNTAX_MESSAGES = (
     (
         "mapping values are not allowed",
         "unexpected `: ` where a key is not allowed",
@@ -296,7 +296,7 @@ _SAYINGS = (
 )
 
 
-def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
+def _syntax_problem(error: MarkedYAMLError, text: str) -> YamlProblem:
     """Translate a ruamel error, whose own message could quote the file's content."""
     mark = error.problem_mark or error.context_mark
     where = min(mark.index, len(text)) if mark else 0
@@ -306,7 +306,7 @@ def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
             "syntax", message, where, where + 3, "remove the lines that begin with three backticks"
         )
     problem = str(error.problem or error.context or "")
-    for part, message, answer in _SAYINGS:
+    for part, message, answer in _SYNTAX_MESSAGES:
         if part in problem:
             return YamlProblem("syntax", message, where, where + 1, answer)
     return YamlProblem("syntax", "invalid YAML", where, where + 1, "check this line and the line above")
@@ -314,11 +314,11 @@ def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
 
 def span(text: str, start: int, end: int) -> Span:
     """Convert two text offsets to a span of lines and columns."""
-    line, column = place(text, start)
-    end_line, end_column = place(text, max(start, end))
+    line, column = line_and_column(text, start)
+    end_line, end_column = line_and_column(text, max(start, end))
     return Span(line, column, end_line, end_column)
 
 
-def place(text: str, index: int) -> tuple[int, int]:
+def line_and_column(text: str, index: int) -> tuple[int, int]:
     """Return the one-based (line, column) of a text offset."""
     return text.count("\n", 0, index) + 1, index - text.rfind("\n", 0, index)

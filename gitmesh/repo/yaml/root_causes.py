@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from gitmesh.core.model.mesh import Json
-from gitmesh.core.model.wording import nearest
+from gitmesh.core.model.wording import closest_match
 from gitmesh.repo.yaml.strict import value_at
 
 Violation = Any
@@ -25,18 +25,24 @@ SHIFTED = "no entry here has the expected structure; a line above may be missing
 def root_violations(errors: Iterable[Violation], value: Json) -> tuple[list[Violation], dict[Keys, str]]:
     """Return (independent violations, messages by key path for entirely invalid maps)."""
     errors = list(errors)
-    doubtful = _doubtful(errors)
-    errors = [each for each in errors if not _in_branch(each) or _keys(each) not in doubtful]
+    doubtful = _maps_with_uncertain_branch(errors)
+    errors = [each for each in errors if not _in_branch(each) or _key_path(each) not in doubtful]
     # A type error suppresses other errors for the same value.
-    typed = {_keys(each) for each in errors if each.validator == "type"}
-    errors = [each for each in errors if each.validator == "type" or _keys(each) not in typed]
-    wrong = {_keys(each): STRANGE for each in errors if _keys(each) and _all_strange(each)}
-    prefixes = {_keys(each)[:length] for each in errors for length in range(1, len(_keys(each)))}
-    wrong |= {keys: SHIFTED for keys in prefixes if _shifted(value_at(value, keys), keys, errors)}
-    outermost = {keys: message for keys, message in wrong.items() if not _below(keys[:-1], wrong)}
-    rest = [each for each in errors if not _below(_keys(each), outermost)]
-    lacking = {_keys(each) for each in rest if each.validator == "required"}
-    return [each for each in rest if not _moved(each, lacking)], outermost
+    typed = {_key_path(each) for each in errors if each.validator == "type"}
+    errors = [each for each in errors if each.validator == "type" or _key_path(each) not in typed]
+    invalid_maps = {
+        _key_path(each): STRANGE for each in errors if _key_path(each) and _has_only_unknown_keys(each)
+    }
+    prefixes = {_key_path(each)[:length] for each in errors for length in range(1, len(_key_path(each)))}
+    invalid_maps |= {
+        keys: SHIFTED for keys in prefixes if _looks_misindented(value_at(value, keys), keys, errors)
+    }
+    outermost = {
+        keys: message for keys, message in invalid_maps.items() if not _is_under_any(keys[:-1], invalid_maps)
+    }
+    rest = [each for each in errors if not _is_under_any(_key_path(each), outermost)]
+    lacking = {_key_path(each) for each in rest if each.validator == "required"}
+    return [each for each in rest if not _is_displaced_key(each, lacking)], outermost
 
 
 def unknown_keys(error: Violation) -> list[str]:
@@ -46,7 +52,7 @@ def unknown_keys(error: Violation) -> list[str]:
 
 def nearest_choice(word: str, choices: Iterable[str]) -> str | None:
     """Return the choice that `word` probably misspells, or None."""
-    return nearest(word[:80], choices, 0.65)
+    return closest_match(word[:80], choices, 0.65)
 
 
 def intended_key(key: str, error: Violation) -> str | None:
@@ -65,11 +71,11 @@ def intended_key(key: str, error: Violation) -> str | None:
     return str(missing[0]) if key[:1] == missing[0][:1] else None
 
 
-def _keys(error: Violation) -> Keys:
+def _key_path(error: Violation) -> Keys:
     return tuple(error.absolute_path)
 
 
-def _closed(error: Violation) -> bool:
+def _is_unknown_key_error(error: Violation) -> bool:
     return error.validator == "additionalProperties" and error.validator_value is False
 
 
@@ -78,46 +84,50 @@ def _in_branch(error: Violation) -> bool:
     return not {"then", "else"}.isdisjoint(error.absolute_schema_path)
 
 
-def _doubtful(errors: Iterable[Violation]) -> set[Keys]:
+def _maps_with_uncertain_branch(errors: Iterable[Violation]) -> set[Keys]:
     """Return the maps with unconditional errors, for which the wrong schema branch may have applied."""
     sure = [each for each in errors if not _in_branch(each)]
-    return {_keys(each) for each in sure} | {_keys(each)[:-1] for each in sure}
+    return {_key_path(each) for each in sure} | {_key_path(each)[:-1] for each in sure}
 
 
-def _all_strange(error: Violation) -> bool:
+def _has_only_unknown_keys(error: Violation) -> bool:
     """Return whether a map has several keys, all unknown and none a likely misspelling."""
-    strange = unknown_keys(error) if _closed(error) else []
+    unknown = unknown_keys(error) if _is_unknown_key_error(error) else []
     return (
-        len(strange) > 1
-        and len(strange) == len(error.instance)
-        and not any(intended_key(each, error) for each in strange)
+        len(unknown) > 1
+        and len(unknown) == len(error.instance)
+        and not any(intended_key(each, error) for each in unknown)
     )
 
 
-def _shifted(value: Json, keys: Keys, errors: Sequence[Violation]) -> bool:
+def _looks_misindented(value: Json, keys: Keys, errors: Sequence[Violation]) -> bool:
     """Return whether over two thirds of a map's entries, and at least two, have the wrong structure."""
-    below = [each for each in errors if _keys(each)[: len(keys)] == keys and len(_keys(each)) > len(keys)]
-    misshapen = {_keys(each)[len(keys)] for each in below if _misshapen(each)}
+    below = [
+        each for each in errors if _key_path(each)[: len(keys)] == keys and len(_key_path(each)) > len(keys)
+    ]
+    misshapen = {_key_path(each)[len(keys)] for each in below if _is_structure_error(each)}
     return isinstance(value, Mapping) and len(misshapen) > 1 and 3 * len(misshapen) > 2 * len(value)
 
 
-def _misshapen(error: Violation) -> bool:
-    if _closed(error):
-        strange = unknown_keys(error)
-        return 2 * len(strange) > len(error.instance) and not any(
-            intended_key(each, error) for each in strange
+def _is_structure_error(error: Violation) -> bool:
+    if _is_unknown_key_error(error):
+        unknown = unknown_keys(error)
+        return 2 * len(unknown) > len(error.instance) and not any(
+            intended_key(each, error) for each in unknown
         )
     return error.validator == "anyOf" or (error.validator == "type" and "object" in error.validator_value)
 
 
-def _moved(error: Violation, lacking: set[Keys]) -> bool:
+def _is_displaced_key(error: Violation, lacking: set[Keys]) -> bool:
     """Return whether an unknown key is not a typo and is nested in a map `lacking` a required key."""
     return (
-        _closed(error)
-        and any(len(keys) < len(_keys(error)) and _keys(error)[: len(keys)] == keys for keys in lacking)
+        _is_unknown_key_error(error)
+        and any(
+            len(keys) < len(_key_path(error)) and _key_path(error)[: len(keys)] == keys for keys in lacking
+        )
         and not any(intended_key(each, error) for each in unknown_keys(error))
     )
 
 
-def _below(keys: Keys, maps: Iterable[Keys]) -> bool:
+def _is_under_any(keys: Keys, maps: Iterable[Keys]) -> bool:
     return any(keys[: len(each)] == each for each in maps)

@@ -7,13 +7,13 @@ import json
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, refused, routed, staying
+from tests.composefile.drafts import draft_compose, refusals_for, routed_containers, settings_to_review
 
 URL, NAME = "${web:url}", "https://money.meier.net"
 
 
 def two(folder, app, other, name="importer", ports=("80:8080", "81:8080"), more=""):
-    return drafted(
+    return draft_compose(
         folder,
         f"""services:
   app: {{image: ex/app:1, ports: ['{ports[0]}'], environment: {{{app}}}}}
@@ -29,14 +29,14 @@ def env(done):
 
 
 def asked(done):
-    return "\n".join(f"{each.about}: {each.message}" for each in done.account.of(Disposition.ASKS))
+    return "\n".join(f"{each.about}: {each.message}" for each in done.ledger.with_outcome(Disposition.ASKS))
 
 
 @pytest.mark.parametrize("address", [NAME, "http://localhost", "http://nas.meier.net:80"])
 @pytest.mark.parametrize("variable", ["APP_URL", "GF_SERVER_ROOT_URL", "URL"])
 def test_the_service_whose_own_address_it_is_has_the_route(tmp_path, variable, address):
     done = two(tmp_path, f"{variable}: '{address}'", f"VANITY_URL: '{address}'")
-    assert routed(done) == {"app"}
+    assert routed_containers(done) == {"app"}
     assert env(done) == {variable: URL, "VANITY_URL": URL}
     assert "`importer` could be" in asked(done)
 
@@ -47,24 +47,26 @@ def test_an_address_at_another_port_stays_and_is_asked(tmp_path, host, other):
     other = other.format(host)
     done = two(tmp_path, f"APP_URL: 'http://{host}', IMPORT_URL: '{other}'", "")
     assert env(done) == {"APP_URL": URL, "IMPORT_URL": other}
-    assert staying(done) == "`IMPORT_URL`"
+    assert settings_to_review(done) == "`IMPORT_URL`"
 
 
 def test_the_port_tells_whose_address_it_is(tmp_path):
     done = two(tmp_path, "APP_URL: 'http://localhost:81'", "API_URL: 'http://localhost'")
-    assert routed(done) == {"importer"}
+    assert routed_containers(done) == {"importer"}
     assert env(done) == {"APP_URL": URL, "API_URL": "http://localhost"}
 
 
 def test_a_front_end_does_not_get_the_name_of_its_back_end(tmp_path):
     done = two(tmp_path, f"BASE_URL: '{NAME}'", f"API_URL: '{NAME}'", name="frontend")
-    assert routed(done) == {"frontend"} and "values" not in done.assignment
-    assert set(env(done).values()) == {NAME} and "BASE_URL" in staying(done)
+    assert routed_containers(done) == {"frontend"} and "values" not in done.assignment
+    assert set(env(done).values()) == {NAME} and "BASE_URL" in settings_to_review(done)
 
 
 def test_a_variable_that_names_a_service_has_that_ones_address(tmp_path):
     done = two(tmp_path, f"FRONTEND_URL: '{NAME}', BASE_URL: 'https://api.meier.net'", "", name="frontend")
-    assert routed(done) == {"frontend"} and done.assignment["values"] == {"web.name": "money.meier.net"}
+    assert routed_containers(done) == {"frontend"} and done.assignment["values"] == {
+        "web.name": "money.meier.net"
+    }
 
 
 def test_the_label_that_is_asked_for_moves_the_route(tmp_path):
@@ -72,7 +74,9 @@ def test_the_label_that_is_asked_for_moves_the_route(tmp_path):
     done = two(
         tmp_path, f"APP_URL: '{NAME}'", "URL: 'http://localhost:81'", more="labels: {caddy: i.meier.net}"
     )
-    assert routed(done) == {"importer"} and not refused(done) and "could be" not in asked(done)
+    assert (
+        routed_containers(done) == {"importer"} and not refusals_for(done) and "could be" not in asked(done)
+    )
     assert env(done) == {"APP_URL": NAME, "URL": URL}
 
 
@@ -92,13 +96,15 @@ def test_the_address_of_a_server_that_is_called_otherwise_stays(tmp_path, variab
     ("variable", "is_asked"), [("JITSI_DOMAIN", True), ("CDN_PUBLIC_URL", True), ("APP_BASE_URL", False)]
 )
 def test_a_name_that_may_be_another_servers_is_asked_about(tmp_path, variable, is_asked):
-    done = drafted(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{variable}: '{NAME}'}}}}}}")
+    done = draft_compose(
+        tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{variable}: '{NAME}'}}}}}}"
+    )
     assert ("may refer to another server" in asked(done)) == is_asked
 
 
 def test_a_port_that_nobody_publishes_counts_only_in_the_services_own_address(tmp_path):
     said = "APP_URL: 'http://a.meier.net:3000', OLLAMA_BASE_URL: 'http://a.meier.net:11434'"
-    done = drafted(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{said}}}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{said}}}}}}}")
     assert env(done) == {"APP_URL": URL, "OLLAMA_BASE_URL": "http://a.meier.net:11434"}
 
 
@@ -126,5 +132,5 @@ def test_an_own_address_in_a_mounted_file_or_a_command_is_asked_about(tmp_path, 
     command: {command}
     volumes: ['./a.conf:/etc/a.conf:ro']
 """
-    done = drafted(tmp_path, text, a__conf=f"port: 3000\n{line}\n{line}\n")
-    assert staying(done) == ("the command of `app`, /etc/a.conf:2,3" if is_asked else "")
+    done = draft_compose(tmp_path, text, a__conf=f"port: 3000\n{line}\n{line}\n")
+    assert settings_to_review(done) == ("the command of `app`, /etc/a.conf:2,3" if is_asked else "")

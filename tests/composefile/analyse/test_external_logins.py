@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import Everything, drafted, project, template
+from tests.composefile.drafts import AnyImageRegistry, compose_text, draft_compose, template_mesh
 
-MOUNTED = project("volumes: ['./c:/c:ro']")
+MOUNTED = compose_text("volumes: ['./c:/c:ro']")
 
 
 def made(of) -> list[str]:
@@ -26,12 +26,12 @@ def made(of) -> list[str]:
     ],
 )
 def test_what_only_a_mounted_file_has_is_handed_over(folder, text):
-    assert not made(drafted(folder, MOUNTED, c=text))
+    assert not made(draft_compose(folder, MOUNTED, c=text))
 
 
 def test_a_file_does_not_change_who_makes_the_secret_of_a_variable(folder):
-    text = project("volumes: ['./c:/c:ro'], environment: {S3_SECRET: rose, JWT_SECRET: GMCANARY2}")
-    assert made(drafted(folder, text, c="secret: rose\ntoken: GMCANARY2\n")) == ["jwt-secret"]
+    text = compose_text("volumes: ['./c:/c:ro'], environment: {S3_SECRET: rose, JWT_SECRET: GMCANARY2}")
+    assert made(draft_compose(folder, text, c="secret: rose\ntoken: GMCANARY2\n")) == ["jwt-secret"]
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_a_file_does_not_change_who_makes_the_secret_of_a_variable(folder):
     ],
 )
 def test_a_password_for_a_host_outside_or_a_possible_setting_is_handed_over(folder, variables):
-    assert not made(drafted(folder, project(f"environment: {{{variables}}}")))
+    assert not made(draft_compose(folder, compose_text(f"environment: {{{variables}}}")))
 
 
 def test_a_first_user_and_a_server_of_the_project_get_theirs_from_the_vault(folder):
@@ -64,7 +64,7 @@ def test_a_first_user_and_a_server_of_the_project_get_theirs_from_the_vault(fold
        REDIS_HOST: redis, REDIS_PASSWORD: GMCANARY3}
   redis: {image: redis, command: redis-server --requirepass GMCANARY3}
 """
-    assert made(drafted(folder, text)) == ["web-admin-password", "secret-key-base", "redis-password"]
+    assert made(draft_compose(folder, text)) == ["web-admin-password", "secret-key-base", "redis-password"]
 
 
 @pytest.mark.parametrize(
@@ -77,27 +77,33 @@ def test_a_first_user_and_a_server_of_the_project_get_theirs_from_the_vault(fold
 )
 def test_what_a_worker_alone_has_is_for_a_server_elsewhere(folder, image, variables):
     worker = f"services:\n  ci: {{image: {image}, environment: {{{variables}}}}}\n"
-    assert not made(drafted(folder, worker))
-    assert made(drafted(folder, f"{worker}  web: {{image: x/web, command: serve --secret GMCANARY1}}\n"))
+    assert not made(draft_compose(folder, worker))
+    assert made(
+        draft_compose(folder, f"{worker}  web: {{image: x/web, command: serve --secret GMCANARY1}}\n")
+    )
 
 
 @pytest.mark.parametrize("start", ["WEB", "NEXTAUTH", "APP", "BETTER_AUTH"])
 def test_the_address_of_the_application_itself_is_no_host_outside(folder, start):
     variables = f"{start}_URL: 'https://a.example.org', {start}_SECRET: GMCANARY1, {start}_TOKEN: GMCANARY2"
-    assert len(made(drafted(folder, project(f"environment: {{{variables}}}")))) == 2
+    assert len(made(draft_compose(folder, compose_text(f"environment: {{{variables}}}")))) == 2
 
 
 def test_the_sender_of_mail_about_passwords_stays(folder):
-    text = project("volumes: ['./c:/c:ro'], environment: {PASSWORD_RESET_FROM: no@example.org}")
-    done = drafted(folder, text, c='<?php\n$wgPasswordSender = "wiki@example.org";\n')
+    text = compose_text("volumes: ['./c:/c:ro'], environment: {PASSWORD_RESET_FROM: no@example.org}")
+    done = draft_compose(folder, text, c='<?php\n$wgPasswordSender = "wiki@example.org";\n')
     assert done.module["containers"]["web"]["env"] == {"PASSWORD_RESET_FROM": "no@example.org"}
     assert b"wiki@example.org" in b"".join(done.files.values())
 
 
 def test_what_the_vault_has_made_since_the_last_import_stays_its_own(folder):
-    text = project("volumes: ['./c:/c:ro'], environment: {DB_HOST: a.example.net, DB_PASSWORD: GMCANARY1}")
-    before = drafted(folder, text, c="secret_key: GMCANARY2\n").remembered
+    text = compose_text(
+        "volumes: ['./c:/c:ro'], environment: {DB_HOST: a.example.net, DB_PASSWORD: GMCANARY1}"
+    )
+    before = draft_compose(folder, text, c="secret_key: GMCANARY2\n").as_previous
     for each in before["requires"].values():
         each.pop("source", None)
-    again = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    again = draft_module(
+        load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=AnyImageRegistry(), before=before
+    )
     assert made(again) == ["db-password", "secret-key"]

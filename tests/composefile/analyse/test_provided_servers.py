@@ -3,7 +3,7 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, said
+from tests.composefile.drafts import draft_compose, ledger_messages
 
 PROJECT = """\
 services:
@@ -53,10 +53,10 @@ def test_a_server_stays_where_something_would_miss_it(folder, text):
     (folder / "config").mkdir()
     (folder / "config/app.ini").write_text("pw = GMCANARY1\n")
     (folder / "wait.sh").write_text("#!/bin/sh\nnc -z $DB_HOST 5432\n")
-    done = drafted(folder, text, dump__sh="#!/bin/sh\npg_dump --host=db\n")
+    done = draft_compose(folder, text, dump__sh="#!/bin/sh\npg_dump --host=db\n")
     assert "db" in done.module["containers"]
-    assert "would not reach the mesh's" in said(done, Disposition.TAKEN)["db"]
-    assert not done.tells_secret
+    assert "would not reach the mesh's" in ledger_messages(done, Disposition.TAKEN)["db"]
+    assert not done.leaked_secret_at
 
 
 @pytest.mark.parametrize(
@@ -70,41 +70,44 @@ def test_a_server_stays_where_something_would_miss_it(folder, text):
     ],
 )
 def test_a_word_that_is_no_host_keeps_no_server(folder, text):
-    assert "database" in drafted(folder, text).module["requires"]
+    assert "database" in draft_compose(folder, text).module["requires"]
 
 
 def test_a_shell_reaches_a_container_by_its_new_name(folder):
     text = project("command: bash -c '</dev/tcp/shop_pg/5432'")
-    assert drafted(folder, text).module["containers"]["other"]["command"][-1] == "</dev/tcp/db/5432"
+    assert draft_compose(folder, text).module["containers"]["other"]["command"][-1] == "</dev/tcp/db/5432"
 
 
 def test_who_came_by_its_published_port_is_asked_for(folder):
-    done = drafted(folder, project().replace("container_name: shop_pg", "ports: ['5432:5432']"))
-    assert "external clients" in said(done, Disposition.ASKS)["db.ports"]
+    done = draft_compose(folder, project().replace("container_name: shop_pg", "ports: ['5432:5432']"))
+    assert "external clients" in ledger_messages(done, Disposition.ASKS)["db.ports"]
 
 
 def test_a_server_under_another_name_says_why_it_stays(folder):
-    done = drafted(folder, project().replace("postgres:17", "mirror.lan:5000/library/postgres:17"))
-    assert "docker.io/library/postgres" in said(done, Disposition.TAKEN)["db"]
+    done = draft_compose(folder, project().replace("postgres:17", "mirror.lan:5000/library/postgres:17"))
+    assert "docker.io/library/postgres" in ledger_messages(done, Disposition.TAKEN)["db"]
 
 
 def test_waiting_for_a_service_that_is_not_there_is_left_out(folder):
     assert (
-        "`dbb`" in said(drafted(folder, project("depends_on: [dbb]")), Disposition.LEFT)["other.depends_on"]
+        "`dbb`"
+        in ledger_messages(draft_compose(folder, project("depends_on: [dbb]")), Disposition.LEFT)[
+            "other.depends_on"
+        ]
     )
 
 
 def test_the_list_says_why_a_redis_stays(tmp_path):
     web = "web: {image: 'a/b:1', environment: {CACHE: 'redis://cache'}}"
-    done = drafted(tmp_path, f"services: {{{web}, cache: {{image: 'redis:7'}}}}")
-    assert "key prefix" in said(done, Disposition.TAKEN)["cache"]
+    done = draft_compose(tmp_path, f"services: {{{web}, cache: {{image: 'redis:7'}}}}")
+    assert "key prefix" in ledger_messages(done, Disposition.TAKEN)["cache"]
 
 
 @pytest.mark.parametrize("image", ["pgvector/pgvector", "postgis/postgis", "ghcr.io/immich-app/postgres"])
 def test_a_server_with_other_extensions_says_that_it_stays(folder, image):
-    done = drafted(folder, project().replace("postgres:17", f"{image}:17"))
+    done = draft_compose(folder, project().replace("postgres:17", f"{image}:17"))
     assert "db" in done.module["containers"]
-    assert "extension" in said(done, Disposition.TAKEN)["db"]
+    assert "extension" in ledger_messages(done, Disposition.TAKEN)["db"]
 
 
 @pytest.mark.parametrize(
@@ -119,10 +122,10 @@ def test_a_server_with_other_extensions_says_that_it_stays(folder, image):
     ],
 )
 def test_a_server_stays_where_one_login_and_database_are_not_enough(folder, variables, why):
-    done = drafted(folder, project(variables=variables))
+    done = draft_compose(folder, project(variables=variables))
     assert "db" in done.module["containers"]
-    assert why in said(done, Disposition.TAKEN)["db"]
-    assert not done.tells_secret
+    assert why in ledger_messages(done, Disposition.TAKEN)["db"]
+    assert not done.leaked_secret_at
 
 
 @pytest.mark.parametrize(
@@ -133,15 +136,15 @@ def test_a_server_stays_where_one_login_and_database_are_not_enough(folder, vari
     ],
 )
 def test_a_login_elsewhere_keeps_no_server(folder, variables):
-    assert "database" in drafted(folder, project(variables=variables)).module["requires"]
+    assert "database" in draft_compose(folder, project(variables=variables)).module["requires"]
 
 
 def test_one_question_names_what_the_server_was_told_and_what_its_users_still_say(folder):
     text = project(variables="PGSSLMODE: disable, DB_TYPE: postgres, OWNER: ann")
-    done = drafted(folder, text.replace("{POSTGRES_USER", "{LC_COLLATE: C, POSTGRES_USER"))
-    question = said(done, Disposition.ASKS)["db"]
+    done = draft_compose(folder, text.replace("{POSTGRES_USER", "{LC_COLLATE: C, POSTGRES_USER"))
+    question = ledger_messages(done, Disposition.ASKS)["db"]
     assert "without `LC_COLLATE`; review these unchanged settings: `PGSSLMODE`, `OWNER`." in question
-    assert "its own version" not in said(drafted(folder, project()), Disposition.ASKS)["db"]
+    assert "its own version" not in ledger_messages(draft_compose(folder, project()), Disposition.ASKS)["db"]
 
 
 @pytest.mark.parametrize(
@@ -163,7 +166,9 @@ def test_one_question_names_what_the_server_was_told_and_what_its_users_still_sa
     ],
 )
 def test_a_login_in_a_command_becomes_the_meshs_whole(folder, command, becomes):
-    done = drafted(folder, project(keys=f"""command: [sh, -c, 'serve "{command}" --token GMCANARY2']"""))
+    done = draft_compose(
+        folder, project(keys=f"""command: [sh, -c, 'serve "{command}" --token GMCANARY2']""")
+    )
     web = done.module["containers"]["web"]
     assert web["command"][-1] == f'serve "{becomes}" --token $${{TOKEN}}'
     assert web["env-file"]["env"]["DATABASE_PASSWORD"] == "${database:password}"
@@ -179,7 +184,7 @@ def test_a_login_in_a_command_becomes_the_meshs_whole(folder, command, becomes):
     ],
 )
 def test_a_server_stays_where_a_command_has_another_login_or_database(folder, command):
-    assert "db" in drafted(folder, project(keys=f"command: [sh, -c, '{command}']")).module["containers"]
+    assert "db" in draft_compose(folder, project(keys=f"command: [sh, -c, '{command}']")).module["containers"]
 
 
 @pytest.mark.parametrize(("head", "is_required"), [("POSTGRES", True), ("APP_DB", False)])
@@ -187,4 +192,4 @@ def test_a_servers_variable_in_a_shared_file_need_not_be_read(tmp_path, head, is
     login = "{0}_USER=tube\n{0}_PASSWORD=tulip4242\n"
     env = f"{login.format('POSTGRES')}{login.format(head)}{head}_HOST=db\n{head}_PORT=5432\nPOSTGRES_DB=films"
     text = "services: {app: {image: a/b:1, env_file: .env}, db: {image: 'postgres:17', env_file: .env}}"
-    assert ("database" in drafted(tmp_path, text, __env=env).module["requires"]) == is_required
+    assert ("database" in draft_compose(tmp_path, text, __env=env).module["requires"]) == is_required

@@ -3,7 +3,7 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, said
+from tests.composefile.drafts import draft_compose, ledger_messages
 
 ROUTER = "traefik.http.routers.a"
 RULE = f"{ROUTER}.rule=Host(`a.meier.net`)"
@@ -14,7 +14,7 @@ def web(folder, *told):
     labels = [each for each in told if not each[0].isupper()]
     variables = [each for each in told if each[0].isupper()]
     keys = f"image: a/b:1, labels: {labels}, environment: {variables}"
-    return drafted(folder, f"services: {{web: {{{keys}}}}}")
+    return draft_compose(folder, f"services: {{web: {{{keys}}}}}")
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def web(folder, *told):
 def test_what_may_keep_people_out_turns_the_route_off(folder, told):
     done = web(folder, *told)
     assert done.module["requires"]["web"].get("optional")
-    assert done.account.of(Disposition.LEFT)
+    assert done.ledger.with_outcome(Disposition.LEFT)
 
 
 @pytest.mark.parametrize(
@@ -56,9 +56,11 @@ def test_what_may_keep_people_out_turns_the_route_off(folder, told):
 )
 def test_what_the_route_lacks_is_left_out(folder, told, lost):
     done = web(folder, *told)
-    assert any(lost in each.message for each in done.account.of(Disposition.LEFT))
+    assert any(lost in each.message for each in done.ledger.with_outcome(Disposition.LEFT))
     assert "optional" not in done.module["requires"]["web"]
-    assert "web.labels" not in said(done, Disposition.TAKEN).keys() & said(done, Disposition.LEFT)
+    assert "web.labels" not in ledger_messages(done, Disposition.TAKEN).keys() & ledger_messages(
+        done, Disposition.LEFT
+    )
 
 
 @pytest.mark.parametrize(
@@ -71,7 +73,7 @@ def test_what_the_route_lacks_is_left_out(folder, told, lost):
 )
 def test_what_a_route_does_is_taken(folder, told):
     done = web(folder, *told)
-    assert not done.account.of(Disposition.LEFT)
+    assert not done.ledger.with_outcome(Disposition.LEFT)
     assert done.module["requires"]["web"]["scheme"] == "https"
     assert done.module["requires"]["http"]["listens"] in (81, 8443)
     assert done.assignment["values"] == {"web.name": "a.meier.net"}
@@ -80,7 +82,10 @@ def test_what_a_route_does_is_taken(folder, told):
 def test_a_service_that_gets_no_route_says_so(folder):
     parts = f"web: {{image: a/b:1, labels: ['{RULE}']}}"
     parts += ", api: {image: a/c:1, labels: ['traefik.http.routers.b.rule=PathPrefix(`/api`)']}"
-    assert "no route" in said(drafted(folder, f"services: {{{parts}}}"), Disposition.LEFT)["api.labels"]
+    assert (
+        "no route"
+        in ledger_messages(draft_compose(folder, f"services: {{{parts}}}"), Disposition.LEFT)["api.labels"]
+    )
 
 
 def test_the_port_of_a_tcp_router_is_not_the_routes(folder):

@@ -3,7 +3,7 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, refused, said
+from tests.composefile.drafts import draft_compose, ledger_messages, refusals_for
 
 URL = "REDIS_URL: 'redis://:GMCANARY1@redis:6379/2'"
 PREFIXED = f"{URL}, REDIS_KEY_PREFIX: shop"
@@ -28,18 +28,18 @@ def variables(done):
 
 
 def test_an_address_and_a_prefix_are_enough(folder):
-    done = drafted(folder, project(f"{PREFIXED}, CACHE_DRIVER: redis"))
+    done = draft_compose(folder, project(f"{PREFIXED}, CACHE_DRIVER: redis"))
     assert list(done.module["containers"]) == ["web"]
     assert done.module["requires"]["redis"] == {"module": "redis"}
     expected = {"REDIS_URL": WHOLE, "REDIS_KEY_PREFIX": "${redis:prefix}shop", "CACHE_DRIVER": "redis"}
     assert variables(done) == expected
-    assert "starts empty" in said(done, Disposition.ASKS)["redis"]
-    assert not done.tells_secret and not refused(done, values={"web.name": "a.example.net"})
+    assert "starts empty" in ledger_messages(done, Disposition.ASKS)["redis"]
+    assert not done.leaked_secret_at and not refusals_for(done, values={"web.name": "a.example.net"})
 
 
 @pytest.mark.parametrize("stem", ["REDIS", "KV"])
 def test_each_field_may_have_its_own_variable(folder, stem):
-    done = drafted(folder, project(f"{APART}, REDIS_PREFIX: '', SMTP_PORT: 25".replace("REDIS", stem)))
+    done = draft_compose(folder, project(f"{APART}, REDIS_PREFIX: '', SMTP_PORT: 25".replace("REDIS", stem)))
     fields = ("host", "port", "user", "password", "db", "prefix")
     assert variables(done) == {"SMTP_PORT": "25"} | {
         f"{stem}_{each.upper()}": f"${{redis:{each}}}" for each in fields
@@ -55,27 +55,29 @@ def test_each_field_may_have_its_own_variable(folder, stem):
     ],
 )
 def test_what_is_known_of_an_image_gives_the_variables(folder, image, given, prefixes):
-    done = drafted(folder, project(given, image))
+    done = draft_compose(folder, project(given, image))
     assert all(variables(done)[each].startswith("${redis:prefix}") for each in prefixes)
-    assert not done.tells_secret and not refused(done, values={"web.name": "a.example.net"})
+    assert not done.leaked_secret_at and not refusals_for(done, values={"web.name": "a.example.net"})
 
 
 def test_a_variable_that_is_only_called_after_redis_keeps_its_value(folder):
     others = "REDIS_UI_PORT: 8081, REDIS_UI_USER: ann, REDIS_UI_PASSWORD: GMCANARY2"
-    told = variables(drafted(folder, project(f"{PREFIXED}, {others}")))
+    told = variables(draft_compose(folder, project(f"{PREFIXED}, {others}")))
     assert told["REDIS_URL"] == WHOLE
     assert not [each for name, each in told.items() if "_UI_" in name and "${redis:" in each]
 
 
 def test_a_database_and_a_redis_both_become_requirements(folder):
     db = "db: {image: 'postgres:17', environment: {POSTGRES_PASSWORD: GMCANARY2}}"
-    done = drafted(folder, project(f"{PREFIXED}, DB: 'postgres://postgres:GMCANARY2@db/postgres'", other=db))
+    done = draft_compose(
+        folder, project(f"{PREFIXED}, DB: 'postgres://postgres:GMCANARY2@db/postgres'", other=db)
+    )
     assert list(done.module["containers"]) == ["web"]
     assert {"redis", "database"} <= done.module["requires"].keys()
 
 
 def test_it_takes_no_name_that_a_secret_has(folder):
-    done = drafted(folder, project(f"{PREFIXED}, REDIS: 'x://a:GMCANARY2@b.net'"))
+    done = draft_compose(folder, project(f"{PREFIXED}, REDIS: 'x://a:GMCANARY2@b.net'"))
     assert [done.module["requires"][each]["module"] for each in ("redis", "redis-2")] == ["secret", "redis"]
     assert variables(done)["REDIS_KEY_PREFIX"] == "${redis-2:prefix}shop"
 
@@ -101,7 +103,7 @@ def test_it_takes_no_name_that_a_secret_has(folder):
     ],
 )
 def test_one_that_the_mesh_can_not_stand_in_for_stays(folder, text, why):
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     assert "redis" in done.module["containers"]
-    assert why in said(done, Disposition.TAKEN)["redis"]
-    assert not done.tells_secret
+    assert why in ledger_messages(done, Disposition.TAKEN)["redis"]
+    assert not done.leaked_secret_at

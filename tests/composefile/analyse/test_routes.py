@@ -5,10 +5,10 @@ import shlex
 
 import pytest
 
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
 from tests.cli.begun import gitmesh
-from tests.composefile.drafts import Everything, drafted, run_import, template
+from tests.composefile.drafts import AnyImageRegistry, draft_compose, run_import, template_mesh
 
 
 @pytest.mark.parametrize("rule", ["Host(`shop.net`) && PathPrefix(`/api`)", "Host(`shop.net`)"])
@@ -40,12 +40,18 @@ def test_a_shared_host_name_is_left_out_and_the_suggested_commands_work(tmp_path
     ],
 )
 def test_an_open_setup_page_is_not_published(tmp_path, image, variables, is_disabled):
-    done = drafted(tmp_path, f"services: {{app: {{image: '{image}', environment: {{{variables}}}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: '{image}', environment: {{{variables}}}}}}}")
     assert done.module["requires"]["web"].get("optional", False) is is_disabled
 
 
 def test_a_route_that_an_earlier_release_enabled_stays_enabled(tmp_path):
-    before = drafted(tmp_path, "services: {My_App: {image: 'n8nio/n8n:2'}}").remembered
+    before = draft_compose(tmp_path, "services: {My_App: {image: 'n8nio/n8n:2'}}").as_previous
     del before["requires"]["web"]["optional"]
-    again = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
-    assert again.remembered == before
+    again = draft_module(
+        load([tmp_path / "compose.yaml"]),
+        "app",
+        template_mesh().mesh,
+        images=AnyImageRegistry(),
+        before=before,
+    )
+    assert again.as_previous == before

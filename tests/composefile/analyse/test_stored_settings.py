@@ -7,9 +7,15 @@ import subprocess
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import Everything, drafted, refused, said, template
+from tests.composefile.drafts import (
+    AnyImageRegistry,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    template_mesh,
+)
 
 SHOP = """
 services:
@@ -43,7 +49,7 @@ def shop(image="a/shop:1", target="/var/www/html"):
     ],
 )
 def test_an_installation_in_a_volume_keeps_its_database(tmp_path, image, target, stays):
-    done = drafted(tmp_path, shop(image, target))
+    done = draft_compose(tmp_path, shop(image, target))
     assert ("db" in done.module["containers"], "database" in done.module["requires"]) == (stays, not stays)
 
 
@@ -57,18 +63,24 @@ def test_an_installation_in_a_volume_keeps_its_database(tmp_path, image, target,
     ids=["named", "only stored", "alias"],
 )
 def test_a_container_still_answers_to_the_name_that_others_knew(tmp_path, text):
-    done = drafted(tmp_path, text)
+    done = draft_compose(tmp_path, text)
     assert done.module["containers"]["db"]["hostname"] == "shop-sql"
-    assert not refused(done, values={"web.name": "a.example.org"})
-    assert "shop-sql" not in said(done, Disposition.ASKS).get("db", "").partition("still use")[2]
+    assert not refusals_for(done, values={"web.name": "a.example.org"})
+    assert "shop-sql" not in ledger_messages(done, Disposition.ASKS).get("db", "").partition("still use")[2]
 
 
 def test_a_later_import_gives_no_new_host_name_since_data_may_lie_under_the_old(tmp_path):
-    before = drafted(tmp_path, shop()).module
+    before = draft_compose(tmp_path, shop()).module
     del before["containers"]["db"]["hostname"]
-    done = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    done = draft_module(
+        load([tmp_path / "compose.yaml"]),
+        "app",
+        template_mesh().mesh,
+        images=AnyImageRegistry(),
+        before=before,
+    )
     assert "hostname" not in done.module["containers"]["db"]
-    assert "`shop-sql`" in said(done, Disposition.ASKS)["db"]
+    assert "`shop-sql`" in ledger_messages(done, Disposition.ASKS)["db"]
 
 
 @pytest.mark.parametrize(
@@ -81,20 +93,26 @@ def test_a_later_import_gives_no_new_host_name_since_data_may_lie_under_the_old(
     ids=["another", "none", "given to another service"],
 )
 def test_a_later_import_keeps_the_host_name_whatever_the_container_is_called(tmp_path, now, hostname):
-    before = drafted(tmp_path, shop()).module
+    before = draft_compose(tmp_path, shop()).module
     (tmp_path / "compose.yaml").write_text(now)
-    done = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    done = draft_module(
+        load([tmp_path / "compose.yaml"]),
+        "app",
+        template_mesh().mesh,
+        images=AnyImageRegistry(),
+        before=before,
+    )
     assert done.module["containers"]["db"].get("hostname") == hostname
 
 
 def test_a_name_with_an_underscore_is_kept(tmp_path):
-    done = drafted(tmp_path, shop().replace("shop-sql", "shop_sql"))
+    done = draft_compose(tmp_path, shop().replace("shop-sql", "shop_sql"))
     assert done.module["containers"]["db"]["hostname"] == "shop_sql"
 
 
 def test_a_name_that_is_lost_is_asked_about_with_the_one_to_store(tmp_path):
-    done = drafted(tmp_path, shop().replace("shop-sql", "ShopSql"))
-    assert "`ShopSql`; change such references to `db`" in said(done, Disposition.ASKS)["db"]
+    done = draft_compose(tmp_path, shop().replace("shop-sql", "ShopSql"))
+    assert "`ShopSql`; change such references to `db`" in ledger_messages(done, Disposition.ASKS)["db"]
 
 
 @pytest.mark.parametrize("authority", [False, True])
@@ -104,5 +122,10 @@ def test_the_copy_of_a_certificate_is_asked_about_since_nothing_renews_it(tmp_pa
     usage = f"basicConstraints=CA:{str(authority).upper()}"
     subprocess.run([*make.split(), usage, "-config", "/dev/null"], cwd=tmp_path, check=True)
     sections = "secrets: {a: {file: a.pem}}\nconfigs: {a: {file: a.pem}}"
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, restart: always, {mount}}}}}\n{sections}")
-    assert any("never renewed" in each.message for each in done.account.of(Disposition.ASKS)) != authority
+    done = draft_compose(
+        tmp_path, f"services: {{app: {{image: a/b:1, restart: always, {mount}}}}}\n{sections}"
+    )
+    assert (
+        any("never renewed" in each.message for each in done.ledger.with_outcome(Disposition.ASKS))
+        != authority
+    )

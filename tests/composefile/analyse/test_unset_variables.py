@@ -4,9 +4,15 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.common.value import UNSET
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import Everything, drafted, refused, said, template
+from tests.composefile.drafts import (
+    AnyImageRegistry,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    template_mesh,
+)
 
 NAME = {"web.name": "a.example.org"}
 
@@ -15,10 +21,10 @@ APP = "services: {app: {image: 'a/b:1', %s}}\n"
 
 @pytest.mark.parametrize("variable", ["[ENCRYPTION_KEY]", "{ENCRYPTION_KEY: '${ENCRYPTION_KEY}'}"])
 def test_a_secret_without_a_value_is_optional(folder, variable):
-    done = drafted(folder, APP % f"environment: {variable}")
+    done = draft_compose(folder, APP % f"environment: {variable}")
     assert done.module["requires"]["encryption-key"]["optional"]
     assert "env-file" not in done.module["containers"]["app"]
-    assert refused(done, values=NAME) == refused(done, values=NAME, uses=["encryption-key"]) == []
+    assert refusals_for(done, values=NAME) == refusals_for(done, values=NAME, uses=["encryption-key"]) == []
 
 
 @pytest.mark.parametrize(
@@ -30,10 +36,10 @@ def test_a_secret_without_a_value_is_optional(folder, variable):
     ],
 )
 def test_one_that_can_not_stay_away_is_drawn_and_said_to_be_new(folder, more):
-    done = drafted(folder, APP % more)
+    done = draft_compose(folder, APP % more)
     assert "optional" not in done.module["requires"]["encryption-key"]
-    assert any("secret has no value" in each for each in said(done, Disposition.ASKS).values())
-    assert refused(done, values=NAME) == []
+    assert any("secret has no value" in each for each in ledger_messages(done, Disposition.ASKS).values())
+    assert refusals_for(done, values=NAME) == []
 
 
 @pytest.mark.parametrize(
@@ -41,30 +47,32 @@ def test_one_that_can_not_stay_away_is_drawn_and_said_to_be_new(folder, more):
 )
 @pytest.mark.parametrize("form", ["[%s]", "{%s: '${GIVEN}'}", "{X: '${%s}'}"])
 def test_an_address_without_a_value_is_handed_over(folder, name, form):
-    done = drafted(folder, APP % f"environment: {form % name}")
+    done = draft_compose(folder, APP % f"environment: {form % name}")
     assert [each for name, each in done.module["requires"].items() if name not in ("http", "web")] == [
         {"module": "secret", "source": "operator", "optional": True}
     ]
-    assert refused(done, values=NAME) == []
+    assert refusals_for(done, values=NAME) == []
 
 
 def test_the_address_that_people_come_by_is_no_secret(folder):
-    done = drafted(folder, APP % "environment: [BASE_URL]")
+    done = draft_compose(folder, APP % "environment: [BASE_URL]")
     assert all(each.get("module") != "secret" for each in done.module["requires"].values())
 
 
 def test_a_secret_that_was_in_use_stays_when_its_value_leaves_the_files(folder):
-    before = drafted(folder, APP % "environment: {ENCRYPTION_KEY: GMCANARY1}").module
+    before = draft_compose(folder, APP % "environment: {ENCRYPTION_KEY: GMCANARY1}").module
     (folder / "compose.yaml").write_text(APP % "environment: [ENCRYPTION_KEY]")
-    done = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    done = draft_module(
+        load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=AnyImageRegistry(), before=before
+    )
     assert done.module == before
 
 
 @pytest.mark.parametrize("name", ["SMTP_PASSWORD", "DATABASE_URL"])
 def test_one_that_compose_insists_on_is_required_though_it_is_handed_over(folder, name):
-    done = drafted(folder, APP % f"environment: ['{name}=${{GIVEN:?}}']")
+    done = draft_compose(folder, APP % f"environment: ['{name}=${{GIVEN:?}}']")
     assert done.module["requires"]["given"] == {"module": "secret", "source": "operator"}
-    assert any("secret has no value" in each for each in said(done, Disposition.ASKS).values())
+    assert any("secret has no value" in each for each in ledger_messages(done, Disposition.ASKS).values())
 
 
 @pytest.mark.parametrize(
@@ -78,23 +86,27 @@ def test_one_that_compose_insists_on_is_required_though_it_is_handed_over(folder
     ],
 )
 def test_a_placeholder_does_not_join_the_secrets_of_two_issuers(folder, one, other, count):
-    done = drafted(folder, APP % f"environment: ['{one}', '{other}']")
+    done = draft_compose(folder, APP % f"environment: ['{one}', '{other}']")
     assert sum(each.get("source") == "operator" for each in done.module["requires"].values()) == count
 
 
 def test_a_user_that_only_the_shell_knew_is_not_asked_for(folder):
-    done = drafted(folder, APP % "environment: {PUID: '${ME}', PGID: '${US}'}, volumes: [./data:/data]")
+    done = draft_compose(folder, APP % "environment: {PUID: '${ME}', PGID: '${US}'}, volumes: [./data:/data]")
     assert done.module["containers"]["app"]["env"] == {"PUID": "1000", "PGID": "1000"}
     assert done.module["requires"]["data"]["owner"] == "1000:1000"
-    assert refused(done, values=NAME) == []
+    assert refusals_for(done, values=NAME) == []
     before = {**done.module, "requires": {"me": {"operator": {"type": "string"}}}}
-    again = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    again = draft_module(
+        load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=AnyImageRegistry(), before=before
+    )
     assert again.module["containers"]["app"]["env"] == {"PUID": "${me:value}", "PGID": "1000"}
 
 
 def test_a_password_for_mail_is_not_said_to_be_a_stores(folder):
     more = "environment: {SMTP_PASSWORD: GMCANARY1, REDIS_URL: 'redis://cache'}}, cache: {image: 'redis:7'"
-    assert "cache" not in said(drafted(folder, APP % more), Disposition.ASKS)["SMTP_PASSWORD"]
+    assert (
+        "cache" not in ledger_messages(draft_compose(folder, APP % more), Disposition.ASKS)["SMTP_PASSWORD"]
+    )
 
 
 @pytest.mark.parametrize(
@@ -108,9 +120,9 @@ def test_a_password_for_mail_is_not_said_to_be_a_stores(folder):
 )
 @pytest.mark.parametrize("password", ["$unflower24", "Tulip7$Unflower24!"])
 def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line, password):
-    done = drafted(folder, (APP % keys).replace("%s", password), __env=env.replace("%s", password))
+    done = draft_compose(folder, (APP % keys).replace("%s", password), __env=env.replace("%s", password))
     assert "nflower" not in repr(done)
-    (left,) = done.account.of(Disposition.LEFT)
+    (left,) = done.ledger.with_outcome(Disposition.LEFT)
     assert str(left.at).endswith(line) and "for a literal dollar sign" in left.message
     # As in Compose, the text around the variable is the password.
     required = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
@@ -119,9 +131,9 @@ def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line,
 
 @pytest.mark.parametrize("value", ["$DOOR", "$the_door", "${door}"])
 def test_a_variable_in_a_password_is_one_still(folder, value):
-    done = drafted(folder, APP % f"environment: {{SMTP_PASSWORD: '{value}'}}")
-    assert not done.account.of(Disposition.LEFT)
-    assert "secret has no value" in said(done, Disposition.ASKS)["SMTP_PASSWORD"]
+    done = draft_compose(folder, APP % f"environment: {{SMTP_PASSWORD: '{value}'}}")
+    assert not done.ledger.with_outcome(Disposition.LEFT)
+    assert "secret has no value" in ledger_messages(done, Disposition.ASKS)["SMTP_PASSWORD"]
 
 
 @pytest.mark.parametrize("dollar", ["$$", "$"], ids=["escaped", "dropped by compose"])
@@ -136,17 +148,19 @@ def test_a_variable_in_a_password_is_one_still(folder, value):
     ],
 )
 def test_a_password_that_begins_with_a_dollar_is_neither_written_nor_shown(folder, keys, dollar):
-    assert "nflower" not in repr(drafted(folder, APP % (keys % f"{dollar}unflower24")))
+    assert "nflower" not in repr(draft_compose(folder, APP % (keys % f"{dollar}unflower24")))
 
 
 @pytest.mark.parametrize("line", ["password: $unflower24", "url: rtsp://admin:$unflower24@cam.lan/1"])
 def test_nor_is_one_in_a_mounted_file(folder, line):
-    assert "nflower" not in repr(drafted(folder, APP % "volumes: ['./c.yml:/c.yml:ro']", c__yml=f"{line}\n"))
+    assert "nflower" not in repr(
+        draft_compose(folder, APP % "volumes: ['./c.yml:/c.yml:ro']", c__yml=f"{line}\n")
+    )
 
 
 @pytest.mark.parametrize("word", ["$$DOOR", "$$password", "$${door}", "$$1", "$$drawn", "$$(cat /door)"])
 def test_what_a_shell_fills_in_is_no_password(folder, word):
-    done = drafted(
+    done = draft_compose(
         folder,
         APP % f"environment: {{DOOR: ''}}, command: [sh, -c, 'drawn=$$RANDOM; serve --password={word}']",
     )
@@ -160,14 +174,14 @@ services:
   app: {{image: a/b:1, volumes: ['{outer}:/data']}}
   get: {{image: a/c:1, volumes: ['{outer}/torrents:/data/torrents']}}
 """
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     assert "place" not in done.assignment and repr(UNSET)[1:-1] not in repr(done)
-    assert "--place data=PATH" in [each.command for each in done.account.of(Disposition.ASKS)]
+    assert "--place data=PATH" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
 
 
 @pytest.mark.parametrize("password", ["$$Sunflower_2024!", "$$SUNFLOWER"])
 def test_a_word_that_no_container_has_as_a_variable_is_the_password(folder, password):
-    done = drafted(folder, APP % f"environment: {{URL: 'smtp://me:{password}@mail.example.net'}}")
+    done = draft_compose(folder, APP % f"environment: {{URL: 'smtp://me:{password}@mail.example.net'}}")
     assert "sunflower" not in repr(done).lower()
 
 
@@ -209,19 +223,20 @@ secrets: {key: {file: './key«»'}}
 def test_the_mark_of_a_variable_without_a_value_is_neither_written_nor_shown(folder, place):
     *before, after = RICH.split("«»", place + 1)
     text = ("".join(before) + "${GONE}" + after).replace("«»", "")
-    done = drafted(folder, text, a__conf="a\n", key="k")
+    done = draft_compose(folder, text, a__conf="a\n", key="k")
     assert ascii(UNSET)[1:-1] not in ascii(done)
 
 
 def test_a_mount_at_a_path_that_is_not_whole_is_left_out(folder):
-    done = drafted(folder, APP % "volumes: ['./work:/home/${USER}/work', './data:/data']")
-    assert said(done, Disposition.LEFT)["app.volumes"].startswith("`USER` has no value")
+    done = draft_compose(folder, APP % "volumes: ['./work:/home/${USER}/work', './data:/data']")
+    assert ledger_messages(done, Disposition.LEFT)["app.volumes"].startswith("`USER` has no value")
     assert (
-        done.module["containers"]["app"]["mounts"] == {"/data": "data"} and refused(done, values=NAME) == []
+        done.module["containers"]["app"]["mounts"] == {"/data": "data"}
+        and refusals_for(done, values=NAME) == []
     )
 
 
 def test_an_unset_password_that_is_also_part_of_an_address_is_not_optional(tmp_path):
     variables = "APP_PASSWORD: '${PW}', PEER: 'http://ann:${PW}@app/'"
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{{variables}}}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{{variables}}}}}}}")
     assert "optional" not in done.module["requires"]["pw"]

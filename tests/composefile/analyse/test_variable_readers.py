@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.composefile.drafts import drafted, refused
+from tests.composefile.drafts import draft_compose, refusals_for
 
 NAME = {"web.name": "a.example.org"}
 
@@ -25,7 +25,7 @@ DB = "services:\n  db:\n    image: mysql:8\n    environment: {MYSQL_ROOT_PASSWOR
     ],
 )
 def test_a_variable_that_another_may_read_stays(folder, more):
-    done = drafted(folder, DB % ("GMCANARY1", more), up__sh='mysql -p"$MYSQL_ROOT_PASSWORD"\n')
+    done = draft_compose(folder, DB % ("GMCANARY1", more), up__sh='mysql -p"$MYSQL_ROOT_PASSWORD"\n')
     db = done.module["containers"]["db"]
     assert "MYSQL_ROOT_PASSWORD_FILE" not in db.get("env", {})
     assert list(db["env-file"]["env"]) == ["MYSQL_ROOT_PASSWORD"]
@@ -33,7 +33,7 @@ def test_a_variable_that_another_may_read_stays(folder, more):
 
 @pytest.mark.parametrize("more", ["", "command: [--skip-log-bin]", "healthcheck: {test: mysqladmin ping}"])
 def test_one_that_the_image_alone_reads_is_a_file(folder, more):
-    done = drafted(folder, DB % ("GMCANARY1", more))
+    done = draft_compose(folder, DB % ("GMCANARY1", more))
     assert list(done.module["containers"]["db"]["env"]) == ["MYSQL_ROOT_PASSWORD_FILE"]
 
 
@@ -46,11 +46,11 @@ services:
     environment: {SMTP_PASSWORD: 'GMCANARY"1'}
     healthcheck: {test: 'printf %s "$$SMTP_PASSWORD"'}
 """
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     (folder / "value").write_text('GMCANARY"1')
     command = done.module["containers"]["app"]["health"]["command"]
     assert subprocess.check_output(["env", f"SMTP_PASSWORD_FILE={folder}/value", *command]) == b'GMCANARY"1'
-    assert [each for each in refused(done, values=NAME) if not each.startswith("handed-missing")] == []
+    assert [each for each in refusals_for(done, values=NAME) if not each.startswith("handed-missing")] == []
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ services:
 def test_a_command_gets_no_variable_whose_file_the_image_is_given(folder, image, name, test):
     """Entrypoints exit if both are set."""
     keys = f"image: {image}, environment: {{{name}: GMCANARY1}}, healthcheck: {{test: {test}}}"
-    done = drafted(folder, f"services: {{db: {{{keys}}}}}", __env="GIVEN=GMCANARY1")
+    done = draft_compose(folder, f"services: {{db: {{{keys}}}}}", __env="GIVEN=GMCANARY1")
     db = done.module["containers"]["db"]
     [variable] = db["env-file"]["env"]
     assert variable in db["health"]["command"][-1] and f"{variable}_FILE" not in db["env"]

@@ -7,20 +7,20 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, Everything, drafted, refused
+from tests.composefile.drafts import DIGEST, AnyImageRegistry, draft_compose, refusals_for
 
 
 def asked(done):
     found = (
         each
-        for each in done.account.of(Disposition.ASKS)
+        for each in done.ledger.with_outcome(Disposition.ASKS)
         if re.search("Docker's|unlike in Docker", each.message)
     )
     return [each.message.partition("unchanged settings: ")[2] for each in found]
 
 
 def project(folder, text):
-    return drafted(
+    return draft_compose(
         folder,
         f"""services:
   app:
@@ -48,16 +48,16 @@ def test_other_addresses_are_not(tmp_path, text):
 
 def test_dockers_host_is_not_the_applications_address(tmp_path):
     url = "http://host.docker.internal:81"
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{BASE_URL: '{url}'}}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{BASE_URL: '{url}'}}}}}}")
     assert done.module["containers"]["app"]["env"]["BASE_URL"] == url
 
 
 def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeypatch):
     config = {"Env": ["RESOLVER=127.0.0.11", "API=172.17.0.1"], "Cmd": ["printenv", "RESOLVER"]}
-    monkeypatch.setattr(Everything, "get", lambda *_: RemoteImage(DIGEST, "", config=config))
-    done = drafted(tmp_path, "services: {app: {image: a/b:1}}")
+    monkeypatch.setattr(AnyImageRegistry, "get", lambda *_: RemoteImage(DIGEST, "", config=config))
+    done = draft_compose(tmp_path, "services: {app: {image: a/b:1}}")
     assert asked(done) == ["", "`API` in the image of `app`"]
-    assert not refused(done, values={"web.name": "app.example.net"})
+    assert not refusals_for(done, values={"web.name": "app.example.net"})
     (tmp_path / "resolv.conf").write_text("search dns.podman\nnameserver 10.89.6.1\nnameserver 10.0.0.1\n")
     app = done.module["containers"]["app"]
     start = [each.replace("/etc", str(tmp_path)) for each in (*app["entrypoint"], *app["command"])]
@@ -75,16 +75,20 @@ def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeyp
     ],
 )
 def test_raw_sockets_are_asked_about_where_they_may_be_missed(tmp_path, service, is_asked):
-    assert ("no raw sockets" in str(drafted(tmp_path, f"services: {{a: {{{service}}}}}").account)) == is_asked
+    assert (
+        "no raw sockets" in str(draft_compose(tmp_path, f"services: {{a: {{{service}}}}}").ledger)
+    ) == is_asked
 
 
 def test_a_link_is_an_order_and_another_time_zone_is_asked_about(tmp_path):
     a = "a: {image: a/b:1, links: ['b:c'], environment: {TZ: Asia/Tokyo}}"
-    done = drafted(tmp_path, f"services: {{{a}, b: {{image: a/b:1}}}}")
-    assert done.module["containers"]["a"]["after"] == ["b"] and "set `timezone`" in str(done.account)
+    done = draft_compose(tmp_path, f"services: {{{a}, b: {{image: a/b:1}}}}")
+    assert done.module["containers"]["a"]["after"] == ["b"] and "set `timezone`" in str(done.ledger)
 
 
 @pytest.mark.parametrize("key", ["tty", "stdin_open"])
 def test_a_console_keeps_its_terminal(tmp_path, key):
-    done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, {key}: true}}}}")
-    assert done.module["containers"]["a"]["tty"] and not refused(done, values={"web.name": "a.example.net"})
+    done = draft_compose(tmp_path, f"services: {{a: {{image: a/b:1, {key}: true}}}}")
+    assert done.module["containers"]["a"]["tty"] and not refusals_for(
+        done, values={"web.name": "a.example.net"}
+    )

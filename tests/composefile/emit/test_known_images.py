@@ -4,12 +4,12 @@ import pytest
 
 from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.load import load
-from gitmesh.core.compose.declarations import compose
+from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.images.registry import RemoteImage, full_image_name
-from tests.composefile.drafts import DIGEST, drafted, refused, said, template
+from tests.composefile.drafts import DIGEST, draft_compose, ledger_messages, refusals_for, template_mesh
 
 
 @pytest.mark.parametrize(
@@ -22,10 +22,12 @@ from tests.composefile.drafts import DIGEST, drafted, refused, said, template
 )
 def test_the_lint_does_not_advise_a_file_for_what_was_kept_a_variable(folder, keys):
     secrets = "environment: {A_PASSWORD: GMCANARY1, B_PASSWORD: GMCANARY2}"
-    done = drafted(folder, f"services: {{web: {{image: 'outlinewiki/outline:1', {secrets}, {keys}}}}}")
+    done = draft_compose(folder, f"services: {{web: {{image: 'outlinewiki/outline:1', {secrets}, {keys}}}}}")
     assert "env-file" in done.module["containers"]["web"]
     module = (
-        template().with_files({"modules/app/module.yaml": format_document(done.module)}).mesh.modules["app"]
+        template_mesh()
+        .with_files({"modules/app/module.yaml": format_document(done.module)})
+        .mesh.modules["app"]
     )
     assert [each.message for each in image_warnings(module)] == []
 
@@ -42,7 +44,7 @@ def test_the_lint_does_not_advise_a_file_for_what_was_kept_a_variable(folder, ke
     ],
 )
 def test_the_page_of_health_is_asked_only_where_it_is_known_to_be(folder, part, path):
-    health = drafted(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]["health"]
+    health = draft_compose(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]["health"]
     assert health.get("http", {}).get("path") == path
 
 
@@ -54,11 +56,14 @@ def test_the_number_of_a_known_images_user_is_not_asked(folder, image, user, num
     part = f"image: '{image}:1', environment: {{KEY_FILE: /run/secrets/key}}, secrets: [key]"
     file = folder / "compose.yaml"
     file.write_text(f"services: {{web: {{{part}}}}}\nsecrets: {{key: {{environment: KEY}}}}")
-    done = draft(
-        load([file]), "app", template().mesh, {full_image_name(f"{image}:1"): RemoteImage(DIGEST, user)}
+    done = draft_module(
+        load([file]),
+        "app",
+        template_mesh().mesh,
+        images={full_image_name(f"{image}:1"): RemoteImage(DIGEST, user)},
     )
     assert done.module["containers"]["web"]["reads-as"] == number
-    assert "web.user" not in said(done, Disposition.ASKS)
+    assert "web.user" not in ledger_messages(done, Disposition.ASKS)
 
 
 @pytest.mark.parametrize(
@@ -66,13 +71,13 @@ def test_the_number_of_a_known_images_user_is_not_asked(folder, image, user, num
     [("17", "/var/lib/postgresql/data"), ("18.1", "/var/lib/postgresql"), ("latest", "/var/lib/postgresql")],
 )
 def test_a_postgres_without_a_volume_keeps_its_data_where_its_version_has_it(folder, tag, path):
-    done = drafted(folder, f"services: {{db: {{image: 'postgres:{tag}'}}}}")
+    done = draft_compose(folder, f"services: {{db: {{image: 'postgres:{tag}'}}}}")
     assert list(done.module["containers"]["db"]["mounts"]) == [path]
-    assert not refused(done)
+    assert not refusals_for(done)
 
 
 def test_what_an_image_is_known_to_keep_is_no_cache_whatever_it_is_called(folder):
-    done = drafted(folder, "services: {web: {image: bbilly1/tubearchivist, volumes: ['cache:/cache']}}")
+    done = draft_compose(folder, "services: {web: {image: bbilly1/tubearchivist, volumes: ['cache:/cache']}}")
     assert done.module["requires"]["cache"] == {"host": "directory"}
 
 
@@ -80,25 +85,29 @@ def test_what_an_image_is_known_to_keep_is_no_cache_whatever_it_is_called(folder
 @pytest.mark.parametrize("keys", ["secrets: [key]", "secrets: [key], environment: [A_FILE=/run/secrets/key]"])
 def test_a_user_whose_number_only_the_image_has_reads_its_secrets(folder, image, keys):
     text = f"services: {{web: {{image: '{image}', {keys}}}}}\nsecrets: {{key: {{file: key}}}}"
-    done = drafted(folder, text, key="GMCANARY1")
-    assert "web.user" not in said(done, Disposition.ASKS)
+    done = draft_compose(folder, text, key="GMCANARY1")
+    assert "web.user" not in ledger_messages(done, Disposition.ASKS)
     files = {
         "modules/app/module.yaml": format_document(done.module),
         "assignments/athens/app.yaml": b"values: {web.name: app.example.org}",
     }
-    resolution, _ = template().with_files(files).resolve()
-    (file,) = compose(resolution)["athens"].assignments["app@athens"].containers["web"].files.values()
+    resolution, _ = template_mesh().with_files(files).resolve()
+    (file,) = (
+        build_declarations(resolution)["athens"].assignments["app@athens"].containers["web"].files.values()
+    )
     assert (file.secret, file.mode) == (True, "0444")
 
 
 def test_a_key_that_was_closed_to_others_stays_so(folder):
     (folder / "key").touch(0o600)
-    done = drafted(folder, "services: {web: {image: a/b:1, secrets: [key]}}\nsecrets: {key: {file: key}}")
+    done = draft_compose(
+        folder, "services: {web: {image: a/b:1, secrets: [key]}}\nsecrets: {key: {file: key}}"
+    )
     assert "reads-as" not in done.module["containers"]["web"]
 
 
 @pytest.mark.parametrize(("tag", "reader"), [("6", "33:33"), ("6-fpm-alpine", "anybody"), ("cli", "anybody")])
 def test_wordpress_reads_its_password_as_whom_it_has_become(folder, tag, reader):
     part = f"image: 'wordpress:{tag}', environment: {{WORDPRESS_DB_PASSWORD: GMCANARY1}}"
-    web = drafted(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]
+    web = draft_compose(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]
     assert "WORDPRESS_DB_PASSWORD_FILE" in web["env"] and web["reads-as"] == reader

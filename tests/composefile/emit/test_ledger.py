@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition, Ledger
 from gitmesh.composefile.reconcile.carry_over import note_edits
-from tests.composefile.drafts import drafted, project, said
+from tests.composefile.drafts import compose_text, draft_compose, ledger_messages
 
 
 @pytest.mark.parametrize(
@@ -30,8 +30,10 @@ from tests.composefile.drafts import drafted, project, said
     ],
 )
 def test_what_is_not_written_is_not_taken_over(folder, keys):
-    done, about = drafted(folder, project(keys)), f"web.{keys.partition(':')[0]}"
-    assert about in said(done, Disposition.LEFT) and about not in said(done, Disposition.TAKEN)
+    done, about = draft_compose(folder, compose_text(keys)), f"web.{keys.partition(':')[0]}"
+    assert about in ledger_messages(done, Disposition.LEFT) and about not in ledger_messages(
+        done, Disposition.TAKEN
+    )
 
 
 @pytest.mark.parametrize(
@@ -44,7 +46,7 @@ def test_what_is_not_written_is_not_taken_over(folder, keys):
     ],
 )
 def test_what_a_mesh_does_anyway_is_not_left_out(folder, keys):
-    assert not said(drafted(folder, project(keys)), Disposition.LEFT)
+    assert not ledger_messages(draft_compose(folder, compose_text(keys)), Disposition.LEFT)
 
 
 @pytest.mark.parametrize(
@@ -58,53 +60,60 @@ def test_what_a_mesh_does_anyway_is_not_left_out(folder, keys):
     ],
 )
 def test_an_option_that_nothing_reads_is_left_out(folder, keys, option):
-    done = drafted(folder, project(keys) + "secrets: {s: {environment: S}}\n")
-    assert f"`{option}`" in said(done, Disposition.LEFT)[f"web.{keys.partition(':')[0]}"]
+    done = draft_compose(folder, compose_text(keys) + "secrets: {s: {environment: S}}\n")
+    assert f"`{option}`" in ledger_messages(done, Disposition.LEFT)[f"web.{keys.partition(':')[0]}"]
 
 
 def test_limits_are_taken_beside_replicas(folder):
-    done = drafted(folder, project("deploy: {replicas: 3, resources: {limits: {memory: 1g}}}"))
+    done = draft_compose(folder, compose_text("deploy: {replicas: 3, resources: {limits: {memory: 1g}}}"))
     assert done.module["containers"]["web"]["limits"] == {"memory": "1g"}
-    assert "several nodes" in said(done, Disposition.LEFT)["web.deploy"]
+    assert "several nodes" in ledger_messages(done, Disposition.LEFT)["web.deploy"]
 
 
 def test_a_network_that_is_more_than_a_name_is_asked_about(folder):
     networks = "networks: {a: {internal: true}, b: {driver: macvlan}, c: {driver: bridge}}\n"
-    done = drafted(folder, project("networks: {a: {ipv4_address: 10.0.0.2}}") + networks)
-    assert said(done, Disposition.ASKS).keys() == {"web", "web.networks", "networks.a", "networks.b"}
-    assert not said(done, Disposition.LEFT)
+    done = draft_compose(folder, compose_text("networks: {a: {ipv4_address: 10.0.0.2}}") + networks)
+    assert ledger_messages(done, Disposition.ASKS).keys() == {
+        "web",
+        "web.networks",
+        "networks.a",
+        "networks.b",
+    }
+    assert not ledger_messages(done, Disposition.LEFT)
 
 
 def test_a_port_with_tls_that_goes_is_asked_about(folder):
-    done = drafted(folder, "services: {web: {image: a/b:1, ports: ['80:80', '443:443']}}")
-    assert "redirect" in said(done, Disposition.ASKS)["web.ports"]
+    done = draft_compose(folder, "services: {web: {image: a/b:1, ports: ['80:80', '443:443']}}")
+    assert "redirect" in ledger_messages(done, Disposition.ASKS)["web.ports"]
 
 
 def test_a_log_is_not_copied_into_the_repo(folder):
-    done = drafted(folder, project("volumes: ['./e.log:/var/e.log']"), e__log="GET /?k=GMCANARY\n")
-    assert not done.files and "web.volumes" in said(done, Disposition.LEFT)
+    done = draft_compose(folder, compose_text("volumes: ['./e.log:/var/e.log']"), e__log="GET /?k=GMCANARY\n")
+    assert not done.files and "web.volumes" in ledger_messages(done, Disposition.LEFT)
 
 
 def test_what_a_job_can_not_have_is_not_taken_over(folder):
-    done = drafted(
-        folder, project("restart: always", migrate="image: a/m:1, mem_limit: 1g, privileged: true")
+    done = draft_compose(
+        folder, compose_text("restart: always", migrate="image: a/m:1, mem_limit: 1g, privileged: true")
     )
-    assert said(done, Disposition.LEFT).keys() == {"migrate.mem_limit", "migrate.privileged"}
-    assert not {"migrate.mem_limit", "migrate.privileged"} & said(done, Disposition.TAKEN).keys()
+    assert ledger_messages(done, Disposition.LEFT).keys() == {"migrate.mem_limit", "migrate.privileged"}
+    assert not {"migrate.mem_limit", "migrate.privileged"} & ledger_messages(done, Disposition.TAKEN).keys()
 
 
 def test_a_switch_may_be_a_string_and_an_environment_variable_stays_one(folder):
-    web = drafted(folder, project("tty: 'no', environment: {tty: 'no'}")).module["containers"]["web"]
+    web = draft_compose(folder, compose_text("tty: 'no', environment: {tty: 'no'}")).module["containers"][
+        "web"
+    ]
     assert "tty" not in web and web["env"] == {"tty": "no"}
 
 
 def test_edits_are_recognised_however_the_entries_are_worded(folder):
     keys = "mem_limit: 1g, cpus: 2, volumes: ['./a.conf:/etc/a.conf:ro'], labels: {caddy: shop.net}"
-    done = drafted(folder, project(keys), a__conf="a = 1\n")
-    done = replace(done, account=Ledger({replace(each, message=""): None for each in done.account.entries}))
+    done = draft_compose(folder, compose_text(keys), a__conf="a = 1\n")
+    done = replace(done, ledger=Ledger({replace(each, message=""): None for each in done.ledger.entries}))
     edited = deepcopy(done.module)
     edited["containers"]["web"]["limits"]["memory"] = "2g"
     del edited["requires"]["web"]
     note_edits(done, edited, edited, ["a.conf"])
-    corrected = {each.about for each in done.account.entries if each.message}
+    corrected = {each.about for each in done.ledger.entries if each.message}
     assert corrected == {"web", "web.ports", "web.mem_limit", "web.volumes"}

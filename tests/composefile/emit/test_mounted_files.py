@@ -11,7 +11,7 @@ from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
-from tests.composefile.drafts import drafted, project, refused, said
+from tests.composefile.drafts import compose_text, draft_compose, ledger_messages, refusals_for
 
 MOUNT = "volumes: ['./a.conf:/a.conf:ro']"
 
@@ -34,14 +34,14 @@ MOUNT = "volumes: ['./a.conf:/a.conf:ro']"
     ],
 )
 def test_a_secret_is_found_that_does_not_follow_its_name_at_once(folder, text):
-    done = drafted(folder, project(MOUNT), a__conf=text)
+    done = draft_compose(folder, compose_text(MOUNT), a__conf=text)
     written = repr((done.module, done.files))
     assert "GMCANARY" not in written and "201" not in written and "stays" in written
-    assert all("handed-missing" in each for each in refused(done, values={"web.name": "a.example.net"}))
+    assert all("handed-missing" in each for each in refusals_for(done, values={"web.name": "a.example.net"}))
 
 
 def test_a_password_behind_a_short_option_is_found_in_a_list_of_words(folder):
-    done = drafted(folder, project("healthcheck: {test: [CMD, mosquitto_sub, -P, GMCANARY1]}"))
+    done = draft_compose(folder, compose_text("healthcheck: {test: [CMD, mosquitto_sub, -P, GMCANARY1]}"))
     assert "GMCANARY" not in repr(done)
 
 
@@ -49,23 +49,27 @@ def test_a_password_behind_a_short_option_is_found_in_a_list_of_words(folder):
 def test_a_file_with_a_secret_is_read_and_run_by_whom_it_was(folder, mode, kept):
     (folder / "a.conf").touch()
     (folder / "a.conf").chmod(mode)
-    done = drafted(folder, project("", kv=f"image: redis, {MOUNT}"), a__conf="requirepass GMCANARY1")
+    done = draft_compose(
+        folder, compose_text("", kv=f"image: redis, {MOUNT}"), a__conf="requirepass GMCANARY1"
+    )
     kv = done.module["containers"]["kv"]
     assert (kv["files"]["/a.conf"]["mode"], kv["reads-as"]) == (kept, "999:999")
 
 
 def test_a_file_names_containers_as_they_are_called_now(folder):
-    text = project(MOUNT, kv_store="image: redis, container_name: my_kv")
-    done = drafted(folder, text, a__conf='to kv_store:80 http://my_kv;\n"kv_host": "my_kv", "user": "my_kv"')
+    text = compose_text(MOUNT, kv_store="image: redis, container_name: my_kv")
+    done = draft_compose(
+        folder, text, a__conf='to kv_store:80 http://my_kv;\n"kv_host": "my_kv", "user": "my_kv"'
+    )
     assert done.files["a.conf"] == b'to kv-store:80 http://kv-store;\n"kv_host": "kv-store", "user": "my_kv"'
-    assert "`my_kv`" in said(done, Disposition.ASKS)["kv_store"]
+    assert "`my_kv`" in ledger_messages(done, Disposition.ASKS)["kv_store"]
 
 
 @pytest.mark.parametrize("web", [MOUNT, "environment: {DB_PASS: GMCANARY1}"])
 def test_what_a_secrets_file_holds_is_one_secret_wherever_it_stands(folder, web):
     db = "image: a/db, secrets: [db], environment: {PASSWORD_FILE: /run/secrets/db}"
-    text = project(web, db=db) + "secrets: {db: {file: db.txt}}"
-    done = drafted(folder, text, db__txt="GMCANARY1\n", a__conf="password: GMCANARY1\nsay GMCANARY1")
+    text = compose_text(web, db=db) + "secrets: {db: {file: db.txt}}"
+    done = draft_compose(folder, text, db__txt="GMCANARY1\n", a__conf="password: GMCANARY1\nsay GMCANARY1")
     assert sum(each.get("module") == "secret" for each in done.module["requires"].values()) == 1
     assert "GMCANARY" not in repr(done)
 
@@ -73,13 +77,13 @@ def test_what_a_secrets_file_holds_is_one_secret_wherever_it_stands(folder, web)
 def test_the_options_of_a_server_that_became_a_requirement_are_asked(folder):
     web = f"environment: {{DB: 'postgres://postgres:GMCANARY1@db/postgres'}}, {MOUNT}"
     db = "image: postgres, command: -c fsync=off, environment: {POSTGRES_PASSWORD: GMCANARY1}"
-    done = drafted(folder, project(web, db=db), a__conf="db: 1")
-    assert "without `command`" in said(done, Disposition.ASKS)["db"]
+    done = draft_compose(folder, compose_text(web, db=db), a__conf="db: 1")
+    assert "without `command`" in ledger_messages(done, Disposition.ASKS)["db"]
 
 
 def test_a_tmpfs_among_the_volumes_keeps_its_size(tmp_path):
     text = "services: {a: {image: a/b:1, volumes: [{type: tmpfs, target: /a, tmpfs: {size: 1g}}]}}"
-    assert drafted(tmp_path, text).module["containers"]["a"]["tmpfs"] == {"/a": "1g"}
+    assert draft_compose(tmp_path, text).module["containers"]["a"]["tmpfs"] == {"/a": "1g"}
 
 
 BODY = "\n".join(b64encode(sha384(bytes([each])).digest()).decode() for each in range(9))
@@ -96,9 +100,11 @@ BODY = "\n".join(b64encode(sha384(bytes([each])).digest()).decode() for each in 
 )
 def test_a_certificate_or_a_public_key_is_copied_whole(folder, text):
     compose = f"services: {{app: {{image: a/b:1, restart: always, {MOUNT}}}}}"
-    done = drafted(folder, compose, a__conf=text)
-    assert done.files == {"a.conf": text.encode()} and "app.volumes" not in said(done, Disposition.ASKS)
-    beside = drafted(folder, compose, a__conf=f"{text}Xk29dLq0PzW81mNv\n")
+    done = draft_compose(folder, compose, a__conf=text)
+    assert done.files == {"a.conf": text.encode()} and "app.volumes" not in ledger_messages(
+        done, Disposition.ASKS
+    )
+    beside = draft_compose(folder, compose, a__conf=f"{text}Xk29dLq0PzW81mNv\n")
     assert "token" in beside.module["requires"] and "Xk29" not in repr(beside)
 
 
@@ -107,32 +113,38 @@ def test_a_certificate_or_a_public_key_is_copied_whole(folder, text):
 )
 def test_the_name_of_a_key_s_file_is_no_secret(folder, name, file):
     compose = f"services: {{app: {{image: a/b:1, env_file: .env, volumes: ['./a.conf:/c/{file}:ro']}}}}"
-    done = drafted(folder, compose, a__conf="a b\n", __env=f"{name}={file}\n")
-    assert done.module["containers"]["app"]["env"] == {name: file} and not done.tells_secret
+    done = draft_compose(folder, compose, a__conf="a b\n", __env=f"{name}={file}\n")
+    assert done.module["containers"]["app"]["env"] == {name: file} and not done.leaked_secret_at
 
 
 def test_a_key_that_two_services_mount_is_handed_over_once(tmp_path):
     service = "{image: a/b:1, volumes: ['./token:/run/secrets/token:ro']}"
-    done = drafted(tmp_path, f"services: {{a: {service}, b: {service}}}", token="tulip")
+    done = draft_compose(tmp_path, f"services: {{a: {service}, b: {service}}}", token="tulip")
     assert [name for name, each in done.module["requires"].items() if "source" in each] == ["token"]
     assert done.module["containers"]["a"]["files"] == done.module["containers"]["b"]["files"]
 
 
 @pytest.mark.parametrize("mount", ["/data:./data", "/data:data"])
 def test_a_reversed_mount_is_left_out(tmp_path, mount):
-    done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, volumes: ['{mount}']}}}}")
+    done = draft_compose(tmp_path, f"services: {{a: {{image: a/b:1, volumes: ['{mount}']}}}}")
     assert "mounts" not in done.module["containers"]["a"]
-    assert any("must come second" in each.message for each in done.account.of(Disposition.LEFT))
+    assert any("must come second" in each.message for each in done.ledger.with_outcome(Disposition.LEFT))
 
 
 @pytest.mark.parametrize("rest", ["\texit;\n", "a = 1 \n  \nb = 2\n", "\t\n", "b\n  "])
 def test_a_file_with_tabs_or_blanks_keeps_its_lines_in_a_module_that_can_be_edited(folder, rest):
-    done = drafted(folder, project(MOUNT), a__conf="port = 1\n" * 9 + f"password = GMCANARY1\n{rest}")
+    done = draft_compose(
+        folder, compose_text(MOUNT), a__conf="port = 1\n" * 9 + f"password = GMCANARY1\n{rest}"
+    )
     blob = format_document(done.module)
     assert b" port = 1\n" in blob
     assert read("a", put(blob, ["about"], "Other.")) == (done.module | {"about": "Other."}, [])
 
 
 def test_the_name_of_a_variable_of_php_is_not_taken_for_a_secret(folder):
-    done = drafted(folder, project(MOUNT), a__conf="<?php\n$wgEnotifUserTalk = false;\n$wgDBssl = false;\n")
-    assert not any("may contain a secret" in each.message for each in done.account.of(Disposition.ASKS))
+    done = draft_compose(
+        folder, compose_text(MOUNT), a__conf="<?php\n$wgEnotifUserTalk = false;\n$wgDBssl = false;\n"
+    )
+    assert not any(
+        "may contain a secret" in each.message for each in done.ledger.with_outcome(Disposition.ASKS)
+    )

@@ -3,27 +3,30 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, refused, said, staying
+from tests.composefile.drafts import draft_compose, ledger_messages, refusals_for, settings_to_review
 
 
 def test_udp_on_the_routed_number_is_a_port_of_its_own(tmp_path):
-    done = drafted(tmp_path, "services: {app: {image: a/b:1, ports: ['8080:8080', '8080:8080/udp']}}")
+    done = draft_compose(tmp_path, "services: {app: {image: a/b:1, ports: ['8080:8080', '8080:8080/udp']}}")
     ports = [done.module["requires"][each] for each in done.module["containers"]["app"]["publish"]]
     assert [(each["listens"], each.get("protocol")) for each in ports] == [(8080, None), (8080, "udp")]
-    assert refused(done, values={"web.name": "a.birds.net"}) == []
+    assert refusals_for(done, values={"web.name": "a.birds.net"}) == []
 
 
 def test_another_protocol_is_left_out(tmp_path):
-    done = drafted(tmp_path, "services: {app: {image: a/b:1, ports: ['80:80', '99:99/sctp']}}")
-    assert "99/sctp" in said(done, Disposition.LEFT)["app.ports"] and "port-99" not in done.module["requires"]
+    done = draft_compose(tmp_path, "services: {app: {image: a/b:1, ports: ['80:80', '99:99/sctp']}}")
+    assert (
+        "99/sctp" in ledger_messages(done, Disposition.LEFT)["app.ports"]
+        and "port-99" not in done.module["requires"]
+    )
 
 
 @pytest.mark.parametrize(("host", "is_off"), [("localhost", True), ("a.example.net", False)])
 def test_localhost_is_no_name_that_makes_a_bound_port_public(tmp_path, host, is_off):
     service = f"{{image: a/b:1, ports: ['127.0.0.1:8000:8000'], environment: {{APP_URL: 'http://{host}'}}}}"
-    done = drafted(tmp_path, f"services:\n  a: {service}\n")
+    done = draft_compose(tmp_path, f"services:\n  a: {service}\n")
     assert done.module["requires"]["web"].get("optional", False) is is_off
-    assert ("APP_URL" in staying(done)) is is_off
+    assert ("APP_URL" in settings_to_review(done)) is is_off
 
 
 @pytest.mark.parametrize(
@@ -43,9 +46,11 @@ def test_localhost_is_no_name_that_makes_a_bound_port_public(tmp_path, host, is_
 )
 def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched, routed, is_asked):
     health = f", healthcheck: {{test: 'wget http://localhost:{fetched}/'}}" if fetched else ""
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]{health}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]{health}}}}}")
     assert done.module["requires"]["http"]["listens"] == routed
-    assert any("serves HTTP" in each.message for each in done.account.of(Disposition.ASKS)) is is_asked
+    assert (
+        any("serves HTTP" in each.message for each in done.ledger.with_outcome(Disposition.ASKS)) is is_asked
+    )
 
 
 @pytest.mark.parametrize(
@@ -60,21 +65,21 @@ def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched,
     ],
 )
 def test_a_label_or_a_known_image_settles_only_the_port_that_it_tells(tmp_path, service, routed, is_asked):
-    done = drafted(tmp_path, f"services: {{app: {{{service}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{{service}}}}}")
     assert done.module["requires"]["http"]["listens"] == routed
-    assert ("serves HTTP" in said(done, Disposition.ASKS).get("app.ports", "")) is is_asked
+    assert ("serves HTTP" in ledger_messages(done, Disposition.ASKS).get("app.ports", "")) is is_asked
 
 
 def test_a_long_range_is_left_out_alone(tmp_path):
     ports = "'80:80', '22:22', '5000-5500:5000-5500/udp', '7000-7001:7000-7001'"
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]}}}}")
     assert done.module["containers"]["app"]["publish"] == ["http", "ssh", "port-7000", "port-7001"]
-    assert "(5000-5500/udp)" in said(done, Disposition.LEFT)["app.ports"]
+    assert "(5000-5500/udp)" in ledger_messages(done, Disposition.LEFT)["app.ports"]
 
 
 def test_an_agent_with_the_socket_of_docker_leaves_the_route_to_what_it_waits_for(tmp_path):
     side = "{image: a/b:1, depends_on: [main], volumes: ['/var/run/docker.sock:/var/run/docker.sock']}"
-    done = drafted(tmp_path, f"services: {{main: {{image: grafana/grafana}}, side: {side}}}")
+    done = draft_compose(tmp_path, f"services: {{main: {{image: grafana/grafana}}, side: {side}}}")
     assert done.module["containers"]["main"].get("publish") == ["http"]
 
 
@@ -83,5 +88,7 @@ def test_an_agent_with_the_socket_of_docker_leaves_the_route_to_what_it_waits_fo
 )
 def test_a_sidecar_with_an_odd_port_leaves_the_route_to_its_application(tmp_path, image, port, routed):
     side = f"{{image: {image}, depends_on: [main], ports: ['{port}:{port}']}}"
-    done = drafted(tmp_path, f"services: {{main: {{image: a/b:1, ports: ['8000:8000']}}, side: {side}}}")
+    done = draft_compose(
+        tmp_path, f"services: {{main: {{image: a/b:1, ports: ['8000:8000']}}, side: {side}}}"
+    )
     assert done.module["requires"]["http"]["listens"] == routed

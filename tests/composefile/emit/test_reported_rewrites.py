@@ -3,7 +3,7 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, refused, said, staying
+from tests.composefile.drafts import draft_compose, ledger_messages, refusals_for, settings_to_review
 
 DB = "db: {image: 'postgres:17', environment: {POSTGRES_USER: u, POSTGRES_PASSWORD: GMCANARY1, "
 DB += "POSTGRES_DB: d}}"
@@ -17,7 +17,7 @@ def app(tmp_path_factory):
     def draft(variables, *others, more="", **files):
         own = f"app: {{image: 'ex/app:1', ports: ['80:80'], environment: {{{variables}}}, {more}}}"
         text = "\n  ".join(("services:", own, *others))
-        return drafted(tmp_path_factory.mktemp("composefile"), text, **files)
+        return draft_compose(tmp_path_factory.mktemp("composefile"), text, **files)
 
     return draft
 
@@ -30,11 +30,11 @@ def env(done):
 def test_each_value_that_differs_is_listed_with_what_it_becomes(app):
     variables = f"{LOGIN}, {PREFIXED}, TZ: UTC, JWT_SECRET: GMCANARY2, APP_URL: 'https://a.net', A: '$${{b}}'"
     done = app(variables, DB, REDIS)
-    taken = said(done, Disposition.TAKEN)
+    taken = ledger_messages(done, Disposition.TAKEN)
     assert taken["app.environment.A"] == "`env`"
     for name in env(done).keys() - {"A"}:
         assert f"becomes `{env(done)[name]}`" in taken[f"app.environment.{name}"]
-    assert "GMCANARY" not in str(done.account)
+    assert "GMCANARY" not in str(done.ledger)
 
 
 def test_so_is_a_file_for_a_variable_a_command_and_a_mounted_file(app):
@@ -45,11 +45,11 @@ def test_so_is_a_file_for_a_variable_a_command_and_a_mounted_file(app):
     done = app(
         "APP_URL: 'https://a.net'", DB, more=more, a__ini="url = https://a.net\npassword = GMCANARY2\n"
     )
-    taken = said(done, Disposition.TAKEN)
+    taken = ledger_messages(done, Disposition.TAKEN)
     assert "`POSTGRES_PASSWORD_FILE`" in taken["db.environment.POSTGRES_PASSWORD"]
     assert "becomes `run '${web:url}'`" in taken["app.command"]
     assert "$APP_URL" in taken["app.healthcheck"]
-    assert any("/etc/a.ini" in each.message and ":value}" in each.message for each in done.account.entries)
+    assert any("/etc/a.ini" in each.message and ":value}" in each.message for each in done.ledger.entries)
 
 
 @pytest.mark.parametrize("host", ["cache", "redis.corp.net"])
@@ -67,7 +67,7 @@ def test_a_variable_goes_with_the_redis_of_its_own_stem(app, host):
 def test_where_another_redis_may_share_the_prefix_both_stay(app, other):
     done = app(f"{PREFIXED}, {other}", CACHE, REDIS)
     assert {"cache", "redis"} <= done.module["containers"].keys() and env(done)["REDIS_PREFIX"] == "a"
-    assert "`REDIS_PREFIX`" in said(done, Disposition.TAKEN)["redis"]
+    assert "`REDIS_PREFIX`" in ledger_messages(done, Disposition.TAKEN)["redis"]
 
 
 def test_a_database_outside_keeps_its_variables(app):
@@ -99,14 +99,14 @@ def test_a_word_that_is_also_a_containers_old_name_stays(app):
 def test_any_prefix_stays_behind_the_meshs(app, prefix):
     done = app(f"REDIS_URL: 'redis://redis', REDIS_PREFIX: '{prefix}'", REDIS)
     assert env(done)["REDIS_PREFIX"] == "${redis:prefix}" + prefix
-    assert not refused(done, values={"web.name": "a.example.net"})
+    assert not refusals_for(done, values={"web.name": "a.example.net"})
 
 
 def test_of_two_names_that_tie_none_is_taken(app):
     done = app("LOCAL_DOMAIN: meier.net, WEB_DOMAIN: social.meier.net")
     assert env(done) == {"LOCAL_DOMAIN": "meier.net", "WEB_DOMAIN": "social.meier.net"}
     assert "values" not in done.assignment
-    assert staying(done) == "`LOCAL_DOMAIN`, `WEB_DOMAIN`"
+    assert settings_to_review(done) == "`LOCAL_DOMAIN`, `WEB_DOMAIN`"
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_a_mailbox_a_login_and_another_server_do_not_follow_the_route(app, name,
 
 def test_a_name_that_stays_in_a_variable_of_unknown_kind_is_asked_about(app):
     done = app("APP_URL: 'https://meier.net', RP_ID: meier.net")
-    assert staying(done) == "`RP_ID`"
+    assert settings_to_review(done) == "`RP_ID`"
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,10 @@ def test_a_name_that_stays_in_a_variable_of_unknown_kind_is_asked_about(app):
 def test_an_address_without_a_value_is_the_routes_and_is_asked_about(app, given, expected):
     done = app(given)
     assert env(done) == expected
-    assert "uses an unset variable" in said(done, Disposition.ASKS)[f"app.environment.{next(iter(expected))}"]
+    assert (
+        "uses an unset variable"
+        in ledger_messages(done, Disposition.ASKS)[f"app.environment.{next(iter(expected))}"]
+    )
 
 
 @pytest.mark.parametrize(
@@ -159,4 +162,4 @@ def test_an_address_without_a_value_is_the_routes_and_is_asked_about(app, given,
 )
 def test_a_list_of_names_without_the_routes_is_asked_about(tmp_path_factory, site, hosts, is_asked):
     text = f"services:\n  web: {{image: a/web:1, ports: ['8000:8000'], environment: {{{site}, {hosts}}}}}\n"
-    assert bool(staying(drafted(tmp_path_factory.mktemp("composefile"), text))) == is_asked
+    assert bool(settings_to_review(draft_compose(tmp_path_factory.mktemp("composefile"), text))) == is_asked

@@ -8,10 +8,17 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, Everything, drafted, refused, said, template
+from tests.composefile.drafts import (
+    DIGEST,
+    AnyImageRegistry,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    template_mesh,
+)
 
 DATA = "/var/lib/postgresql/data"
 
@@ -32,9 +39,9 @@ def kinds(done):
     ],
 )
 def test_a_database_lies_in_a_directory(tmp_path, keys, kept):
-    done = drafted(tmp_path, f"services: {{db: {{{keys}, x-gitmesh: container}}}}")
+    done = draft_compose(tmp_path, f"services: {{db: {{{keys}, x-gitmesh: container}}}}")
     assert kinds(done).get(kept) == "directory"
-    assert not refused(done)
+    assert not refusals_for(done)
 
 
 def test_an_images_own_volume_is_not_kept_by_a_mount_around_it(tmp_path):
@@ -43,7 +50,7 @@ def test_an_images_own_volume_is_not_kept_by_a_mount_around_it(tmp_path):
     )
     config = {"Env": [f"PGDATA={DATA}"], "Volumes": {DATA: {}, "/var/lib/postgresql/sockets": {}}}
     images = {"docker.io/example/pg:1": replace(RemoteImage(DIGEST, ""), config=config)}
-    done = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, images)
+    done = draft_module(load([tmp_path / "compose.yaml"]), "app", template_mesh().mesh, images=images)
     assert kinds(done) == {
         "/var/lib/postgresql": "directory",
         DATA: "directory",
@@ -56,7 +63,7 @@ def test_an_images_own_volume_is_not_kept_by_a_mount_around_it(tmp_path):
 )
 @pytest.mark.parametrize("is_told", [False, True])
 def test_the_vault_makes_a_login_only_if_its_server_is_told_it(tmp_path, login, is_told):
-    done = drafted(
+    done = draft_compose(
         tmp_path,
         f"""services:
   app: {{image: a, environment: {{{login}, ADMIN_PASSWORD: tulip-seven}}}}
@@ -65,7 +72,7 @@ def test_the_vault_makes_a_login_only_if_its_server_is_told_it(tmp_path, login, 
     )
     assert [name[:4] for name in handed(done)] == ([] if is_told else ["amqp"])
     assert (
-        any("`queue` does not receive" in each for each in said(done, Disposition.ASKS).values())
+        any("`queue` does not receive" in each for each in ledger_messages(done, Disposition.ASKS).values())
         is not is_told
     )
 
@@ -90,35 +97,47 @@ def with_queue(login, more="", image="rabbitmq"):
     ],
 )
 def test_so_it_is_in_any_form_and_under_any_name(tmp_path, login, more, image):
-    done = drafted(tmp_path, with_queue(login, more, image))
+    done = draft_compose(tmp_path, with_queue(login, more, image))
     assert len(handed(done)) == 1 and handed(done) != ["admin-password"]
-    assert not [each for each in refused(done, values={"web.name": "a.net"}) if "handed-missing" not in each]
+    assert not [
+        each for each in refusals_for(done, values={"web.name": "a.net"}) if "handed-missing" not in each
+    ]
 
 
 def test_a_password_that_another_program_has_too_is_not_for_the_store(tmp_path):
     both = "environment: {RPC_PASSWORD: tulip}, depends_on: [queue]"
     text = f"services: {{a: {{image: a, {both}}}, b: {{image: b, {both}}}, queue: {{image: redis}}}}"
-    assert not handed(drafted(tmp_path, text))
+    assert not handed(draft_compose(tmp_path, text))
 
 
 def test_a_padded_key_that_a_file_repeats_keeps_its_value(tmp_path):
     key = "Tulip1abcdefTulipSeven=="
     app = f"image: a, environment: {{APP_KEY: {key}}}, volumes: ['./secrets.yaml:/secrets.yaml']"
     text = f"services: {{app: {{{app}}}}}"
-    assert "app-key" in handed(drafted(tmp_path, text, secrets__yaml=f"key: {key}\n"))
+    assert "app-key" in handed(draft_compose(tmp_path, text, secrets__yaml=f"key: {key}\n"))
 
 
 def test_a_login_that_the_vault_has_made_since_the_last_import_stays_and_is_asked_about(tmp_path):
-    before = drafted(tmp_path, with_queue("AMQP_HOST: queue, AMQP_PASSWORD: guest")).remembered
+    before = draft_compose(tmp_path, with_queue("AMQP_HOST: queue, AMQP_PASSWORD: guest")).as_previous
     before["requires"]["amqp-password"] = {"module": "secret"}
-    done = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    done = draft_module(
+        load([tmp_path / "compose.yaml"]),
+        "app",
+        template_mesh().mesh,
+        images=AnyImageRegistry(),
+        before=before,
+    )
     assert not handed(done)
-    assert "`queue` does not receive" in said(done, Disposition.ASKS)["AMQP_PASSWORD"]
+    assert "`queue` does not receive" in ledger_messages(done, Disposition.ASKS)["AMQP_PASSWORD"]
 
 
 def test_a_volume_that_nothing_calls_a_cache_is_asked_about(tmp_path):
-    done = drafted(tmp_path, "services: {app: {image: a, volumes: ['/srv/uploads', 'cache:/srv/c', '/tmp']}}")
-    asked = [each.message for each in done.account.of(Disposition.ASKS) if each.about == "app.volumes"]
+    done = draft_compose(
+        tmp_path, "services: {app: {image: a, volumes: ['/srv/uploads', 'cache:/srv/c', '/tmp']}}"
+    )
+    asked = [
+        each.message for each in done.ledger.with_outcome(Disposition.ASKS) if each.about == "app.volumes"
+    ]
     assert len(asked) == 1 and "/srv/uploads" in asked[0]
 
 
@@ -134,15 +153,15 @@ def directories(done):
 
 
 def test_a_directory_whose_name_is_taken_is_called_after_its_service(tmp_path):
-    names = directories(drafted(tmp_path, FOLDERS))
+    names = directories(draft_compose(tmp_path, FOLDERS))
     assert names[:4] == ["data", "app-keys", "search-data", "database-data"]
 
 
 @pytest.mark.parametrize("is_numbered", [False, True])
 @pytest.mark.parametrize("has_folders", [False, True])
 def test_directories_keep_the_names_that_they_had(tmp_path, is_numbered, has_folders):
-    first = drafted(tmp_path, FOLDERS)
-    text = json.dumps(first.remembered if has_folders else first.module)
+    first = draft_compose(tmp_path, FOLDERS)
+    text = json.dumps(first.as_previous if has_folders else first.module)
     numbered = {"app-keys": "web-2", "search-data": "data-2", "database-data": "database-2"}
     for new, old in numbered.items() if is_numbered else ():
         text = text.replace(new, old)
@@ -150,7 +169,9 @@ def test_directories_keep_the_names_that_they_had(tmp_path, is_numbered, has_fol
     more = "services:\n  new: {image: c, volumes: ['./new/data:/data']}"
     (tmp_path / "compose.yaml").write_text(FOLDERS.replace("services:", more))
     project = load([tmp_path / "compose.yaml"])
-    done = draft(project, "app", template().mesh, Everything(), before=json.loads(text), in_use=had)
+    done = draft_module(
+        project, "app", template_mesh().mesh, images=AnyImageRegistry(), before=json.loads(text), in_use=had
+    )
     assert directories(done) == [*had, "new-data"]
 
 
@@ -160,7 +181,7 @@ services:
   app: {{image: a/b:1, environment: {{STORE: '{variable}'}}}}
   db: {{image: postgres:17, x-gitmesh: container, environment: {{POSTGRES_PASSWORD: '{password}'}}}}
 """
-    return drafted(folder, text)
+    return draft_compose(folder, text)
 
 
 @pytest.mark.parametrize(
@@ -189,7 +210,7 @@ def test_a_login_elsewhere_is_handed_over(tmp_path):
 
 def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
     done = with_server(tmp_path, "tu#lip", "postgres://postgres:tu%23lip@db/postgres")
-    requires, asked = done.module["requires"], said(done, Disposition.ASKS)
+    requires, asked = done.module["requires"], ledger_messages(done, Disposition.ASKS)
     assert requires["postgres-password"]["source"] == requires["store"]["source"] == "operator"
     assert "percent-encoded" in asked["STORE"] and "percent-encoded" in asked["POSTGRES_PASSWORD"]
     assert "does not receive" not in asked["STORE"]
@@ -197,7 +218,7 @@ def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
 
 def test_a_keys_fingerprint_is_not_drawn(tmp_path):
     variable = f"SERVER_KEY_FINGERPRINT: {'43F978AF' * 5}"
-    done = drafted(tmp_path, f"services: {{web: {{image: a/b:1, environment: {{{variable}}}}}}}")
+    done = draft_compose(tmp_path, f"services: {{web: {{image: a/b:1, environment: {{{variable}}}}}}}")
     assert done.module["requires"]["server-key-fingerprint"]["source"] == "operator"
 
 
@@ -213,7 +234,7 @@ def test_a_keys_fingerprint_is_not_drawn(tmp_path):
     ],
 )
 def test_a_named_volume_may_be_lost_only_if_it_is_called_a_cache(tmp_path, mount, kind):
-    done = drafted(tmp_path, f"services: {{db: {{image: a/b:1, volumes: ['{mount}']}}}}")
+    done = draft_compose(tmp_path, f"services: {{db: {{image: a/b:1, volumes: ['{mount}']}}}}")
     assert list(kinds(done).values()) == [kind]
 
 
@@ -221,8 +242,8 @@ def test_a_named_volume_may_be_lost_only_if_it_is_called_a_cache(tmp_path, mount
     ("path", "is_asked"), [("/app/modules", True), ("/app/run-results", True), ("/var/cache/nginx", False)]
 )
 def test_an_anonymous_volume_is_asked_about_unless_it_is_a_cache(tmp_path, path, is_asked):
-    done = drafted(tmp_path, f"services: {{web: {{image: a/b:1, volumes: ['{path}']}}}}")
-    assert any("may be lost" in each for each in said(done, Disposition.ASKS).values()) is is_asked
+    done = draft_compose(tmp_path, f"services: {{web: {{image: a/b:1, volumes: ['{path}']}}}}")
+    assert any("may be lost" in each for each in ledger_messages(done, Disposition.ASKS).values()) is is_asked
 
 
 @pytest.mark.parametrize(
@@ -237,7 +258,7 @@ def test_an_anonymous_volume_is_asked_about_unless_it_is_a_cache(tmp_path, path,
 )
 def test_data_outside_of_every_mount_is_asked_about(tmp_path, name, value, is_asked):
     text = f"services: {{app: {{image: a/b:1, volumes: ['./d:/data'], environment: {{{name}: '{value}'}}}}}}"
-    asked = said(drafted(tmp_path, text), Disposition.ASKS)
+    asked = ledger_messages(draft_compose(tmp_path, text), Disposition.ASKS)
     assert ("lost at each start" in asked.get(f"app.environment.{name}", "")) is is_asked
 
 
@@ -252,11 +273,11 @@ def with_job(command, store="", name="setup"):
 @pytest.mark.parametrize("told", ["", "other7", "tulip7"])
 def test_a_job_makes_no_login_at_a_store_that_it_is_given_none_of(tmp_path, login, told):
     store = f"environment: {{MINIO_ROOT_PASSWORD: {told}}}" if told else ""
-    assert len(handed(drafted(tmp_path, with_job(login, store)))) == (told != "tulip7")
+    assert len(handed(draft_compose(tmp_path, with_job(login, store)))) == (told != "tulip7")
 
 
 def test_what_ends_is_a_job_and_has_no_route_whatever_it_is_called(tmp_path):
-    module = drafted(tmp_path, with_job("mc mb s/files", name="mc")).module
+    module = draft_compose(tmp_path, with_job("mc mb s/files", name="mc")).module
     assert list(module["jobs"]) == ["mc"] and module["requires"]["http"]["listens"] == 9000
 
 
@@ -267,6 +288,6 @@ def test_what_speaks_to_a_service_that_waits_for_it_runs_beside_that(tmp_path, h
   first: {{image: b, ports: ['9200:9200'], depends_on: {{setup: {{condition: service_healthy}}}}}}
   second: {{image: b, depends_on: [first]}}
 """
-    done = drafted(tmp_path, text)
+    done = draft_compose(tmp_path, text)
     assert "jobs" not in done.module and done.module["containers"]["first"]["after"] == ["setup"]
-    assert "sleep infinity" in said(done, Disposition.ASKS)["setup"]
+    assert "sleep infinity" in ledger_messages(done, Disposition.ASKS)["setup"]

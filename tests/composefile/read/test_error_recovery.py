@@ -10,25 +10,25 @@ import pytest
 from gitmesh.assets import asset
 from gitmesh.composefile.common.ledger import Disposition
 from tests.cli.begun import gitmesh
-from tests.composefile.drafts import drafted, run_import, said
+from tests.composefile.drafts import draft_compose, ledger_messages, run_import
 
 
 def test_a_file_of_the_first_version_is_taken(folder):
     text = "web:\n  extends: {file: base.yml, service: a}\n  net: host\n  log_driver: none\n"
-    done = drafted(folder, f"{text}db:\n  image: c/d:1\n", base__yml="a: {image: a/b:1}\n")
+    done = draft_compose(folder, f"{text}db:\n  image: c/d:1\n", base__yml="a: {image: a/b:1}\n")
     assert list(done.module["containers"]) == ["web", "db"]
     assert done.module["containers"]["web"]["network"] == "host"
-    assert "log_driver" in said(done, Disposition.LEFT)[""]
+    assert "log_driver" in ledger_messages(done, Disposition.LEFT)[""]
 
 
 def test_an_image_is_taken_though_the_line_after_it_is_broken(folder):
-    done = drafted(folder, "services:\n  web:\n    image: a/b:1\n     ports: [80]\n    user: ann\n")
+    done = draft_compose(folder, "services:\n  web:\n    image: a/b:1\n     ports: [80]\n    user: ann\n")
     assert done.module["containers"]["web"]["user"] == "ann"
-    assert [each.at.line for each in done.account.of(Disposition.LEFT)] == [4]
+    assert [each.at.line for each in done.ledger.with_outcome(Disposition.LEFT)] == [4]
 
 
 def test_a_fence_that_was_pasted_along_costs_nothing(folder):
-    assert drafted(folder, "```yaml\nservices:\n  web:\n    image: a/b:1\n```\n").module["containers"]
+    assert draft_compose(folder, "```yaml\nservices:\n  web:\n    image: a/b:1\n```\n").module["containers"]
 
 
 @pytest.mark.real

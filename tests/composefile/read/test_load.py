@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from gitmesh.composefile.common.value import ComposeSyntaxError
-from gitmesh.composefile.read.load import load, usual_files
-from tests.composefile.official_parser import PROGRAM, official, ours
+from gitmesh.composefile.read.load import default_files, load
+from tests.composefile.official_parser import PROGRAM, official_services, our_services
 
 CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if each.is_dir())
 
@@ -19,22 +19,22 @@ CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if e
 @pytest.mark.parametrize("folder", CASES, ids=lambda each: each.name)
 def test_a_project_is_what_the_official_parser_makes_of_it(folder: Path) -> None:
     """`official.json` records docker-compose's output, which is checked again if it is installed."""
-    files = usual_files(folder)
+    files = default_files(folder)
     kept = folder / "official.json"
     if PROGRAM is not None:
-        said = official(folder, [each.name for each in files])
+        said = official_services(folder, [each.name for each in files])
         if os.environ.get("GITMESH_BLESS") == "1":
             kept.write_text(json.dumps(said, indent=1, sort_keys=True) + "\n")
         assert json.loads(kept.read_text()) == said
     project = load(files)
     assert project.problems == []
-    assert ours(project) == json.loads(kept.read_text())
+    assert our_services(project) == json.loads(kept.read_text())
 
 
 def test_a_profile_that_is_not_on_leaves_its_services_asleep() -> None:
-    files = usual_files(Path(__file__).parent / "cases/layers")
-    assert list(load(files).asleep) == ["debug"]
-    assert not load(files, ["debug"]).asleep
+    files = default_files(Path(__file__).parent / "cases/layers")
+    assert list(load(files).inactive) == ["debug"]
+    assert not load(files, ["debug"]).inactive
 
 
 MANY = "a: &a [x, x]\n" + "".join(
@@ -95,9 +95,9 @@ include: [https://example.org/compose.yaml]
         "compose.yaml:11: `extends`: the service `nobody` does not exist",
         "compose.yaml:6: `env_file`: gone.env does not exist",
     ]
-    assert project.problems[2].answer == "did you mean `command`?"
-    assert sorted(project.parts) == ["a", "b"]
-    assert project.parts["a"].map["environment"].map["B"].text == "1"
+    assert project.problems[2].fix == "did you mean `command`?"
+    assert sorted(project.services) == ["a", "b"]
+    assert project.services["a"].map["environment"].map["B"].text == "1"
 
 
 @pytest.mark.filterwarnings("error")

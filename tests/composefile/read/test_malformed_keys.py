@@ -7,7 +7,7 @@ import pytest
 
 from gitmesh.composefile.common.value import ComposeSyntaxError
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import drafted
+from tests.composefile.drafts import draft_compose
 
 SERVICE = {
     "image": "example/app:1",
@@ -32,13 +32,13 @@ EXTENDING = {"services": {"app": {"extends": {"file": "base.yaml", "service": "a
 INCLUDING = {"include": [{"path": ["base.yaml"], "project_directory": ".", "env_file": ["app.env"]}]}
 
 
-def spoilt(value):
+def malformed_variants(value):
     """Yield copies of `value` with each nested entry removed or given another type."""
     for key in value if isinstance(value, dict) else range(len(value)) if isinstance(value, list) else ():
         without = value.copy()
         del without[key]
         yield without
-        for other in (None, [{}], *spoilt(value[key])):
+        for other in (None, [{}], *malformed_variants(value[key])):
             changed = value.copy()
             changed[key] = other
             yield changed
@@ -48,15 +48,22 @@ def spoilt(value):
 @pytest.mark.parametrize(
     "pairs",
     [
-        pytest.param(((each, {}) for each in spoilt(WHOLE)), id="alone"),
-        pytest.param(((EXTENDING, each) for each in spoilt({"services": {"app": SERVICE}})), id="extended"),
-        pytest.param(((each, WHOLE) for each in (*spoilt(EXTENDING), *spoilt(INCLUDING))), id="referring"),
+        pytest.param(((each, {}) for each in malformed_variants(WHOLE)), id="alone"),
+        pytest.param(
+            ((EXTENDING, each) for each in malformed_variants({"services": {"app": SERVICE}})), id="extended"
+        ),
+        pytest.param(
+            ((each, WHOLE) for each in (*malformed_variants(EXTENDING), *malformed_variants(INCLUDING))),
+            id="referring",
+        ),
     ],
 )
 def test_no_spoilt_key_ends_in_a_traceback(tmp_path, pairs):
     for compose, base in pairs:
         with suppress(ComposeSyntaxError):
-            drafted(tmp_path, json.dumps(compose), base__yaml=json.dumps(base), app__env="A=b\n", key="k")
+            draft_compose(
+                tmp_path, json.dumps(compose), base__yaml=json.dumps(base), app__env="A=b\n", key="k"
+            )
 
 
 @pytest.mark.parametrize(
@@ -69,4 +76,4 @@ def test_no_spoilt_key_ends_in_a_traceback(tmp_path, pairs):
 def test_a_key_that_the_schema_does_not_miss_is_asked_for(tmp_path, compose, line, answer):
     (tmp_path / "compose.yaml").write_text(compose)
     (problem,) = load([tmp_path / "compose.yaml"]).problems
-    assert (problem.at.line, answer in problem.answer) == (line, True)
+    assert (problem.at.line, answer in problem.fix) == (line, True)

@@ -3,9 +3,15 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from tests.composefile.drafts import Everything, drafted, refused, said, template
+from tests.composefile.drafts import (
+    AnyImageRegistry,
+    draft_compose,
+    ledger_messages,
+    refusals_for,
+    template_mesh,
+)
 
 
 def two(folder, writer, reader, more=""):
@@ -18,7 +24,7 @@ services:
   web: {{image: a/web:1, volumes: ['{writer}'], {more}}}
 volumes: {{v: }}
 """
-    return drafted(folder, text)
+    return draft_compose(folder, text)
 
 
 @pytest.mark.parametrize(
@@ -39,7 +45,7 @@ def test_who_reads_what_another_writes_has_the_same_directory(folder, writer, re
     (name,), (read,) = web["mounts"].values(), backup["mounts"].values()
     assert read in (name, {"from": name, "read-only": True})
     assert done.module["requires"][name]["host"] == "directory"
-    assert not done.files and not refused(done, values={"web.name": "a.example.net"})
+    assert not done.files and not refusals_for(done, values={"web.name": "a.example.net"})
 
 
 @pytest.mark.parametrize(
@@ -49,7 +55,7 @@ def test_who_reads_what_another_writes_has_the_same_directory(folder, writer, re
 def test_one_inside_the_other_is_not_frozen_and_is_asked(folder, writer, reader):
     done = two(folder, writer, reader)
     assert not done.files
-    assert any("is inside" in each.message for each in done.account.of(Disposition.ASKS))
+    assert any("is inside" in each.message for each in done.ledger.with_outcome(Disposition.ASKS))
 
 
 def test_a_config_that_lies_in_a_written_folder_is_asked(folder):
@@ -58,7 +64,9 @@ def test_a_config_that_lies_in_a_written_folder_is_asked(folder):
     text = (
         "services: {web: {image: a/b:1, volumes: ['./up:/up'], configs: [c]}}\nconfigs: {c: {file: up/a.ini}}"
     )
-    assert any("a copy" in each.message for each in drafted(folder, text).account.of(Disposition.ASKS))
+    assert any(
+        "a copy" in each.message for each in draft_compose(folder, text).ledger.with_outcome(Disposition.ASKS)
+    )
 
 
 def test_the_directory_belongs_to_who_writes(folder):
@@ -83,21 +91,25 @@ def test_what_nobody_writes_stands_beside_the_module(folder, writer):
     ],
 )
 def test_a_folder_that_the_project_does_not_fill_is_not_the_modules_own(folder, volumes, kind):
-    done = drafted(folder, f"services: {{web: {{image: a/b:1, volumes: [{volumes}]}}}}")
+    done = draft_compose(folder, f"services: {{web: {{image: a/b:1, volumes: [{volumes}]}}}}")
     assert next(iter(done.module["requires"].values()))["host"] == kind
-    assert not refused(done, values={"web.name": "app.example.org"})
+    assert not refusals_for(done, values={"web.name": "app.example.org"})
 
 
 def test_who_is_to_place_a_directory_is_told_what_the_node_changes_there(folder):
-    done = drafted(folder, "services: {web: {image: a/b:1, environment: [PUID=7], volumes: ['/srv/a:/a']}}")
-    assert "owner 7:7 and mode 0750" in said(done, Disposition.ASKS)["web.volumes"]
+    done = draft_compose(
+        folder, "services: {web: {image: a/b:1, environment: [PUID=7], volumes: ['/srv/a:/a']}}"
+    )
+    assert "owner 7:7 and mode 0750" in ledger_messages(done, Disposition.ASKS)["web.volumes"]
 
 
 def test_a_directory_stays_one_when_a_persons_folder_inside_it_is_mounted_later(folder):
     text = "services: {web: {image: a/b:1, volumes: ['/mnt/tank:/x'%s]}}"
-    before = drafted(folder, text % "").remembered
+    before = draft_compose(folder, text % "").as_previous
     (folder / "compose.yaml").write_text(text % ", '/mnt/tank/music:/music'")
-    done = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    done = draft_module(
+        load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=AnyImageRegistry(), before=before
+    )
     assert done.module["requires"]["tank"] == {"host": "directory"}
 
 
@@ -120,13 +132,13 @@ services:
 volumes: {{v: }}
 configs: {{c: {{file: etc/a.conf}}}}
 """
-    done = drafted(folder, text)
+    done = draft_compose(folder, text)
     mount = done.module["containers"]["web"]["mounts"]["/app/a"]
     name = mount if isinstance(mount, str) else mount["from"]
     assert done.assignment["place"][name] == str((folder / path).resolve()) and not done.files
     assert done.module["requires"]["kv-password"]["source"] == "operator" and "GMCANARY" not in repr(done)
-    assert not any(each.about.startswith("web.") for each in done.account.of(Disposition.LEFT))
-    assert all("handed-missing" in each for each in refused(done, values={"web.name": "a.example.net"}))
+    assert not any(each.about.startswith("web.") for each in done.ledger.with_outcome(Disposition.LEFT))
+    assert all("handed-missing" in each for each in refusals_for(done, values={"web.name": "a.example.net"}))
 
 
 @pytest.mark.parametrize(
@@ -141,5 +153,5 @@ configs: {{c: {{file: etc/a.conf}}}}
 )
 def test_of_what_other_projects_can_mount_too_one_is_asked(folder, source, volume, is_asked):
     text = f"services: {{web: {{image: a/web:1, volumes: ['{source}:/in']}}}}\nvolumes: {{media: {volume}}}\n"
-    asked = said(drafted(folder, text), Disposition.ASKS).values()
+    asked = ledger_messages(draft_compose(folder, text), Disposition.ASKS).values()
     assert any("`media` to `{host: access, allow: write}`" in each for each in asked) is is_asked

@@ -28,7 +28,7 @@ def problems(folder, text, env=""):
 )
 def test_an_invisible_character_is_named(tmp_path, lines, line, character):
     (problem,) = problems(tmp_path, "\n    ".join(("services:\n  web:", *lines)))
-    assert problem.at.line == line and character in problem.message + problem.answer
+    assert problem.at.line == line and character in problem.message + problem.fix
 
 
 def test_deep_nesting_names_the_limit_even_if_the_parser_overflows(tmp_path):

@@ -3,10 +3,10 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
 from gitmesh.composefile.reconcile.carry_over import carry_over
-from tests.composefile.drafts import Everything, drafted, said, template
+from tests.composefile.drafts import AnyImageRegistry, draft_compose, ledger_messages, template_mesh
 
 URL = "app: {image: 'ex/app:1', environment: {DATABASE_URL: 'postgres://u:GMCANARY1@db/d'}}"
 DB = "db: {image: 'postgres:17', environment: {POSTGRES_USER: u, POSTGRES_PASSWORD: GMCANARY1, "
@@ -23,7 +23,13 @@ def imports(tmp_path_factory):
         done = None
         for services in versions:
             file.write_text("\n  ".join(("services:", *services)))
-            done = draft(load([file]), "app", template().mesh, Everything(), before=done and done.remembered)
+            done = draft_module(
+                load([file]),
+                "app",
+                template_mesh().mesh,
+                images=AnyImageRegistry(),
+                before=done and done.as_previous,
+            )
         return done
 
     return last
@@ -42,7 +48,7 @@ def test_a_requirement_stays_one_and_what_speaks_against_it_is_left_out(imports,
     done = imports((URL, DB), later, later)
     assert "db" not in done.module["containers"] and "database" in done.module["requires"]
     assert "${database:host}" in done.module["containers"]["app"]["env-file"]["env"]["DATABASE_URL"]
-    assert "x-gitmesh: container" in said(done, Disposition.LEFT)["db"]
+    assert "x-gitmesh: container" in ledger_messages(done, Disposition.LEFT)["db"]
 
 
 def test_a_new_server_does_not_take_the_requirement_of_the_old_one(imports):
@@ -55,21 +61,24 @@ def test_a_new_server_does_not_take_the_requirement_of_the_old_one(imports):
 def test_a_container_stays_one_also_under_another_name(imports, name):
     done = imports((URL, OWN), (URL.replace("@db", f"@{name}"), DB.replace("db:", f"{name}:")))
     assert name in done.module["containers"] and "database" not in done.module["requires"]
-    assert "last import" in said(done, Disposition.TAKEN)[name]
+    assert "last import" in ledger_messages(done, Disposition.TAKEN)[name]
 
 
 def test_a_person_says_that_it_stays_a_container(imports):
     done = imports((URL, OWN))
-    assert "db" in done.module["containers"] and "db" not in said(done, Disposition.ASKS)
-    assert "container" in said(done, Disposition.TAKEN)["db.x-gitmesh"]
+    assert "db" in done.module["containers"] and "db" not in ledger_messages(done, Disposition.ASKS)
+    assert "container" in ledger_messages(done, Disposition.TAKEN)["db.x-gitmesh"]
     later = imports((URL, DB), (URL, OWN))
-    assert "db" in later.module["containers"] and "starts empty" in said(later, Disposition.ASKS)["db"]
+    assert (
+        "db" in later.module["containers"]
+        and "starts empty" in ledger_messages(later, Disposition.ASKS)["db"]
+    )
 
 
 def test_another_word_there_is_named(imports):
     done = imports((URL, OWN.replace("container", "contianer")))
     assert "db" in done.module["containers"]
-    assert "`container`" in said(done, Disposition.LEFT)["db.x-gitmesh"]
+    assert "`container`" in ledger_messages(done, Disposition.LEFT)["db.x-gitmesh"]
 
 
 def test_a_directory_keeps_its_name_when_its_folder_or_service_gets_another(imports):
@@ -97,7 +106,7 @@ def test_a_redis_that_stays_the_meshs_keeps_its_prefix(imports):
     redis = "redis: {image: 'redis:7'}"
     done = imports((app, redis), (app.replace("a}}", "a, CELERY_WORKERS: 2}}"), redis))
     assert done.module["containers"]["app"]["env"]["REDIS_PREFIX"] == "${redis:prefix}a"
-    assert "Celery" in said(done, Disposition.LEFT)["redis"]
+    assert "Celery" in ledger_messages(done, Disposition.LEFT)["redis"]
 
 
 def test_the_same_files_give_the_same_module(imports):
@@ -112,9 +121,11 @@ def test_the_same_files_give_the_same_module(imports):
 def test_a_mounted_file_stays_when_docker_has_made_a_folder_in_its_place(tmp_path_factory):
     folder = tmp_path_factory.mktemp("composefile")
     text = "services: {app: {image: 'ex/app:1', volumes: ['./app.yml:/etc/app.yml:ro']}}"
-    before = drafted(folder, text, app__yml="level: info\n")
+    before = draft_compose(folder, text, app__yml="level: info\n")
     (folder / "app.yml").unlink()
     (folder / "app.yml").mkdir()
-    again = carry_over(drafted(folder, text), before.remembered, before.module)
+    again = carry_over(draft_compose(folder, text), before.as_previous, before.module)
     assert again.module["containers"] == before.module["containers"]
-    assert "keeps the old definition" in said(again, Disposition.ASKS)["containers.app./etc/app.yml"]
+    assert (
+        "keeps the old definition" in ledger_messages(again, Disposition.ASKS)["containers.app./etc/app.yml"]
+    )

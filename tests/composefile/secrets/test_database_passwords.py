@@ -3,17 +3,23 @@
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from gitmesh.composefile.draft import draft
+from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from gitmesh.composefile.reconcile.merge_edits import kept, previous_draft
-from tests.composefile.drafts import Everything, drafted, project, said, template
+from gitmesh.composefile.reconcile.merge_edits import format_record, previous_draft
+from tests.composefile.drafts import (
+    AnyImageRegistry,
+    compose_text,
+    draft_compose,
+    ledger_messages,
+    template_mesh,
+)
 
 TWO_ACCOUNTS = "POSTGRES_PASSWORD: changePassword, APP_USER: shop, APP_PASSWORD: changePassword"
 
 
 def with_database(folder, client, server, image="postgres:17"):
     database = f"image: {image}, x-gitmesh: container, environment: {{{server}}}"
-    return drafted(folder, project(f"environment: {{{client}}}", db=database))
+    return draft_compose(folder, compose_text(f"environment: {{{client}}}", db=database))
 
 
 def variables(done, service):
@@ -69,7 +75,7 @@ def test_a_deliberately_passwordless_server_is_unchanged(tmp_path):
 def test_only_a_possible_superuser_login_shares_the_secret(tmp_path, client, server, is_shared):
     done = with_database(tmp_path, client, server)
     assert (variables(done, "db")["POSTGRES_PASSWORD"] in str(variables(done, "web"))) is is_shared
-    assert ("db.environment.POSTGRES_PASSWORD" in said(done, Disposition.ASKS)) is is_shared
+    assert ("db.environment.POSTGRES_PASSWORD" in ledger_messages(done, Disposition.ASKS)) is is_shared
 
 
 @pytest.mark.parametrize("user", ["postgres", "shop"])
@@ -77,14 +83,24 @@ def test_a_repeated_import_keeps_the_passwords_that_the_database_has_stored(tmp_
     client = "DB_HOST: db, DB_PASSWORD: changePassword, DB_USER: "
     first = with_database(tmp_path, client + user, TWO_ACCOUNTS)
     with_database(tmp_path, client + "shop", TWO_ACCOUNTS)
-    again = draft(
-        load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=first.remembered
+    again = draft_module(
+        load([tmp_path / "compose.yaml"]),
+        "app",
+        template_mesh().mesh,
+        images=AnyImageRegistry(),
+        before=first.as_previous,
     )
     assert variables(again, "db") == variables(first, "db")
 
 
 def test_a_generated_password_is_drafted_again_by_a_repeated_import(tmp_path):
     first = with_database(tmp_path, "DB_HOST: db, DB_PASSWORD: ''", "POSTGRES_PASSWORD: ''")
-    before = previous_draft(kept(first))
-    again = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
-    assert kept(again) == kept(first)
+    before = previous_draft(format_record(first))
+    again = draft_module(
+        load([tmp_path / "compose.yaml"]),
+        "app",
+        template_mesh().mesh,
+        images=AnyImageRegistry(),
+        before=before,
+    )
+    assert format_record(again) == format_record(first)

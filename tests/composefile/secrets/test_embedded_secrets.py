@@ -8,7 +8,13 @@ from subprocess import check_output
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, filled, is_hidden, project, said
+from tests.composefile.drafts import (
+    compose_text,
+    draft_compose,
+    ledger_messages,
+    replaces_marked_secrets,
+    without_markers,
+)
 
 
 @pytest.mark.parametrize(
@@ -37,9 +43,11 @@ from tests.composefile.drafts import drafted, filled, is_hidden, project, said
 )
 def test_a_secret_in_a_variable(tmp_path, line):
     name, _, text = line.partition("=")
-    web = drafted(tmp_path, project(f"environment: [{json.dumps(filled(line))}]")).module["containers"]["web"]
+    web = draft_compose(tmp_path, compose_text(f"environment: [{json.dumps(without_markers(line))}]")).module[
+        "containers"
+    ]["web"]
     written = web["env-file"]["env"][name] if "env-file" in web else web["env"][f"{name}_FILE"]["file"]
-    assert is_hidden(text, written), written
+    assert replaces_marked_secrets(text, written), written
 
 
 SETTINGS = """\
@@ -62,22 +70,26 @@ proxy_pass http://x:80/a@b;
 
 @pytest.mark.parametrize("mount", ["volumes: ['./c:/c:ro']", "configs: [c]"])
 def test_the_secrets_in_a_file(tmp_path, mount):
-    configs = json.dumps({"c": {"content": filled(SETTINGS).replace("$", "$$")}})
-    done = drafted(tmp_path, f"{project(mount)}\nconfigs: {configs}", c=filled(SETTINGS))
+    configs = json.dumps({"c": {"content": without_markers(SETTINGS).replace("$", "$$")}})
+    done = draft_compose(tmp_path, f"{compose_text(mount)}\nconfigs: {configs}", c=without_markers(SETTINGS))
     written = done.module["containers"]["web"]["files"]["/c"]
-    assert is_hidden(SETTINGS, written if isinstance(written, str) else written["text"]), written
+    assert replaces_marked_secrets(SETTINGS, written if isinstance(written, str) else written["text"]), (
+        written
+    )
 
 
 def test_a_file_that_is_a_password_is_handed_over(tmp_path):
-    done = drafted(tmp_path, project("volumes: ['./c:/c:ro'], environment: [PASSWORD_FILE=/c]"), c="tulip\n")
+    done = draft_compose(
+        tmp_path, compose_text("volumes: ['./c:/c:ro'], environment: [PASSWORD_FILE=/c]"), c="tulip\n"
+    )
     assert not done.files and done.module["requires"]["c"]["source"] == "operator"
 
 
 def test_a_granted_secret_reaches_each_service_and_its_old_value_is_asked_about(tmp_path):
-    text = project("secrets: [c]", worker="image: a/b:1, secrets: [c]")
-    done = drafted(tmp_path, text + "\nsecrets: {c: {file: c}}", c="tulip")
+    text = compose_text("secrets: [c]", worker="image: a/b:1, secrets: [c]")
+    done = draft_compose(tmp_path, text + "\nsecrets: {c: {file: c}}", c="tulip")
     assert all("/run/secrets/c" in each["files"] for each in done.module["containers"].values())
-    assert "source: operator" in said(done, Disposition.ASKS)["c"]
+    assert "source: operator" in ledger_messages(done, Disposition.ASKS)["c"]
 
 
 @pytest.mark.parametrize(
@@ -85,7 +97,9 @@ def test_a_granted_secret_reaches_each_service_and_its_old_value_is_asked_about(
 )
 def test_a_script_reads_its_secret_in_any_quotes(tmp_path, word):
     command = ["sh", "-c", f"echo {word}"]
-    done = drafted(tmp_path, project(f"environment: [PASSWORD=tulip-12], command: {json.dumps(command)}"))
+    done = draft_compose(
+        tmp_path, compose_text(f"environment: [PASSWORD=tulip-12], command: {json.dumps(command)}")
+    )
     written = [each.replace("$${", "${") for each in done.module["containers"]["web"]["command"]]
     assert check_output(written, env={"PASSWORD": "rose"}) == check_output(command).replace(
         b"tulip-12", b"rose"
@@ -93,5 +107,7 @@ def test_a_script_reads_its_secret_in_any_quotes(tmp_path, word):
 
 
 def test_a_drawn_key_in_a_file_is_kept(tmp_path):
-    done = drafted(tmp_path, project("volumes: ['./c:/c:ro']"), c="encryption_key: a1b2c3d4e5f6g7h8i9\n")
+    done = draft_compose(
+        tmp_path, compose_text("volumes: ['./c:/c:ro']"), c="encryption_key: a1b2c3d4e5f6g7h8i9\n"
+    )
     assert done.module["requires"]["encryption-key"]["source"] == "operator"

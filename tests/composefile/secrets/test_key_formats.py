@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.composefile.drafts import drafted, refused
+from tests.composefile.drafts import draft_compose, refusals_for
 
 LONG = "Xk29dLq0PzW81mNv" * 6
 FERNET = "Xk29dLq0PzW81mNv-B37sTr4YhU6_eGa5CjF0oIi9Kw="
@@ -22,25 +22,27 @@ def form_of(done):
 
 @pytest.mark.parametrize(("value", "form", "padding"), FORMS)
 def test_that_of_a_variable(tmp_path, value, form, padding):
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{APP_SECRET: '{value}'}}}}}}")
+    done = draft_compose(
+        tmp_path, f"services: {{app: {{image: a/b:1, environment: {{APP_SECRET: '{value}'}}}}}}"
+    )
     assert form_of(done) == form
     assert done.module["containers"]["app"]["env-file"]["env"] == {
         "APP_SECRET": "${app-secret:value}" + padding
     }
-    assert refused(done, values={"web.name": "app.example.org"}) == []
+    assert refusals_for(done, values={"web.name": "app.example.org"}) == []
 
 
 @pytest.mark.parametrize(("value", "form", "padding"), FORMS)
 def test_that_of_a_file_of_secrets(tmp_path, value, form, padding):
     text = "services: {app: {image: a/b:1, secrets: [token]}}\nsecrets: {token: {file: ./token.txt}}"
-    done = drafted(tmp_path, text, token__txt=f"{value}\n")
+    done = draft_compose(tmp_path, text, token__txt=f"{value}\n")
     assert form_of(done) == form
     assert f"'${{token:value}}{padding}'" in str(done.module["containers"])
-    assert refused(done, values={"web.name": "app.example.org"}) == []
+    assert refusals_for(done, values={"web.name": "app.example.org"}) == []
 
 
 def secret_of(folder, name, value):
-    done = drafted(folder, f"services: {{app: {{image: a/b:1, environment: {{{name}: '{value}'}}}}}}")
+    done = draft_compose(folder, f"services: {{app: {{image: a/b:1, environment: {{{name}: '{value}'}}}}}}")
     (secret,) = (each for each in done.module["requires"].values() if each.get("module") == "secret")
     return secret
 
@@ -69,7 +71,7 @@ def test_one_with_a_header_or_a_signature_is_not_drawn(tmp_path, value):
     ],
 )
 def test_a_handed_one_says_how_it_is_taken_only_where_it_is_the_projects_own(tmp_path, variables, takes):
-    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{{variables}}}}}}}")
+    done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{{variables}}}}}}}")
     handed = [each for each in done.module["requires"].values() if each.get("source") == "operator"]
     assert {each.get("takes") for each in handed} == {takes}
 

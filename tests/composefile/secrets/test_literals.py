@@ -7,18 +7,18 @@ import json
 import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
-from tests.composefile.drafts import drafted, filled, is_hidden, project
+from tests.composefile.drafts import compose_text, draft_compose, replaces_marked_secrets, without_markers
 
 
 def mounted(folder, name, text):
     """Return the imported file, the questions about its lines, and the draft."""
     web = f"environment: {{DB_PASSWORD: GMCANARY1}}, volumes: ['./{name}:/{name}:ro']"
-    done = drafted(folder, project(web), **{name: text})
+    done = draft_compose(folder, compose_text(web), **{name: text})
     file = done.module["containers"]["web"]["files"][f"/{name}"]
     written = file["text"].replace("$${", "${") if "text" in file else done.files[file["from"]].decode()
     return (
         written,
-        [each for each in done.account.of(Disposition.ASKS) if "in plain text" in each.message],
+        [each for each in done.ledger.with_outcome(Disposition.ASKS) if "in plain text" in each.message],
         done,
     )
 
@@ -78,7 +78,7 @@ def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(folder, name, t
     assert written == text
     assert [each.about for each in asked] == ["web.volumes"]
     assert f"line {1 + text.startswith('#!')} of /{name}" in asked[0].message
-    assert "tulip" not in repr(done.account)
+    assert "tulip" not in repr(done.ledger)
 
 
 @pytest.mark.parametrize(
@@ -97,13 +97,13 @@ def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(folder, name, t
     ],
 )
 def test_a_whole_literal_and_a_known_value_become_secrets(folder, name, text):
-    written, _, _ = mounted(folder, name, filled(text))
-    assert is_hidden(text, written), written
+    written, _, _ = mounted(folder, name, without_markers(text))
+    assert replaces_marked_secrets(text, written), written
 
 
 def test_a_config_of_the_compose_file_is_read_the_same(folder):
     configs = json.dumps({"c": {"content": "password: !secret a\ntoken: GMCANARY1\n"}})
-    done = drafted(folder, f"{project('configs: [c]')}\nconfigs: {configs}")
+    done = draft_compose(folder, f"{compose_text('configs: [c]')}\nconfigs: {configs}")
     assert done.module["containers"]["web"]["files"]["/c"] == "password: !secret a\ntoken: ${token:value}\n"
 
 

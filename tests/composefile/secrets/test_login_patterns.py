@@ -7,9 +7,9 @@ import json
 import pytest
 
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, filled, is_hidden, project
+from tests.composefile.drafts import compose_text, draft_compose, replaces_marked_secrets, without_markers
 
-MOUNTED = project("volumes: ['./c:/c:ro']")
+MOUNTED = compose_text("volumes: ['./c:/c:ro']")
 
 
 @pytest.mark.parametrize(
@@ -35,8 +35,10 @@ MOUNTED = project("volumes: ['./c:/c:ro']")
     ],
 )
 def test_a_login_in_a_file(tmp_path, text):
-    written = drafted(tmp_path, MOUNTED, c=filled(text)).module["containers"]["web"]["files"]["/c"]
-    assert is_hidden(text, written.get("text", "")), written
+    written = draft_compose(tmp_path, MOUNTED, c=without_markers(text)).module["containers"]["web"]["files"][
+        "/c"
+    ]
+    assert replaces_marked_secrets(text, written.get("text", "")), written
 
 
 @pytest.mark.parametrize(
@@ -54,20 +56,20 @@ def test_a_login_in_a_file(tmp_path, text):
     ],
 )
 def test_a_login_in_a_variable_or_a_command(tmp_path, keys):
-    done = drafted(tmp_path, project(keys))
-    assert b"tulip" not in format_document(done.module) and not done.tells_secret
+    done = draft_compose(tmp_path, compose_text(keys))
+    assert b"tulip" not in format_document(done.module) and not done.leaked_secret_at
 
 
 @pytest.mark.parametrize("word", ["password", "postgres", "webmail"])
 def test_a_password_that_is_a_usual_word_stays_that_word_elsewhere(tmp_path, word):
-    text = project(f"environment: [PASSWORD={word}], entrypoint: [a, {word}]", b="image: a/webmail:1")
-    assert drafted(tmp_path, text).module["containers"]["web"]["entrypoint"] == ["a", word]
+    text = compose_text(f"environment: [PASSWORD={word}], entrypoint: [a, {word}]", b="image: a/webmail:1")
+    assert draft_compose(tmp_path, text).module["containers"]["web"]["entrypoint"] == ["a", word]
 
 
 @pytest.mark.parametrize("name", ["userlist.txt", "auth.txt", "secrets.yaml", ".netrc"])
 def test_a_file_of_logins_is_handed_over_with_the_passwords_that_it_repeats(tmp_path, name):
-    text = project(f"volumes: ['./c:/{name}:ro'], environment: [PASSWORD=rose]")
-    done = drafted(tmp_path, text, c="ann tulip\nbob rose\n")
+    text = compose_text(f"volumes: ['./c:/{name}:ro'], environment: [PASSWORD=rose]")
+    done = draft_compose(tmp_path, text, c="ann tulip\nbob rose\n")
     assert not done.files
     assert [done.module["requires"][each].get("source") for each in ("c", "password")] == ["operator"] * 2
 
@@ -76,8 +78,8 @@ def test_a_file_of_logins_is_handed_over_with_the_passwords_that_it_repeats(tmp_
     ("host", "source"), [("192.168.1.9", "operator"), ("a.net", "operator"), ("web", None)]
 )
 def test_no_vault_makes_the_password_of_a_machine_outside_the_project(tmp_path, host, source):
-    text = project(f"volumes: ['./c:/c:ro'], environment: [{json.dumps(f'A=rtsp://a:${{PW}}@{host}')}]")
-    requires = drafted(tmp_path, text, env="PW=rose", c=f"rtsp://a:tulip@{host}/b").module["requires"]
+    text = compose_text(f"volumes: ['./c:/c:ro'], environment: [{json.dumps(f'A=rtsp://a:${{PW}}@{host}')}]")
+    requires = draft_compose(tmp_path, text, env="PW=rose", c=f"rtsp://a:tulip@{host}/b").module["requires"]
     secrets = [each for each in requires.values() if each.get("module") == "secret"]
     assert [each.get("source") for each in secrets] == [source, "operator"]
 
@@ -87,8 +89,8 @@ def test_no_vault_makes_the_password_of_a_machine_outside_the_project(tmp_path, 
 )
 def test_a_password_that_stands_only_in_an_address_may_be_stored_by_its_server(tmp_path_factory, login):
     folder = tmp_path_factory.mktemp("composefile")
-    compose = project("env_file: .env", db="image: postgres:16, env_file: .env")
-    done = drafted(folder, compose, __env=f"POSTGRES_PASSWORD=GMCANARY1\nSTORAGE_URI={login}")
+    compose = compose_text("env_file: .env", db="image: postgres:16, env_file: .env")
+    done = draft_compose(folder, compose, __env=f"POSTGRES_PASSWORD=GMCANARY1\nSTORAGE_URI={login}")
     secrets = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
     assert len(secrets) == 2
     assert all(each.get("source") == "operator" or each.get("takes") == "first-start" for each in secrets)

@@ -6,7 +6,7 @@ import pytest
 
 from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.emit.module_yaml import format_document
-from tests.composefile.drafts import drafted, project, said
+from tests.composefile.drafts import compose_text, draft_compose, ledger_messages
 
 
 @pytest.mark.parametrize(
@@ -25,11 +25,13 @@ from tests.composefile.drafts import drafted, project, said
     ],
 )
 def test_a_value_that_may_be_needed_again_is_asked_about(folder, name, value):
-    done = drafted(folder, project(f"environment: {{{name}: '{value}'}}"))
-    assert name in said(done, Disposition.ASKS)
+    done = draft_compose(folder, compose_text(f"environment: {{{name}: '{value}'}}"))
+    assert name in ledger_messages(done, Disposition.ASKS)
 
 
 @pytest.mark.parametrize("name", ["USER_PASSWORDS", "LOGIN_SECRETS", "RESET_TOKEN", "FILE_ENCRYPTION_KEY"])
 def test_a_name_that_ends_as_a_secret_is_one_whatever_stands_before(folder, name):
-    done = drafted(folder, project(f"environment: {{{name}: 'gmcanary,tulip', USER_ID_KEY: subject}}"))
+    done = draft_compose(
+        folder, compose_text(f"environment: {{{name}: 'gmcanary,tulip', USER_ID_KEY: subject}}")
+    )
     assert b"tulip" not in format_document(done.module) and b"subject" in format_document(done.module)

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.operators import governed
+from tests.deploy.operators import create_approved_world
 from tests.host.settled import copy_of
 from tests.world import World
 
 
 @pytest.fixture(scope="module")
 def approved(tmp_path_factory: pytest.TempPathFactory) -> World:
-    return governed(tmp_path_factory.mktemp("approved"))
+    return create_approved_world(tmp_path_factory.mktemp("approved"))
 
 
 @pytest.fixture

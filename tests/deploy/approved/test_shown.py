@@ -19,7 +19,7 @@ IMAGE = f"docker.io/other/gitea:1.26.0@sha256:{'0' * 64}"
 
 
 @pytest.mark.rule("G4")
-def test_what_gives_power_is_shown_first(world: World) -> None:
+def test_sensitive_changes_are_listed_first(world: World) -> None:
     world.edit("modules/gitea/module.yaml", ["containers", "gitea", "image"], IMAGE)
     world.write(
         "assignments/delphi/gitea.yaml",
@@ -29,7 +29,7 @@ def test_what_gives_power_is_shown_first(world: World) -> None:
     world.write("assignments/sparta/gitmesh-controller.yaml", "{}\n")
     world.write("reveals.yaml", f"{{gitea@athens.internal: {age}}}\n")
     world.commit_push()
-    proposed = operator(world, ADA).look().newest
+    proposed = operator(world, ADA).fetch_agenda().newest
     assert proposed is not None
     before, after = proposed.base.files, proposed.files
     found = {
@@ -63,14 +63,14 @@ SH = "/run/x.sh"
         (["stop"], {"within": "10s"}, {"within": "99s"}, "settings"),
     ],
 )  # fmt: skip
-def test_whatever_could_be_run_is_shown_as_it_was_and_as_it_will_be(
+def test_executable_changes_show_old_and_new_values(
     world: World, place: list[str], was: Any, will_be: Any, title: str
 ) -> None:
     contents = []
     for value in (was, will_be):
         world.edit("modules/gitea/module.yaml", ["containers", "gitea", *place], value)
         world.commit_push(str(value))
-        proposed = operator(world, ADA).look().newest
+        proposed = operator(world, ADA).fetch_agenda().newest
         assert proposed is not None
         contents.append(proposed.files)
     every = sensitive_changes(*contents)
@@ -81,11 +81,11 @@ def test_whatever_could_be_run_is_shown_as_it_was_and_as_it_will_be(
 
 
 @pytest.mark.rule("G4")
-def test_a_provisioners_command_is_shown_too(world: World) -> None:
+def test_provisioner_command_is_a_sensitive_change(world: World) -> None:
     place = ["provides", "forge-api", "provisioner", "command"]
     world.edit("modules/gitea/module.yaml", place, ["/opt/mesh/other"])
     world.commit_push("another program")
-    proposed = operator(world, ADA).look().newest
+    proposed = operator(world, ADA).fetch_agenda().newest
     assert proposed is not None
     found = sensitive_changes(proposed.base.files, proposed.files)
     assert [(each.title, each.will_be) for each in found] == [("commands", "/opt/mesh/other")]

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.app.keys.first_keys import ROOT_KEY
-from gitmesh.deploy.pending import APPROVAL
-from gitmesh.deploy.publish import small_refs
-from gitmesh.deploy.remote_state import SKIPPED, Origin
+from gitmesh.deploy.pending import APPROVAL_REF
+from gitmesh.deploy.publish import split_by_reader_ref
+from gitmesh.deploy.remote_state import RESTORE_GAP, Origin
 from gitmesh.repo.git.transport import rebuild
 from gitmesh.trust import canonical
 from gitmesh.trust.document_bytes import payload_of, sign_document
@@ -23,15 +23,15 @@ from tests.deploy.operators import (
     ADA,
     BOB,
     EVE,
+    always_confirm,
     approve,
+    deployed_approval,
     operator,
+    pending_approval,
     publish,
+    push_web_name,
     read_approval,
-    rebound,
-    rename,
-    standing,
-    waiting,
-    yes,
+    update_digests,
 )
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
@@ -50,8 +50,8 @@ def with_own_approval(world: World) -> dict[str, bytes]:
     declaration = json.loads(files["nodes/athens/declaration.json"])
     declaration["assignments"] = {}
     files["nodes/athens/declaration.json"] = canonical.encode(declaration)
-    shards = rebound(files)
-    forged = replace(standing(world), seq=standing(world).seq + 1, shards=shards)
+    shards = update_digests(files)
+    forged = replace(deployed_approval(world), seq=deployed_approval(world).seq + 1, shards=shards)
     return {**files, "approval.json": sign_document(forged, [world.controller().key])}
 
 
@@ -62,15 +62,15 @@ def with_another_declaration(world: World) -> dict[str, bytes]:
 
 def with_half_the_signatures(world: World) -> dict[str, bytes]:
     """Return a deploy whose approval has one of two required signatures."""
-    rename(world)
+    push_web_name(world)
     approve(world, ADA)
-    return {**world.deployed(), "approval.json": world.files(APPROVAL)["approval.json"]}
+    return {**world.deployed(), "approval.json": world.files(APPROVAL_REF)["approval.json"]}
 
 
 def with_an_older_approval(world: World) -> dict[str, bytes]:
     """Publish a newer approval, and return the files of the previous one."""
     older = world.deployed()
-    rename(world)
+    push_web_name(world)
     approve(world, ADA, BOB)
     world.deploy()
     world.round()
@@ -87,7 +87,7 @@ def with_an_older_approval(world: World) -> dict[str, bytes]:
         (with_an_older_approval, VerificationReason.ROLLBACK),
     ],
 )
-def test_row_11_a_stolen_controllers_key_changes_nothing_that_runs(
+def test_row_11_stolen_controller_key_cannot_change_services(
     world: World, forge: Forge, why: VerificationReason
 ) -> None:
     world.round()
@@ -120,11 +120,11 @@ def test_row_11_a_stolen_controllers_key_changes_nothing_that_runs(
 @pytest.mark.parametrize(
     "old", ["deploy.json", "approval.json", "slice.json", "declaration.json", "shard.json"]
 )
-def test_row_09_nothing_old_counts_beside_what_is_new(world: World, old: str) -> None:
+def test_row_09_old_file_among_new_ones_is_rejected(world: World, old: str) -> None:
     world.round()
     refs = ("refs/gitmesh/fresh", "refs/gitmesh/shard/0", "refs/gitmesh/node/athens")
     before = {ref: world.files(ref) for ref in refs}
-    rename(world)
+    push_web_name(world)
     approve(world, ADA, BOB)
     world.deploy()
     for ref in refs:
@@ -139,9 +139,9 @@ def test_row_09_nothing_old_counts_beside_what_is_new(world: World, old: str) ->
 
 
 @pytest.mark.rule("F3")
-def test_after_a_restore_operators_sign_under_a_number_that_no_node_has_seen(world: World) -> None:
-    older = {ref: world.files(ref) for ref in (APPROVAL, *deployed_refs(world))}
-    rename(world)
+def test_approval_after_a_restore_uses_an_unseen_number(world: World) -> None:
+    older = {ref: world.files(ref) for ref in (APPROVAL_REF, *deployed_refs(world))}
+    push_web_name(world)
     approve(world, ADA, BOB)
     world.deploy()
     world.round()
@@ -152,19 +152,19 @@ def test_after_a_restore_operators_sign_under_a_number_that_no_node_has_seen(wor
         world.send(ref, files)
     rebuild(world.folder / "controller.git")
     held = replace(world.controller(), restored=True).deploy()
-    assert held.seq == 5 + SKIPPED
+    assert held.seq == 5 + RESTORE_GAP
     assert held.held is not None and held.held.command == "gitmesh approve --restored --key FILE"
     assert f"({VerificationReason.ROLLBACK})" in world.pull("athens").stale, "an approval that it has passed"
     restored = [replace(operator(world, each), origin=restored_origin(world, each)) for each in (BOB, EVE)]
-    signatures = [each.approve(yes) for each in restored]
+    signatures = [each.approve(always_confirm) for each in restored]
     assert signatures[-1][-1].complete
-    assert waiting(world).seq > 4, "four was seen by nodes, and not where it is signed"
-    assert world.deploy().seq == 6 + SKIPPED
+    assert pending_approval(world).seq > 4, "four was seen by nodes, and not where it is signed"
+    assert world.deploy().seq == 6 + RESTORE_GAP
     assert {each.stale for each in world.round().values()} == {""}
 
 
 @pytest.mark.rule("F1", "S8")
-def test_a_renewal_that_waits_goes_with_the_controllers_key_that_it_was_made_under(world: World) -> None:
+def test_replacing_the_controller_key_voids_a_pending_renewal(world: World) -> None:
     approve(world, ADA, BOB, renew=True)
     new, root = SigningKey.generate(), world.trusted_root()
     roles = replace(root.roles, deployer=DeployerRole((new.public_text,)))
@@ -181,7 +181,7 @@ def test_a_renewal_that_waits_goes_with_the_controllers_key_that_it_was_made_und
 
 def deployed_refs(world: World) -> list[str]:
     """Return every ref that a deploy writes."""
-    return [BRANCH, WHOLE_REF, *small_refs(world.deployed())]
+    return [BRANCH, WHOLE_REF, *split_by_reader_ref(world.deployed())]
 
 
 def restored_origin(world: World, key: SigningKey) -> Origin:

@@ -30,14 +30,14 @@ select string_agg(path, ' ' order by number) from visit;
 """
 
 
-def ask(statement: str, path: str = "") -> subprocess.CompletedProcess[str]:
+def run_psql(statement: str, path: str = "") -> subprocess.CompletedProcess[str]:
     command = ["psql", "--no-psqlrc", "--quiet", "-At", "-v", "ON_ERROR_STOP=1", "-v", f"path={path}"]
     return subprocess.run(
         command, input=statement, env={**os.environ, **LOGIN}, capture_output=True, text=True, check=False
     )
 
 
-class Page(BaseHTTPRequestHandler):
+class VisitHandler(BaseHTTPRequestHandler):
     """A handler that records every path outside `/api/` as a visit."""
 
     def do_GET(self) -> None:
@@ -46,15 +46,15 @@ class Page(BaseHTTPRequestHandler):
             self.send_error(404)
             return
         healthy = self.path == "/api/healthz"
-        done = ask("select 1") if healthy else ask(VISIT, self.path.strip("/"))
-        self.send_response(500 if done.returncode else 200)
+        result = run_psql("select 1") if healthy else run_psql(VISIT, self.path.strip("/"))
+        self.send_response(500 if result.returncode else 200)
         self.end_headers()
-        self.wfile.write((done.stdout or done.stderr).encode())
+        self.wfile.write((result.stdout or result.stderr).encode())
 
 
 if __name__ == "__main__":
     if len(sys.argv) > 1:  # the module's setup job, which needs only the database
-        sys.exit(ask("select 1").returncode)
+        sys.exit(run_psql("select 1").returncode)
     # PID 1 ignores SIGTERM without a handler, which would delay each stop by ten seconds.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    ThreadingHTTPServer(("", 3000), Page).serve_forever()
+    ThreadingHTTPServer(("", 3000), VisitHandler).serve_forever()

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from gitmesh.host.apply.earlier_bundles import EarlierBundles
 from gitmesh.host.apply.incoming_moves import hold_until_arrived
-from gitmesh.host.apply.key_checks import without_other_keys
+from gitmesh.host.apply.key_checks import withhold_mismatched_keys
 from gitmesh.host.apply.older_data import with_older_data
 from gitmesh.host.fill import holes
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration, WithheldValue
 from gitmesh.host.node.policy import POLICY_FILE
-from gitmesh.host.providers.peer_reports import Reports
+from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.steps.fill import FillResult
 
@@ -31,8 +31,8 @@ class AdmitResult(Struct, frozen=True):
 
 def admit(node: LocalNode, filled: FillResult) -> AdmitResult:
     """Hold back each service that has the wrong key, violates the node's policy or awaits its data."""
-    reports = Reports(node.cache, node.installed, filled.bundle.verified, ())
-    bundle, withheld = without_other_keys(node.state, filled.bundle, reports)
+    reports = PeerReports(node.cache, node.installed, filled.bundle.verified, ())
+    bundle, withheld = withhold_mismatched_keys(node.state, filled.bundle, reports)
     declaration = filled.declaration
     if withheld or node.policy.vetoed(bundle.declaration):
         # Filling again guarantees that no file still contains a withheld key.

@@ -11,7 +11,7 @@ from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.apply.rollback import ApplySummary, apply_or_roll_back
 from gitmesh.host.fill.result import FilledDeclaration
 from gitmesh.host.node import wireguard
-from gitmesh.host.node.clock import in_utc
+from gitmesh.host.node.clock import format_utc
 from gitmesh.host.node.memory import secrets_on_disk_warnings
 from gitmesh.host.node.pause import paused_assignments
 from gitmesh.host.node.programs import ContainerError
@@ -20,7 +20,7 @@ from gitmesh.host.pull.node_rollout import held_assignments
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.admit import AdmitResult, earlier_bundles
 from gitmesh.host.runtimes.base import SECRETS, Runtime
-from gitmesh.host.runtimes.create import runtime_of
+from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.trust.documents import ApplyFailure
 
 
@@ -36,17 +36,17 @@ class ApplyStepResult(Struct, frozen=True):
 def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | None) -> ApplyStepResult:
     """Configure WireGuard and apply the assignments. `clock` returns the time after slow operations."""
     bundle = admitted.bundle
-    runtime = runtime_of(node.root, bundle.declaration, bundle.values, node.installed.runtime)
-    network = _network(node, bundle.declaration)  # first, because containers bind to this address
+    runtime = create_runtime(node.root, bundle.declaration, bundle.values, node.installed.runtime)
+    network = _apply_wireguard(node, bundle.declaration)  # first, because containers bind to this address
     remarks = list(runtime.prepare())
     paused = {
-        id_: f"paused on its node until {in_utc(each.until)}: {each.reason}"
+        id_: f"paused on its node until {format_utc(each.until)}: {each.reason}"
         for id_, each in paused_assignments(node.root, node.now).items()
     }
     summary = apply_or_roll_back(
         node.root,
         runtime,
-        _with_renamed(node, bundle.declaration, admitted.declaration),
+        _preserve_renamed(node, bundle.declaration, admitted.declaration),
         earlier_bundles(node, bundle).assignment,
         now=node.now,
         bundle=node.state.accepted_name(),
@@ -58,10 +58,12 @@ def apply(node: LocalNode, admitted: AdmitResult, clock: Callable[[], int] | Non
         *summary.remarks,
         *secrets_on_disk_warnings(node.installed.root, node.installed.root / SECRETS),
     ]
-    return ApplyStepResult(summary, runtime, node.runs(), replace(network, remarks=remarks))
+    return ApplyStepResult(summary, runtime, node.applied_ids(), replace(network, remarks=remarks))
 
 
-def _with_renamed(node: LocalNode, declaration: Declaration, filled: FilledDeclaration) -> FilledDeclaration:
+def _preserve_renamed(
+    node: LocalNode, declaration: Declaration, filled: FilledDeclaration
+) -> FilledDeclaration:
     """Return `filled`, preserving container-less assignments whose directory a waiting one will use.
 
     After a rename, their records distinguish a continuing wait for data from a reverted move (G8).
@@ -73,16 +75,16 @@ def _with_renamed(node: LocalNode, declaration: Declaration, filled: FilledDecla
         for id_, each in node.state.applied().assignments.items()
         if not each.containers and any(one.location in places for one in each.directories.values())
     }
-    return replace(filled, alone=filled.alone | (renamed - filled.declared))
+    return replace(filled, untouched=filled.untouched | (renamed - filled.declared))
 
 
-def _network(node: LocalNode, declaration: Declaration) -> Notes:
+def _apply_wireguard(node: LocalNode, declaration: Declaration) -> Notes:
     """Configure or remove WireGuard. A failure is returned, so that services are still applied."""
     try:
         if declaration.wireguard is None:
             return Notes(new=["wireguard: interface removed"] if wireguard.take_down(node.root) else [])
         changed = wireguard.bring_up(node.root, declaration.address, declaration.wireguard, node.now)
-    except ContainerError as wrong:
-        return Notes(failed=[ApplyFailure("wireguard", str(wrong))])
+    except ContainerError as error:
+        return Notes(failed=[ApplyFailure("wireguard", str(error))])
     peers = ", ".join(declaration.wireguard.peers) or "no peers"
     return Notes(new=[f"wireguard: {declaration.address}, with {peers}"] if changed else [])

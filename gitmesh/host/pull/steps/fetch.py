@@ -31,12 +31,12 @@ def fetch(node: LocalNode, *, timed: bool) -> FetchResult:
     """Fetch the node's documents, unless the timer started the pull (`timed`) during a backoff."""
     kept = last_accepted(node)
     backoff = load_backoff(node.root, node.name)
-    if timed and backoff is not None and backoff.rests(node.now):
+    if timed and backoff is not None and backoff.should_wait(node.now):
         return replace(kept, backoff=backoff)
     try:
-        return replace(kept, documents=_documents(node, kept.accepted))
-    except RepoError as wrong:
-        return replace(kept, error=wrong)
+        return replace(kept, documents=_fetch_with_cache_repair(node, kept.accepted))
+    except RepoError as error:
+        return replace(kept, error=error)
 
 
 def last_accepted(node: LocalNode) -> FetchResult:
@@ -47,7 +47,7 @@ def last_accepted(node: LocalNode) -> FetchResult:
         return FetchResult({}, damaged)
 
 
-def _documents(node: LocalNode, accepted: Mapping[str, bytes]) -> FetchedDocuments:
+def _fetch_with_cache_repair(node: LocalNode, accepted: Mapping[str, bytes]) -> FetchedDocuments:
     init_bare(node.cache)
     try:
         return fetch_documents(node.cache, node.installed, accepted)

@@ -18,10 +18,10 @@ from gitmesh.host.node.outbox import last_confirms, load_outbox
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLIED
 from gitmesh.host.providers import provision
-from gitmesh.host.providers.backends import servers_of
+from gitmesh.host.providers.backends import server_containers
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.git_access import grant_accounts
-from gitmesh.host.providers.peer_reports import Reports
+from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.providers.provision import PreviousProvision, ProvisionResult
 from gitmesh.host.providers.served_consumers import with_new_consumers
 from gitmesh.host.providers.sign_in import sign_in_all
@@ -30,9 +30,9 @@ from gitmesh.host.pull.node_documents import last_answers
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes.base import Runtime
-from gitmesh.host.runtimes.foreign_containers import running_here
+from gitmesh.host.runtimes.foreign_containers import list_local_containers
 from gitmesh.trust.documents import ApplyFailure, Confirm
-from gitmesh.trust.keys import raw_seal
+from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
 
@@ -49,21 +49,33 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
     summary, outbox = applied.summary, load_outbox(node.root)
     confirmed = last_confirms(outbox, node.name, bundle.verified.trusted.root.roles.vault.seal)
     with count_hangs():
-        provision_result = _serve(
+        provision_result = _reconcile_consumers(
             node, bundle, applied, PreviousProvision(confirmed, last_answers(outbox, node.name))
         )
-    notes = Notes(new=list(provision_result.did), remarks=[*provision_result.kept, *provision_result.remarks])
+    notes = Notes(
+        new=list(provision_result.changes), remarks=[*provision_result.kept, *provision_result.remarks]
+    )
     # A consumer that does not use a new credential yet must not make the vault retire the old one (D2).
     succeeded = {each.assignment for each in summary.outcomes if each.result == APPLIED}
-    sign_in_all(bundle.declaration, succeeded, bundle.values, confirmed, provision_result, summary.works)
+    sign_in_all(
+        bundle.declaration,
+        succeeded,
+        bundle.values,
+        confirmed=confirmed,
+        provision_result=provision_result,
+        healthy=summary.works,
+    )
     granted = grant_accounts(node.root, bundle.declaration, succeeded)
     provision_result.failed += granted.failed
-    notes.new += [*granted.did, *_news(bundle.declaration, provision_result.confirms, confirmed)]
-    _purge(node, bundle, applied, notes)
+    notes.new += [
+        *granted.changes,
+        *_describe_new_confirms(bundle.declaration, provision_result.confirms, confirmed),
+    ]
+    _purge_directories(node, bundle, applied, notes)
     return ProvideResult(provision_result, notes)
 
 
-def _serve(
+def _reconcile_consumers(
     node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, before: PreviousProvision
 ) -> ProvisionResult:
     """Provision all declared consumers and clean up removed ones.
@@ -74,20 +86,31 @@ def _serve(
     running, enter = applied.summary.running, applied.runtime.enter
 
     def to_vault(secret: str, value: Secret) -> str:
-        vault = raw_seal(verified.trusted.root.roles.vault.seal)
-        return seal_issued(value, verified.mesh, node.name, verified.slice.epoch, secret, vault)
+        vault = raw_sealing_key(verified.trusted.root.roles.vault.seal)
+        return seal_issued(
+            value, verified.mesh, node.name, epoch=verified.slice.epoch, secret=secret, vault=vault
+        )
 
     known = node.state.served()
     served = replace(known, consumers=with_new_consumers(declaration, running, known.consumers))
     node.state.save_served(served)
     before = replace(before, served=served.consumers)
     urgent = {secret for secret, each in verified.slice.secrets.items() if each.cut_off is not None}
-    down, root = set(_down(declaration, applied.runtime)), node.root.path
+    down, root = set(_stopped_providers(declaration, applied.runtime)), node.root.path
     provision_result = provision.provide(
-        declaration, running, bundle.applying, before, to_vault, enter, node.now, urgent, root, down
+        declaration,
+        running,
+        bundle.applying,
+        before=before,
+        to_vault=to_vault,
+        enter=enter,
+        now=node.now,
+        urgent=urgent,
+        root=root,
+        down=down,
     )
-    reports = Reports(node.cache, node.installed, verified, applied.runs)
-    leaving = Deprovisioner(
+    reports = PeerReports(node.cache, node.installed, verified, applied.runs)
+    deprovisioner = Deprovisioner(
         declaration=declaration,
         applying=bundle.applying,
         provided=provision_result,
@@ -95,11 +118,11 @@ def _serve(
         root=root,
         down=down,
     )
-    node.state.save_served(leaving.leave(served, verified.deploy.seq, reports.stopped))
+    node.state.save_served(deprovisioner.clean_up(served, verified.deploy.seq, reports.has_stopped))
     return provision_result
 
 
-def _down(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
+def _stopped_providers(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
     """Yield the providers whose server is not running.
 
     Another program on their port, such as the old server before a takeover, must not receive a mesh password
@@ -107,23 +130,23 @@ def _down(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
     """
     for id_, spec in declaration.assignments.items() if runtime.starts_containers else ():
         with suppress(ContainerError):  # a server may keep running while its engine is unresponsive
-            if not all(runtime.runs(id_, each) for each in servers_of(spec)):
+            if not all(runtime.runs(id_, each) for each in server_containers(spec)):
                 yield id_
 
 
-def _news(
+def _describe_new_confirms(
     declaration: Declaration, confirms: Mapping[str, Confirm], before: Mapping[str, Confirm]
 ) -> list[str]:
     checks = (check for spec in declaration.assignments.values() for check in spec.checks.values())
     untried = {check.secret for check in checks if check.check == "none"}
     return [
-        f"{_done(confirm, before.get(secret), is_tried=secret not in untried)} of {secret}"
+        f"{_describe_confirm(confirm, before.get(secret), is_tried=secret not in untried)} of {secret}"
         for secret, confirm in confirms.items()
         if before.get(secret) != confirm and not confirm.wrong
     ]
 
 
-def _done(confirm: Confirm, last: Confirm | None, *, is_tried: bool) -> str:
+def _describe_confirm(confirm: Confirm, last: Confirm | None, *, is_tried: bool) -> str:
     if last is not None and confirm == replace(last, stopped=True):
         return "retired the old login"
     used = "authenticated with" if is_tried else "forwarded"
@@ -131,12 +154,17 @@ def _done(confirm: Confirm, last: Confirm | None, *, is_tried: bool) -> str:
     return f"{verb} the login"
 
 
-def _purge(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, notes: Notes) -> None:
+def _purge_directories(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, notes: Notes) -> None:
     """Purge the listed directories, and note all purged orphans, including provider resources."""
-    awaited = Reports(node.cache, node.installed, bundle.verified, applied.runs).awaited
-    containers = partial(running_here, stopped=True) if applied.runtime.starts_containers else tuple
+    awaited = PeerReports(node.cache, node.installed, bundle.verified, applied.runs).is_move_pending
+    containers = partial(list_local_containers, stopped=True) if applied.runtime.starts_containers else tuple
     purged = purge(
-        node.root, bundle.declaration, node.state.applied(), node.state.purged(), awaited, containers
+        node.root,
+        bundle.declaration,
+        node.state.applied(),
+        already_purged=node.state.purged(),
+        awaited=awaited,
+        containers=containers,
     )
     node.state.save_purged(purged.ids)
     notes.new += purged.done

@@ -14,12 +14,12 @@ from gitmesh.host.apply.phases import ApplyResult
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.redact import redact_condition, without_secrets
-from gitmesh.host.node.disks import NO_ROOM
+from gitmesh.host.node.disks import DISK_FULL_ERRNOS
 from gitmesh.host.node.outbox import load_outbox
 from gitmesh.host.providers.provision import ProvisionResult
 from gitmesh.host.pull import conditions, to_format1
 from gitmesh.host.pull.conditions import PullFinding
-from gitmesh.host.pull.git_disk import keep_room_for_git
+from gitmesh.host.pull.git_disk import maintain_git_reserve
 from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import last_reported, outgoing_documents
 from gitmesh.host.pull.node_rollout import proven_here
@@ -52,23 +52,23 @@ def report(
     """Publish the node's documents, and return the pull's result and its network and disk checks."""
     result = PullResult(node.name, seq=verified.seq, stale=verified.stale, paused=verified.paused)
     result.add(verified.notes)
-    found, surroundings = conditions.of_errors(node.name, verified.notes.failed), Surroundings()
+    found, surroundings = conditions.node_findings(node.name, verified.notes.failed), Surroundings()
     if work is not None:
-        surroundings = _look_around(node, work)
-        _tell_work(node, result, work)
-        found += _findings(node, work, surroundings)
-        found += _tell_release(node, result, work.admitted.bundle.declaration.gitmesh)
+        surroundings = _probe_network_and_disks(node, work)
+        _add_step_results(node, result, work)
+        found += _collect_findings(node, work, surroundings)
+        found += _check_release(node, result, work.admitted.bundle.declaration.gitmesh)
     elif verified.paused is not None:
-        result.runs = node.runs()  # a move to another node may be waiting for this list
+        result.runs = node.applied_ids()  # a move to another node may be waiting for this list
     current, error = verified.current, verified.error
-    full = isinstance(error, DiskFullError)
-    _conclude(node, result, found, current, full=full)
+    is_disk_full = isinstance(error, DiskFullError)
+    _add_findings(node, result, found, current, is_disk_full=is_disk_full)
     # Forged documents must not silence this node. A replaced node's refs now belong to its successor.
     misled = isinstance(error, VerificationError) and error.why is not VerificationReason.NOT_MY_KEY
-    if seen := verified.newest or (current if misled or full else None):
+    if seen := verified.newest or (current if misled or is_disk_full else None):
         provision = ProvisionResult() if work is None else work.provided.provision
         contents = outgoing_documents(seen.verified, current, result, provision, load_outbox(node.root))
-        if full or not _push(Sender(node, seen), contents, result, surroundings):
+        if is_disk_full or not _push(Sender(node, seen), contents, result, surroundings):
             Sender(node, seen).report_from_memory(contents)
     return result, surroundings
 
@@ -77,16 +77,16 @@ def report_full_disk(node: LocalNode) -> None:
     """Report that a full disk aborted the pull, using the last accepted deploy."""
     bundle = reopen(node, last_accepted(node).accepted, Notes())
     if bundle is not None:
-        keep_room_for_git(node.root, bundle.declaration)
+        maintain_git_reserve(node.root, bundle.declaration)
         result = PullResult(node.name, gitmesh=bundle.declaration.gitmesh)
-        _conclude(node, result, [], bundle, full=True)
+        _add_findings(node, result, [], bundle, is_disk_full=True)
         contents = outgoing_documents(
             bundle.verified, None, result, ProvisionResult(), load_outbox(node.root)
         )
         Sender(node, bundle).report_from_memory(contents)
 
 
-def _look_around(node: LocalNode, work: StepResults) -> Surroundings:
+def _probe_network_and_disks(node: LocalNode, work: StepResults) -> Surroundings:
     # A runtime without containers, as with `--root`, makes no connections and fills no disk.
     if not work.applied.runtime.starts_containers:
         return Surroundings()
@@ -94,32 +94,39 @@ def _look_around(node: LocalNode, work: StepResults) -> Surroundings:
     return check_surroundings(node.root, work.admitted.bundle.declaration, running, node.now)
 
 
-def _tell_work(node: LocalNode, result: PullResult, work: StepResults) -> None:
+def _add_step_results(node: LocalNode, result: PullResult, work: StepResults) -> None:
     """Add the steps' changes, remarks and assignment states to `result`."""
     summary, rollout = work.applied.summary, work.admitted.bundle.verified.deploy.rollout
     result.outcomes, result.runs = summary.outcomes, work.applied.runs
-    result.add(work.filled.notes, work.applied.notes, work.provided.notes, *map(_notes, summary.outcomes))
+    result.add(
+        work.filled.notes, work.applied.notes, work.provided.notes, *map(_outcome_notes, summary.outcomes)
+    )
     result.remarks += [each for each in work.provided.provision.not_run if each not in result.remarks]
     waits = work.provided.provision.waiting
     result.unanswered = tuple(each for each in waits if "@" in each.on or each.on == VAULT)
     before = last_reported(load_outbox(node.root), node.name, "stands", AssignmentNote)
-    result.stands = tuple(to_format1.stands(summary, rollout, before, node.now))
+    result.stands = tuple(to_format1.assignment_notes(summary, rollout, before, node.now))
     result.proven = proven_here(rollout, summary, node.name, node.now)
 
 
-def _notes(outcome: ApplyResult) -> Notes:
-    did = {
+def _outcome_notes(outcome: ApplyResult) -> Notes:
+    changes = {
         "wrote": outcome.changed, "repaired": outcome.drifted, "removed": outcome.removed,
         "started": outcome.started,
     }  # fmt: skip
-    left = {"skipped because this node cannot run it": outcome.not_run, "owner not set": outcome.unset_owners}
+    skipped = {
+        "skipped because this node cannot run it": outcome.not_run,
+        "owner not set": outcome.unset_owners,
+    }
     return Notes(
-        new=[f"{outcome.assignment}: {verb} {len(each)}" for verb, each in did.items() if each],
-        remarks=[f"{outcome.assignment}: {what}: {one}" for what, each in left.items() for one in each],
+        new=[f"{outcome.assignment}: {verb} {len(each)}" for verb, each in changes.items() if each],
+        remarks=[f"{outcome.assignment}: {what}: {one}" for what, each in skipped.items() for one in each],
     )
 
 
-def _findings(node: LocalNode, work: StepResults, surroundings: Surroundings) -> Iterable[PullFinding]:
+def _collect_findings(
+    node: LocalNode, work: StepResults, surroundings: Surroundings
+) -> Iterable[PullFinding]:
     """Return the waits and failures of steps 3 to 6."""
     declaration, summary = work.admitted.bundle.declaration, work.applied.summary
     found = [
@@ -129,11 +136,11 @@ def _findings(node: LocalNode, work: StepResults, surroundings: Surroundings) ->
         *map(PullFinding, surroundings.conditions),
     ]
     errors = [error for step in (work.filled, work.applied, work.provided) for error in step.notes.failed]
-    errors += conditions.errors_of_containers(summary)
-    return conditions.with_errors(declaration, found, errors, summary.paused)
+    errors += conditions.container_errors(summary)
+    return conditions.merge_errors(declaration, found, errors, summary.paused)
 
 
-def _tell_release(node: LocalNode, result: PullResult, wanted: str | None) -> list[PullFinding]:
+def _check_release(node: LocalNode, result: PullResult, wanted: str | None) -> list[PullFinding]:
     """Record the declared version and return failures to switch to it. Switching follows the pull."""
     result.gitmesh = wanted
     if wanted in (None, __version__):
@@ -142,20 +149,25 @@ def _tell_release(node: LocalNode, result: PullResult, wanted: str | None) -> li
 
     failed, remarks = release_problems(node.root, wanted)
     result.remarks += remarks
-    return conditions.of_errors(node.name, failed)
+    return conditions.node_findings(node.name, failed)
 
 
-def _conclude(
-    node: LocalNode, result: PullResult, found: list[PullFinding], bundle: OpenedBundle | None, *, full: bool
+def _add_findings(
+    node: LocalNode,
+    result: PullResult,
+    found: list[PullFinding],
+    bundle: OpenedBundle | None,
+    *,
+    is_disk_full: bool,
 ) -> None:
     """Store the findings in `result` as redacted conditions and as format 1 lists.
 
     Each condition keeps its start time from the last report, which determines whether a wait has become a
     failure.
     """
-    if full and not any(each.condition.reason is Reason.DISK_FULL for each in found):
+    if is_disk_full and not any(each.condition.reason is Reason.DISK_FULL for each in found):
         found = [*found, PullFinding(disk_full(node.name))]
-    found = [_masked(node, each, bundle) for each in found]
+    found = [_redact_finding(node, each, bundle) for each in found]
     outbox, declaration = load_outbox(node.root), None if bundle is None else bundle.declaration
     before = last_reported(outbox, node.name, "conditions", Condition)
     result.conditions = list(with_start_times((each.condition for each in found), before, node.now))
@@ -166,7 +178,7 @@ def _conclude(
     result.keys = {identity: each.made for identity, each in node.state.keys().items()}
 
 
-def _masked(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) -> PullFinding:
+def _redact_finding(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) -> PullFinding:
     error = found.error and replace(found.error, message=without_secrets(found.error.message, bundle))
     condition = redact_condition(node.installed.root, found.condition, bundle)
     return PullFinding(condition, error, found.wait, found.detail and without_secrets(found.detail, bundle))
@@ -178,11 +190,11 @@ def _push(
     """Push the documents that are due (F7). Return False if a full disk prevented the push."""
     try:
         sender.push(contents)
-    except RepoError as wrong:
-        result.failed.append(ApplyFailure("mailbox", f"the push failed: {wrong.message}"))
+    except RepoError as error:
+        result.failed.append(ApplyFailure("mailbox", f"the push failed: {error.message}"))
         return not any(each.reason is Reason.DISK_FULL for each in result.conditions)
-    except OSError as wrong:
-        if wrong.errno not in NO_ROOM or not surroundings.disks:
+    except OSError as error:
+        if error.errno not in DISK_FULL_ERRNOS or not surroundings.disks:
             raise
         return False
     return True

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from gitmesh.host.fill.open_bundle import OpenedBundle, open_bundle
 from gitmesh.host.node import clock
 from gitmesh.host.node.expectations import expect, unknown_directories
-from gitmesh.host.node.outbox import load_outbox, reported_as
-from gitmesh.host.node.pause import paused_now
+from gitmesh.host.node.outbox import load_outbox, reported_names
+from gitmesh.host.node.pause import active_pause
 from gitmesh.host.node.state import KnownKey
-from gitmesh.host.providers.peer_reports import Reports
+from gitmesh.host.providers.peer_reports import PeerReports
 from gitmesh.host.providers.served_consumers import inherited_consumers
 from gitmesh.host.pull.backoff import NOT_A_NODE, Backoff, update_backoff
 from gitmesh.host.pull.fetch_documents import FetchedDocuments
@@ -66,24 +66,24 @@ def verify(node: LocalNode, fetched: FetchResult) -> VerifyResult:
     error: VerificationError | RepoError | None = fetched.error
     if fetched.documents is not None:
         try:
-            newest = _open_fetched(node, fetched.documents, fetched.accepted, notes)
-        except (VerificationError, RepoError) as wrong:
-            error = _with_absent_refs(wrong, fetched.documents.absent)
+            newest = _verify_and_decrypt(node, fetched.documents, fetched.accepted, notes)
+        except (VerificationError, RepoError) as failure:
+            error = _with_absent_refs(failure, fetched.documents.absent)
     if error is not None and not fetched.accepted:
         raise fetched.damaged or error from None
     if newest is not None:
-        _await_forgotten(node, newest, seen)
-    if backoff := fetched.backoff or _keep_outcome(node, error, notes):
+        _guard_against_lost_state(node, newest, seen)
+    if backoff := fetched.backoff or _record_fetch_outcome(node, error, notes):
         notes.remarks.append(backoff.remark)
-    paused = paused_now(node.root, None if newest is None else newest.verified.slice, node.now)
-    current, seq = _choose(node, newest, fetched.accepted, paused, notes)
+    paused = active_pause(node.root, None if newest is None else newest.verified.slice, node.now)
+    current, seq = _choose_bundle(node, newest, fetched.accepted, paused, notes)
     stale = fetched.backoff.why if fetched.backoff else str(error or "")
     return VerifyResult(
         newest=newest, current=current, seq=seq, error=error, stale=stale, paused=paused, notes=notes
     )
 
 
-def _open_fetched(
+def _verify_and_decrypt(
     node: LocalNode, fetched: FetchedDocuments, accepted: Mapping[str, bytes], notes: Notes
 ) -> OpenedBundle:
     trusted = follow_roots(node.root, fetched.files, node.installed.root_sha256, notes)
@@ -91,15 +91,15 @@ def _open_fetched(
     counters = load_counters(node.root)
     if remark := clock.clock_behind_message(node.now, counters.newest):
         notes.remarks.append(remark)
-    keys = node.own.of(fetched.files.get("slice.json"))
+    keys = node.keys.for_slice(fetched.files.get("slice.json"))
     bundle = open_bundle(
-        fetched.files, trusted, counters, keys.public, node.name, keys.seal, node.now,
+        fetched.files, trusted, counters, keys=keys.public, node=node.name, seal=keys.seal, now=node.now,
         kept=accepted, earlier=keys.earlier, known=node.state.keys(),
     )  # fmt: skip
     return replace(bundle, refused=(*fetched.refused, *bundle.refused))
 
 
-def _await_forgotten(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
+def _guard_against_lost_state(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
     """Mark unknown directories and resources as awaiting data if the node has lost its state.
 
     That is the case if it replaces another machine, or has reported a deploy later than `seen`, the last that
@@ -116,9 +116,9 @@ def _await_forgotten(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
     consumers = {**inherited_consumers(bundle.declaration), **served.consumers}
     if not directories and consumers == served.consumers:
         return
-    reports = Reports(node.cache, node.installed, verified, ())
+    reports = PeerReports(node.cache, node.installed, verified, ())
     is_restored = follows_restore(seen, verified.deploy.seq)
-    if replaces or is_restored or reports.own_deploy(reported_as(load_outbox(node.root))) > seen:
+    if replaces or is_restored or reports.last_reported_deploy(reported_names(load_outbox(node.root))) > seen:
         for folder, awaited in directories.items():
             expect(node.root, folder, awaited)
         node.state.save_served(replace(served, consumers=consumers))
@@ -133,27 +133,27 @@ def _with_absent_refs(
     return error
 
 
-def _keep_outcome(
+def _record_fetch_outcome(
     node: LocalNode, error: VerificationError | RepoError | None, notes: Notes
 ) -> Backoff | None:
     """Update and return the backoff, adding a hint if a wrong clock or a rename may explain `error`."""
     why = error.why if isinstance(error, VerificationError) else None
     if why is VerificationReason.EXPIRED:
         notes.remarks.append(clock.clock_ahead_hint(node.now))
-    if why in NOT_A_NODE and (name := _other_name(node)):
+    if why in NOT_A_NODE and (name := _new_name_on_origin(node)):
         notes.remarks.append(": ".join(other_name_hint(node.state.accepted() or {}, name)))
         error = None
     return update_backoff(node.root, node.name, error, node.now)
 
 
-def _other_name(node: LocalNode) -> str | None:
+def _new_name_on_origin(node: LocalNode) -> str | None:
     with suppress(RepoError):
         name = current_node_name(node.cache, node.installed)
         return None if name == node.name else name
     return None
 
 
-def _choose(
+def _choose_bundle(
     node: LocalNode,
     newest: OpenedBundle | None,
     accepted: Mapping[str, bytes],
@@ -162,7 +162,7 @@ def _choose(
 ) -> tuple[OpenedBundle | None, int]:
     """Return (bundle to apply or None, current deploy number), accepting `newest` unless paused."""
     if newest is not None and paused is None:
-        _accept(node, newest, notes)
+        _accept_bundle(node, newest, notes)
         return newest, newest.verified.deploy.seq
     if newest is not None:
         save_counters(node.root, newest.counters)
@@ -171,20 +171,20 @@ def _choose(
         return None, int(node.state.accepted_name().partition("-")[0] or 0)
     if not accepted:
         return None, 0
-    again = reopen(node, accepted, notes, node.state.keys())
-    return again, load_counters(node.root).deploy.seq if again is None else again.verified.deploy.seq
+    reopened = reopen(node, accepted, notes, node.state.keys())
+    return reopened, load_counters(node.root).deploy.seq if reopened is None else reopened.verified.deploy.seq
 
 
-def _accept(node: LocalNode, bundle: OpenedBundle, notes: Notes) -> None:
+def _accept_bundle(node: LocalNode, bundle: OpenedBundle, notes: Notes) -> None:
     """Store the counters and bundle, so that a crash cannot revive an older deploy; finish key renewal."""
     seq = bundle.verified.deploy.seq
     if seq > load_counters(node.root).deploy.seq:
         notes.new.append(f"accepted deploy {seq}")
     save_counters(node.root, bundle.counters)
-    node.state.accept(seq, bundle.files, node.state.in_use())
-    pair = node.own.of(bundle.files["slice.json"])
-    if node.own.renewing(pair) and bundle.renewed:
-        node.own.put_in_use(pair)
+    node.state.accept(seq, bundle.files, node.state.bundles_in_use())
+    pair = node.keys.for_slice(bundle.files["slice.json"])
+    if node.keys.is_next(pair) and bundle.renewed:
+        node.keys.promote(pair)
         notes.new.append(f"switched to the node keys of epoch {bundle.verified.slice.epoch}")
 
 
@@ -210,13 +210,13 @@ def reopen(
         if older_root:
             trusted = replace(trusted, root=replace(trusted.root, version=int(deploy["root_version"])))
         counters, issued = Counters(root_version=trusted.root.version), int(deploy["issued"])
-        keys = node.own.of(accepted["slice.json"])
+        keys = node.keys.for_slice(accepted["slice.json"])
         return open_bundle(
-            accepted, trusted, counters, keys.public, node.name, keys.seal, issued,
+            accepted, trusted, counters, keys=keys.public, node=node.name, seal=keys.seal, now=issued,
             earlier=keys.earlier, known=known,
         )  # fmt: skip
-    except (VerificationError, KeyError, FileNotFoundError) as wrong:
-        why = wrong if node.root.exists(ROOT_FILE) else "this node has no trust root to verify it against"
+    except (VerificationError, KeyError, FileNotFoundError) as error:
+        why = error if node.root.exists(ROOT_FILE) else "this node has no trust root to verify it against"
         notes.remarks.append(
             f"the last accepted deploy now fails verification, so its services keep running unchanged: {why}"
         )
