@@ -26,7 +26,7 @@ repos:
         pass_filenames: false
       - id: source-rules
         name: source rules
-        entry: .venv/bin/python -m pytest -q tests/test_source_rules.py tests/test_rules_table.py
+        entry: .venv/bin/python -m pytest -q tests/test_source_rules.py tests/docs/test_rules_table.py
         language: system
         types: [python]
         pass_filenames: false

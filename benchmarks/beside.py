@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from benchmarks.measure import PROJECT, checkout, environment_of, measure_alternating, measure_once, show
-from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo_postgres import PostgresServer, find_postgres
 
 GITMESH = (sys.executable, "-m", "gitmesh")
 _SUPERUSER = "run/gitmesh/secrets/postgres@sparta/postgres/run/secrets/postgres_password_file"

@@ -53,9 +53,9 @@ def apply_on_machine() -> None:
 
 def main() -> None:
     """Boot a machine, start the containers and time repeated drift checks."""
+    from tests.host.runtimes.booted.benches import with_image
     from tests.lab.lab import lab  # lazy: not needed inside the machine
     from tests.real import PROJECT
-    from tests.runtimes.benches import with_image
 
     parser = argparse.ArgumentParser(description="Measure a drift check of 100 containers. Requires root.")
     parser.add_argument("--runs", type=int, default=5)

@@ -198,8 +198,8 @@ TOKEN_COMMANDS = (["node", "add"], ["node", "replace"])
 """The commands that print a one-time token on its own line."""
 _TOKEN = re.compile(r"^gitmesh-enrol-1:\S+$", re.MULTILINE)
 SUBPROCESS_EXEMPTIONS = {
-    "tests/repo/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
-    "tests/gates/test_workflows.py::test_what_the_check_said_": "act takes the token of a forge so",
+    "tests/repo/git/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
+    "tests/ci/test_workflows.py::test_what_the_check_said_": "act takes the token of a forge so",
 }
 """The reasons why tests may pass the canary to subprocesses, by test id prefix."""
 _PYTEST_VARIABLES = ("PYTEST_CURRENT_TEST",)

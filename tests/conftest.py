@@ -19,9 +19,9 @@ from click.testing import CliRunner, Result
 from hypothesis import settings
 
 from gitmesh.trust.keys import SealingKey, SigningKey
-from gitmesh.vault.make import generate_secret
+from gitmesh.vault.generate import generate_secret
 from tests import canary
-from tests.host.settled import copy_of, servers_down, settled_mesh
+from tests.host.settled_mesh import copy_of, servers_down, settled_mesh
 from tests.in_process_git import in_process_git
 from tests.real import shared
 from tests.world import World

@@ -15,7 +15,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.canary import CANARY, SPELLINGS, LeakDetector, encodings, search
-from tests.host.settled import settled_mesh
+from tests.host.settled_mesh import settled_mesh
 from tests.real import PROJECT
 from tests.world import git
 

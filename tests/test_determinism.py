@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.print_resolution import resolved_bytes
 from tests.real import PROJECT, require
-from tests.said_of import resolved_bytes
 
 pytestmark = pytest.mark.integration
 
@@ -70,7 +70,7 @@ def check(mesh: Path, environment: dict[str, str], cwd: Path = PROJECT, umask: i
 
 
 def resolve_in_subprocess(mesh: Path, environment: dict[str, str], seed: str, cwd: Path = PROJECT) -> bytes:
-    return run(["-m", "tests.said_of", str(mesh), seed], environment, cwd)
+    return run(["-m", "tests.print_resolution", str(mesh), seed], environment, cwd)
 
 
 @pytest.fixture(scope="module")

@@ -154,8 +154,8 @@ SMALL_TOOLS = {"openssh-client", "openssl", "procps"}
         ("--ignore tests/lab", ("unit", "smoke"), {"postgresql", "rsync"}),
         ("--quick", ("unit",), set()),
         ("tests/host --quick", ("unit",), set()),
-        ("tests/vault", TIERS, {"go-sops"}),
-        ("tests/cli/test_graph.py::test_x", TIERS, {"graphviz"}),
+        ("tests/vault/test_store.py", TIERS, {"go-sops"}),
+        ("tests/cli/commands/test_graph.py::test_x", TIERS, {"graphviz"}),
         ("--all", TIERS, {each.name for each in software.load_packages()}),
     ],
 )

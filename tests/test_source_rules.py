@@ -27,8 +27,8 @@ IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "
 # Who may change files, beside fsops: what they write is a temporary folder's or is git's own.
 MAY_WRITE: Mapping[str, str] = {
     "gitmesh.fsops": "every durable write",
-    "gitmesh.cli.commands.demo": "the demo's own temporary folder",
-    "gitmesh.cli.commands.demo_postgres": "the demo's own temporary folder",
+    "gitmesh.app.demo_mesh": "the demo's own temporary folder",
+    "gitmesh.app.demo_postgres": "the demo's own temporary folder",
     "gitmesh.cli.output.job_summary": "the summary of a job, which GitHub's runner makes and reads",
     "gitmesh.repo.git.merge": "the three sides of a merge, in its own temporary folder",
     "gitmesh.repo.git.transport": "an empty file for git, remade where it is missing",
@@ -38,7 +38,7 @@ WRITING_CALLS = frozenset({"os.rename", "os.replace", "os.fsync", "os.fdatasync"
 WRITING_METHODS = frozenset({"write_text", "write_bytes", "symlink_to", "hardlink_to", "touch"})
 
 MAY_BE_RANDOM: Mapping[str, str] = {
-    "gitmesh.vault.make": "makes the mesh's secrets (C1)",
+    "gitmesh.vault.generate": "makes the mesh's secrets (C1)",
     "gitmesh.vault.sops": "makes the key of each file and the nonce of each value",
     "gitmesh.fsops": "the name of a staged file",
     "gitmesh.host.adapters.postgres_session": "the salt of a password's verifier",
@@ -296,7 +296,7 @@ GOOD = [
     ("gitmesh.host.node.a", "from gitmesh import fsops\nfrom gitmesh.vault.run import run"),
     ("gitmesh.host.node.a", "'a'.replace('b', 'c')\nopen('a')\nopen('a', 'rb')\npath.open('rb')"),
     ("gitmesh.host.node.a", "import os\nos.open('a', os.O_RDONLY)\nos.open(os.devnull, os.O_WRONLY)"),
-    ("gitmesh.vault.make", "import secrets"),
+    ("gitmesh.vault.generate", "import secrets"),
     ("gitmesh.repo.git.a", "import os  # noqa: F401 - named by a plug-in"),
     ("gitmesh.repo.git.a", "x = f()  # type: ignore[no-any-return]  # its stubs say Any"),
 ]

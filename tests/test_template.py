@@ -12,7 +12,7 @@ import pytest
 
 from benchmarks.synthetic import mesh_files
 from gitmesh import __version__
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.record import Record

@@ -3,7 +3,7 @@
 import itertools
 
 TIERS = ("unit", "smoke", "integration", "system")
-BOOTING = ("tests/lab/", "tests/runtimes/")
+BOOTING = ("tests/lab/", "tests/host/runtimes/booted/")
 """Tests that boot machines, and spend about half of their time waiting for timers and restarts."""
 
 

@@ -26,6 +26,6 @@ jobs:
         with:
           python-version: '3.13'
       - name: Crash points
-        run: ./dev test -q -n auto --dist=worksteal --basetemp=/dev/shm/crashes tests/crash tests/host/test_pull_kill.py
+        run: ./dev test -q -n auto --dist=worksteal --basetemp=/dev/shm/crashes tests/crash tests/host/pull/test_crash_recovery.py
         env:
           GITMESH_CRASHES: '10000'

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.arrival import await_service
+from gitmesh.app.nodes.access import Route, route_to
+from gitmesh.app.nodes.await_service import await_service
 from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_to_involved_nodes
 from gitmesh.app.nodes.site import Site, SiteProbe, first_login, read_secret
-from gitmesh.app.nodes.ssh_forward import Route, route_to
+from gitmesh.app.workspace.add_commit import AddCommit
 from gitmesh.app.workspace.add_draft import Addition, DraftListener, changed_paths
 from gitmesh.app.workspace.assign import AssignOptions, AssignPrompter
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.own_commit import AddCommit
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh

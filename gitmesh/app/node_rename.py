@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.keys.leavers import check_vault_trusted
 from gitmesh.app.keys.next_root import RootSigning, draft_vault_rename, load_root_chain
 from gitmesh.app.keys.node_token import NodeFile, check_node_name
+from gitmesh.app.keys.recipients import check_vault_trusted
 from gitmesh.app.workspace.arguments import check_node_exists
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files

@@ -10,7 +10,7 @@ from typing import IO, TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes import ssh_forward
+from gitmesh.app.nodes import access
 from gitmesh.core.model.ids import assignment_of, module_of
 
 if TYPE_CHECKING:
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 def locate_database(
     name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None
-) -> ssh_forward.Target:
+) -> access.Target:
     """Return the database that `name` selects and the route to its server. The SSH host `on` overrides it."""
-    route = ssh_forward.Route(on or ssh_forward.HERE)
-    is_here = ssh_forward.this_node(root) and repo is None and not ssh_forward.in_a_clone()
+    route = access.Route(on or access.HERE)
+    is_here = access.this_node(root) and repo is None and not access.in_a_clone()
     if on is None and root == Path("/") and not is_here:
         from gitmesh.app.nodes.mesh_status import fetch_published
         from gitmesh.host.restore.database import databases_of
@@ -31,8 +31,8 @@ def locate_database(
         database = _select_database(
             name, [each for one in deployed for each in databases_of(one)], "the mesh"
         )
-        name, route = database.to, ssh_forward.route_to(database.server.node, repo)
-    return ssh_forward.Target(name, route)
+        name, route = database.to, access.route_to(database.server.node, repo)
+    return access.Target(name, route)
 
 
 def _select_database(name: str, databases: Sequence[Database], where: str) -> Database:
@@ -74,7 +74,7 @@ def restore_database(
     from gitmesh.host.restore.postgres import restore_postgres
     from gitmesh.host.restore.watch import StoppedError, watched
 
-    declaration = ssh_forward.local_declaration(root)
+    declaration = access.local_declaration(root)
     database = _select_database(name, list(databases_of(declaration)), declaration.node)
     load = {"postgres": restore_postgres, "mariadb": restore_mariadb}[database.server.adapter]
     scratch = root / (database.folder or HOME).lstrip("/")

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.node_token import is_valid_name
-from gitmesh.app.nodes.bare_machine import Survey, refuse_obstacles
+from gitmesh.app.nodes.install import Survey, refuse_obstacles
 from gitmesh.app.nodes.preflight import (
     FirstMachine,
     find_obstacles,

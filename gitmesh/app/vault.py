@@ -13,7 +13,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import logger
 from gitmesh.app.nodes.this_machine import file_error
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.clone import fetch_files, operator_access
+from gitmesh.app.workspace.origin import fetch_files, operator_access
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation, NotEnrolledError, read_installation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model import size_limits
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.mesh import Json

@@ -67,7 +67,7 @@ def dump(value: Mapping[str, Json]) -> str:
 
 
 def _refusal_json(found: LocatedRefusal, files: Mapping[str, bytes]) -> dict[str, Json]:
-    from gitmesh.report.answers import fix_as_json  # lazy: it loads the slow YAML parser
+    from gitmesh.report.fixes import fix_as_json  # lazy: it loads the slow YAML parser
 
     refusal = found.refusal
     return {

@@ -21,9 +21,9 @@ from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import status as by_node
 from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node
-from gitmesh.report.from_here import Ssh, hint_with_ssh, with_ssh
 from gitmesh.report.hint import Hint
 from gitmesh.report.safe import safe
+from gitmesh.report.ssh_commands import Ssh, hint_with_ssh, with_ssh
 from gitmesh.report.status import APPLIED, MeshStatus, NodeStatus, collapse_remarks
 from gitmesh.report.wording import join_with_and, pluralize, short_time
 

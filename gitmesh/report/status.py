@@ -12,8 +12,8 @@ from gitmesh.core.model.heartbeat import SILENT_AFTER_SECONDS
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import AWAITED_ACTIONS, Phase
 from gitmesh.report.expiry import DAY, Expiry, expiring_soon, first_expired
-from gitmesh.report.from_here import Ssh, with_ssh
 from gitmesh.report.hint import Hint
+from gitmesh.report.ssh_commands import Ssh, with_ssh
 from gitmesh.report.uses import Use
 from gitmesh.report.wording import in_utc
 

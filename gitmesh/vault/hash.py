@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from gitmesh.trust.secret import Secret
-from gitmesh.vault.make import CannotMakeError
+from gitmesh.vault.generate import CannotMakeError
 
 _CRYPT_ROUNDS = 5000
 """The number of rounds that sha512-crypt assumes if a hash specifies none."""

@@ -23,16 +23,16 @@ from gitmesh.trust.secret import Secret
 from gitmesh.trust.vault_index import KeyOrigin
 from gitmesh.trust.witness import is_bound_to_data
 from gitmesh.vault.approved_secrets import ApprovedSecrets
+from gitmesh.vault.generate import CannotMakeError, generate_secret
 from gitmesh.vault.handed_secrets import HandedFiles, hand_again_hint, value_problem
 from gitmesh.vault.hash import make_hash
 from gitmesh.vault.incoming import IncomingConfirms
-from gitmesh.vault.make import CannotMakeError, generate_secret
-from gitmesh.vault.numbers import VersionCounters
 from gitmesh.vault.rotate import RotationDriver, slots_to_keep
 from gitmesh.vault.secret_renames import SecretRenames
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.state import SecretState
 from gitmesh.vault.store import ORPHANED, RECOVER, HashOrigin, Store, StoredValue, UnstorableValueError
+from gitmesh.vault.versions import VersionCounters
 
 Entries = dict[str, dict[Slot, StoredValue]]
 _UpdateSecret = Callable[[str, SliceSecret, Entries], None]

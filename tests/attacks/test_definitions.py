@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.compose.declarations import build_declarations
 from gitmesh.core.contract.patterns import pattern_problem
 from gitmesh.core.contract.values import check_value
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals

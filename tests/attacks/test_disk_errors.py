@@ -16,7 +16,7 @@ from gitmesh.cli.main import cli
 from gitmesh.core.model.codec import decode_document
 from gitmesh.host.node.home import HOME
 from gitmesh.trust.counters import Counters
-from tests.host.settled import deployed_files, recording_operations, settled_mesh
+from tests.host.settled_mesh import deployed_files, recording_operations, settled_mesh
 from tests.world import World
 
 pytestmark = pytest.mark.integration

@@ -58,7 +58,7 @@ from gitmesh.vault.handed_secrets import open_handed
 from gitmesh.vault.sops import SopsReadError, recipients_of
 from gitmesh.vault.state import VaultState
 from tests.trust import world
-from tests.trust.test_row_28_flips import DOCUMENTS
+from tests.trust.test_bit_flips import DOCUMENTS
 
 pytestmark = pytest.mark.integration
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.record import Record, from_json
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
@@ -103,7 +103,7 @@ def test_every_code_has_a_case() -> None:
         # Only lint refuses these. See tests/catalogue.
         Code.NAME_WRITTEN_OUT.value,
         Code.PATH_WRITTEN_OUT.value,
-        # Check and lint treat these differently. See tests/catalogue/test_flaws.py.
+        # Check and lint treat these differently. See tests/catalogue/test_check_vs_lint.py.
         Code.IMAGE_DIFFERS.value,
         Code.COMMAND_IGNORED.value,
         Code.SCRIPT_CRLF.value,

@@ -18,7 +18,7 @@ from gitmesh.catalogue.lint import lint
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.yaml.document import read
-from tests.cases.test_pages import blocks, write_page_mesh
+from tests.cases.test_explain_examples import blocks, write_page_mesh
 from tests.cli.small_mesh import commit, git
 from tests.real import PROJECT
 

@@ -12,8 +12,8 @@ import pytest
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from tests.catalogue.test_vendor import SCHEMA, change, refused, run, vendor
+from tests.cli.commands.test_plan import affected_by_file
 from tests.cli.small_mesh import commit, write_mesh
-from tests.cli.test_plan import affected_by_file
 
 WIKI = f"""\
 module: wiki

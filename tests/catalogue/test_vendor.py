@@ -19,8 +19,8 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.catalogues import digest, vendored
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
+from tests.cli.commands.test_edit_terminal import run_on_terminal
 from tests.cli.small_mesh import commit, git, write_mesh
-from tests.cli.test_edit_terminal import run_on_terminal
 from tests.real import PROJECT
 
 SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "vendored.json").read_text()))

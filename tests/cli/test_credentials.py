@@ -11,7 +11,7 @@ import pytest
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.repo.git import transport
 from gitmesh.repo.git.run import Access
-from tests.cli.begun import MeshSetup, gitmesh
+from tests.cli.mesh_setup import MeshSetup, gitmesh
 
 COMMANDS = {
     "deploy": ("deploy", "--root", "ROOT"),

@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh.cli.main import HINTS, cli
-from tests.cli.test_examples import TOP_COMMANDS, command_names, find_command
-from tests.cli.test_named_commands import command_error
+from tests.cli.test_help_examples import TOP_COMMANDS, command_names, find_command
+from tests.docs.test_mentioned_commands import command_error
 from tests.real import PROJECT
 
 

@@ -11,7 +11,7 @@ from click.testing import Result
 
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
-from tests.cli.begun import MeshSetup, gitmesh
+from tests.cli.mesh_setup import MeshSetup, gitmesh
 from tests.cli.small_mesh import write_mesh
 
 JSON = ("--format", "json")

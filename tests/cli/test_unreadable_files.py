@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 from tests.world import World, git
 
 pytestmark = pytest.mark.integration

@@ -19,7 +19,7 @@ from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module import ModuleDraft
 from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 
 DIGEST = f"sha256:{'0' * 64}"
 

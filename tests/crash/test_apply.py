@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh import fsops
-from tests.crash.life import lifecycle_steps
-from tests.crash.outside import VERBS
-from tests.crash.points import CRASH_POINTS, FaultKind, spread
-from tests.crash.recorded import RecordedStep, record
+from tests.crash.fault_injection import CRASH_POINTS, FaultKind, spread
+from tests.crash.lifecycle import lifecycle_steps
+from tests.crash.persistent_runtime import VERBS
+from tests.crash.reference_run import RecordedStep, record
 
 pytestmark = pytest.mark.integration
 

@@ -32,7 +32,7 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.root import pinned_root
 from gitmesh.trust.verify import Bundle, OwnKeys, verify
-from tests.host.settled import copy_of
+from tests.host.settled_mesh import copy_of
 from tests.real import PROJECT
 from tests.world import DAY, NODES, NOW, World, git
 

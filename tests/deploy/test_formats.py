@@ -28,7 +28,7 @@ from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.deploy.operators import ADA, BOB, approve, create_approved_world, deployed_approval, push_web_name
 from tests.real import PROJECT
-from tests.vault.vaulted import unseal
+from tests.vault.helpers import unseal
 from tests.world import DAY, NODES, World, git, with_api_at_a_port
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]

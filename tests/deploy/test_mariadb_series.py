@@ -9,7 +9,7 @@ import pytest
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 from tests.deploy.test_formats import deploy_with_release, run_shell, single_refusal
 from tests.real import PROJECT
 from tests.world import World, git

@@ -11,7 +11,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.files import FilesRuntime
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G8")]

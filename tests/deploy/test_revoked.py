@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import sort_refusals

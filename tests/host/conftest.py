@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh import fsops
+from tests.host.apply.test_directory_checks import Machine
 from tests.host.containers import CONFIGURATION, Podman
-from tests.host.node import Node
+from tests.host.fake_node import Node
 from tests.host.servers import Servers
-from tests.host.test_content import Machine
 from tests.real import require
 from tests.world import World
 

@@ -43,7 +43,7 @@ from gitmesh.host.adapters.redis_session import RedisSession
 from gitmesh.host.providers.login_checks import authenticate
 from gitmesh.host.runtimes.container_exec import ContainerShell
 from gitmesh.trust.secret import Secret
-from tests.host.benches import LoginBench, ServerBench, SlowBackend, consumer
+from tests.host.adapter_benches import LoginBench, ServerBench, SlowBackend, consumer
 from tests.host.servers import (
     ADDRESS,
     HOST,

@@ -7,7 +7,7 @@ import pytest
 from gitmesh.core.model.mesh import Registry
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name, inspect, inspect_images
 from tests.composefile.drafts import template_mesh
-from tests.images.served import serving
+from tests.images.local_registry import serving
 
 
 @pytest.mark.real

@@ -8,7 +8,7 @@ import sys
 from hashlib import sha256
 from pathlib import Path
 
-from gitmesh.app.nodes.bare_machine import PACKAGES, USERSPACE_WIREGUARD
+from gitmesh.app.nodes.install import PACKAGES, USERSPACE_WIREGUARD
 from gitmesh.app.nodes.own_wheel import build_constraints
 from tests.lab.enclosure import PATH
 from tests.lab.machine import Machine

@@ -21,7 +21,7 @@ from tests.oracle.meshes import (
     files_of,
     worlds,
 )
-from tests.oracle.naive import Prediction, predict
+from tests.oracle.reference_resolver import Prediction, predict
 
 pytestmark = pytest.mark.integration
 

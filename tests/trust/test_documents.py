@@ -43,7 +43,7 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.reveals import RevealedValue
 from gitmesh.trust.seal import open_sealed
 from gitmesh.trust.vault_index import VaultIndex
-from tests.core.test_codec import DECLARATION
+from tests.core.model.test_codec import DECLARATION
 from tests.trust import world
 from tests.trust.world import MESH, NOW, World
 

@@ -14,7 +14,7 @@ from gitmesh.trust.envelope import DocumentKind, add_signature, open_envelope, p
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.verify import Bundle
 from tests.real import shared
-from tests.trust.people import Person
+from tests.trust.ssh_operators import Person
 from tests.trust.world import CONTROLLER, STRANGER, World, files_of, pull, signing
 
 PAYLOAD = {"v": 1, "text": "hello"}

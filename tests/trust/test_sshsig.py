@@ -21,7 +21,7 @@ from gitmesh.trust.keys import InvalidKeyError, SigningKey, write_key
 from gitmesh.trust.ssh_sign import load_any_signer, load_ssh_signer
 from gitmesh.trust.sshsig import PLAIN, TOKEN, SshKey, VerifyingKey, parse_armoured, raw_of, verifying_key
 from tests.real import require, shared
-from tests.trust.people import Token, armour, blob, operator, string, to_sign
+from tests.trust.ssh_operators import Token, armour, blob, operator, string, to_sign
 from tests.trust.world import signing
 
 TESTDATA = "vectors/sshsig/regress/unittests/sshsig/testdata"

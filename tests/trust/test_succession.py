@@ -21,8 +21,8 @@ from gitmesh.trust.succession import (
     successor_root,
     with_signature,
 )
-from tests.trust.people import Token, operator
 from tests.trust.roots import sign_root
+from tests.trust.ssh_operators import Token, operator
 from tests.trust.world import CONTROLLER, DAY, NOW, STRANGER, root, signing, trusted
 
 OLD, NEW = signing("old root"), signing("new root")

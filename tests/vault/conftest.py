@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.vault.vaulted import reset_world
+from tests.vault.helpers import reset_world
 from tests.world import World
 
 

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from gitmesh.cli.main import cli
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed_secrets import seal_handed
-from tests.vault.test_delivered import TOKEN
-from tests.vault.vaulted import SUPERUSER, hand, stored_values
+from tests.vault.helpers import SUPERUSER, hand, stored_values
+from tests.vault.test_supplied_secrets import TOKEN
 from tests.world import DATABASE, DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]

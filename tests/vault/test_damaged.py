@@ -8,8 +8,8 @@ import pytest
 
 from gitmesh.app.keys.first_keys import RECOVERY_KEY
 from gitmesh.vault.store_update import StoreUpdate
-from tests.cli.begun import gitmesh
-from tests.vault.vaulted import stored_values
+from tests.cli.mesh_setup import gitmesh
+from tests.vault.helpers import stored_values
 from tests.world import DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G9", "C9")]

@@ -12,8 +12,8 @@ from passlib.hash import sha512_crypt
 
 from gitmesh.core.contract.hashes import EXAMPLE_HASHES, hash_fits
 from gitmesh.trust.secret import Secret
+from gitmesh.vault.generate import CannotMakeError
 from gitmesh.vault.hash import make_hash
-from gitmesh.vault.make import CannotMakeError
 
 CANARY = "GMCANARY"
 VALUE = Secret(f"{CANARY}0123456789abcdefghijklmnopqrstuvwxy")

@@ -13,8 +13,8 @@ from gitmesh.trust.documents import Confirm
 from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_confirms
 from gitmesh.vault import mailbox
-from tests.repo.test_objects import raw_commit, raw_tree
-from tests.vault.vaulted import (
+from tests.repo.git.test_objects import raw_commit, raw_tree
+from tests.vault.helpers import (
     OWN,
     SUPERUSER,
     sealed_files,

@@ -16,7 +16,7 @@ from gitmesh.trust.keys import raw_sealing_key
 from gitmesh.trust.seal import seal_confirms, seal_issued
 from gitmesh.trust.secret import Secret
 from tests.host.fake_adapter import FakeIssuer, FakeServer
-from tests.vault.vaulted import sealed_files, sealed_secret_ids, store_files, stored_values, unseal, versions
+from tests.vault.helpers import sealed_files, sealed_secret_ids, store_files, stored_values, unseal, versions
 from tests.world import DAY, World, encoded_forms, git_object_bytes
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]

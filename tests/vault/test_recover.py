@@ -15,9 +15,7 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.trust.keys import AgeKey, write_key
 from gitmesh.vault.sops import SopsReadError
 from gitmesh.vault.store import Store
-from tests.vault.test_delivered import TOKEN, VALUE, supply_token
-from tests.vault.test_restored import deliver_second_version, recover_backup, restore_store
-from tests.vault.vaulted import (
+from tests.vault.helpers import (
     OWN,
     SUPERUSER,
     read_with_sops,
@@ -28,6 +26,8 @@ from tests.vault.vaulted import (
     unseal,
     versions,
 )
+from tests.vault.test_outdated_store import deliver_second_version, recover_backup, restore_store
+from tests.vault.test_supplied_secrets import TOKEN, VALUE, supply_token
 from tests.world import DATABASE, DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]

@@ -16,7 +16,7 @@ from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey, raw_signing_key, write_key
 from gitmesh.trust.seal import open_sealed
 from gitmesh.vault import mailbox
-from tests.vault.vaulted import (
+from tests.vault.helpers import (
     OWN,
     PLACE,
     SUPERUSER,

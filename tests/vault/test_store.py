@@ -25,8 +25,8 @@ from gitmesh.vault import sops
 from gitmesh.vault.handed_secrets import open_handed, seal_handed
 from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 from gitmesh.vault.store import Entries, HashOrigin, Store, StoredValue, UnstorableValueError
-from tests.frames import format_with_locals
 from tests.plain_sops import plain_sops
+from tests.tracebacks import format_with_locals
 
 VALUE = "GMCANARY'one\" \\ é ü %s"
 

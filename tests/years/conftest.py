@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.commands.demo_postgres import find_postgres
+from gitmesh.app.demo_postgres import find_postgres
 from tests.in_process_git import in_process_git
 from tests.real import require
-from tests.years.beginning import create_snapshot
+from tests.years.initial_mesh import create_snapshot
 from tests.years.year import YEARS, Year
 
 

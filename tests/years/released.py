@@ -16,13 +16,13 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo_postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.node.installation import read_installation
 from gitmesh.trust.secret import Secret
 from tests.real import PROJECT
 from tests.world import World, git
-from tests.years.played import Application
+from tests.years.simulated_containers import Application
 
 HERE = Path(__file__).parent
 RELEASES = sorted(each.name.removesuffix(".tar.xz") for each in HERE.glob("*.tar.xz"))

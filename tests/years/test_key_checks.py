@@ -11,10 +11,10 @@ from collections.abc import Callable
 import pytest
 
 from tests.deploy.operators import ADA, BOB, appoint_approvers, approve
-from tests.house import recipes
+from tests.recipe_runner import recipes
 from tests.world import git
-from tests.years.beginning import AppModule
-from tests.years.test_all_restored import (
+from tests.years.initial_mesh import AppModule
+from tests.years.test_full_restore import (
     SECTION,
     back_up,
     change,

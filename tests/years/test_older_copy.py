@@ -14,9 +14,9 @@ from gitmesh.host.node.expectations import folder_of
 from gitmesh.host.node.installation import read_installation
 from gitmesh.host.pull.boot import boot
 from gitmesh.host.pull.glance import glance
-from gitmesh.host.runtimes import may_start
+from gitmesh.host.runtimes import start_guard
 from tests.world import DAY, git
-from tests.years.test_too_early import deploy_and_pull, run_and_deploy, status_message
+from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
@@ -128,7 +128,7 @@ def test_retried_upgrade_rejects_data_of_the_first_attempt(lived: Year) -> None:
     check = [
         "sh",
         "-c",
-        may_start.TEXT,
+        start_guard.TEXT,
         "-",
         old,
         node_path(lived, "sparta", folder_of("postgres_sparta", "data")),

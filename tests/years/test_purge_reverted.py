@@ -8,7 +8,7 @@ import pytest
 
 from tests.world import git
 from tests.years.test_older_copy import USUAL, node_path
-from tests.years.test_too_early import deploy_and_pull, run_and_deploy, status_message
+from tests.years.test_premature_confirmation import deploy_and_pull, run_and_deploy, status_message
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8", "D5")]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh import __version__
-from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
+from gitmesh.app.demo_postgres import PostgresServer, find_postgres
 from gitmesh.core.model.format_versions import FIRST_RELEASE, FORMAT_RELEASES
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.remote_state import Origin
@@ -19,9 +19,9 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
 from tests.host.servers import ADDRESS, free_port, temporary_server
 from tests.real import require
-from tests.years.household import OperatedMesh, States
-from tests.years.played import QUICK, Addresses, Application
+from tests.years.operated_mesh import OperatedMesh, States
 from tests.years.released import CONFIG, DUMP, KEPT, POSTGRES_ADDRESS, RELEASES, SUPERUSER, load_dump, unpack
+from tests.years.simulated_containers import QUICK, Addresses, Application
 
 pytestmark = pytest.mark.integration
 

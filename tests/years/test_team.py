@@ -36,7 +36,7 @@ from gitmesh.trust.root import LIFETIME
 from gitmesh.trust.ssh_sign import SshSigner
 from gitmesh.vault.sops import SopsReadError
 from gitmesh.vault.store import Store
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 from tests.deploy.operators import (
     always_confirm,
     appoint_approvers,
@@ -46,8 +46,8 @@ from tests.deploy.operators import (
     operator,
     renew_root,
 )
-from tests.trust import people
-from tests.vault.vaulted import sealed_files
+from tests.trust import ssh_operators
+from tests.vault.helpers import sealed_files
 from tests.world import DAY, NODES, World
 
 pytestmark = pytest.mark.system
@@ -183,7 +183,7 @@ class Decade:
         folder = self.world.folder / "people"
         folder.mkdir(mode=0o700, exist_ok=True)
         self.made += 1
-        self.members[name] = people.operator(folder, f"{name}-{self.made}")
+        self.members[name] = ssh_operators.operator(folder, f"{name}-{self.made}")
         return self.members[name].file.with_suffix(".pub")
 
     def add_recovery_key(self) -> None:

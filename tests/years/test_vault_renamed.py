@@ -10,7 +10,7 @@ import pytest
 
 from gitmesh.app.keys.first_keys import ROOT_KEY
 from tests.world import git
-from tests.years.test_all_restored import secrets, status
+from tests.years.test_full_restore import secrets, status
 from tests.years.year import Year
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]

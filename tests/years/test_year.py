@@ -20,8 +20,8 @@ from gitmesh.core.model.marker import ContentVerdict, classify_content
 from gitmesh.deploy import publish
 from tests.in_process_git import in_process_git
 from tests.world import git
-from tests.years.household import StuckError
-from tests.years.played import DataLostError
+from tests.years.operated_mesh import StuckError
+from tests.years.simulated_containers import DataLostError
 from tests.years.year import ACTIONS, YEARS, Year
 
 pytestmark = pytest.mark.system

@@ -24,9 +24,9 @@ from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
 from tests.world import DAY, World, git
-from tests.years.beginning import REQUIRES, AppModule, TrackedApp, initial_applications
-from tests.years.household import VAULT, OperatedMesh, States, alternate_name
-from tests.years.played import Addresses
+from tests.years.initial_mesh import REQUIRES, AppModule, TrackedApp, initial_applications
+from tests.years.operated_mesh import VAULT, OperatedMesh, States, alternate_name
+from tests.years.simulated_containers import Addresses
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 
@@ -410,7 +410,7 @@ class Year(RuleBasedStateMachine):
     def stays_small(self) -> None:
         """Assert that node state and the record do not grow with history.
 
-        tests/repo/test_transport.py covers the growth of git objects.
+        tests/repo/git/test_transport.py covers the growth of git objects.
         """
         for node in self.house.nodes:
             state = self.world.root(node) / "var/lib/gitmesh"

@@ -31,7 +31,7 @@ from gitmesh.app.adopt.summary import (
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, exposed_input_warnings
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.mesh import Json
 
 

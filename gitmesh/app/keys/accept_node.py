@@ -10,7 +10,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import operator_access, scratch_repo
+from gitmesh.app.workspace.origin import operator_access, scratch_repo
 from gitmesh.app.workspace.save_edits import write_changes
 from gitmesh.core.model.mesh import Keys, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file

@@ -7,7 +7,7 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
-from gitmesh.app.keys.exposure import approval_exposure_warnings
+from gitmesh.app.keys.exposure_warnings import approval_exposure_warnings
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.core.resolve.resolver import resolve

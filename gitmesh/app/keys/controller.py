@@ -11,7 +11,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.approvals import invalid_deploy_error
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.app.log import announce_lock_wait, logger
-from gitmesh.app.workspace.clone import operator_access
+from gitmesh.app.workspace.origin import operator_access
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
 from gitmesh.host.node.installation import NotEnrolledError, read_installation

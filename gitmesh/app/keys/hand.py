@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import IO
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
-from gitmesh.app.keys.leavers import handed_recipients, load_current_roots
+from gitmesh.app.keys.recipients import handed_recipients, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, find_affixes, strip_affixes
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import has_embedded_secret
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.resolve.bindings import ResolvedSecret

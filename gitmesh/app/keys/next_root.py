@@ -10,10 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.exposure import key_removal_warnings, removed_person_keys
+from gitmesh.app.keys.exposure_warnings import key_removal_warnings, removed_person_keys
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import fetch_origin_state
 from gitmesh.app.workspace.local_git import stage_with_rotations
+from gitmesh.app.workspace.origin import fetch_origin_state
 from gitmesh.app.workspace.save_edits import Changes, write_changes
 from gitmesh.app.workspace.trust_roots import check_root_is_newest, verified_roots
 from gitmesh.core.model.refusal import Code

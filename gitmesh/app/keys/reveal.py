@@ -6,9 +6,9 @@ from pathlib import Path
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
-from gitmesh.app.keys.leavers import check_key_not_removed, load_current_roots
+from gitmesh.app.keys.recipients import check_key_not_removed, load_current_roots
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import fetch_files, operator_access
+from gitmesh.app.workspace.origin import fetch_files, operator_access
 from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
 from gitmesh.app.workspace.trust_roots import newest_verified_root

@@ -22,7 +22,7 @@ from gitmesh.app.keys.first_keys import (
 from gitmesh.app.keys.node_token import is_valid_name
 from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.clone import scratch_repo
+from gitmesh.app.workspace.origin import scratch_repo
 from gitmesh.core.model.mesh import Keys
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import (

@@ -8,16 +8,16 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.keys.exposure import is_former_node
+from gitmesh.app.keys.exposure_warnings import is_former_node
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.forced_rotations import Exposure, manual_steps, received_by_node, request_rotations
 from gitmesh.app.keys.next_root import cancel_vault_move
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import logger
-from gitmesh.app.nodes.bare_machine import Survey, upgrade_this_node
+from gitmesh.app.nodes.access import local_assignment, node_errors
+from gitmesh.app.nodes.install import Survey, upgrade_this_node
 from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
 from gitmesh.app.nodes.shell_steps import StepCallback
-from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
 from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.arguments import require_node
 from gitmesh.app.workspace.checkout import Checkout

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
 from gitmesh.app.log import logger
+from gitmesh.app.nodes.lost_history import lost_history_warnings
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
 from gitmesh.app.nodes.unpublished import check_unpublished
-from gitmesh.app.nodes.went_back import lost_history_warnings
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clone import open_origin, operator_access, scratch_repo
 from gitmesh.app.workspace.local_git import clone_origin_url, remote_branch_files
+from gitmesh.app.workspace.origin import open_origin, operator_access, scratch_repo
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import has_verification_code

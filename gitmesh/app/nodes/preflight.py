@@ -14,10 +14,10 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, first_root_digest
-from gitmesh.app.nodes.bare_machine import PROGRAM, Obstacle, Survey, machine_obstacles
-from gitmesh.app.nodes.ssh_forward import HERE, ssh_settings
+from gitmesh.app.nodes.access import HERE, ssh_settings
+from gitmesh.app.nodes.install import PROGRAM, Obstacle, Survey, machine_obstacles
+from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.checkout import open_mesh
-from gitmesh.app.workspace.own_commit import is_in_sync_with_origin
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.host.node.enrolment import TIMER, UNITS
 from gitmesh.host.node.home import ETC

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from gitmesh.app.nodes.ssh_forward import HERE, Route, route_to
+from gitmesh.app.nodes.access import HERE, Route, route_to
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.host.node.enrolment import SERVICE

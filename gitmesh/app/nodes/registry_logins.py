@@ -43,9 +43,9 @@ def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:
     The mirror must match the deployed one, or a branch could send the password to another server.
     """
     # Imported late because most registries need no login.
+    from gitmesh.app.nodes.access import route_to
     from gitmesh.app.nodes.mesh_status import fetch_published
     from gitmesh.app.nodes.site import read_secret
-    from gitmesh.app.nodes.ssh_forward import route_to
 
     with suppress(CommandError, RepoError):
         published = fetch_published(checkout.folder, None)

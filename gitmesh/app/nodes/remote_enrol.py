@@ -12,9 +12,9 @@ from msgspec import Struct
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_command
-from gitmesh.app.nodes.bare_machine import install_if_missing
+from gitmesh.app.nodes.access import HERE, missing_ssh_errors
+from gitmesh.app.nodes.install import install_if_missing
 from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
-from gitmesh.app.nodes.ssh_forward import HERE, missing_ssh_errors
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.local_git import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write_changes

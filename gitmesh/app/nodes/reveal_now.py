@@ -7,7 +7,7 @@ import syslog
 from pathlib import Path
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
-from gitmesh.app.nodes.ssh_forward import HERE, Route, in_a_clone, node_errors, route_to, this_node
+from gitmesh.app.nodes.access import HERE, Route, in_a_clone, node_errors, route_to, this_node
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.state import StateStore
 from gitmesh.trust.secret import Secret

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
+from gitmesh.app.nodes.access import local_assignment, node_errors
 from gitmesh.app.signals import handling_signals
 from gitmesh.report.safe import safe
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.ssh_forward import HERE, missing_ssh_errors
+from gitmesh.app.nodes.access import HERE, missing_ssh_errors
 
 _KEY_ONLY_OPTIONS = ("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no")
 """SSH options that require a key, because git and later commands cannot prompt for a password."""

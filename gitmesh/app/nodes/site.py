@@ -10,7 +10,7 @@ import sys
 
 from msgspec import Struct
 
-from gitmesh.app.nodes.ssh_forward import HERE, Route, root_command_line
+from gitmesh.app.nodes.access import HERE, Route, root_command_line
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.uniqueness import normalise_name

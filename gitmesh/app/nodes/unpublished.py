@@ -9,11 +9,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.keys.exposure import removed_person_keys, status_exposure_warnings
+from gitmesh.app.keys.exposure_warnings import removed_person_keys, status_exposure_warnings
 from gitmesh.app.keys.forced_rotations import received_by_node
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import open_origin
 from gitmesh.app.workspace.local_git import ever_removed, has_uncommitted, pushed_at
+from gitmesh.app.workspace.origin import open_origin
 from gitmesh.core.model.condition import MAIN, Condition, Reason, escalate_overdue
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Reviewer, UnsignableError

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
 from gitmesh.app.workspace.checkout import Checkout, find_enclosing_mesh
-from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
+from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.catalogue.lint import DEFINITIONS, LintResult
 from gitmesh.catalogue.lint import lint as linted

@@ -10,9 +10,9 @@ from gitmesh.app.errors import CommandError
 from gitmesh.app.log import logger
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
 from gitmesh.app.workspace.git_hints import gitignore_warnings, irreversible_refusals, with_history
 from gitmesh.app.workspace.mesh_warnings import mesh_warnings
+from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.report.safe import safe

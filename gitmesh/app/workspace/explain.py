@@ -14,7 +14,7 @@ from gitmesh.app.errors import (
     unknown_name_error,
 )
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
+from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks_of, explain_requirements

@@ -17,8 +17,8 @@ from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.signals import handling_signals
 from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clear_passwords import AS_HANDED, plaintext_password_warnings
 from gitmesh.app.workspace.git_hints import stage_command, with_history
+from gitmesh.app.workspace.plaintext_passwords import AS_HANDED, plaintext_password_warnings
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal

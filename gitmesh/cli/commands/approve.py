@@ -21,7 +21,7 @@ from gitmesh.app.keys.approvals import (
     trust_root_notices,
     wait_for_nodes,
 )
-from gitmesh.app.workspace.clone import open_origin
+from gitmesh.app.workspace.origin import open_origin
 from gitmesh.cli.options import credentials_option, format_option, repo_option, restored_option
 from gitmesh.cli.output.approval import describe_keys, key_ids, key_texts
 from gitmesh.cli.output.progress import progress_line

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.clone import open_origin
+from gitmesh.app.workspace.origin import open_origin
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.approval import describe_keys, key_ids
 from gitmesh.cli.output.json_errors import report_errors_as

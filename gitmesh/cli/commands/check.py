@@ -46,7 +46,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     Exit codes: 0 resolved; 3 refused; 1 the repository could not be read.
     """
     from gitmesh.app.workspace.check import check_checkout, open_to_check
-    from gitmesh.app.workspace.clear_passwords import plaintext_password_warnings
+    from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")

@@ -16,9 +16,9 @@ from pathlib import Path
 import click
 
 from gitmesh.app.demo_mesh import NODES, DemoMesh, run_gitmesh
+from gitmesh.app.demo_postgres import PostgresServer, PostgresStartError, find_postgres
 from gitmesh.app.errors import CommandError
 from gitmesh.app.signals import handling_signals
-from gitmesh.cli.commands.demo_postgres import PostgresServer, PostgresStartError, find_postgres
 
 
 @click.command(epilog="Example: gitmesh demo --keep hellas")

@@ -10,6 +10,7 @@ import click
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
 from gitmesh.app.keys.node_token import NodeFile, check_node_name, issue_token
+from gitmesh.app.nodes.access import Target
 from gitmesh.app.nodes.lifecycle import (
     REVOKE_COMMAND,
     draft_node_file,
@@ -27,11 +28,10 @@ from gitmesh.app.nodes.lifecycle import (
 )
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
-from gitmesh.app.nodes.ssh_forward import Target
+from gitmesh.app.workspace.add_commit import is_in_sync_with_origin
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.local_git import stage_with_rotations
-from gitmesh.app.workspace.own_commit import is_in_sync_with_origin
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node

@@ -14,7 +14,7 @@ from typing import IO, TYPE_CHECKING
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.nodes import ssh_forward
+from gitmesh.app.nodes import access
 from gitmesh.app.restore import locate_database, restore_database
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
@@ -59,12 +59,10 @@ def restore(
     """
     with report_errors_as(form), _open_dump(file, name) as backup:
         target = locate_database(name, on, root, repo, credentials)
-        if target.route.host != ssh_forward.HERE:
+        if target.route.host != access.HERE:
             options = [f"--format={form}", *([f"--database={source}"] if source else [])]
-            sys.exit(
-                ssh_forward.run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup)
-            )
-        with ssh_forward.node_errors("restore"):
+            sys.exit(access.run_remote(target.route, ["restore", *options, "--", target.name, "-"], backup))
+        with access.node_errors("restore"):
             database, restored = restore_database(root, target.name, source, backup, _progress())
     click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
 

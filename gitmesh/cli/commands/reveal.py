@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.ssh_forward import (
+from gitmesh.app.nodes.access import (
     HERE,
     run_remote,
 )

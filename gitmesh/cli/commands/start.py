@@ -11,8 +11,8 @@ from typing import Any
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.bare_machine import VENV, Survey
-from gitmesh.app.nodes.first_steps import start_steps, undo_steps, wait_step
+from gitmesh.app.nodes.access import HERE, Route
+from gitmesh.app.nodes.install import VENV, Survey
 from gitmesh.app.nodes.preflight import (
     FirstMachine,
     bare_repo,
@@ -22,7 +22,7 @@ from gitmesh.app.nodes.preflight import (
 )
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
-from gitmesh.app.nodes.ssh_forward import HERE, Route
+from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step
 from gitmesh.app.start import StartOptions, inspect_machine, plan_first_node
 from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.prompts import is_interactive

@@ -58,7 +58,7 @@ def status(
     Run it with `--notify` on a timer to be notified when a problem starts, daily while it lasts, and when it
     is resolved.
     """
-    from gitmesh.app.nodes.ssh_forward import ssh_prefix_lookup
+    from gitmesh.app.nodes.access import ssh_prefix_lookup
     from gitmesh.app.status import expiry_error, filter_status, read_status
     from gitmesh.report.overview import as_json, render
 

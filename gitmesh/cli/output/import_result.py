@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import click
 
 from gitmesh.app.compose_import.result import ImportResult, NothingImportedError
-from gitmesh.app.nodes.ssh_forward import with_route
+from gitmesh.app.nodes.access import with_route
 from gitmesh.app.workspace.save_edits import file_actions, next_step
 from gitmesh.composefile.common.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
 from gitmesh.core.model.mesh import Json

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.nodes.access import HERE
 from gitmesh.app.nodes.remote_enrol import RemoteEnrolment
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.ssh_forward import HERE
 from gitmesh.report.safe import safe
 
 

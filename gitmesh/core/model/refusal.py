@@ -212,7 +212,7 @@ class ProviderOption(Struct, frozen=True):
 class Fix(PartialStruct, frozen=True):
     """One way to fix a refusal: advice, and optionally the command or edits that apply it.
 
-    `types` holds the JSON Schemas of its placeholders. Set `types` and `cost` only if `report.answers` cannot
+    `types` holds the JSON Schemas of its placeholders. Set `types` and `cost` only if `report.fixes` cannot
     infer them from the command.
     """
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Set
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.core.model.declaration import (
     AnswerHole,
     AssignmentSpec,

@@ -35,7 +35,7 @@ from gitmesh.host.adapters.base import (
     require_credential,
     server_address,
 )
-from gitmesh.host.adapters.postgres_inside import inspect_database, outdated_extensions, repair_ownership
+from gitmesh.host.adapters.postgres_ownership import inspect_database, outdated_extensions, repair_ownership
 from gitmesh.host.adapters.postgres_session import (
     NeedsTlsError,
     PostgresSession,

@@ -27,7 +27,7 @@ from gitmesh.host.node.settings import read_settings
 from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.git_disk import hosted_repositories
 from gitmesh.host.pull.metrics import metrics_file
-from gitmesh.host.runtimes import job_ended, job_turn, jobs_again, may_start
+from gitmesh.host.runtimes import init_job_rerun, job_condition, job_results, start_guard
 from gitmesh.host.runtimes.base import FILES, SECRETS
 from gitmesh.host.runtimes.images import remove_all_images
 from gitmesh.host.runtimes.installed_units import unit_files, unit_name_of_file
@@ -51,7 +51,14 @@ _NODE_FILES = (
 """The node's files in `ETC`, in removal order. Any other file may be the only copy of a mesh key."""
 _OWN_UNITS = (f"timers.target.wants/{TIMER}", TIMER, SERVICE, BOOT_SERVICE)
 _DEFAULT_DATA_ROOT = "/var/lib/mesh"
-_SERVICE_FILES = (FILES, CONTENT, may_start.SCRIPT, job_ended.SCRIPT, job_turn.SCRIPT, jobs_again.SCRIPT)
+_SERVICE_FILES = (
+    FILES,
+    CONTENT,
+    start_guard.SCRIPT,
+    job_results.SCRIPT,
+    job_condition.SCRIPT,
+    init_job_rerun.SCRIPT,
+)
 """The files that units need in addition to their secrets."""
 
 
@@ -166,7 +173,7 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Calla
             remove_all_images(root)
         for path in units:
             _make_standalone(root, path, kept_in) if kept_in else root.remove(path)
-        for path in filter(root.exists, map(jobs_again.restart_count_file, started)):
+        for path in filter(root.exists, map(init_job_rerun.restart_count_file, started)):
             root.remove(path)
         (wireguard.stop_managing if kept_in else wireguard.take_down)(root)
         _remove_gitmesh_files(root, footprint.retained)
@@ -198,8 +205,8 @@ def _copy_service_files(root: RootDir, kept_in: str) -> None:
     root.make_directory(kept_in, 0o700)
     for path in (*_SERVICE_FILES, SECRETS):
         _copy_tree_with_owners(root, path, f"{kept_in}/{path.rpartition('/')[2]}")
-    script = f"{kept_in}/{job_ended.SCRIPT.rpartition('/')[2]}"
-    root.write(script, _relocate_paths(job_ended.TEXT, kept_in).encode())
+    script = f"{kept_in}/{job_results.SCRIPT.rpartition('/')[2]}"
+    root.write(script, _relocate_paths(job_results.TEXT, kept_in).encode())
 
 
 def _copy_tree_with_owners(root: RootDir, source: str, target: str) -> None:

@@ -52,7 +52,6 @@ from gitmesh.host.runtimes.base import FILES, SECRETS, container_files, hosts_pa
 from gitmesh.host.runtimes.create import create_runtime
 from gitmesh.host.runtimes.data_versions import host_path_of
 from gitmesh.host.runtimes.images import image_environment, image_exists
-from gitmesh.host.runtimes.options import build_run_options
 from gitmesh.host.runtimes.ownership import ownership_from_images
 from gitmesh.host.runtimes.postgres_upgrade import (
     NO_LIMIT,
@@ -63,6 +62,7 @@ from gitmesh.host.runtimes.postgres_upgrade import (
     load_dump,
     settings_left_behind,
 )
+from gitmesh.host.runtimes.run_options import build_run_options
 from gitmesh.host.runtimes.units import MeshOwner, volume_name
 
 _UNDO = f"{HOME}/upgrade.json"

@@ -14,7 +14,7 @@ from typing import IO
 from msgspec.structs import replace
 
 from gitmesh.core.model.data_copy import DatabaseServer
-from gitmesh.host.adapters.postgres_inside import MISOWNED_OBJECTS, alter_owner_statement
+from gitmesh.host.adapters.postgres_ownership import MISOWNED_OBJECTS, alter_owner_statement
 from gitmesh.host.restore.backup_file import normalised_lines
 from gitmesh.host.restore.database import (
     STAGING_SUFFIX,

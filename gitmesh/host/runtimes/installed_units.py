@@ -16,13 +16,13 @@ from gitmesh.host.node.man_page import install_manual
 from gitmesh.host.node.programs import run, systemctl
 from gitmesh.host.runtimes import (
     boot_secrets,
-    job_ended,
-    job_turn,
-    jobs_again,
+    init_job_rerun,
+    job_condition,
+    job_results,
     manual_changes,
-    may_start,
     podman_state,
     sandbox,
+    start_guard,
 )
 from gitmesh.host.runtimes.images import remove_unused_images
 from gitmesh.host.runtimes.unit_text import quote_command, unit_text
@@ -127,7 +127,7 @@ class InstalledUnits:
     def catch_up(self, job: str, schedule: str) -> None:
         """Start a job that missed a scheduled run, unless its timer was stopped manually."""
         timer = f"{job.removesuffix('.service')}.timer"
-        due = job_ended.is_overdue(self._root, job, schedule, time.time()) or job_ended.was_skipped(
+        due = job_results.is_overdue(self._root, job, schedule, time.time()) or job_results.was_skipped(
             self._root, job
         )
         if due and self._is_active(timer) and not self.is_activating(job):
@@ -178,7 +178,7 @@ class InstalledUnits:
 
         Removed units are stopped, and their networks and volumes are deleted.
         """
-        in_shell = (may_start, boot_secrets, job_ended, job_turn, jobs_again)
+        in_shell = (start_guard, boot_secrets, job_results, job_condition, init_job_rerun)
         scripts = {each.SCRIPT: each.TEXT.encode() for each in in_shell}
         for path, text in {**scripts, f"{ETC_UNITS}/{BOOT_SERVICE}": _boot_unit_text()}.items():
             self._root.update(path, text)
@@ -199,7 +199,7 @@ class InstalledUnits:
         if removed_legacy or before != marks:
             self._reload_and_prune(before or {}, units)
             remove_unused_images(self._root, self._images_in(marks), int(time.time()))
-            job_ended.prune_results(self._root, units)
+            job_results.prune_results(self._root, units)
             self._root.write(_LOADED_MARKS_FILE, json.dumps(marks, sort_keys=True).encode())
             self.clear_cache()
         timers = sorted(each for each in units if each.endswith(".timer") and self.is_timer_broken(each))

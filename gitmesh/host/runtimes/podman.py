@@ -60,18 +60,18 @@ from gitmesh.host.runtimes.container_probe import listening_address, probe
 from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import IMAGE_WAIT_SECONDS
-from gitmesh.host.runtimes.first_jobs import JobPendingError, job_running_message, run_init_job
 from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
 from gitmesh.host.runtimes.images import fetch_image, image_environment, image_exists
+from gitmesh.host.runtimes.init_job_runner import JobPendingError, job_running_message, run_init_job
 from gitmesh.host.runtimes.installed_units import InstalledUnits
-from gitmesh.host.runtimes.job_ended import TIMEOUT, failure_result
-from gitmesh.host.runtimes.jobs import job_files
+from gitmesh.host.runtimes.job_results import TIMEOUT, failure_result
+from gitmesh.host.runtimes.job_units import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, last_run_seconds
 from gitmesh.host.runtimes.nat_rules import NatClient, clients_without_rules
-from gitmesh.host.runtimes.options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.ownership import Ownership, ownership_from_images, populate
 from gitmesh.host.runtimes.podman_state import ContainerDetails, PodmanContainer, PodmanSnapshot, ProbeTarget
 from gitmesh.host.runtimes.port_forwarding import blocked_ports, firewall_drops, forwarded_ports
+from gitmesh.host.runtimes.run_options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.units import (
     BOOT_DROP_INS,
     MeshOwner,

@@ -21,10 +21,10 @@ from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.expectations import Expectation
 from gitmesh.host.node.man_page import DOCUMENTATION
 from gitmesh.host.runtimes.base import job_unit_name
-from gitmesh.host.runtimes.jobs_again import rerun_init_job_lines
-from gitmesh.host.runtimes.may_start import mount_dependency_lines, start_condition_lines
-from gitmesh.host.runtimes.options import VOLUME_PREFIX, PodmanOptions, build_run_options
-from gitmesh.host.runtimes.same_address import LAST_ADDRESS, forget_addresses_command, stable_address_lines
+from gitmesh.host.runtimes.init_job_rerun import rerun_init_job_lines
+from gitmesh.host.runtimes.run_options import VOLUME_PREFIX, PodmanOptions, build_run_options
+from gitmesh.host.runtimes.stable_address import LAST_ADDRESS, forget_addresses_command, stable_address_lines
+from gitmesh.host.runtimes.start_guard import mount_dependency_lines, start_condition_lines
 from gitmesh.host.runtimes.unit_text import (
     Lines,
     escape_description,

@@ -30,7 +30,7 @@ from gitmesh.core.model.refusal import (
     as_fixes,
     fill_fix,
 )
-from gitmesh.repo.yaml.habits import compose_key_hint, compose_value_hint
+from gitmesh.repo.yaml.compose_hints import compose_key_hint, compose_value_hint
 from gitmesh.repo.yaml.root_causes import intended_key, nearest_choice, root_violations, unknown_keys
 from gitmesh.repo.yaml.strict import format_keys, printable_name
 

@@ -7,7 +7,7 @@ import pytest
 
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.read.load import load
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 from tests.composefile.drafts import AnyImageRegistry, draft_compose, run_import, template_mesh
 
 

@@ -7,7 +7,7 @@ from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft_module
 from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.composefile.read.load import load
-from gitmesh.core.compose.declarations import build_declarations
+from gitmesh.core.declare.declarations import build_declarations
 from gitmesh.images.registry import RemoteImage, full_image_name
 from tests.composefile.drafts import DIGEST, draft_compose, ledger_messages, refusals_for, template_mesh
 

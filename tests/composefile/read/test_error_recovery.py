@@ -9,7 +9,7 @@ import pytest
 
 from gitmesh.assets import asset
 from gitmesh.composefile.common.ledger import Disposition
-from tests.cli.begun import gitmesh
+from tests.cli.mesh_setup import gitmesh
 from tests.composefile.drafts import draft_compose, ledger_messages, run_import
 
 

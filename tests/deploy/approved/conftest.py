@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.deploy.operators import create_approved_world
-from tests.host.settled import copy_of
+from tests.host.settled_mesh import copy_of
 from tests.world import World
 
 

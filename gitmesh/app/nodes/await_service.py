@@ -1,0 +1,104 @@
+"""Wait until a pushed assignment is running, by polling the mesh status and the assignment's site."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+from time import monotonic, sleep
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.access import ssh_prefix_lookup
+from gitmesh.app.nodes.mesh_status import collect_status
+from gitmesh.app.nodes.site import Site, SiteProbe
+from gitmesh.core.model.condition import MAIN, Reason, Severity
+from gitmesh.core.model.ids import node_of
+from gitmesh.repo.git.run import RemoteError
+from gitmesh.report.causes import Cause
+from gitmesh.report.overview import Overview, describe_cause, render
+from gitmesh.report.status import APPLIED, MeshStatus
+
+_POLL_SECONDS = 3
+
+
+def await_service(
+    folder: Path, id_: str, site: Site | None, minutes: int, on_waiting: Callable[[str], None]
+) -> SiteProbe | None:
+    """Wait until the assignment runs and return its site probe, or None if it needs operator approval.
+
+    `on_waiting` receives each new reason for waiting. Raises `CommandError` if the deployment fails or takes
+    longer than `minutes`.
+    """
+    deadline, reported = monotonic() + 60 * minutes, set[str]()
+    while True:
+        try:
+            status = collect_status(folder)
+        except RemoteError as error:
+            reasons = [error.message]
+        else:
+            if any(each.reason is Reason.AWAITS_APPROVAL for each in status.conditions):
+                return None
+            probe = _probe_if_running(status, id_, site)
+            if probe is not None and not probe.problem:
+                return probe
+            reasons = [*([probe.problem] if probe else []), *_waiting_reasons(status, id_, site, folder)]
+            reasons = reasons or [f"{id_} is not running yet"]
+        for each in reasons:
+            if each not in reported:
+                on_waiting(each)
+        reported = set(reasons)
+        if monotonic() >= deadline:
+            raise _not_ready_error(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *reasons)))
+        sleep(_POLL_SECONDS)
+
+
+def _node_has_deployed_main(status: MeshStatus, id_: str) -> bool:
+    """Return whether main is deployed and the assignment's node has reported that deployment."""
+    deployed = not any(each.subject == MAIN for each in status.conditions)
+    return deployed and any(
+        each.node == node_of(id_) and each.has_accepted(status.seq) for each in status.nodes
+    )
+
+
+def _probe_if_running(status: MeshStatus, id_: str, site: Site | None) -> SiteProbe | None:
+    """Probe the assignment's site. Return None until it runs, because another service may respond."""
+    applied = any(each.assignments.get(id_) == APPLIED for each in status.nodes)
+    if not (applied and _node_has_deployed_main(status, id_)):
+        return None
+    if site is not None:
+        return site.visit()
+    return None if any(id_ in each.concerns for each in _relevant_causes(status, id_, site)) else SiteProbe()
+
+
+def _waiting_reasons(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> list[str]:
+    """Return the reasons why the assignment is waiting. Raise `CommandError` if waiting cannot help."""
+    causes = _relevant_causes(status, id_, site)
+    if not _node_has_deployed_main(status, id_):
+        # The node's report predates this commit, which may fix the reported problems.
+        causes = [each for each in causes if not each.condition.subject.endswith(f"@{node_of(id_)}")]
+    if any(each.condition.severity in (Severity.FAILED, Severity.PAUSED) for each in causes):
+        overview = render(Overview(status, causes), ssh_prefix_lookup(folder))
+        raise _not_ready_error(id_, f"{id_} cannot become ready until a problem is fixed\n\n{overview}")
+    return list(map(describe_cause, causes))
+
+
+def _relevant_causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
+    """Return the problems of main, the assignment, its node and edge, except other sites' certificates."""
+    names = {MAIN, id_, node_of(id_), *([site.edge] if site else [])}
+    return [
+        each
+        for each in Overview.of(status).causes
+        if each.concerns & names or each.condition.reason is Reason.EXPIRED
+        if each.condition.reason is not Reason.AWAITS_CERTIFICATE
+        or (site is not None and site.name in each.condition.message)
+    ]
+
+
+def _not_ready_error(id_: str, why: str) -> CommandError:
+    """Return an error with the commands that undo the assignment or continue waiting."""
+    module, _, node = id_.partition("@")
+    undo = f"gitmesh unassign {module} {node}, then commit and push (the data is kept)"
+    return CommandError(
+        f"{why}\nto undo: {undo}\nto continue waiting:",
+        shlex.join(("gitmesh", "add", module, "--node", node)),
+    )

@@ -1,0 +1,252 @@
+"""Inspect a Debian machine, check that it can be a node, and install gitmesh on it."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from hashlib import sha256
+
+from msgspec import Struct
+
+from gitmesh import __version__
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.access import HERE
+from gitmesh.app.nodes.own_wheel import WHEEL, build_constraints, build_wheel
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
+from gitmesh.core.model.format_versions import release_numbers
+from gitmesh.host.node.home import HOME
+from gitmesh.host.node.installation import NODE_FILE
+
+PROGRAM = "/usr/local/bin/gitmesh"
+VENV = "/usr/local/lib/gitmesh"
+"""The virtual environment. It is outside /opt/gitmesh, where nodes delete unused releases."""
+_INSTALLED_DIGEST = f"{VENV}/installed.sha256"
+"""The wheel's digest, written after a complete install. Two builds can share a version number."""
+PACKAGES = (
+    *("ca-certificates", "git", "openssh-client", "openssh-server", "python3-venv", "dbus", "iproute2"),
+    *("podman", "netavark", "aardvark-dns", "catatonit", "iptables", "wireguard-tools", "rsync"),
+    "nftables",  # netavark on Debian 13 needs this to start containers, but only recommends it
+)
+USERSPACE_WIREGUARD = "wireguard-go"
+_SUPPORTED_SYSTEMS = ("debian 12", "debian 13")
+_MIN_FREE_KIB = 2 << 20
+"""The space needed in /var/lib for packages and the first images."""
+_MAX_CLOCK_SKEW_SECONDS = 120
+
+# This script changes nothing and needs only a shell, so it also runs on unsupported machines.
+_SURVEY_SCRIPT = rf"""set +e
+echo "user $(id -u)"
+(. /etc/os-release && echo "system $ID $VERSION_ID")
+test -d /run/systemd/system && echo "systemd runs"
+df -Pk /var/lib | sed -n '2s/^[^ ]* *[0-9]* *[0-9]* *\([0-9]*\).*/free \1/p'
+test -e {PROGRAM} && echo "gitmesh $(runuser -u nobody -- {PROGRAM} --version 2>&1 | tail -n 1)"
+test "$(readlink {PROGRAM})" = {VENV}/bin/gitmesh && echo "wheel $(cat {_INSTALLED_DIGEST})"
+sed -n 's/^node: /node /p; s/^root_sha256: /root /p; s/^origin: /origin /p' /{NODE_FILE} | tr -d "'\""
+wanted='{" ".join(PACKAGES)}' lacks=
+test -d /sys/module/wireguard || modprobe -nq wireguard || wanted="$wanted {USERSPACE_WIREGUARD}"
+for each in $wanted; do
+    dpkg-query -Wf '${{Status}}' $each | grep -q 'ok installed' || {{ echo "lacks $each"; lacks=1; }}
+done
+if [ -n "$lacks" ] && lists=$(mktemp -d); then
+    apt-get -qq update --error-on=any -o Dir::State::lists="$lists" -o Dir::Cache="$lists" \
+        -o Acquire::IndexTargets::deb::Packages::DefaultEnabled=false -o Acquire::Languages=none \
+        -o Acquire::Retries=0 -o Acquire::http::Timeout=15 2>&1 | sed -n 's/^E: /apt /p'
+    ls "$lists" | grep -q Release || grep -qrsE '^[^#]*(file|copy):' /etc/apt/sources.list* ||
+        echo "apt no sources are configured"
+    rm -r "$lists"
+fi
+"""
+
+
+class Obstacle(Struct, frozen=True):
+    """A failed preflight check and its fix."""
+
+    problem: str
+    fix: str
+
+
+class Survey(Struct, frozen=True):
+    """The output lines of the survey script on `host`, grouped by their first word.
+
+    `clock_skew` is the number of seconds by which the machine's clock is ahead of the local clock.
+    """
+
+    host: str
+    facts: Mapping[str, Sequence[str]]
+    clock_skew: int = 0
+
+    @classmethod
+    def of(cls, host: str, extra_script: str = "") -> Survey:
+        """Survey `host`, running `extra_script` for additional facts. Raises `CommandError`."""
+        try:
+            output = ShellStep(host, f'{_SURVEY_SCRIPT}{extra_script}\necho "time $(date +%s)"').run()
+        except CommandError as error:
+            why = error.message.rpartition("\n")[2].strip()
+            attempt = "ssh-copy-id" if "Permission denied" in why else "ssh"
+            message = f"cannot log in to {host} with an SSH key; nothing was changed: {why}"
+            raise CommandError(message, error.command or shlex.join([attempt, host])) from None
+        facts: dict[str, list[str]] = {}
+        for line in output.splitlines():
+            name, _, value = line.partition(" ")
+            facts.setdefault(name, []).append(value.strip())
+        if not facts.get("time", [""])[-1].isdecimal():
+            raise CommandError(
+                f"{host} did not provide a shell: {output.strip()[:200]}", shlex.join(["ssh", host])
+            )
+        return cls(host, facts, int(facts["time"][-1]) - int(time.time()))
+
+    def all(self, name: str) -> Sequence[str]:
+        """Return every value of the fact `name`."""
+        return self.facts.get(name, ())
+
+    def one(self, name: str) -> str:
+        """Return the first value of the fact `name`, or an empty string."""
+        return next(iter(self.all(name)), "")
+
+    def release(self) -> str:
+        """Return the machine's gitmesh version, or an empty string if gitmesh does not run there."""
+        found = re.fullmatch(r"gitmesh (\d+\.\d+\.\d+)", self.one("gitmesh"))
+        return found[1] if found else ""
+
+    def needs_gitmesh(self) -> bool:
+        """Return whether gitmesh is missing, or the copy in `VENV` is broken or differs from this one.
+
+        A manual installation in another location is never replaced.
+        """
+        if not self.all("gitmesh"):
+            return True
+        if not self.all("wheel") or (self.host == HERE and sys.prefix == VENV):
+            return False
+        return not self.release() or self.one("wheel") != sha256(build_wheel()).hexdigest()
+
+
+def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
+    """Yield the reasons why the machine cannot become a node."""
+    if survey.one("user") != "0":
+        yield Obstacle(
+            "you are not the root user on the machine", "pass root@HOST; with `.`, run this command as root"
+        )
+    if survey.one("system") not in _SUPPORTED_SYSTEMS:
+        system = survey.one("system") or "an unknown system"
+        yield Obstacle(
+            f"the machine runs {system}, not Debian 12 or 13",
+            "set it up manually: docs/how-to/manual-setup.md",
+        )
+    if not survey.one("systemd"):
+        yield Obstacle(
+            "the machine does not run systemd", "use a physical or virtual machine, not a container"
+        )
+    free = int(survey.one("free")) if survey.one("free").isdecimal() else _MIN_FREE_KIB
+    if free < _MIN_FREE_KIB and not survey.one("root"):  # an existing node has its packages and images
+        yield Obstacle(
+            f"/var/lib has {free >> 10} MiB free, but needs {_MIN_FREE_KIB >> 10} MiB", "du -xhd2 /var"
+        )
+    if abs(survey.clock_skew) > _MAX_CLOCK_SKEW_SECONDS:
+        how = f"{abs(survey.clock_skew)} s {'ahead of' if survey.clock_skew > 0 else 'behind'}"
+        yield Obstacle(
+            f"the machine's clock is {how} the local clock",
+            "on the machine with the wrong time: timedatectl set-ntp true",
+        )
+    if survey.release() and release_numbers(survey.release()) > release_numbers(__version__):
+        problem = f"the machine has gitmesh {survey.release()}, which is newer than the local {__version__}"
+        yield Obstacle(
+            problem, "upgrade locally, from a clone of that gitmesh version: pipx install --force ."
+        )
+    if survey.one("apt") and survey.one("user") == "0":
+        problem = f"the machine cannot reach its package repositories: {survey.one('apt')}"
+        yield Obstacle(
+            problem, "fix its network or apt sources until this command succeeds there: apt-get update"
+        )
+
+
+def refuse_obstacles(obstacles: Sequence[Obstacle]) -> None:
+    """Raise a `CommandError` that lists all obstacles, if there are any."""
+    if obstacles:
+        lines = [f"- {each.problem}\n  try: {each.fix}" for each in obstacles]
+        raise CommandError("\n".join(["preflight checks failed; nothing was changed:", *lines]))
+
+
+def installation_steps(survey: Survey) -> Iterator[ShellStep]:
+    """Yield the steps that install missing packages and, if needed, this version of gitmesh.
+
+    The machine's own pip downloads the dependencies, so the wheels match its Python.
+    """
+    host = survey.host
+    if missing := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
+        yield ShellStep(
+            host,
+            "export DEBIAN_FRONTEND=noninteractive\n"
+            "apt-get -qq update\n"
+            # Finish an interrupted install. After a boot, automatic upgrades may hold the lock.
+            "dpkg --configure --pending || true\n"
+            "apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "
+            f"install --no-install-recommends {' '.join(missing)}",
+            purpose="Install Debian packages. This is the slowest step.",
+        )
+    if not survey.needs_gitmesh():
+        return
+    # Keep a working gitmesh until pip has downloaded everything: git rejects pushes without it.
+    prepare = (
+        f"rm -f {_INSTALLED_DIGEST} {VENV}/*.whl" if survey.release() else f"python3 -m venv --clear {VENV}"
+    )
+    between_pulls = f"flock /{HOME} " if survey.release() and survey.one("root") else ""
+    yield ShellStep(
+        host,
+        f"{prepare}\ncat > {VENV}/{WHEEL}",
+        build_wheel,
+        "Copy this version of gitmesh to the machine and install it.",
+    )
+    yield ShellStep(
+        host,
+        f"cd {VENV} && cat > constraints.txt\n"
+        f"{between_pulls}bin/pip install --quiet --no-input --force-reinstall --only-binary=:all: "
+        f"-c constraints.txt ./{WHEEL}\n"
+        f"sha256sum {WHEEL} | cut -c-64 > {_INSTALLED_DIGEST}\n"
+        # Link last, so that a gitmesh on PATH is always completely installed.
+        f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
+        build_constraints,
+    )
+    if survey.one("root"):
+        # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status
+        # reports that failure until the next run.
+        yield ShellStep(
+            host, "systemctl start --all --state=failed '*.gitmesh-controller.*.job.service' || true"
+        )
+
+
+def install_if_missing(host: str, on_step: StepCallback) -> None:
+    """Install the Debian packages and gitmesh on the SSH host, unless it already has gitmesh.
+
+    Raises `CommandError`. If a preflight check fails, nothing is changed.
+    """
+    if not _lacks_gitmesh(host):
+        return
+    survey = Survey.of(host)
+    refuse_obstacles(list(machine_obstacles(survey)))
+    run_steps(installation_steps(survey), on_step)
+
+
+def upgrade_this_node(survey: Survey, on_step: StepCallback) -> None:
+    """Install this version of gitmesh and its systemd units on a node. Raises `CommandError`."""
+    if survey.all("gitmesh") and not survey.all("wheel"):
+        message = f"{PROGRAM} on the node was installed manually; nothing was changed"
+        raise CommandError(
+            message, f"upgrade it manually, or run `rm {PROGRAM}` on the node and repeat this command"
+        )
+    refuse_obstacles(list(machine_obstacles(survey)))
+    run_steps([*installation_steps(survey), ShellStep(survey.host, "gitmesh enrol --timer")], on_step)
+
+
+def _lacks_gitmesh(host: str) -> bool:
+    """Return whether `host` has no gitmesh. If SSH fails, return False; the next step reports that."""
+    try:
+        done = subprocess.run(
+            ["ssh", "-n", "--", host, "command -v gitmesh"], capture_output=True, check=False
+        )
+    except FileNotFoundError:
+        return False
+    return done.returncode in (1, 127)  # "not found" in bash and dash

@@ -1,0 +1,562 @@
+"""Build each node's declaration from a resolution, with holes for secrets, logins and answers.
+
+Holes represent values that change without a commit. A commit therefore always yields the same bytes,
+declarations can be diffed, and a rotation or late answer needs no new resolution or approval.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.core.contract.values import narrow
+from gitmesh.core.declare.container_spec import ContainerSpecBuilder
+from gitmesh.core.model.data_copy import COPIED, copy_commands, import_command, stamp_of
+from gitmesh.core.model.declaration import (
+    AccountSpec,
+    AccountsSpec,
+    AnswerHole,
+    AnswersSpec,
+    AssignmentSpec,
+    CheckSpec,
+    ConsumerSpec,
+    ContainerSpec,
+    Declaration,
+    DirectorySpec,
+    FillableText,
+    Hole,
+    JobSpec,
+    ProvisionSpec,
+    SecretHole,
+    SecretSpec,
+    StampSpec,
+    TextWithHoles,
+    assignment_holes,
+    holes,
+)
+from gitmesh.core.model.format_versions import V0_2, can_read
+from gitmesh.core.model.guarded_command import guarded_by
+from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import (
+    Assignment,
+    Json,
+    Mesh,
+    Module,
+    Node,
+    ProviderKind,
+    Provision,
+    Provisioner,
+    RotationMode,
+)
+from gitmesh.core.model.record import AssignmentRecord, DataOrigin, Orphan, Record
+from gitmesh.core.model.schedule import in_zone
+from gitmesh.core.model.wireguard import PeerSpec, WireGuardSpec, port_of
+from gitmesh.core.resolve.bindings import (
+    Binding,
+    ResolvedSecret,
+    consumer_identity,
+    private_name,
+    runtime_fields,
+    waits_on_provider,
+)
+from gitmesh.core.resolve.fields import FieldReader, as_text
+from gitmesh.core.resolve.next_record import has_arrived, has_moved_in, may_never_have_left
+from gitmesh.core.resolve.orphans import moved_to
+from gitmesh.core.resolve.registries import registries_of
+from gitmesh.core.resolve.resolver import Resolution, used_requirements
+from gitmesh.core.resolve.upgrade_attempts import upgrade_images
+from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
+
+
+def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
+    """Return every node's declaration, by node name. `resolution` must have no refusals."""
+    mesh = resolution.mesh
+    hosts = {private_name(mesh, name): node.address for name, node in sorted(mesh.nodes.items())}
+    renamed = {node.was: name for name, node in sorted(mesh.nodes.items()) if node.was is not None}
+    clients = _consumers_by_provision(resolution)
+    specs = {
+        id_: _build_assignment_spec(resolution, each, clients)
+        for id_, each in sorted(mesh.assignments.items())
+    }
+    revoked = _revoked_nodes(mesh)
+    on_node: dict[str, dict[str, AssignmentSpec]] = {}
+    for id_, spec in specs.items():
+        stamps = _build_stamps(resolution, specs, id_)
+        if bring := _build_copy_commands(resolution, specs, id_, revoked, stamps):
+            spec = replace(spec, bring=bring, stamps={name: stamps[name] for name in bring if name in stamps})
+        for name, source in mesh.assignments[id_].awaited.items():
+            command = (
+                None
+                if source.node in revoked
+                else import_command(mesh.name, specs, f"{id_}.{name}", source, resolution.formats)
+            )
+            commands = {each: how for each, how in {**spec.bring, name: command}.items() if how is not None}
+            spec = replace(spec, moving={**spec.moving, name: source.where}, bring=commands)
+        at = mesh.assignments[id_].node
+        on_node.setdefault(at, {})[id_] = _with_guards(spec, at) if spec.bring else spec
+    declarations, peers = {}, _wireguard_peers(mesh)
+    for name, node in sorted(mesh.nodes.items()):
+        assignments = on_node.get(name, {})
+        bare = Declaration(
+            mesh=mesh.id,
+            name=mesh.name,
+            node=name,
+            address=node.address,
+            root=node.root,
+            hosts=hosts,
+            assignments=assignments,
+            wireguard=_build_wireguard_spec(node, peers),
+            renamed=renamed if can_read(resolution.formats, V0_2) else {},
+            registries=registries_of(mesh, name, assignments),
+            purging=_orphans_to_purge(resolution, name),
+            gitmesh=mesh.gitmesh,
+        )
+        declarations[name] = _with_hole_specs(resolution, bare)
+    return declarations
+
+
+def _wireguard_peers(mesh: Mesh) -> dict[str, PeerSpec]:
+    """Return every node that uses WireGuard and has a valid key."""
+    return {
+        name: PeerSpec(each.keys.wireguard, each.address, each.endpoint)
+        for name, each in sorted(mesh.nodes.items())
+        if each.wireguard and each.state != "revoked" and each.keys and each.keys.wireguard
+    }
+
+
+def _build_wireguard_spec(node: Node, peers: Mapping[str, PeerSpec]) -> WireGuardSpec | None:
+    if not node.wireguard:
+        return None
+    others = dict(peers)
+    others.pop(node.name, None)
+    return WireGuardSpec(port_of(node.endpoint), others)
+
+
+def _with_guards(spec: AssignmentSpec, node: str) -> AssignmentSpec:
+    """Return `spec` with copy and stamp commands that run only while `node` awaits the data."""
+    return replace(
+        spec,
+        bring={name: each and guarded_by(node, each) for name, each in spec.bring.items()},
+        stamps={
+            name: replace(each, command=guarded_by(node, each.command)) for name, each in spec.stamps.items()
+        },
+    )
+
+
+def _build_stamps(
+    resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str
+) -> dict[str, StampSpec]:
+    """Return, by moved requirement, the stamp that distinguishes its data from an older copy."""
+    entry = resolution.record.of(id_)
+    found = {
+        name: stamp_of(resolution.mesh.name, specs, f"{id_}.{name}", each.stamp)
+        for name, each in entry.returns.items()
+        if entry.providers.get(name) == each.provider
+    }
+    return {name: each for name, each in found.items() if each is not None}
+
+
+def _build_copy_commands(
+    resolution: Resolution,
+    specs: Mapping[str, AssignmentSpec],
+    id_: str,
+    revoked: Collection[str],
+    stamps: Mapping[str, StampSpec],
+) -> dict[str, str]:
+    """Return, by requirement, the command that copies its data from the previous provider.
+
+    An operator may set `moved` too early, so the entry remains until the service works at the new provider.
+    The entry is empty if there is no command.
+    """
+    entry = resolution.record.of(id_)
+    assignment = resolution.mesh.assignments[id_]
+    if not (entry.leaving or assignment.from_) or not can_read(resolution.formats, V0_2):
+        return {}
+    arrived = (name for name in entry.leaving if has_arrived(entry, name))
+    contracts = resolution.mesh.contracts
+    sources = {
+        name: entry.leaving[name]
+        for name in arrived
+        if name in entry.resources and contracts[entry.resources[name].contract].keeps_content
+    }
+    # Never copy from a revoked node, which may be compromised.
+    origins = {name: at for name, at in {**sources, **entry.data_at}.items() if node_of(at) not in revoked}
+    mesh, formats = resolution.mesh.name, resolution.formats
+    outside = {
+        name: ""
+        if source.node in revoked
+        else import_command(mesh, specs, f"{id_}.{name}", source, formats) or ""
+        for name, source in assignment.from_.items()
+        if assignment.was_copied(name) and name not in (*entry.leaving, *entry.had)
+    }
+    return (
+        outside
+        | dict.fromkeys(sources, "")
+        | copy_commands(mesh, specs, id_, origins=origins, stamps=stamps, formats=formats)
+    )
+
+
+def _last_data_providers(entry: AssignmentRecord) -> dict[str, str]:
+    """Map moving requirements to their data's last provider: the current one if it may not have left."""
+    return {
+        name: entry.providers[name] if may_never_have_left(entry, name) else at
+        for name, at in entry.data_at.items()
+    }
+
+
+def _orphans_to_purge(resolution: Resolution, node: str) -> dict[str, Orphan]:
+    """Return the orphans that `node` must purge, by ID.
+
+    A directory's former location names its current assignment, whose report the node waits for.
+    """
+    found = {id_: each for id_, each in resolution.record.purging.items() if each.node == node}
+    if can_read(resolution.formats, V0_2):
+        for id_, each in found.items():
+            found[id_] = replace(each, assignment=moved_to(resolution.record, each) or each.assignment)
+    return without_versions(found)
+
+
+def _consumers_by_provision(resolution: Resolution) -> dict[tuple[str, str], list[Binding]]:
+    """Return the consumers' bindings, sorted and grouped by (provider, contract)."""
+    clients: dict[tuple[str, str], list[Binding]] = {}
+    for _, binding in sorted(resolution.bindings.items(), key=lambda item: item[0]):
+        if binding.requirement.kind is ProviderKind.MODULE:
+            clients.setdefault((binding.by, binding.contract.name), []).append(binding)
+    return clients
+
+
+def _build_assignment_spec(
+    resolution: Resolution, assignment: Assignment, clients: Mapping[tuple[str, str], list[Binding]]
+) -> AssignmentSpec:
+    mesh, module = resolution.mesh, resolution.mesh.modules[assignment.module]
+    builder = ContainerSpecBuilder(mesh, resolution.reader, assignment, clients)
+    containers = {name: builder.container(each) for name, each in module.containers.items()}
+    jobs = {
+        name: JobSpec(
+            in_zone(each.schedule, mesh.timezone) if can_read(resolution.formats, V0_2) else each.schedule,
+            each.where,
+            each.container,
+            builder.container(each.spec),
+        )
+        for name, each in module.jobs.items()
+    }
+    containers, jobs = _merge_job_mounts(containers, jobs)
+    own_bindings = [
+        resolution.bindings[assignment.id, each.name]
+        for each in used_requirements(mesh, assignment)
+        if (assignment.id, each.name) in resolution.bindings
+    ]
+    entry = resolution.record.of(assignment.id)
+    return AssignmentSpec(
+        as_=identity_of(assignment, None),
+        directories=_build_directory_specs(
+            own_bindings,
+            module,
+            resolution.record,
+            assignment.id,
+            _revoked_nodes(mesh) if can_read(resolution.formats, V0_2) else frozenset(),
+        ),
+        containers=containers,
+        jobs=jobs,
+        provides={
+            contract: _build_provision_spec(
+                resolution, assignment, provision, clients.get((assignment.id, contract), [])
+            )
+            for contract, provision in module.provides.items()
+        },
+        needs=tuple(
+            sorted({each.by for each in own_bindings if waits_on_provider(mesh, each)} - {assignment.id})
+        ),
+        checks=_build_credential_checks(resolution, own_bindings),
+        moving=_last_data_providers(entry),
+        ran_as=entry.ran_as,
+        upgrade_images=upgrade_images(entry, abandoned=False),
+        abandoned_images=upgrade_images(entry, abandoned=True),
+    )
+
+
+def _revoked_nodes(mesh: Mesh) -> frozenset[str]:
+    return frozenset(name for name, node in mesh.nodes.items() if node.state == "revoked")
+
+
+def _merge_job_mounts(
+    containers: Mapping[str, ContainerSpec], jobs: Mapping[str, JobSpec]
+) -> tuple[dict[str, ContainerSpec], dict[str, JobSpec]]:
+    """Return (containers, jobs) with each `in` job's files and mounts moved to its container."""
+    hosts, guests = dict(containers), dict(jobs)
+    for name, job in jobs.items():
+        host = hosts.get(job.container or "")
+        if job.where == "in" and host is not None and (job.spec.files or job.spec.mounts):
+            files, mounts = {**job.spec.files, **host.files}, {**job.spec.mounts, **host.mounts}
+            hosts[job.container or ""] = replace(host, files=files, mounts=mounts)
+            guests[name] = replace(job, spec=replace(job.spec, files={}, mounts={}))
+    return hosts, guests
+
+
+def _last_source_node(entry: AssignmentRecord, name: str) -> str | None:
+    """Return the source node of a directory's pending or latest move, or None."""
+    last = entry.moving.get(name) or entry.came.get(name)
+    return None if last is None else last.node
+
+
+def _earlier_origins(entry: AssignmentRecord, name: str, revoked: Collection[str]) -> tuple[DataOrigin, ...]:
+    """Return where else a directory's data may be, besides its latest source, newest first."""
+    places = entry.unconfirmed.get(name, ())
+    last = entry.moving.get(name, places[-1] if places else None)
+    return tuple(each for each in reversed(places) if each != last and each.node not in revoked)
+
+
+def _vacated_local_path(entry: AssignmentRecord, name: str, id_: str) -> str | None:
+    """Return the path on the same node that a directory left according to `moved`, or None.
+
+    Nodes remember paths by assignment ID, so they know none after a rename.
+    """
+    places = () if name in entry.moving else entry.unconfirmed.get(name, ())
+    return places[-1].location if places and places[-1].node == node_of(id_) else None
+
+
+def _build_directory_specs(
+    own_bindings: Iterable[Binding], module: Module, record: Record, id_: str, revoked: Collection[str]
+) -> dict[str, DirectorySpec]:
+    subs: dict[str, set[str]] = {}
+    entry = record.of(id_)
+    earlier = versions_to_migrate(module, entry, record)
+    for container in module.runs:
+        for mount in container.mounts.values():
+            if mount.sub:
+                subs.setdefault(mount.requirement, set()).add(mount.sub)
+    directories = {
+        each.requirement.name: each
+        for each in own_bindings
+        if each.requirement.kind is ProviderKind.HOST and each.requirement.contract == "directory"
+    }
+    return {
+        name: DirectorySpec(
+            location=str(each.fields["location"]),
+            owner=str(each.requirement.asks.get("owner", "")),
+            mode=str(each.requirement.asks.get("mode", "")),
+            subs=tuple(sorted(subs.get(name, ()))),
+            moving=entry.moving.get(name),
+            was=each.requirement.was,
+            begun=entry.begun.get(name, 0),
+            lost=_last_source_node(entry, name) in revoked,
+            moved=has_moved_in(entry, name),
+            earlier=earlier.get(name),
+            came=entry.came.get(name),
+            unconfirmed=_earlier_origins(entry, name, revoked),
+            left=_vacated_local_path(entry, name, id_),
+        )
+        for name, each in directories.items()
+    }
+
+
+def _build_provision_spec(
+    resolution: Resolution, assignment: Assignment, provision: Provision, clients: list[Binding]
+) -> ProvisionSpec:
+    provisioner = provision.provisioner
+    consumers = (
+        ()
+        if provision.contract == "secret"
+        else tuple(_build_consumer_spec(resolution, provision, each) for each in clients)
+    )
+    if provisioner is None:
+        return ProvisionSpec(consumers=consumers)
+    where = resolution.bindings.get((assignment.id, provisioner.at or ""))
+    fields = {} if where is None else where.fields
+    node = resolution.mesh.nodes[assignment.node]
+    reach = None if where is None else where.requirement.asks.get("reach", "mesh")
+    return ProvisionSpec(
+        adapter=provisioner.adapter,
+        address=("127.0.0.1" if reach == "local" else node.address) if "port" in fields else None,
+        port=fields.get("port"),
+        location=fields.get("location"),
+        login=provisioner.login,
+        admin=None if provisioner.admin is None else f"{assignment.id}.{provisioner.admin}",
+        options=provisioner.options,
+        consumers=consumers,
+        accounts=_build_git_accounts(resolution, assignment, provisioner),
+        left=_orphaned_logins(resolution, assignment, provision.contract),
+        purged={
+            each.as_: each.to
+            for each in resolution.record.purged.get(resolution.record.of(assignment.id).as_, ())
+            if each.contract == provision.contract
+        },
+    )
+
+
+def _orphaned_logins(resolution: Resolution, provider: Assignment, contract: str) -> dict[str, str]:
+    """Map the identities of orphaned logins at `provider` to their former requirement IDs."""
+    if not can_read(resolution.formats, V0_2) or resolution.mesh.contracts[contract].credential is None:
+        return {}
+    return {
+        each.as_: f"{each.assignment}.{each.requirement}"
+        for each in (*resolution.record.orphans.values(), *resolution.record.purging.values())
+        if (each.kind, each.where, each.contract) == ("resource", provider.id, contract)
+    }
+
+
+def _build_consumer_spec(resolution: Resolution, provision: Provision, client: Binding) -> ConsumerSpec:
+    """Build the provider's entry for one consumer, with served values as the consumer sees them (B20)."""
+    reader = resolution.reader
+    consumer, requirement = client.consumer, client.requirement
+    id_, entry = f"{consumer.id}.{requirement.name}", resolution.record.of(consumer.id)
+    return ConsumerSpec(
+        to=id_,
+        as_=consumer_identity(client),
+        node=consumer.node,
+        address=resolution.mesh.nodes[consumer.node].address,
+        asks={name: _encode_holes(reader.ask(client, name)) for name in client.contract.asks},
+        serves={
+            name: as_text(reader.field(consumer.id, requirement.name, name)) for name in provision.serves
+        },
+        secret=id_ if id_ in resolution.secrets else None,
+        login=reader.login(client) or None,
+        answers=provision.answers,
+        begun=entry.begun.get(requirement.name, 0),
+        moved=client.contract.keeps_content
+        and can_read(resolution.formats, V0_2)
+        and (has_arrived(entry, requirement.name) or consumer.was_copied(requirement.name)),
+        awaits=requirement.name in (*entry.data_at, *consumer.awaited) and _adapter_name(provision) in COPIED,
+        # Until the move is confirmed, the provider may never have had the data; `moved` already prevents an
+        # empty start.
+        had=None if has_arrived(entry, requirement.name) else entry.had.get(requirement.name),
+    )
+
+
+def _adapter_name(provision: Provision) -> str | None:
+    return None if provision.provisioner is None else provision.provisioner.adapter
+
+
+def _encode_holes(value: Json) -> Json:
+    return value.encode_json() if isinstance(value, TextWithHoles) else value
+
+
+def _build_credential_checks(resolution: Resolution, own_bindings: Iterable[Binding]) -> dict[str, CheckSpec]:
+    """Return, by requirement, how to test each credential that a provider must first apply (D2)."""
+    checks = {}
+    for each in own_bindings:
+        id_ = f"{each.consumer.id}.{each.requirement.name}"
+        secret = resolution.secrets.get(id_)
+        credential = each.contract.credential
+        if secret is not None and credential is not None and secret.applier is not None:
+            fields = _non_secret_fields(resolution.reader, each)
+            checks[each.requirement.name] = CheckSpec(credential.check, id_, fields)
+    return checks
+
+
+def _non_secret_fields(reader: FieldReader, binding: Binding) -> dict[str, FillableText]:
+    return {
+        name: as_text(reader.field(binding.consumer.id, binding.requirement.name, name))
+        for name, declared in binding.contract.fields.items()
+        if not declared.secret and declared.derived is None
+    }
+
+
+# --- secrets and answers ----------------------------------------------------------------------------
+
+
+def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
+    """Return the declaration with specs for the secrets and answers that it uses."""
+    own = [each.credential for each in bare.registries.values() if each.credential is not None]
+    found = (
+        *(hole for text in own for hole in holes(text)),
+        *(hole for spec in bare.assignments.values() for hole in assignment_holes(spec)),
+    )
+    presents = {hole.secret for hole in found if not isinstance(hole, AnswerHole)}
+    provisions = [each for spec in bare.assignments.values() for each in spec.provides.values()]
+    applies = {
+        consumer.secret
+        for provision in provisions
+        if provision.adapter is not None
+        for consumer in provision.consumers
+        if consumer.secret is not None
+    }
+    admins = {each.admin for each in provisions if each.admin is not None}
+    secret_ids = sorted((presents | applies | admins) & resolution.secrets.keys())
+    lent = _lent_secrets(resolution, bare)
+    return replace(
+        bare,
+        secrets={
+            each: _secret_spec(
+                resolution.secrets[each], bare.node, each in presents, each in applies, each in lent
+            )
+            for each in secret_ids
+        },
+        answers=_build_answer_specs(resolution, found),
+    )
+
+
+def _lent_secrets(resolution: Resolution, bare: Declaration) -> set[str]:
+    """Return the IDs of providers' own secrets that other assignments on this node present."""
+    return {
+        hole.secret
+        for id_, spec in bare.assignments.items()
+        for hole in assignment_holes(spec)
+        if isinstance(hole, SecretHole)
+        and resolution.secrets[hole.secret].own
+        and resolution.secrets[hole.secret].assignment != id_
+    }
+
+
+def _secret_spec(secret: ResolvedSecret, node: str, presents: bool, applies: bool, lent: bool) -> SecretSpec:
+    """Build a secret's spec for a node that logs in with it (`presents`) or sets it (`applies`)."""
+    if secret.own:
+        role = "own" if secret.assignment.endswith(f"@{node}") else "present"
+    elif applies:
+        role = "apply+present" if presents else "apply"
+    else:
+        role = "present"
+    # `takes` describes only the owner. Consumers of a lent secret read it at start.
+    takes = str(RotationMode.START) if lent else secret.takes
+    return SecretSpec(
+        assignment=secret.assignment,
+        field=secret.field,
+        schema=secret.schema,
+        role=role,
+        takes=takes,
+        by=secret.applier,
+        logins=secret.logins,
+    )
+
+
+def _build_answer_specs(resolution: Resolution, found: Iterable[Hole]) -> dict[str, AnswersSpec]:
+    answers = {}
+    for to in sorted({hole.to for hole in found if isinstance(hole, AnswerHole)}):
+        assignment, _, requirement = to.partition(".")
+        binding = resolution.bindings[assignment, requirement]
+        fields = {
+            name: narrow(binding.contract.fields[name].schema, binding.requirement.narrow.get(name, {}))[0]
+            for name in runtime_fields(resolution.mesh, binding)
+        }
+        node = resolution.mesh.assignments[binding.by].node
+        answers[to] = AnswersSpec(binding.by, node, fields, resolution.mesh.rotations.get(to, 0))
+    return answers
+
+
+def _build_git_accounts(
+    resolution: Resolution, assignment: Assignment, provisioner: Provisioner
+) -> AccountsSpec | None:
+    """Return the node accounts that the provisioner must grant (C6); None unless it holds `mesh-git`.
+
+    Every node enrolled over SSH has an account until it is revoked (G14). A mesh on a forge has no holder,
+    and its accounts are managed manually.
+    """
+    if provisioner.keys is None or resolution.holders.get("mesh-git") != assignment.id:
+        return None
+    folder = resolution.bindings[assignment.id, provisioner.keys].fields["location"]
+    vault = node_of(resolution.holders.get("mesh-vault", ""))
+    granted = {
+        name: AccountSpec(key, vault=name == vault)
+        for name, node in sorted(resolution.mesh.nodes.items())
+        if (key := _git_key(node)) is not None
+    }
+    return AccountsSpec(str(folder), granted)
+
+
+def _git_key(node: Node) -> str | None:
+    """Return the node's SSH key without its comment, or None if it is revoked or has no key."""
+    if node.state == "revoked" or node.keys is None or node.keys.git is None:
+        return None
+    return " ".join(node.keys.git.split()[:2])

@@ -1,0 +1,271 @@
+"""`gitmesh add` with real git, directories as nodes, and a TLS server as the edge."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import jsonschema
+import pytest
+from click.testing import CliRunner, Result
+
+from gitmesh.app.nodes import await_service
+from gitmesh.app.nodes.site import Site, first_login
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.assets import asset
+from gitmesh.cli.main import cli
+from tests.cli.mesh_setup import gitmesh
+from tests.deploy.operators import appoint_approvers
+from tests.world import World, git
+
+pytestmark = pytest.mark.integration
+
+NOTES = """\
+module: notes
+requires:
+  web:   {module: route, upstream: '${http:address}'}
+  admin: {module: secret, takes: first-start}
+  http:  {host: port, listens: 80}
+containers:
+  notes:
+    image: docker.io/library/notes:1@sha256:DIGEST
+    env: {PASSWORD_FILE: {file: '${admin:value}'}}
+    publish: [http]
+""".replace("DIGEST", "a" * 64)
+ADD_NOTES = ("notes", "--node", "delphi", "--yes")
+
+
+class PageHandler(BaseHTTPRequestHandler):
+    code = 200
+
+    def do_GET(self) -> None:
+        self.send_response(self.code)
+        self.end_headers()
+
+    def log_message(self, *_: Any) -> None:
+        pass
+
+
+@pytest.fixture
+def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Serve TLS for notes.example.org and 10.7.0.13, block other hosts, and yield the certificate."""
+    file, key = tmp_path / "site.crt", tmp_path / "site.key"
+    made = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=notes -addext"
+    more = ["subjectAltName=DNS:notes.example.org", "-out", str(file), "-keyout", str(key)]
+    subprocess.run([*made.split(), *more], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(file, key)
+    connect = socket.create_connection
+
+    def led(address: tuple[str, int], *more: Any, **options: Any) -> socket.socket:
+        if address not in (("notes.example.org", 443), ("10.7.0.13", 443)):
+            raise socket.gaierror if address[1] == 443 else ConnectionRefusedError
+        return connect(("127.0.0.1", server.server_port), *more, **options)
+
+    with HTTPServer(("127.0.0.1", 0), PageHandler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        monkeypatch.setattr(socket, "create_connection", led)
+        yield file
+        server.shutdown()
+
+
+@pytest.fixture
+def mesh(world: World, certificate: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    """Return a mesh with an uncommitted `notes` module that deploys and pulls while `add` sleeps.
+
+    The fake ssh reverses the output of `reveal`, so the canary does not detect a leak.
+    """
+    world.write("modules/notes/module.yaml", NOTES)
+    for key in ("origin", "mailbox"):
+        world.edit("mesh.yaml", [key], world.origin)
+    git(world.mesh, "commit", "-qm", "Follow the copy", "mesh.yaml")
+    git(world.mesh, "push", "-q", "origin", "main")
+    rounds = iter(range(4))
+    monkeypatch.setattr(
+        await_service, "sleep", lambda _: (next(rounds), world.deploy(), world.pull("delphi"))
+    )
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    there = f'{sys.executable} -m gitmesh "$1" --root {world.root("delphi")}'
+    programs = {
+        "ssh": '[ "$1" = -G ] && exec echo hostname 192.0.2.1; '
+        'shift 5; echo "$@" >> "$0.log"; [ "$1" = delphi ] || exit 255; exec sh -c "$2"',
+        "gitmesh": f'{there} "$2" "$3" "$4" "$5" "$6" | rev',
+        "id": "echo 0",
+    }
+    for name, text in programs.items():
+        write_script(world.folder / "bin" / name, text)
+    monkeypatch.setenv("PATH", f"{world.folder / 'bin'}:{os.environ['PATH']}")
+    return world
+
+
+def write_script(file: Path, text: str) -> None:
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(f"#!/bin/sh\n{text}\n")
+    file.chmod(0o755)
+
+
+def add(world: World, *words: str, code: int = 0) -> Result:
+    done = gitmesh("add", *words, "--repo", world.mesh)
+    assert done.exit_code == code, (done.output, done.exception)
+    return done
+
+
+def add_json(world: World, *words: str, code: int = 0) -> Any:
+    parsed = json.loads(add(world, *words, "--format", "json", code=code).stdout)
+    schema = json.loads((asset("schemas") / "added.json").read_text())
+    jsonschema.validate(parsed, schema | {"additionalProperties": code != 0})
+    return parsed
+
+
+def last_pushed_commit(world: World, branch: str = "main") -> list[str]:
+    return git(world.bare, "show", "--name-only", "--format=%s", branch).split()
+
+
+def test_prints_address_user_and_password_once(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    mesh.edit("mesh.yaml", ["timezone"], "UTC")
+    git(mesh.mesh, "add", "mesh.yaml")
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    git(mesh.mesh, "config", "user.useConfigOnly", "true")
+    output = add(mesh, *ADD_NOTES).stdout
+    assert last_pushed_commit(mesh) == [
+        "Add",
+        "notes@delphi",
+        "assignments/delphi/notes.yaml",
+        "modules/notes/module.yaml",
+    ]
+    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in output
+    assert "waiting: main is" in output
+    assert (mesh.folder / "bin/ssh.log").read_text().count("systemctl start gitmesh.service") == 1
+    assert (
+        "  notes@delphi: new\n    opens port" in output
+        and "make-secret" not in output
+        and "record" not in output
+    )
+    *_, address, user, password = (each.split() for each in output.splitlines())
+    assert (address, user) == (["address", "https://notes.example.org"], ["user", "admin"])
+    given = [
+        each.read_text() for each in mesh.root("delphi").glob("run/gitmesh/secrets/**/*") if each.is_file()
+    ]
+    assert password[1][::-1] in given
+    again = add_json(mesh, "notes")
+    assert (again["result"], again["password"]) == ("running", None)
+    assert again["next"][0].startswith("gitmesh reveal notes@delphi.admin --now")
+
+
+def test_resumes_after_interrupt_and_suggests_ssh_host(mesh: World) -> None:
+    def interrupt(_: float) -> None:
+        raise KeyboardInterrupt
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(await_service, "sleep", interrupt)
+        assert "to resume waiting: gitmesh add notes" in add(mesh, *ADD_NOTES, code=1).stderr
+    commit = git(mesh.bare, "rev-parse", "main")
+    parsed = add_json(mesh, "notes", "--on", "nowhere")
+    assert parsed["password"] is None and "--on root@ADDRESS" in parsed["next"][0]
+    assert add_json(mesh, "notes", "--no-password")["password"] is None
+    assert add_json(mesh, "notes")["password"]
+    assert git(mesh.bare, "rev-parse", "main") == commit
+
+
+def test_failure_ends_wait_with_cause_and_rollback(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "is not ready after 0 min" in add(mesh, *ADD_NOTES, "--wait", "0", code=1).stderr
+    files = iter(["assignments/sparta/nothing.yaml"])
+    monkeypatch.setattr(
+        await_service, "sleep", lambda _: (mesh.write(next(files), "{}\n"), mesh.commit_push())
+    )
+    output = add(mesh, "notes", code=1).stderr
+    assert (
+        "cannot become ready" in output
+        and "does not resolve" in output
+        and "gitmesh unassign notes delphi" in output
+    )
+
+
+def test_stops_after_push_if_approval_is_required(mesh: World) -> None:
+    appoint_approvers(mesh)
+    parsed = add_json(mesh, *ADD_NOTES)
+    assert (parsed["result"], parsed["next"][0]) == ("awaits-approval", "gitmesh approve")
+    assert last_pushed_commit(mesh)[:2] == ["Add", "notes@delphi"]
+
+
+def test_prompts_for_node_and_value_and_can_be_declined(mesh: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gitmesh.cli.commands.add.is_interactive", lambda: True)
+    asks = NOTES.replace("requires:", "requires:\n  title: {operator: {type: string}}")
+    mesh.write("modules/notes/module.yaml", asks.replace("env: {", "env: {TITLE: '${title:value}', "))
+    done = CliRunner().invoke(cli, ["add", "notes", "--repo", str(mesh.mesh)], input="sparta\nOurs\nn\n")
+    assert "Value of `title`" in done.stdout and "to commit: assignments/sparta/notes.yaml" in done.stdout
+    assert done.exit_code == 1 and git(mesh.mesh, "status", "--short") == "?? modules/notes/"
+
+
+def test_missing_input_is_reported_before_writing(mesh: World) -> None:
+    mesh.write("modules/notes/module.yaml", NOTES.replace("listens: 80", "number: 80, reach: public"))
+    output = add(mesh, "notes", code=2).stderr
+    assert "athens  suitable" in output and "delphi  unsuitable: " in output and "--node athens" in output
+    assert "pass --yes" in add(mesh, "notes", "--node", "athens", code=2).stderr
+    assert "--set acme=VALUE" in add(mesh, "caddy", "--node", "sparta", "--yes", code=3).stderr
+    assert "available modules: caddy, gitea" in add(mesh, "gitae", code=2).stderr
+    assert git(mesh.mesh, "status", "--short") == "?? modules/notes/"
+
+
+def test_adds_shipped_module_to_outdated_clone(mesh: World) -> None:
+    git(mesh.mesh, "rm", "-qr", "modules/redis", "contracts/redis.yaml")
+    mesh.commit_push()
+    git(mesh.mesh, "reset", "-q", "--hard", "HEAD^")
+    assert "fast-forwarded" in add(mesh, "redis", "--node", "sparta", "--yes", "--wait", "0", code=1).stdout
+    assert {"contracts/redis.yaml", "modules/redis/module.yaml"} < set(last_pushed_commit(mesh))
+
+
+def test_other_commits_are_not_pushed_and_a_branch_waits_for_its_merge(mesh: World) -> None:
+    git(mesh.mesh, "commit", "-q", "--allow-empty", "-m", "Mine")
+    assert "not pushed yet:\n  Mine" in add(mesh, *ADD_NOTES, code=1).stderr
+    git(mesh.mesh, "switch", "-qc", "mine")
+    assert add_json(mesh, *ADD_NOTES)["next"][0] == "git push -u origin mine"
+    assert last_pushed_commit(mesh)[0] == "Follow"
+
+
+def test_a_refused_push_is_tried_again_and_a_protected_main_gets_a_branch(mesh: World) -> None:
+    hook = mesh.bare / "hooks/update"
+    write_script(hook, "echo not today; exit 1")
+    assert "remote: not today" in add(mesh, *ADD_NOTES, code=1).stderr
+    write_script(hook, '[ "$1" != refs/heads/main ] || { echo GH006: Protected branch; exit 1; }')
+    for _ in range(2):
+        assert add_json(mesh, "notes")["result"] == "awaits-merge"
+    assert last_pushed_commit(mesh, "add-notes")[:2] == ["Add", "notes@delphi"]
+    assert git(mesh.mesh, "rev-parse", "HEAD") == git(mesh.bare, "rev-parse", "main")
+    git(mesh.bare, "update-ref", "refs/heads/main", "add-notes")
+    assert add_json(mesh, "notes")["password"]
+
+
+def test_only_local_names_may_have_untrusted_certificates(
+    certificate: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    public, local = (
+        Site(f"notes.{each}", "caddy@delphi", "10.7.0.13") for each in ("example.org", "internal")
+    )
+    assert "no valid certificate" in public.visit().problem
+    found = local.visit()
+    assert (found.problem, found.untrusted, found.unresolved) == ("", True, True)
+    assert "does not resolve" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().problem
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    monkeypatch.setattr(PageHandler, "code", 502)
+    assert public.visit().problem.endswith("HTTP 502")
+
+
+@pytest.mark.parametrize(
+    ("module", "user"), [("gitea", "admin"), ("miniflux", "admin"), ("umami", "admin"), ("vaultwarden", None)]
+)
+def test_shipped_modules_declare_first_user(settled: World, module: str, user: str | None) -> None:
+    file = {f"assignments/delphi/{module}.yaml": b"values: {web.name: new.example.org}\n"}
+    resolution, _ = open_mesh(settled.mesh).with_files(file).resolve()
+    assert first_login(resolution, f"{module}@delphi") == (user, f"{module}@delphi.admin")

@@ -1,0 +1,190 @@
+"""`gitmesh image`, with skopeo and a real registry as the mirror of all others."""
+
+import json
+import re
+import shutil
+
+import jsonschema
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.images.update import image_lines
+from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import put
+from tests.catalogue.test_vendor import vendor
+from tests.cli.mesh_setup import file_contents, gitmesh
+from tests.cli.small_mesh import commit, write_mesh
+from tests.images.local_registry import serving
+
+pytestmark = pytest.mark.real
+NOTES = "module: notes\r\ncontainers:\r\n  app:\r\n    image: 'example/notes{}'  # ours\r\n"
+
+
+@pytest.fixture
+def registry(tmp_path):
+    with serving(tmp_path) as found:
+        yield found
+
+
+@pytest.fixture
+def mesh(registry, tmp_path, monkeypatch):
+    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    mirrors = {host: {"mirror": registry.address} for host in ("docker.io", "ghcr.io")}
+    edit(folder / "mesh.yaml", ["registries"], mirrors)
+    monkeypatch.chdir(folder)
+    return folder
+
+
+def edit(file, keys, value):
+    file.write_bytes(put(file.read_bytes(), keys, value))
+
+
+def write_notes_module(mesh, rest):
+    file = mesh / "modules/notes/module.yaml"
+    file.parent.mkdir()
+    file.write_bytes(NOTES.format(rest).encode())
+    (mesh / "assignments/athens/notes.yaml").touch()
+    return file
+
+
+def run(*arguments, code=0):
+    done = gitmesh(*arguments)
+    assert done.exit_code == code, done.output
+    assert code or "refused[" not in done.stderr or "wrote " not in done.stdout
+    return done.stdout if "json" in arguments else done.output
+
+
+@pytest.mark.parametrize(("written", "tag"), [(":2.4", "2.4"), ("", "latest"), (":2.4@sha256:…", "2.4")])
+def test_pin_adds_only_missing_digests(mesh, registry, written, tag):
+    digest = registry.push(f"example/notes:{tag}")
+    write_notes_module(mesh, written)
+    before = file_contents(mesh)
+    run("image", "pin")
+    assert file_contents(mesh) == before | {
+        "modules/notes/module.yaml": NOTES.format(f":{tag}@{digest}").encode()
+    }
+    run("check")
+    assert run("image", "pin").startswith("no images need to change\nif you edited a tag")
+
+
+def test_check_names_the_command_that_pins(mesh):
+    write_notes_module(mesh, ":2.4")
+    (refusal,) = json.loads(run("check", "--format", "json", code=3))["refusals"]
+    assert [each["command"] for each in refusal["answers"]] == ["gitmesh image pin"]
+
+
+def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
+    old, new = registry.push("example/notes:2.4"), registry.push("example/notes:2.5")
+    file = write_notes_module(mesh, f":2.5@{old}")
+    run("image", "pin")
+    assert old in file.read_text()
+    assert "2.5 has a new digest" in run("image", "pin", "notes")
+    assert new in file.read_text()
+
+
+def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry):
+    digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.6", "17.10", "18.1")}
+    before = file_contents(mesh)
+    assert "postgres 17.6 -> 17.10; 18.1 is available with --major" in run("image", "outdated", "postgres")
+    assert file_contents(mesh) == before
+    assert "recreate postgres" in run("image", "update", "postgres")
+    assert f":17.10@{digests['17.10']}" in (mesh / "modules/postgres/module.yaml").read_text()
+    output = run("image", "update", "postgres", "--major")
+    assert "17.10 -> 18.1" in output and "how-to/upgrade-database.md" in output
+
+
+def test_update_changes_data_version(mesh, registry):
+    registry.push("umami-software/umami:postgresql-v2.91.0")
+    run("image", "update", "umami")
+    assert "version: '2.91'" in (mesh / "modules/umami/module.yaml").read_text()
+    run("check")
+
+
+@pytest.mark.parametrize("built", [("amd64",), ("amd64", "s390x")])
+def test_image_for_wrong_architecture_is_rejected(mesh, registry, built):
+    registry.push("example/notes:2.4", built)
+    file = write_notes_module(mesh, ":2.4")
+    edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "aarch64")
+    assert "but athens is aarch64" in run("image", "pin", code=1)
+    assert "sha256" not in file.read_text()
+    edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
+    run("image", "pin")
+
+
+def test_warns_if_node_architecture_is_unknown(mesh, registry):
+    registry.push("example/notes:2.4", ("amd64", "arm64"))
+    write_notes_module(mesh, ":2.4")
+    assert "built only for" not in run("image", "pin")
+    registry.push("example/notes:2.4", ("amd64",))
+    assert "only for amd64, and nodes/athens.yaml does not specify" in run("image", "pin", "notes")
+    parsed = json.loads(run("image", "pin", "notes", "--format", "json"))
+    assert "nodes/athens.yaml" in parsed["images"][0]["warning"]
+    edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
+    assert "built only for" not in run("image", "pin", "notes")
+
+
+def test_update_is_atomic_per_module(mesh, registry):
+    registry.push("library/postgres:17.10")
+    registry.push("example/notes:2.5")
+    edit(write_notes_module(mesh, ":2.4"), ["containers", "worker", "image"], "example/gone:2.4")
+    parsed = json.loads(run("image", "update", "notes", "postgres", "--format", "json", code=1))
+    jsonschema.validate(parsed, json.loads((asset("schemas") / "edited.json").read_text()))
+    assert parsed["changes"] == [{"file": "modules/postgres/module.yaml", "action": "changed"}]
+    assert [each["container"] for each in parsed["images"] if "error" in each] == ["worker"]
+
+
+def test_lookup_errors_are_reported(mesh, monkeypatch):
+    assert "did you mean `gitea`" in run("image", "update", "gittea", code=2)
+    write_notes_module(mesh, "' [")
+    assert "modules/notes/module.yaml" in run("image", "pin", code=1)
+    monkeypatch.setattr("gitmesh.images.registry._PROGRAM", "no-skopeo")
+    assert "apt-get install skopeo" in run("image", "pin", "gitea", code=1)
+
+
+def test_the_pattern_for_renovate_finds_every_shipped_image():
+    template = asset("mesh-repo-template")
+    (manager,) = json.loads((template / ".github/renovate.json").read_text())["customManagers"]
+    pattern = manager["matchStrings"][0].replace("(?<", "(?P<")
+    found, named = [], []
+    for file in template.glob("modules/*/module.yaml"):
+        assert re.search(manager["managerFilePatterns"][0].strip("/"), str(file.relative_to(template)))
+        found += re.findall(pattern, file.read_text())
+        named += image_lines("", read("", file.read_bytes())[0])
+    assert found == [(each.repository, each.tag, each.digest) for each in named] != []
+
+
+def test_an_image_in_an_override_is_pinned_and_updated_as_its_module_allows(mesh, registry, tmp_path):
+    digests = {tag: registry.push(f"example/notes:{tag}") for tag in ("2.4.0", "2.4.1", "2.5.0")}
+    theirs = NOTES.format(f":2.4.0@{digests['2.4.0']}") + "    upgrade: {minor: manual}\r\n"
+    commit(write_mesh(tmp_path / "shop", {"modules/notes/module.yaml": theirs}))
+    vendor(mesh, tmp_path / "shop")
+    override = "modules/notes/module.override.yaml"
+    write_mesh(mesh, {override: "containers: {app: {image: 'example/notes:2.4.0'}}\n"})
+    run("image", "pin")
+    assert digests["2.4.0"] in (mesh / override).read_text()
+    run("image", "update", "notes")
+    assert digests["2.4.1"] in (mesh / override).read_text()
+
+
+def test_update_reports_settings_copied_from_old_image(mesh, registry):
+    old = registry.push("example/notes:2.4", User="1000", Entrypoint=["/entry"], Cmd=["serve"])
+    registry.push("example/notes:2.5", User="1001", Entrypoint=["/new"], Cmd=["serve"])
+    file = write_notes_module(mesh, f":2.4@{old}")
+    wrapped = ["sh", "-ec", 'exec "$@"', "sh", "/entry"]
+    for key, value in {"user": "1000", "entrypoint": wrapped, "command": ["serve"]}.items():
+        edit(file, ["containers", "app", key], value)
+    output = run("image", "update", "notes")
+    assert "`user`" in output and '"1001"' in output and '["/new"]' in output and "`command`" not in output
+
+
+def test_update_reports_volume_user_and_port_changes(mesh, registry):
+    old = registry.push("example/notes:2.4", Volumes={"/old": {}}, ExposedPorts={"80/tcp": {}})
+    volumes = {"/old": {}, "/data": {}, "/uploads": {}}
+    registry.push("example/notes:2.5", Volumes=volumes, User="app", ExposedPorts={"8080/tcp": {}})
+    file = write_notes_module(mesh, f":2.4@{old}")
+    edit(file, ["requires", "data"], {"host": "directory"})
+    edit(file, ["containers", "app", "mounts"], {"/data": "data"})
+    volume, user, port = (
+        each for each in run("image", "update", "notes").splitlines() if "the new image" in each
+    )
+    assert "/uploads" in volume and "`app`" in user and "may still be set to 80;" in port

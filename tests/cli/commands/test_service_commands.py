@@ -1,0 +1,165 @@
+"""`show`, `logs`, `restart`, `reveal --now` and `what-if`. See `tests/lab` for real machines."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+
+import pytest
+
+from gitmesh.core.model import codec
+from gitmesh.core.model.record import Record
+from gitmesh.report.what_if import loss_of, render
+from tests.cli.mesh_setup import gitmesh
+from tests.cli.test_json_schemas import validated_json
+from tests.host.settled_mesh import origin_offline
+from tests.world import World, encoded_forms, git
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(autouse=True)
+def _its_clock(settled: World, monkeypatch) -> None:
+    monkeypatch.setattr("time.time", lambda: float(settled.now))
+
+
+@pytest.mark.rule("C10")
+def test_show_masks_secrets(world: World) -> None:
+    root = world.root("athens")
+    text = gitmesh("show", "gitea", "--root", root).output
+    parsed = validated_json("shown", gitmesh("show", "gitea@athens", "--root", root, "--format", "json"))[
+        "containers"
+    ]
+    assert parsed["gitea"]["variables"]["GITEA__database__USER"] == "gitea_athens_a"
+    assert parsed["gitea"]["mounts"]["/var/lib/gitea"] == "/var/lib/mesh/gitea/data"
+    assert "/run/secrets/gitea__database__passwd__file  <-  ********" in text
+    secrets = [each.read_text() for each in root.glob("run/gitmesh/secrets/gitea@athens/gitea/run/secrets/*")]
+    assert len(secrets) > 2
+    assert not [
+        each
+        for value in secrets
+        for each in encoded_forms(value)
+        if each.decode() in text + json.dumps(parsed)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("typed", "code", "said"),
+    [
+        ("show gieta", 2, "did you mean `gitea`?"),
+        ("logs gitea@sparta", 2, "this machine, which is athens"),
+        ("logs gitea --container web", 2, "available: gitea, first-start"),
+        ("restart gitea", 1, "has never been started"),
+        ("reveal gitea@athens.admin --now --stdout", 2, "no vault runs on this node"),
+        ("reveal gitea@athens.admin --now", 2, "not a terminal"),
+    ],
+)
+def test_unknown_target_is_reported(world: World, typed: str, code: int, said: str) -> None:
+    done = gitmesh(*typed.split(), "--root", world.root("athens"))
+    assert done.exit_code == code and said in done.output
+
+
+def test_reveal_now_prints_and_logs_access(world: World, monkeypatch) -> None:
+    kept, shown = [], []
+    monkeypatch.setattr("syslog.syslog", lambda _, line: kept.append(line))
+    monkeypatch.setattr(
+        "gitmesh.cli.commands.reveal._print_secret", lambda value, *_: shown.append(value.reveal())
+    )
+    assert (
+        gitmesh(
+            "reveal", "gitea@athens.database", "--now", "--stdout", "--root", world.root("delphi")
+        ).exit_code
+        == 0
+    )
+    given = (
+        world.root("athens")
+        / "run/gitmesh/secrets/gitea@athens/gitea/run/secrets/gitea__database__passwd__file"
+    )
+    assert (shown == [given.read_bytes()]) is True
+    assert kept[0].startswith("revealed gitea@athens.database to ")
+
+
+@pytest.mark.parametrize(
+    ("typed", "host", "there"),
+    [
+        (
+            "logs gitea -f --since '$(x) 1h'",
+            "athens",
+            "logs --on=. '--since=$(x) 1h' --follow --format=text -- gitea@athens",
+        ),
+        ("restart a@b --on ada@host", "ada@host", "restart --on=. --format=text -- a@b"),
+        ("reveal a@b.c --now --stdout", "delphi", "reveal --on=. --now --stdout -- a@b.c"),
+    ],
+)
+def test_arguments_are_forwarded_intact_over_ssh(
+    world: World, tmp_path, monkeypatch, typed: str, host: str, there: str
+) -> None:
+    """The fake ssh passes the command to a shell, as sshd does."""
+    programs = {
+        "ssh": '[ "$1" = -G ] && exec echo hostname 192.0.2.1; '
+        f'shift; echo "$1" > {tmp_path}/said; exec sh -c "$2"',
+        "sudo": 'exec "$@"',
+        "gitmesh": f'printf "%s\\n" "$@" >> {tmp_path}/said; exit 7',
+    }
+    for name, text in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    assert gitmesh(*shlex.split(typed), "--repo", world.mesh).exit_code == 7
+    assert (tmp_path / "said").read_text().splitlines() == [host, *shlex.split(there)]
+
+
+# --- what if -------------------------------------------------------------------------------------------
+
+
+def what_if(world: World, node: str):
+    return validated_json("what-if", gitmesh("what-if", node, "--repo", world.mesh, "--format", "json"))
+
+
+def test_what_if_lists_outages_and_unique_data(world: World) -> None:
+    sparta = what_if(world, "sparta")
+    assert sparta["stops"] == ["postgres@sparta", "umami@sparta"]
+    assert {"assignment": "gitea@athens", "requirement": "database", "provider": "postgres@sparta"} in sparta[
+        "lacks"
+    ]
+    assert [each["where"] for each in sparta["only-there"]] == [
+        "gitea_athens at postgres@sparta",
+        "gitea_athens at umami@sparta",
+        "/var/lib/mesh/postgres/data",
+        "umami_sparta at postgres@sparta",
+    ]
+    text = gitmesh("what-if", "delphi", "--repo", world.mesh).output
+    assert "gitea@athens and umami@sparta cannot be reached from outside" in text and "new secrets" in text
+    assert gitmesh("what-if", "delfi", "--repo", world.mesh).exit_code == 2
+
+
+def test_what_if_lists_git_repository_for_backup() -> None:
+    holder = "gitmesh-git@delphi"
+    record = codec.decode(Record, {"assignments": {holder: {"as": "git"}}, "holders": {"mesh-git": holder}})
+    text = render(loss_of("delphi", ["delphi"], record, []))
+    assert f"(needs a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
+
+
+def test_what_if_works_without_origin(world: World) -> None:
+    before = what_if(world, "delphi")
+    git(world.mesh, "fetch", "-q")
+    with origin_offline(world):
+        assert what_if(world, "delphi") == before
+        assert "last fetched" in gitmesh("what-if", "delphi", "--repo", world.mesh).stderr
+
+
+def test_what_if_commands_move_assignments(world: World) -> None:
+    git(world.mesh, "fetch", "-q")
+    git(world.mesh, "branch", "-q", "--set-upstream-to=origin/main")
+    for line in what_if(world, "athens")["move"]:
+        if line.startswith("gitmesh "):
+            done = gitmesh(*shlex.split(line)[1:], "--repo", world.mesh)
+            assert done.exit_code == 0, f"{line}\n{done.output}"
+        else:
+            subprocess.run(line, shell=True, cwd=world.mesh, check=True, capture_output=True)
+        if line.endswith("git push"):
+            assert not world.deploy(world.pass_time(60)).refusals
+    assert what_if(world, "athens")["stops"] == []
+    assert json.loads(world.deployed()["record.json"])["assignments"]["gitea@delphi"]["as"] == "gitea_athens"

@@ -1,0 +1,56 @@
+"""The gitmesh release in mesh.yaml appears in every declaration and in the plan."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.model.format_versions import formats_of
+from gitmesh.core.model.plan_steps import Step, Verb
+from gitmesh.core.model.record import EMPTY, AssignmentRecord, Record, from_json, to_json
+from gitmesh.core.model.refusal import Code
+from gitmesh.core.plan.node_plan import plan_node
+from tests.cases.test_cases import mesh_files
+from tests.core.resolve.test_resolver import BASE_CASE, declarations, resolved
+
+
+def with_release(said: str) -> dict[str, str | None]:
+    """Return a change that sets the release in mesh.yaml."""
+    return {"mesh.yaml": f"{mesh_files(BASE_CASE)['mesh.yaml'].decode()}gitmesh: {said}\n"}
+
+
+@pytest.mark.rule("G2")
+def test_release_is_declared_to_every_node() -> None:
+    plain, said = declarations(), declarations(with_release("1.4.0"))
+    assert {each.gitmesh for each in said.values()} == {"1.4.0"}
+    for node, declaration in said.items():
+        (planned,) = plan_node(plain[node], declaration)
+        assert planned.assignment == f"mesh@{node}"
+        assert planned.steps == (Step(Verb.CHANGE_NODE, "gitmesh", ("to 1.4.0",)),)
+        assert len(plan_node(declaration, plain[node])) == 1
+
+
+@pytest.mark.parametrize("said", ["latest", "'1'", "'>=1.0'", "'1.0 --index-url=x'", "v1.0.0", "'1.0,!=1.1'"])
+def test_release_must_be_an_exact_version(said: str) -> None:
+    _, refusals = resolved(with_release(said))
+    assert [each.code for each in refusals] == [Code.SCHEMA]
+    assert "expected a release of gitmesh, such as `'1.4.0'`" in refusals[0].message
+
+
+def test_new_formats_start_with_second_deploy_of_release() -> None:
+    first = Record({"gitea@athens": AssignmentRecord("gitea_athens")})
+    assert formats_of("0.2.0", first) == "0.1.0", "nodes have to learn of the release first"
+    told = replace(first, gitmesh="0.2.0")
+    assert formats_of("0.2.0", told) == "0.2.0"
+    assert formats_of("0.3.1", told) == "0.2.0", "what came with 0.3 waits for another deploy"
+    assert formats_of("0.3.1", replace(first, gitmesh="0.3.0")) == "0.3.0"
+    assert formats_of(None, told) == formats_of("0.1.0", told) == "0.1.0", "a mesh may go back"
+    assert formats_of("0.2.0", EMPTY) == "0.2.0", "a new mesh has no nodes of before"
+
+
+def test_record_of_first_release_omits_release_key() -> None:
+    resolution, _ = resolved(with_release("0.1.0"))
+    assert "gitmesh" not in to_json(resolution.record, "id")
+    resolution, _ = resolved(with_release("0.2.0"))
+    assert to_json(resolution.record, "id")["gitmesh"] == "0.2.0"
+    assert from_json(to_json(resolution.record, "id")) == resolution.record

@@ -1,0 +1,69 @@
+"""The generated reference is current and complete, and the site hooks preserve pages and broken links."""
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import click
+import pytest
+
+from gitmesh.cli.main import cli
+from gitmesh.repo.yaml import validate
+from tests.repo.yaml.test_schemas import walk
+from tools import mkdocs_hooks
+from tools.reference import FOLDER, PAGES, render
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_page_is_up_to_date(name: str) -> None:
+    if (FOLDER / name).read_text("utf-8") != render(name):
+        pytest.fail(f"docs/reference/{name} is stale.\nRun: .venv/bin/python -m tools.reference")
+
+
+def test_every_command_and_subcommand_has_a_section() -> None:
+    page = render("cli.md")
+    for name, command in click.Context(cli).to_info_dict()["command"]["commands"].items():
+        for path in [name, *(f"{name} {each}" for each in command.get("commands", ()))]:
+            assert f"\n### gitmesh {path}\n" in page
+
+
+def test_command_reference_does_not_depend_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "50")
+    narrow = render("cli.md")
+    monkeypatch.setenv("COLUMNS", "200")
+    assert render("cli.md") == narrow
+
+
+def test_every_described_key_is_in_the_configuration_reference() -> None:
+    page = render("configuration.md").replace("<br>", "\n")
+    descriptions = [
+        value["description"]
+        for kind in validate.KINDS
+        for part in walk(validate.schema(kind))
+        if isinstance(part, dict)
+        for value in part.get("properties", {}).values()
+        if isinstance(value, dict) and "description" in value
+    ]
+    assert descriptions
+    assert [each for each in descriptions if each not in page] == []
+
+
+def test_navigation_follows_the_index_and_includes_unlisted_pages(tmp_path: Path) -> None:
+    for name in ("how-to/a.md", "tutorial/a.md", "tutorial/b.md"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    (tmp_path / "README.md").write_text("[a](how-to/a.md)\n## Index\n[b](tutorial/b.md#top) [c](../c.md)")
+    config = SimpleNamespace(docs_dir=tmp_path)
+    mkdocs_hooks.on_config(config)
+    assert config.nav == [
+        "README.md",
+        {"Tutorial": ["tutorial/b.md", "tutorial/a.md"]},
+        {"How-to": ["how-to/a.md"]},
+    ]
+
+
+def test_only_valid_links_that_leave_the_site_become_paths() -> None:
+    page = SimpleNamespace(file=SimpleNamespace(abs_src_path=FOLDER / "cli.md"))
+    config = SimpleNamespace(docs_dir=FOLDER.parent)
+    kept = "[page](refusals.md#cycle) [broken](../../missing.md) [web](https://example.org)"
+    result = mkdocs_hooks.on_page_markdown(f"{kept} [terms](../../LICENSE)", page, config)
+    assert result == f"{kept} terms (`LICENSE`)"
