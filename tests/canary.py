@@ -83,12 +83,12 @@ def allowed_reason(path: str, mode: int, blob: bytes) -> str | None:
 PLANTED = {
     "a file outside the mesh that a link points to": (
         "test_row_29_a_link_is_refused_",
-        "test_c79_a_link_swapped_in_bet",
+        "test_c79_symlink_swapped_in_af",
     ),
     "a tree with a name or an entry that is refused before it is read": (
         "test_row_61_a_name_outside_the",
         "test_row_29_a_hostile_entry_is",
-        "test_row_29_a_strange_entry_is",
+        "test_row_29_unsafe_entry_rejec",
     ),
     "a file of the mesh with a secret in the clear, which is not to be shown": (
         "test_a_password_in_a_pin_is_re",
@@ -108,12 +108,12 @@ PLANTED = {
     "what somebody ran before, whose compose files have its passwords in the clear": ("composefile",),
     "what was read of such a file, private to whoever reads it": (
         "home0/.cache/gitmesh/",
-        "test_every_case_is_answered_al",
+        "test_cases_load_identically_un",
     ),
     "a key or a secret's file that others may read, which is refused": (
         "test_a_key_that_others_may_rea",
         "test_a_root_key_that_others_ma",
-        "test_no_key_file_and_what_is_n",
+        "test_missing_or_invalid_key_fi",
         "test_a_postgresql_that_does_no",
     ),
     "what `fsops` is made to write, which tells no secret from other bytes": (
@@ -199,7 +199,6 @@ TOKEN_COMMANDS = (["node", "add"], ["node", "replace"])
 _TOKEN = re.compile(r"^gitmesh-enrol-1:\S+$", re.MULTILINE)
 SUBPROCESS_EXEMPTIONS = {
     "tests/repo/git/test_transport.py::test_credentials_are_not_told": "a remote's URL with a password in it",
-    "tests/ci/test_workflows.py::test_what_the_check_said_": "act takes the token of a forge so",
 }
 """The reasons why tests may pass the canary to subprocesses, by test id prefix."""
 _PYTEST_VARIABLES = ("PYTEST_CURRENT_TEST",)

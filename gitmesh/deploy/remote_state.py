@@ -21,13 +21,7 @@ from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.deploy.content import approved_record, full_record
 from gitmesh.deploy.irreversible import first_missing_root, has_next_root, missing_root_refusal
-from gitmesh.deploy.publish import (
-    FetchedRefs,
-    branch_refs,
-    fetch_deploy_refs,
-    fetch_main,
-    remember_tips,
-)
+from gitmesh.deploy.publish import FetchedRefs, branch_refs, fetch_deploy_refs, fetch_main, remember_tips
 from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, removed_files
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import tree_of

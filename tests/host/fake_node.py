@@ -17,10 +17,7 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.files import FilesRuntime
-from tests.host.sample_declaration import (
-    DECLARATION,
-    VALUES,
-)
+from tests.host.sample_declaration import DECLARATION, VALUES
 
 SECRETS = "run/gitmesh/secrets"
 FILES = "var/lib/gitmesh/files"

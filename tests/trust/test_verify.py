@@ -10,10 +10,7 @@ from gitmesh.trust.document_bytes import unsigned_bytes
 from gitmesh.trust.documents import NodeState, Slices
 from gitmesh.trust.envelope import DocumentKind, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.verify import (
-    Bundle,
-    open_slice_among,
-)
+from gitmesh.trust.verify import Bundle, open_slice_among
 from tests.trust import world
 from tests.trust.world import CONTROLLER, NOW, STRANGER, World, files_of, pull, refused, signing
 

@@ -9,10 +9,7 @@ from gitmesh.core.model.codec import DecodeError, decode_document, encode_docume
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters, HighWaterMark
 from gitmesh.trust.errors import VerificationReason
-from gitmesh.trust.verify import (
-    verify_index,
-    walk_roots,
-)
+from gitmesh.trust.verify import verify_index, walk_roots
 from tests.trust import world
 from tests.trust.roots import sign_root
 from tests.trust.world import CONTROLLER, DAY, FRESH, NOW, World, pull, refused, signing

@@ -7,13 +7,7 @@ from msgspec.structs import replace
 
 from gitmesh.trust.document_bytes import unsigned_bytes
 from gitmesh.trust.errors import VerificationReason
-from gitmesh.trust.verify import (
-    accept_answers,
-    open_slice,
-    verify_answers,
-    verify_index,
-    verify_report,
-)
+from gitmesh.trust.verify import accept_answers, open_slice, verify_answers, verify_index, verify_report
 from tests.trust import world
 from tests.trust.world import CONTROLLER, DECLARED, FRESH, STRANGER, World, pull, refused
 

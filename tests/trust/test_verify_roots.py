@@ -7,10 +7,7 @@ from msgspec.structs import replace
 
 from gitmesh.trust.errors import VerificationReason
 from gitmesh.trust.root import next_root
-from gitmesh.trust.verify import (
-    verify_earlier,
-    walk_roots,
-)
+from gitmesh.trust.verify import verify_earlier, walk_roots
 from tests.trust import world
 from tests.trust.roots import sign_root
 from tests.trust.world import CONTROLLER, FRESH, NOW, World, pull, refused, signing

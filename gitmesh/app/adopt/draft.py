@@ -14,13 +14,7 @@ from gitmesh.composefile.read.from_containers import project_from_containers
 from gitmesh.core.adopt.assignment import reserved_public_ports
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.mesh import Json, Mesh
-from gitmesh.images.registry import (
-    RegistryError,
-    RemoteImage,
-    full_image_name,
-    inspect,
-    why_unavailable,
-)
+from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name, inspect, why_unavailable
 
 DRAFT_PREFIX = "our-"
 """The prefix of a suggested draft name if a module already has the project's name."""

@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import product
 
-from gitmesh.app.adopt.server import (
-    contract_of,
-    database_containers,
-    may_use,
-    unnamed_servers,
-)
+from gitmesh.app.adopt.server import contract_of, database_containers, may_use, unnamed_servers
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.arguments import require_module
 from gitmesh.app.workspace.checkout import Checkout

@@ -45,14 +45,7 @@ from gitmesh.report.report_summary import (
 )
 from gitmesh.report.rotations import rotation_condition, running_rotations
 from gitmesh.report.safe import safe
-from gitmesh.report.status import (
-    FAILED,
-    REVOKED,
-    UNKNOWN,
-    MeshStatus,
-    NodeStatus,
-    RotationProgress,
-)
+from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, RotationProgress
 from gitmesh.report.uses import uses_of
 from gitmesh.report.wording import join_with_and, short_time
 from gitmesh.trust import canonical

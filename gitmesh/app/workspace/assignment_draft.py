@@ -7,11 +7,7 @@ from pathlib import PurePosixPath
 
 from msgspec import Struct
 
-from gitmesh.app.workspace.arguments import (
-    is_pinnable,
-    require_assignment,
-    require_module,
-)
+from gitmesh.app.workspace.arguments import is_pinnable, require_assignment, require_module
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import MeshEdit, edit_errors
 from gitmesh.core.model.mesh import Assignment, Json, Module

@@ -6,13 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from gitmesh.app.errors import (
-    CommandError,
-    UsageError,
-    did_you_mean,
-    not_found_error,
-    unknown_name_error,
-)
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.plaintext_passwords import plaintext_password_warnings
 from gitmesh.core.model.mesh import Json, Mesh

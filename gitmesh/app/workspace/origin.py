@@ -10,10 +10,7 @@ from typing import TYPE_CHECKING
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.workspace.local_git import (
-    clone_origin_url,
-    state_folder,
-)
+from gitmesh.app.workspace.local_git import clone_origin_url, state_folder
 from gitmesh.repo.git.run import Access
 
 if TYPE_CHECKING:

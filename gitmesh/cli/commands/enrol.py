@@ -26,11 +26,7 @@ from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import remember_repo_context
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.core.model.mesh import Keys
-from gitmesh.host.node.enrolment import (
-    SERVICE,
-    TIMER,
-    UNITS,
-)
+from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS
 from gitmesh.host.node.home import ETC
 from gitmesh.repo.git.transport import RepoError
 from gitmesh.report.safe import safe

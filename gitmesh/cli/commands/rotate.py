@@ -7,9 +7,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import (
-    UsageError,
-)
+from gitmesh.app.errors import UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as

@@ -13,13 +13,7 @@ import click
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes.access import HERE, Route
 from gitmesh.app.nodes.install import VENV, Survey
-from gitmesh.app.nodes.preflight import (
-    FirstMachine,
-    bare_repo,
-    check_undo,
-    is_restored,
-    setup_warnings,
-)
+from gitmesh.app.nodes.preflight import FirstMachine, bare_repo, check_undo, is_restored, setup_warnings
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.start_steps import start_steps, undo_steps, wait_step

@@ -6,9 +6,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.workspace.assignment_edits import (
-    unassign_module,
-)
+from gitmesh.app.workspace.assignment_edits import unassign_module
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, reject_assignment_id, repo_option

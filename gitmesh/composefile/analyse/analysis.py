@@ -13,10 +13,7 @@ from gitmesh.composefile.analyse.public_services import PublicService
 from gitmesh.composefile.analyse.servers import Server
 from gitmesh.composefile.common.grouping import grouped
 from gitmesh.composefile.common.services import container_names, host_names, image_of
-from gitmesh.composefile.common.value import (
-    ComposeValue,
-    scalars,
-)
+from gitmesh.composefile.common.value import ComposeValue, scalars
 from gitmesh.composefile.read.load import Project
 from gitmesh.composefile.read.mount_index import MountIndex, ServiceMount, index_mounts
 from gitmesh.composefile.read.mounted_texts import mounted_texts

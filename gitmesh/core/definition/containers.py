@@ -19,15 +19,7 @@ from gitmesh.core.definition.variables import (
 from gitmesh.core.model import schedule
 from gitmesh.core.model.cycles import find_cycle
 from gitmesh.core.model.image_versions import tag_of, version_of
-from gitmesh.core.model.mesh import (
-    ConditionalPart,
-    Container,
-    Job,
-    Json,
-    Module,
-    ProviderKind,
-    Requirement,
-)
+from gitmesh.core.model.mesh import ConditionalPart, Container, Job, Json, Module, ProviderKind, Requirement
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Text, references, with_placeholders
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace, drop_fix, fill_fix

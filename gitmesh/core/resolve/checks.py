@@ -14,11 +14,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.assignment_schema import is_handed
-from gitmesh.core.resolve.bindings import (
-    ResolvedSecret,
-    layered_value,
-    requirement_identity,
-)
+from gitmesh.core.resolve.bindings import ResolvedSecret, layered_value, requirement_identity
 from gitmesh.core.resolve.environments import check_environments
 from gitmesh.core.resolve.facts import check_facts
 from gitmesh.core.resolve.field_checks import check_readable

@@ -25,11 +25,7 @@ from gitmesh.host.apply.copy_hints import (
     upgrade_hint,
     with_earlier_places,
 )
-from gitmesh.host.apply.directory_checks import (
-    ContentGoneError,
-    Directories,
-    OlderCopyError,
-)
+from gitmesh.host.apply.directory_checks import ContentGoneError, Directories, OlderCopyError
 from gitmesh.host.apply.marked_folder import is_awaited
 from gitmesh.host.fill.result import FilledAssignment, FilledDirectory, assign_command
 from gitmesh.host.node.expectations import holds_anything

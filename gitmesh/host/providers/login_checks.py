@@ -74,9 +74,7 @@ def _check_postgres_login(
     limit: float,
     stamp: str | None,
 ) -> None:
-    from gitmesh.host.adapters.postgres_session import (
-        PostgresSession,  # load the driver only if needed
-    )
+    from gitmesh.host.adapters.postgres_session import PostgresSession  # load the driver only if needed
 
     address, port, login = _connection_details("postgres", fields, hosts, login, "database")
     tls = fields.get("tls", "disable")

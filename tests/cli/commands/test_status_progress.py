@@ -97,9 +97,9 @@ def test_concurrent_deploy_is_reported_as_waiting(world: World, monkeypatch) -> 
     """As after `git push && gitmesh status --watch`, where a hook deploys."""
     look = mesh_status.check_unpublished
 
-    def after_a_deploy(*given):
+    def after_a_deploy(*args, **kwargs):
         world.deploy()
-        return look(*given)
+        return look(*args, **kwargs)
 
     change(world, monkeypatch)
     monkeypatch.setattr(mesh_status, "check_unpublished", after_a_deploy)

@@ -7,10 +7,7 @@ from typing import Any
 import pytest
 
 from gitmesh.deploy.changes import sensitive_changes
-from tests.deploy.operators import (
-    ADA,
-    operator,
-)
+from tests.deploy.operators import ADA, operator
 from tests.world import World
 
 pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]

@@ -13,13 +13,7 @@ from gitmesh.core.model.record import DataOrigin
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.node.state import StateStore
 from tests.host.fake_node import FILES, PASSWORD_FILE, SECRETS, Node, record_operations
-from tests.host.sample_declaration import (
-    ADMIN,
-    DECLARATION,
-    VALUES,
-    with_assignment,
-    with_container,
-)
+from tests.host.sample_declaration import ADMIN, DECLARATION, VALUES, with_assignment, with_container
 
 
 @pytest.mark.rule("E5")

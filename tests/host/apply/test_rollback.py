@@ -19,14 +19,7 @@ from gitmesh.host.node.state import StateStore
 from gitmesh.host.pull.conditions import apply_conditions
 from gitmesh.trust.documents import ApplyFailure
 from tests.host.fake_node import PASSWORD_FILE, FakeRuntime, Node, record_operations
-from tests.host.sample_declaration import (
-    DATABASE,
-    DECLARATION,
-    STATS,
-    VALUES,
-    rotated,
-    with_container,
-)
+from tests.host.sample_declaration import DATABASE, DECLARATION, STATS, VALUES, rotated, with_container
 
 BAD = Health(HealthState.UNHEALTHY, "HTTP 503 at /up")
 PORT = {"health": {"tcp": 80, "within": "60s"}}

@@ -93,7 +93,7 @@ def mesh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("gitmesh.host.runtimes.files.create", outside)
         # Copies share origin, so one copy's report would make the next believe it had lost its disk.
-        patch.setattr("gitmesh.host.providers.peer_reports.Reports.last_reported_deploy", lambda *_: 0)
+        patch.setattr("gitmesh.host.providers.peer_reports.PeerReports.last_reported_deploy", lambda *_: 0)
         with settled_mesh(tmp_path_factory.mktemp("settled")) as world:
             yield world
 

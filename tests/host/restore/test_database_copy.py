@@ -45,13 +45,7 @@ from tests.host.adapter_benches import consumer, credential
 from tests.host.apply.test_rollback import RollbackNode
 from tests.host.sample_declaration import ADMIN, DATABASE, DECLARATION, VALUES, with_assignment
 from tests.host.servers import ADMIN as PASSWORD
-from tests.host.servers import (
-    mariadb_backend,
-    mariadb_in,
-    postgres_backend,
-    postgres_in,
-    temporary_server,
-)
+from tests.host.servers import mariadb_backend, mariadb_in, postgres_backend, postgres_in, temporary_server
 from tests.real import PROJECT
 
 APP = "app@athens"

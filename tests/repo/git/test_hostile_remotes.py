@@ -12,13 +12,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.repo.git.objects import write_commit
-from gitmesh.repo.git.transport import (
-    OWN_CONFIG,
-    Access,
-    RemoteError,
-    ResourceLimits,
-    fetch,
-)
+from gitmesh.repo.git.transport import OWN_CONFIG, Access, RemoteError, ResourceLimits, fetch
 from tests.real import PROJECT, require
 from tests.repo.git import test_transport
 from tests.repo.git.test_objects import raw_commit, raw_object, raw_tree
