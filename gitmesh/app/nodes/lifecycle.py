@@ -114,13 +114,13 @@ def resume_service(root: Path, name: str) -> str:
 
 def pause_this_node(root: Path, reason: str, until: str) -> None:
     """Pause this machine immediately, without changing the mesh repository."""
-    with _open_node_root(root) as files:
+    with _open_node_root(root, "gitmesh node pause") as files:
         pause_here(files, reason, parse_pause_end(until))
 
 
 def resume_this_node(root: Path) -> bool:
     """End this machine's local pause, and return whether there was one."""
-    with _open_node_root(root) as files:
+    with _open_node_root(root, "gitmesh node resume") as files:
         return resume_here(files)
 
 
@@ -138,16 +138,16 @@ def parse_pause_end(until: str) -> int:
 
 
 @contextmanager
-def _open_node_root(root: Path) -> Iterator[RootDir]:
+def _open_node_root(root: Path, command: str) -> Iterator[RootDir]:
     """Open this machine's root directory. Raise CommandError if it is not a node or access is denied."""
     try:
         read_installation(root)
         with RootDir(root) as files:
             yield files
     except NotEnrolledError as error:
-        raise CommandError(f"no node was specified, and {error}", "gitmesh node pause NAME") from None
+        raise CommandError(f"no node was specified, and {error}", f"{command} NAME") from None
     except PermissionError as error:
-        raise needs_root_error(error, "gitmesh node pause") from None
+        raise needs_root_error(error, command) from None
 
 
 def revoke_node(checkout: Checkout, name: str) -> MeshEdit:

@@ -333,3 +333,8 @@ def test_a_move_to_a_paused_node_is_warned_of_and_fails_in_status(world: World) 
 
 def test_warns_of_pause_ending_in_past(world: World) -> None:
     assert "is in the past" in node(world, "pause", "athens", "--reason", "x", "--until", "2020-01-31").output
+
+
+def test_resume_without_a_name_suggests_resume(tmp_path):
+    result = CliRunner().invoke(cli, ["node", "resume", "--root", str(tmp_path), "--format", "json"])
+    assert "gitmesh node resume NAME" in result.stdout
