@@ -51,13 +51,16 @@ class ConcurrentEditError(Exception):
 
 
 @contextmanager
-def expected_errors() -> Iterator[None]:
-    """Convert repository, key and node state errors to CommandError. Every command runs in this block."""
+def expected_errors(*passthrough: type[Exception]) -> Iterator[None]:
+    """Convert repository, key and node state errors to CommandError.
+
+    Errors of the `passthrough` types are raised again without the slow imports that the conversion needs.
+    """
     try:
         yield
-    except CommandError:
-        raise
     except Exception as error:
+        if isinstance(error, (CommandError, *passthrough)):
+            raise
         # Imported late to keep startup fast.
         from gitmesh.host.node.home import DamagedStateError
         from gitmesh.repo.git.run import RepoError

@@ -234,3 +234,8 @@ def test_conflicting_options_are_reported_as_json():
     assert (
         done.returncode == 2 and "--merge cannot be combined" in json.loads(done.stdout)["error"]["message"]
     )
+
+
+def test_command_help_does_not_import_the_signing_library() -> None:
+    code = "from gitmesh.cli.main import cli\ncli(['explain', '--help'], standalone_mode=False)"
+    assert "nacl" not in imported_by(code)

@@ -49,7 +49,7 @@ class CommandFailure(click.ClickException):
 def command_errors() -> Iterator[None]:
     """Apply `expected_errors`, adapt the --repo hint, and hide private keys in Click's usage errors."""
     try:
-        with expected_errors():
+        with expected_errors(click.ClickException, click.Abort, click.exceptions.Exit):
             yield
     except MeshNotFoundError as error:
         raise CommandError(error.message, repo_hint() or error.command) from None
