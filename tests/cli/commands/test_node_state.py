@@ -336,5 +336,5 @@ def test_warns_of_pause_ending_in_past(world: World) -> None:
 
 
 def test_resume_without_a_name_suggests_resume(tmp_path):
-    result = CliRunner().invoke(cli, ["node", "resume", "--root", str(tmp_path), "--format", "json"])
-    assert "gitmesh node resume NAME" in result.stdout
+    result = CliRunner().invoke(cli, ["node", "resume", "--root", str(tmp_path)])
+    assert "gitmesh node resume NAME" in result.stderr
