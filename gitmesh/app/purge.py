@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import request_changes
 from gitmesh.app.workspace.save_edits import MeshEdit
@@ -71,7 +71,7 @@ def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
     try:
         remarks = [] if checkout.record == EMPTY else fetch_remarks(checkout)
     except (CommandError, RepoError, VerificationError) as error:
-        logger.warning(safe(f"warning: cannot check the servers for unrecorded data: {error.message}"))
+        warn(safe(f"warning: cannot check the servers for unrecorded data: {error.message}"))
         return []
     return [safe(each) for each in remarks if is_unrecorded_resource(each)]
 

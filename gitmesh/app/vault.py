@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.this_machine import file_error
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.origin import fetch_files, operator_access
@@ -180,7 +180,7 @@ def _warn_if_not_vault_node(root: Path, trusted: Root) -> None:
             f"warning: restoring every secret of the mesh to {node}, although trust root {trusted.version} "
             f"names {named} as the vault's node"
         )
-        logger.warning("%s\n  to remove the secrets again, run: %s", message, remove_recovered_command(root))
+        warn(f"{message}\n  to remove the secrets again, run: {remove_recovered_command(root)}")
 
 
 def remove_recovered_command(root: Path) -> str:

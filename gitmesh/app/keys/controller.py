@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.approvals import invalid_deploy_error
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
-from gitmesh.app.log import announce_lock_wait, logger
+from gitmesh.app.log import announce_lock_wait, warn
 from gitmesh.app.workspace.origin import operator_access
 from gitmesh.deploy.clock import is_clock_sync_pending
 from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
@@ -72,7 +72,7 @@ def run_deploy(controller: Controller, wait_seconds: float) -> DeployResult:
         try:
             result = controller.deploy()
         except ClockNotSetError as error:
-            logger.warning("waiting: %s", error.message)
+            warn(f"waiting: {error.message}")
         except PushRaceError:
             raise CommandError(
                 "the deploy could not be pushed because another deploy was pushed first on every attempt",

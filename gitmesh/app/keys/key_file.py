@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.trust.keys import InvalidKeyError, raw_signing_key
 from gitmesh.trust.people import canonical_key
 from gitmesh.trust.sshsig import SshKey
@@ -35,7 +35,7 @@ def read_key_text(path: Path, *, only: bool = False) -> str:
                 f"{path} contains {count} keys\n"
                 "pass each intended key as a quoted argument instead of the file"
             )
-        logger.warning("%s contains %d keys; using only the first", path, count)
+        warn(f"{path} contains {count} keys; using only the first")
     return text
 
 

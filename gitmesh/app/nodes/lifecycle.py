@@ -13,7 +13,7 @@ from gitmesh.app.keys.first_keys import first_root_digest
 from gitmesh.app.keys.forced_rotations import Exposure, manual_steps, received_by_node, request_rotations
 from gitmesh.app.keys.next_root import cancel_vault_move
 from gitmesh.app.keys.node_token import NodeFile
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import local_assignment, node_errors
 from gitmesh.app.nodes.install import Survey, upgrade_this_node
 from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
@@ -198,11 +198,10 @@ def draft_replacement(checkout: Checkout, name: str, host: str | None) -> NodeFi
     if node.keys is None:
         raise CommandError(f"`{name}` has no keys to replace yet", f"gitmesh node add {name}")
     if any(each.node == name and "mesh-git" in each.holds for each in checkout.mesh.assignments.values()):
-        logger.warning(
-            "warning: %s hosts the mesh repository; if that is lost too, you cannot push this "
+        warn(
+            f"warning: {name} hosts the mesh repository; if that is lost too, you cannot push this "
             "change\n  in that case, restore the node's backup on a new machine instead: "
-            "docs/how-to/disaster-recovery.md#restore-the-first-node",
-            name,
+            "docs/how-to/disaster-recovery.md#restore-the-first-node"
         )
     # The old keys stay in the file because they record the epoch. Nothing trusts them once revoked.
     file = file.put({"state": "revoked"})

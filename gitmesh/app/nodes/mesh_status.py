@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.nodes.lost_history import lost_history_warnings
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, read_vault_index
 from gitmesh.app.nodes.unpublished import check_unpublished
@@ -153,7 +153,7 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
             branch = remote_branch_files(checkout.folder, checkout.mesh.branch)
             if branch is None:
                 raise
-            logger.warning(safe(f"warning: {error.message}; using the state that this clone last fetched"))
+            warn(safe(f"warning: {error.message}; using the state that this clone last fetched"))
             return _verify_published(checkout, branch, "", {})
     except VerificationError as error:
         raise CommandError(f"the current deploy failed verification: {error}", "gitmesh status") from None

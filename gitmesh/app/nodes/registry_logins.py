@@ -9,7 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.mesh import Mesh
@@ -56,6 +56,6 @@ def _read_registry_login(checkout: Checkout, host: str) -> Secret | None:
             for hole in holes(deployed.credential or ""):
                 if isinstance(hole, SecretHole):
                     vault = published.head.trusted.root.roles.vault.node
-                    logger.warning("requesting the registry login for %s from the vault on %s", host, vault)
+                    warn(f"requesting the registry login for {host} from the vault on {vault}")
                     return read_secret(route_to(vault, checkout.folder), hole.secret)
     return None

@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.repo.git.log import fork_point, untracked
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
@@ -35,12 +35,10 @@ def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False)
         own = own.fetched(f"; {_FETCH_FAILED}")
     checkout = merge_with_deployed(own)
     if own.fetch_failed:
-        logger.warning(f"warning: {_FETCH_FAILED}, so this clone may be missing recent deploys: git fetch")
+        warn(f"warning: {_FETCH_FAILED}, so this clone may be missing recent deploys: git fetch")
     if checkout.on_branch:
         command = rebase_command(checkout.folder, checkout.on_branch)
-        logger.warning(
-            safe(f"warning: this branch is behind main and is treated as if merged with it: {command}")
-        )
+        warn(safe(f"warning: this branch is behind main and is treated as if merged with it: {command}"))
     return checkout
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.log import logger
+from gitmesh.app.log import warn
 from gitmesh.app.workspace.behind_main import merge_with_deployed
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.git_hints import gitignore_warnings, irreversible_refusals, with_history
@@ -57,7 +57,5 @@ def open_to_check(repo: Path | None, revision: str | None, *, staged: bool) -> C
     except CommandError as conflict:
         if checkout.resolve()[1]:
             raise
-        logger.warning(
-            safe(f"warning: {conflict.message}; checking this branch without merging ({conflict.command})")
-        )
+        warn(safe(f"warning: {conflict.message}; checking this branch without merging ({conflict.command})"))
         return checkout

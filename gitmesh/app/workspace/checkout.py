@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, MeshNotFoundError
-from gitmesh.app.log import UNREADABLE, logger
+from gitmesh.app.log import warn
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
@@ -137,8 +137,14 @@ def report_unreadable_files(checkout: Checkout) -> None:
     This is not an error, because the command may repair the file or be needed during an outage.
     """
     if checkout.mesh.broken:
+        from gitmesh.report.terminal import render  # imported late to keep startup fast
+
         names = ", ".join(sorted(checkout.mesh.broken))
-        logger.warning("cannot load %s; results may be incomplete", names, extra={UNREADABLE: checkout})
+        refusals, effect = sort_refusals([*checkout.refused]), "results may be incomplete"
+        warn(
+            f"cannot load {names}; {effect}",
+            lambda colour: render(refusals, checkout.files, colour=colour, effect=effect),
+        )
 
 
 def _missing_record_note(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from typing import IO, Any
 
 import click
 
 from gitmesh.app.errors import CommandError, MeshNotFoundError, UsageError, expected_errors, hide_private_keys
-from gitmesh.app.log import UNREADABLE, logger
+from gitmesh.app.log import handling_warnings
 from gitmesh.cli.options import repo_hint
 
 
@@ -60,30 +59,16 @@ def command_errors() -> Iterator[None]:
         raise
 
 
-class _EchoHandler(logging.Handler):
-    """Prints log records. Unreadable files are shown with their refusals, once per command."""
+def printing_warnings() -> AbstractContextManager[None]:
+    """Print the application layer's warnings on standard error while the block runs."""
+    printed_details = False
 
-    reported_unreadable = False
+    def print_warning(message: str, details: Callable[[bool], str] | None) -> None:
+        nonlocal printed_details
+        if details is None:
+            click.echo(message, err=True)
+        elif not printed_details:
+            printed_details = True
+            click.echo(details(colourful(sys.stderr)), err=True)
 
-    def emit(self, record: logging.LogRecord) -> None:
-        checkout = getattr(record, UNREADABLE, None)
-        if checkout is None:
-            click.echo(record.getMessage(), err=True)
-        elif not self.reported_unreadable:
-            from gitmesh.core.model.refusal import sort_refusals  # imported late to keep startup fast
-            from gitmesh.report.terminal import render
-
-            self.reported_unreadable = True
-            refusals, colour = sort_refusals([*checkout.refused]), colourful(sys.stderr)
-            text = render(refusals, checkout.files, colour=colour, effect="results may be incomplete")
-            click.echo(text, err=True)
-
-
-@contextmanager
-def printing_warnings() -> Iterator[None]:
-    """Print the application layer's log records on standard error while the block runs."""
-    logger.addHandler(handler := _EchoHandler())
-    try:
-        yield
-    finally:
-        logger.removeHandler(handler)
+    return handling_warnings(print_warning)
