@@ -7,11 +7,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_edits import pin_provider
-from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
-from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
@@ -42,6 +39,10 @@ def pin(
     Write ASSIGNMENT and PROVIDER as module@node. Pass --unset instead of PROVIDER to remove the pin. With
     --also, either all the pins are written or none is.
     """
+    from gitmesh.app.workspace.assignment_edits import pin_provider
+    from gitmesh.app.workspace.behind_main import open_to_edit
+    from gitmesh.cli.output.edits import save_and_print
+
     with report_errors_as(form):
         if unset is (provider is not None):
             raise UsageError("pass exactly one of PROVIDER and --unset")
