@@ -239,3 +239,9 @@ def test_conflicting_options_are_reported_as_json():
 def test_command_help_does_not_import_the_signing_library() -> None:
     code = "from gitmesh.cli.main import cli\ncli(['explain', '--help'], standalone_mode=False)"
     assert "nacl" not in imported_by(code)
+
+
+@pytest.mark.parametrize("command", ["check", "status"])
+def test_json_error_outside_a_mesh_suggests_the_same_command(command: str, tmp_path: Path) -> None:
+    result = CliRunner().invoke(cli, [command, "--repo", str(tmp_path), "--format", "json"])
+    assert json.loads(result.stdout)["error"]["command"] == f"gitmesh {command} --repo FOLDER"

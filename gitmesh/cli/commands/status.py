@@ -14,6 +14,7 @@ import click
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.terminal import command_errors
 
 if TYPE_CHECKING:
     from gitmesh.report.overview import Overview
@@ -65,7 +66,8 @@ def status(
     shown, ssh = "", ssh_prefix_lookup(repo)
     while True:
         try:
-            overview = read_status(repo, credentials)
+            with command_errors():
+                overview = read_status(repo, credentials)
         except CommandError as error:
             _notify(repo, error, memory)
             _fail(error, form)
