@@ -27,7 +27,7 @@ GITEA = "assignments/athens/gitea.yaml"
 @pytest.fixture
 def mesh(tmp_path: Path) -> Path:
     folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
-    git(folder, "init", "-q")
+    git(folder, "init", "-q", "-b", "main")
     git(folder, "add", "-A")
     git(folder, "commit", "-qm", "Start")
     return folder
@@ -83,12 +83,13 @@ def test_status_example_matches_the_command(deployed: World) -> None:
 
 
 @pytest.mark.integration
-def test_bot_example_pushes_a_branch_once(deployed: World) -> None:
-    assert "miniflux@athens" in run_example(BOT)["plan"].markdown
-    assert (
-        git(deployed.bare, "diff", "--name-only", "main", "add-miniflux")
-        == "assignments/athens/miniflux.yaml"
-    )
+def test_bot_example_pushes_a_branch_once(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    origin = mesh.parent / "origin.git"
+    git(mesh, "clone", "-q", "--bare", ".", str(origin))
+    git(mesh, "remote", "add", "-f", "origin", origin.as_uri())
+    monkeypatch.chdir(mesh)
+    assert run_example(BOT)["plan"].changes["mariadb@sparta"] == "new"
+    assert git(origin, "diff", "--name-only", "HEAD", "add-mariadb") == "assignments/sparta/mariadb.yaml"
     assert run_example(BOT)["paths"] == ()
 
 
@@ -110,7 +111,7 @@ def test_edits_write_the_same_files_as_the_commands(mesh: Path, capfd: pytest.Ca
     workspace.pin("umami@athens", "database", "postgres@delphi")
     workspace.move("umami@athens", "sparta")
     workspace.set("gitea@athens", "web.name", None)
-    workspace.unassign("redis", "sparta")
+    workspace.unassign("redis@sparta")
     assert not staged_diff(mesh)
     assert "assignments/sparta/redis.yaml" in workspace.save()
     assert workspace.save() == ()
@@ -152,14 +153,17 @@ def test_strings_are_not_parsed(mesh: Path) -> None:
         (lambda w: w.set("gitea@athens", "web.name", Path("a")), InvalidArgumentError),
         (lambda w: w.pin("gitea@athens", "database", "redis@sparta"), InvalidArgumentError),
         (lambda w: w.move("gitea", "sparta"), InvalidArgumentError),
-        (lambda w: w.unassign("postgres", "sparta"), ChangeRefusedError),
+        (lambda w: w.unassign("postgres@sparta"), ChangeRefusedError),
+        (lambda w: w.unassign("gitea"), InvalidArgumentError),
+        (lambda w: w.status(credentials="missing"), InvalidArgumentError),
         (lambda w: w.plan("no-such-branch"), GitmeshError),
     ],
 )
 def test_a_failed_call_changes_nothing(mesh: Path, call, error: type[GitmeshError]) -> None:
     workspace = Workspace(mesh)
-    with pytest.raises(error):
+    with pytest.raises(error) as raised:
         call(workspace)
+    assert raised.type is error
     assert workspace.save() == ()
 
 
@@ -179,20 +183,96 @@ def test_an_unsaved_mistake_is_refused(mesh: Path) -> None:
     [refusal] = workspace.check().refusals
     assert (refusal.code, refusal.file, refusal.line) == ("name-held", GITEA, 3)
     for call in (workspace.resolve, workspace.plan):
-        with pytest.raises(ChangeRefusedError, match="name-held"):
+        with pytest.raises(ChangeRefusedError) as raised:
             call()
+        assert raised.value.refusals == (refusal,)
 
 
-def test_an_edit_does_not_hide_a_refused_link(mesh: Path) -> None:
-    (mesh / "nodes/rome.yaml").symlink_to("athens.yaml")
+@pytest.mark.parametrize(
+    "damage", [lambda file: file.write_text("a: ["), lambda file: file.symlink_to("umami.yaml")]
+)
+def test_edits_are_refused_if_a_file_cannot_be_loaded(mesh: Path, damage) -> None:
+    (mesh / GITEA).unlink()
+    damage(mesh / GITEA)
     workspace = Workspace(mesh)
-    workspace.unassign("redis", "sparta")
-    assert [each.file for each in workspace.check().refusals] == ["nodes/rome.yaml"]
+    for edit, *arguments in (
+        (workspace.move, "postgres@sparta", "delphi"),
+        (workspace.assign, "redis", "athens"),
+        (workspace.unassign, "redis@sparta"),
+        (workspace.set, "umami@athens", "web.name", None),
+        (workspace.pin, "umami@athens", "database", "postgres@sparta"),
+    ):
+        with pytest.raises(ChangeRefusedError) as raised:
+            edit(*arguments)
+        assert {each.file for each in raised.value.refusals} == {GITEA}
+    assert workspace.save() == ()
+
+
+@pytest.mark.parametrize(
+    ("call", "parameter"),
+    [
+        (lambda w: Workspace(4), "path"),
+        (lambda w: w.assign("gitea", "athens", uses="smtp"), "uses"),
+        (lambda w: w.assign("gitea", "athens", values=["a=b"]), "values"),
+        (lambda w: w.assign("gitea", "athens", pins={"web": None}), "pins"),
+        (lambda w: w.set(w.resolve().assignments["gitea@athens"], "web.name", None), "assignment"),
+        (lambda w: w.unassign(None), "assignment"),
+        (lambda w: w.pin("gitea@athens", "web", 4), "provider"),
+        (lambda w: w.move("gitea@athens", ["delphi"]), "node"),
+        (lambda w: w.plan(4), "base"),
+    ],
+)
+def test_a_wrong_type_names_its_parameter(mesh: Path, call, parameter: str) -> None:
+    with pytest.raises(InvalidArgumentError, match=f"`{parameter}`"):
+        call(Workspace(mesh))
+
+
+def test_results_export_to_json(mesh: Path) -> None:
+    workspace = Workspace(mesh)
+    workspace.assign("mariadb", "sparta")
+    for result in (workspace.check(), workspace.resolve(), workspace.plan()):
+        assert json.loads(json.dumps(dataclasses.asdict(result))).keys() == vars(result).keys()
+
+
+def test_plan_distinguishes_a_move_from_a_removal(mesh: Path) -> None:
+    workspace = Workspace(mesh)
+    workspace.move("gitea@athens", "delphi")
+    assert "left" not in workspace.plan().changes.values()
+    workspace.unassign("redis@sparta")
+    plan = workspace.plan()
+    assert plan.moves == {"gitea@athens": "gitea@delphi"}
+    assert plan.changes["gitea@athens"] == plan.changes["gitea@delphi"] == "moved"
+    assert plan.changes["redis@sparta"] == "left"
+
+
+def test_assignments_have_effective_values_ports_and_directories(mesh: Path) -> None:
+    setting = "  tags: {operator: {type: array, items: {type: string}}, default: [a]}\n"
+    replace_in(mesh / "modules/gitea/module.yaml", "\nrequires:\n", f"\nrequires:\n{setting}")
+    workspace = Workspace(mesh)
+    workspace.assign("gitea", "athens", places={"data": "/srv/gitea", "ssh": 2222})
+    workspace.resolve().assignments["gitea@athens"].values["tags"].append("only in this result")
+    gitea = workspace.resolve().assignments["gitea@athens"]
+    assert gitea.values == {"tags": ["a"], "web.name": "git.example.org"}
+    assert gitea.ports == {"http": 31000, "ssh": 2222}
+    assert gitea.directories == {"data": "/srv/gitea", "config": "/var/lib/mesh/gitea/config"}
+
+
+def test_only_the_default_path_searches_parents(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(mesh / "nodes")
+    from_below = Workspace()
+    monkeypatch.chdir(mesh)
+    from_top = Workspace()
+    monkeypatch.chdir(mesh.parent)
+    assert from_below.plan() == from_top.plan()
+    for path in (None, mesh / "nodes"):
+        with pytest.raises(GitmeshError) as raised:
+            Workspace(path)
+        assert raised.value.command is None
 
 
 def test_save_does_not_overwrite_a_concurrent_edit(mesh: Path) -> None:
     workspace = Workspace(mesh)
-    workspace.unassign("redis", "sparta")
+    workspace.unassign("redis@sparta")
     workspace.set("gitea@athens", "web.name", "ours.example.org")
     replace_in(mesh / GITEA, "git.example", "theirs.example")
     before = staged_diff(mesh)
