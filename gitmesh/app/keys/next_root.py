@@ -92,10 +92,12 @@ class RootWritten(Struct, frozen=True):
 
 
 class RootUnchanged(Struct, frozen=True):
-    """An edit that did not change the trust root. `files` lists the other files that it changed."""
+    """An edit that did not change the trust root. It may have written or removed other files."""
 
     pending: PendingRoot | None
-    files: Sequence[str]
+    written: Sequence[str]
+    removed: Sequence[str]
+    next_steps: Sequence[str]
     staged: bool
 
 
@@ -104,6 +106,7 @@ class RootAlreadySigned(Struct, frozen=True):
 
     pending: PendingRoot
     people: People
+    next_steps: Sequence[str]
 
 
 RootUpdate = RootWritten | RootUnchanged | RootAlreadySigned
@@ -140,7 +143,8 @@ def change_root(checkout: Checkout, edit: RootEdit, signing: RootSigning) -> Roo
         if changed := checkout.differing(files):
             write_changes(checkout, changed)
         staged = bool(changed) and stage_with_rotations(checkout.folder, changed)
-        return RootUnchanged(pending, list(changed), staged)
+        removed = [path for path, blob in changed.items() if blob is None]
+        return RootUnchanged(pending, list(_without_removals(changed)), removed, edit.next_steps, staged)
     if edit.renews and _expires_sooner(root, newest.root):
         raise CommandError(
             f"trust root {root.version} would expire on {day_of(root.expires)}, earlier than the current "
@@ -180,7 +184,7 @@ def _sign_and_write(
     if keys and chain.pending is not None and pending.blob == chain.pending.blob and not files:
         signed = {raw_of(verifying_key(each)) for each in pending_root_signers(chain.newest, pending)}
         if all(raw_of(verifying_key(each.public_text)) in signed for each in keys):
-            return RootAlreadySigned(pending, chain.people)
+            return RootAlreadySigned(pending, chain.people, next_steps)
     pending = _add_signatures(chain, pending, keys, signing.confirm)
     files = {
         pending.path: pending.blob,

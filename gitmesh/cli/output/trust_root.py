@@ -39,18 +39,24 @@ def print_root_update(update: RootUpdate, form: str, *, unconfirmed: bool) -> No
         version = update.pending.root.version
         click.echo(f"trust root {version} is already signed with the given key(s); nothing was written")
         print_missing_signatures(update.pending, update.people)
+        _print_next_steps(update)
 
 
 def _update_json(update: RootUpdate) -> dict[str, object]:
     if isinstance(update, RootUnchanged):
-        return {"v": 1, "wrote": next(iter(update.files), None), "lacks": []}
+        return {
+            "v": 1,
+            "wrote": next(iter(update.written), None),
+            "lacks": [],
+            "left": list(update.next_steps),
+        }
     if isinstance(update, RootAlreadySigned):
         return {
             "v": 1,
             "wrote": None,
             "lacks": _missing_signatures_json(update.pending),
             "void": [],
-            "left": [],
+            "left": list(update.next_steps),
         }
     chain, pending = update.chain, update.pending
     return {
@@ -70,10 +76,17 @@ def _print_unchanged(update: RootUnchanged) -> None:
     which = (
         "the trust root" if update.pending is None else f"pending trust root {update.pending.root.version}"
     )
-    wrote = f"wrote {' and '.join(update.files)}" if update.files else "nothing was written"
-    click.echo(f"{which} is already up to date; {wrote}")
+    changed = {"wrote": update.written, "removed": update.removed}
+    done = "; ".join(f"{verb} {' and '.join(paths)}" for verb, paths in changed.items() if paths)
+    click.echo(f"{which} is already up to date; {done or 'nothing was written'}")
     if update.pending is not None:
         click.echo("next: gitmesh trust sign --key FILE")
+    _print_next_steps(update)
+
+
+def _print_next_steps(update: RootUpdate) -> None:
+    for step in update.next_steps:
+        click.echo(f"left to do: {step}")
 
 
 def _print_written(update: RootWritten, unconfirmed: bool) -> None:
@@ -88,8 +101,7 @@ def _print_written(update: RootWritten, unconfirmed: bool) -> None:
         click.echo("next: commit the trust root, then have each signer run: gitmesh trust sign --key FILE")
     else:
         click.echo("the trust root has enough signatures\nnext: commit and deploy it")
-    for step in update.next_steps:
-        click.echo(f"left to do: {step}")
+    _print_next_steps(update)
     if update.staged:
         print_staged("text")
 

@@ -85,6 +85,24 @@ def test_a_vault_that_only_moves_rotates_nothing(world: World) -> None:
     assert requested_rotations(world)[DATABASE] == 1
 
 
+def test_repeated_leave_reports_a_cancelled_reveal_as_removed(world: World) -> None:
+    key, path = AgeKey.generate().public_text, f"reveals.d/{DATABASE}.yaml"
+    run(world, "trust", "join", "carol", key, "--key", world.root("delphi") / ROOT_KEY)
+    deploy(world)
+    run(world, "trust", "leave", "carol")
+
+    def leave_with_request(*options: str) -> str:
+        request = world.mesh / path
+        request.parent.mkdir(exist_ok=True)
+        request.write_text(f"{DATABASE}: {key}\n")
+        output = run(world, "trust", "leave", "carol", *options)
+        assert not request.exists()
+        return output
+
+    assert f"removed {path}" in leave_with_request()
+    assert json.loads(leave_with_request("--format", "json"))["wrote"] != path
+
+
 def test_rotation_waits_for_recovery_key_removal(world: World) -> None:
     key = world.root("delphi") / ROOT_KEY
     run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)

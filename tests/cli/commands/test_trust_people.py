@@ -156,6 +156,14 @@ def test_leave_removes_all_roles_and_warns(begun: MeshSetup, three: tuple[SshSig
     assert "no operator is named `alicia`; did you mean `alice`?" in run(begun, "leave", "alicia", code=2)
 
 
+def test_repeated_leave_lists_the_manual_steps(begun: MeshSetup, three: tuple[SshSigner, ...]) -> None:
+    key = ("--key", three[0].file)
+    steps = json.loads(run(begun, "leave", "carol", *key, "--format", "json"))["left"]
+    for options in ((), key):
+        assert steps[0] in run(begun, "leave", "carol", *options)
+        assert json.loads(run(begun, "leave", "carol", *options, "--format", "json"))["left"] == steps
+
+
 def test_changing_pending_root_voids_signatures(begun: MeshSetup, three: tuple[SshSigner, ...]) -> None:
     alice, bob, _ = three
     recovery = AgeKey.generate().public_text
