@@ -24,7 +24,7 @@ PURE = frozenset({
 })  # fmt: skip
 IMPURE_CALLS = frozenset({"open", "print", "input", "exec", "eval", "compile", "__import__", "breakpoint"})
 
-# Who may change files, beside fsops: what they write is a temporary folder's or is git's own.
+# Modules that may write files. Except for fsops, they write only temporary files or another tool's.
 MAY_WRITE: Mapping[str, str] = {
     "gitmesh.fsops": "every durable write",
     "gitmesh.app.demo_mesh": "the demo's own temporary folder",
@@ -49,29 +49,26 @@ TERMINAL_CALLS = frozenset({"print", "input", "sys.exit", "sys.stdout.write", "s
 KEYWORDS_FROM = 6
 
 
-# --- the checks ----------------------------------------------------------------------------------------
-
-
 def module_name(path: Path) -> str:
-    """`gitmesh.core.model.mesh` for its file; a package for its `__init__`."""
+    """Return a file's dotted module name, or the package name for `__init__.py`."""
     parts = path.relative_to(PROJECT).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
 def top_package(module: str) -> str:
-    """The first folder or file below gitmesh; `__init__` for the package itself."""
+    """Return the first name below `gitmesh`, or `__init__` for the package itself."""
     parts = module.split(".")
     return parts[1] if len(parts) > 1 else "__init__"
 
 
 @lru_cache(maxsize=1)
 def nodes(tree: ast.AST) -> list[ast.AST]:
-    """All that is in a tree. One rule after the other looks at the same, and a walk takes long."""
+    """Return all nodes of `tree`. The result is cached because every rule walks the same tree."""
     return list(ast.walk(tree))
 
 
 def imports(tree: ast.AST, package: str) -> Iterator[tuple[int, str]]:
-    """Each imported name, dotted, with its line; `from a import b` gives `a.b`, since b may be a module."""
+    """Yield each import's line and dotted name. `from a import b` gives `a.b`, as b may be a module."""
     for node in nodes(tree):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
@@ -84,7 +81,7 @@ def imports(tree: ast.AST, package: str) -> Iterator[tuple[int, str]]:
 
 
 def classes_twice(sources: Mapping[str, str]) -> dict[str, list[str]]:
-    """Names that more than one class has, with their modules."""
+    """Map each class name that is defined more than once to its modules."""
     modules: dict[str, list[str]] = {}
     for module, source in sources.items():
         for name in re.findall(r"^class (\w+)", source, re.MULTILINE):
@@ -93,7 +90,7 @@ def classes_twice(sources: Mapping[str, str]) -> dict[str, list[str]]:
 
 
 def impure(module: str, tree: ast.AST) -> Iterator[str]:
-    """What core may not do: import beyond the value modules, read, write or run anything."""
+    """Report imports and calls in `core` that could read, write or execute anything."""
     if top_package(module) != "core":
         return
     for line, name in imports(tree, module.rpartition(".")[0]):
@@ -109,7 +106,7 @@ def _within(name: str, allowed: frozenset[str]) -> bool:
 
 
 def writes(module: str, tree: ast.AST) -> Iterator[str]:
-    """Changes of files outside the one module for them, where no test could make them fail."""
+    """Report file writes that bypass `fsops`, because tests cannot inject failures into them."""
     if module in MAY_WRITE:
         return
     for line, name in imports(tree, module.rpartition(".")[0]):
@@ -146,7 +143,7 @@ def _opens_to_write(call: ast.Call, name: str) -> str | None:
 
 
 def secret_making(module: str, tree: ast.AST) -> Iterator[str]:
-    """Randomness outside the vault's own module (C1)."""
+    """Report sources of randomness outside the modules that may use them (C1)."""
     if module in MAY_BE_RANDOM:
         return
     for line, name in imports(tree, module.rpartition(".")[0]):
@@ -158,7 +155,7 @@ def secret_making(module: str, tree: ast.AST) -> Iterator[str]:
 
 
 def by_position(module: str, tree: ast.AST) -> Iterator[str]:
-    """Nouns that are made of so many values that nobody can tell which is which."""
+    """Report constructor calls with too many positional arguments."""
     for node in nodes(tree):
         if isinstance(node, ast.Call) and len(node.args) >= KEYWORDS_FROM:
             name = ast.unparse(node.func).rpartition(".")[2].lstrip("_")
@@ -186,19 +183,19 @@ def terminal_use(module: str, tree: ast.AST) -> Iterator[str]:
 
 
 def unexplained(module: str, source: str) -> Iterator[str]:
-    """Exceptions from a checker without a reason beside them, and work put off."""
+    """Report to-do comments and checker suppressions that give no reason."""
     for token in tokenize.generate_tokens(StringIO(source).readline):
         if token.type != tokenize.COMMENT:
             continue
         if re.search(r"\b(TODO|FIXME|XXX)\b", token.string):
-            yield f"{module}:{token.start[0]}: work put off"
+            yield f"{module}:{token.start[0]}: to-do comment"
         found = re.search(r"(?:noqa|type: ignore)(?::\s*[A-Z0-9, ]+|\[[a-z, -]+\])?(.*)", token.string)
         if found and not re.search(r"[a-z]{2}", found.group(1)):
-            yield f"{module}:{token.start[0]}: an exception without its reason"
+            yield f"{module}:{token.start[0]}: suppression without a reason"
 
 
 def broken_rules(module: str, source: str) -> list[str]:
-    """Everything that one module breaks."""
+    """Return all rule violations in one module."""
     tree = ast.parse(source)
     found = [
         each
@@ -209,7 +206,7 @@ def broken_rules(module: str, source: str) -> list[str]:
 
 
 def source_by_module() -> dict[str, str]:
-    """Every module of gitmesh, and its source."""
+    """Map each gitmesh module name to its source."""
     return {module_name(path): path.read_text() for path in sorted(PACKAGE.rglob("*.py"))}
 
 
@@ -249,11 +246,9 @@ def test_only_the_vault_makes_secrets() -> None:
 
 
 def test_exempt_modules_exist() -> None:
-    """An exception for a module that is gone would be one for whoever takes its name."""
+    """Reject stale exemptions, which would apply to any new module with the same name."""
     assert {*MAY_WRITE, *MAY_BE_RANDOM} <= source_by_module().keys()
 
-
-# --- each check finds something ---------------------------------------------------------------------------
 
 BAD = [
     ("gitmesh.app.a", "print(1)", "calls print"),
@@ -275,10 +270,10 @@ BAD = [
     ("gitmesh.host.node.a", "import secrets", "imports secrets"),
     ("gitmesh.trust.a", "from random import choice", "imports random.choice"),
     ("gitmesh.trust.a", "import os\nos.urandom(3)", "os.urandom"),
-    ("gitmesh.repo.git.a", "x = 1  # TODO later", "work put off"),
-    ("gitmesh.repo.git.a", "import os  # noqa: F401", "without its reason"),
-    ("gitmesh.repo.git.a", "import os  # noqa", "without its reason"),
-    ("gitmesh.repo.git.a", "x = f()  # type: ignore[no-any-return]", "without its reason"),
+    ("gitmesh.repo.git.a", "x = 1  # TODO later", "to-do comment"),
+    ("gitmesh.repo.git.a", "import os  # noqa: F401", "without a reason"),
+    ("gitmesh.repo.git.a", "import os  # noqa", "without a reason"),
+    ("gitmesh.repo.git.a", "x = f()  # type: ignore[no-any-return]", "without a reason"),
 ]
 
 
@@ -308,6 +303,6 @@ def test_valid_code_passes(module: str, source: str) -> None:
 
 
 def test_no_pattern_repeats_a_group_possessively() -> None:
-    """Python before 3.11.5, as in Debian 12, matches such a one wrongly. An atomic group does the same."""
+    """Require atomic groups: Python before 3.11.5 (Debian 12) mismatches possessive groups."""
     possessive = re.compile(r"(?<![\\(])\)(?:[*+?]|\{[0-9,]+\})\+")
     assert [each.name for each in PACKAGE.rglob("*.py") if possessive.search(each.read_text())] == []
