@@ -86,7 +86,7 @@ def read_private(path: Path, limit: int = 1 << 16) -> bytes:
     The check and the read use one descriptor. Raises `ExposedFileError` or another `OSError`.
     """
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-    with _errors_with_path(path), _closing(os.open(path, flags)) as descriptor:
+    with _errors_with_path(path), _closing_descriptor(os.open(path, flags)) as descriptor:
         found = os.fstat(descriptor)
         if found.st_uid != os.geteuid() or found.st_mode & 0o077:
             raise ExposedFileError(
@@ -108,7 +108,7 @@ def exclusive_lock(path: Path, on_wait: Callable[[str], None] | None = None) -> 
     with _errors_with_path(path):
         flags = os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT
         descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-    with _closing(descriptor):
+    with _closing_descriptor(descriptor):
         if not _try_lock(descriptor):
             if on_wait is not None:
                 on_wait(
@@ -168,7 +168,7 @@ class RootDir:
         """Return the content of a regular file of at most `limit` bytes."""
         with (
             self._open_parent(relative) as (directory, name),
-            _closing(_open_at(directory, name, os.O_RDONLY | os.O_NONBLOCK)) as descriptor,
+            _closing_descriptor(_open_at(directory, name, os.O_RDONLY | os.O_NONBLOCK)) as descriptor,
         ):
             return _read_all(descriptor, limit)
 
@@ -196,7 +196,7 @@ class RootDir:
         """Remove an empty directory. Return False if it is missing or not empty (E5)."""
         try:
             with self._open_parent(relative) as (directory, name):
-                with _closing(_open_at(directory, name, os.O_RDONLY | os.O_DIRECTORY)) as inside:
+                with _closing_descriptor(_open_at(directory, name, os.O_RDONLY | os.O_DIRECTORY)) as inside:
                     _remove_stale_staging(inside)
                 fault("rmdir", self.shown(relative))
                 os.rmdir(name, dir_fd=directory)
@@ -237,7 +237,7 @@ class RootDir:
         """Yield a short address for a Unix socket that stays valid if its path is replaced."""
         with self._open_parent(relative) as (directory, name):
             descriptor = _open_at(directory, name, os.O_PATH)
-        with _closing(descriptor):
+        with _closing_descriptor(descriptor):
             if stat.S_ISLNK(os.fstat(descriptor).st_mode):
                 raise OSError(
                     errno.ELOOP,
@@ -312,7 +312,7 @@ def _errors_with_path(path: Path | str) -> Iterator[None]:
 
 
 @contextmanager
-def _closing(descriptor: int) -> Iterator[int]:
+def _closing_descriptor(descriptor: int) -> Iterator[int]:
     try:
         yield descriptor
     finally:
@@ -320,7 +320,7 @@ def _closing(descriptor: int) -> Iterator[int]:
 
 
 def _open_directory(directory: Path) -> AbstractContextManager[int]:
-    return _closing(os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+    return _closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
 
 
 def _open_at(directory: int, name: str, flags: int) -> int:
@@ -384,7 +384,7 @@ def _ensure_directory_at(parent: int, name: str, mode: int, owner: Owner | None,
         descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
         return _create_atomically(parent, name, None, mode=mode, owner=owner, full_path=full_path)
-    with _closing(descriptor):
+    with _closing_descriptor(descriptor):
         found = os.fstat(descriptor)
         owned = owner in (None, (found.st_uid, found.st_gid)) or _try_chown(descriptor, owner, full_path)
         if stat.S_IMODE(os.fstat(descriptor).st_mode) != mode:
@@ -443,7 +443,7 @@ def _remove_stale_staging(directory: int) -> None:
 def _remove_if_unlocked(directory: int, name: str) -> None:
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     # Another process may be writing or removing this entry, so errors are ignored.
-    with suppress(OSError), _closing(os.open(name, flags, dir_fd=directory)) as descriptor:
+    with suppress(OSError), _closing_descriptor(os.open(name, flags, dir_fd=directory)) as descriptor:
         if not _try_lock(descriptor):
             return
         if stat.S_ISDIR(os.fstat(descriptor).st_mode):

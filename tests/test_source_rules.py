@@ -80,7 +80,7 @@ def imports(tree: ast.AST, package: str) -> Iterator[tuple[int, str]]:
             yield from ((node.lineno, f"{base}.{alias.name}") for alias in node.names)
 
 
-def classes_twice(sources: Mapping[str, str]) -> dict[str, list[str]]:
+def duplicate_classes(sources: Mapping[str, str]) -> dict[str, list[str]]:
     """Map each class name that is defined more than once to its modules."""
     modules: dict[str, list[str]] = {}
     for module, source in sources.items():
@@ -89,23 +89,23 @@ def classes_twice(sources: Mapping[str, str]) -> dict[str, list[str]]:
     return {name: each for name, each in modules.items() if len(each) > 1}
 
 
-def impure(module: str, tree: ast.AST) -> Iterator[str]:
+def impurities(module: str, tree: ast.AST) -> Iterator[str]:
     """Report imports and calls in `core` that could read, write or execute anything."""
     if top_package(module) != "core":
         return
     for line, name in imports(tree, module.rpartition(".")[0]):
-        if not name.startswith("gitmesh.") and not _within(name, PURE):
+        if not name.startswith("gitmesh.") and not _is_within(name, PURE):
             yield f"{module}:{line}: core imports {name}"
     for node in nodes(tree):
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in IMPURE_CALLS:
             yield f"{module}:{node.lineno}: core calls {node.func.id}"
 
 
-def _within(name: str, allowed: frozenset[str]) -> bool:
+def _is_within(name: str, allowed: frozenset[str]) -> bool:
     return any(name == each or name.startswith(f"{each}.") for each in allowed)
 
 
-def writes(module: str, tree: ast.AST) -> Iterator[str]:
+def direct_writes(module: str, tree: ast.AST) -> Iterator[str]:
     """Report file writes that bypass `fsops`, because tests cannot inject failures into them."""
     if module in MAY_WRITE:
         return
@@ -113,22 +113,22 @@ def writes(module: str, tree: ast.AST) -> Iterator[str]:
         if name in WRITING_CALLS:
             yield f"{module}:{line}: imports {name}; durable writes go through gitmesh.fsops"
     for node in nodes(tree):
-        if isinstance(node, ast.Call) and (what := _writing(node)):
+        if isinstance(node, ast.Call) and (what := _describe_write(node)):
             yield f"{module}:{node.lineno}: {what}; durable writes go through gitmesh.fsops"
 
 
-def _writing(call: ast.Call) -> str | None:
+def _describe_write(call: ast.Call) -> str | None:
     name = ast.unparse(call.func)
     if name in WRITING_CALLS:
         return name
     if isinstance(call.func, ast.Attribute) and call.func.attr in WRITING_METHODS:
         return f".{call.func.attr}"
     if name in ("open", "io.open") or (isinstance(call.func, ast.Attribute) and call.func.attr == "open"):
-        return _opens_to_write(call, name)
+        return _describe_writable_open(call, name)
     return None
 
 
-def _opens_to_write(call: ast.Call, name: str) -> str | None:
+def _describe_writable_open(call: ast.Call, name: str) -> str | None:
     if name == "os.open":
         flags = ast.unparse(call)
         if flags.startswith("os.open(os.devnull,"):
@@ -142,7 +142,7 @@ def _opens_to_write(call: ast.Call, name: str) -> str | None:
     return None
 
 
-def secret_making(module: str, tree: ast.AST) -> Iterator[str]:
+def randomness_use(module: str, tree: ast.AST) -> Iterator[str]:
     """Report sources of randomness outside the modules that may use them (C1)."""
     if module in MAY_BE_RANDOM:
         return
@@ -154,7 +154,7 @@ def secret_making(module: str, tree: ast.AST) -> Iterator[str]:
             yield f"{module}:{node.lineno}: os.urandom; only the vault makes secrets"
 
 
-def by_position(module: str, tree: ast.AST) -> Iterator[str]:
+def positional_constructors(module: str, tree: ast.AST) -> Iterator[str]:
     """Report constructor calls with too many positional arguments."""
     for node in nodes(tree):
         if isinstance(node, ast.Call) and len(node.args) >= KEYWORDS_FROM:
@@ -182,7 +182,7 @@ def terminal_use(module: str, tree: ast.AST) -> Iterator[str]:
             yield f"{module}:{node.lineno}: calls {name}; return a value or raise an error"
 
 
-def unexplained(module: str, source: str) -> Iterator[str]:
+def comment_violations(module: str, source: str) -> Iterator[str]:
     """Report to-do comments and checker suppressions that give no reason."""
     for token in tokenize.generate_tokens(StringIO(source).readline):
         if token.type != tokenize.COMMENT:
@@ -199,10 +199,17 @@ def broken_rules(module: str, source: str) -> list[str]:
     tree = ast.parse(source)
     found = [
         each
-        for check in (terminal_use, long_signatures, impure, writes, secret_making, by_position)
+        for check in (
+            terminal_use,
+            long_signatures,
+            impurities,
+            direct_writes,
+            randomness_use,
+            positional_constructors,
+        )
         for each in check(module, tree)
     ]
-    return [*found, *unexplained(module, source)]
+    return [*found, *comment_violations(module, source)]
 
 
 def source_by_module() -> dict[str, str]:
@@ -217,18 +224,18 @@ def test_source_follows_the_rules() -> None:
     assert not broken, "\n" + "\n".join(broken)
 
 
-def test_exceptions_from_a_checker_have_their_reason_everywhere() -> None:
+def test_suppressions_outside_the_package_have_a_reason() -> None:
     files = [PROJECT / "dev", *(PROJECT / "tests").rglob("*.py"), *(PROJECT / "benchmarks").rglob("*.py")]
-    broken = [each for path in files for each in unexplained(path.name, path.read_text())]
+    broken = [each for path in files for each in comment_violations(path.name, path.read_text())]
     assert not broken, "\n" + "\n".join(broken)
 
 
 def test_class_names_are_unique() -> None:
-    assert classes_twice({"a": "class A:", "b": "class A(B):\nclass B:"}) == {"A": ["a", "b"]}
-    assert classes_twice(source_by_module()) == {}
+    assert duplicate_classes({"a": "class A:", "b": "class A(B):\nclass B:"}) == {"A": ["a", "b"]}
+    assert duplicate_classes(source_by_module()) == {}
 
 
-def test_a_command_is_in_the_file_of_its_name() -> None:
+def test_command_files_are_named_after_their_command() -> None:
     files = {name: where.partition(":")[0] for each in COMMANDS.values() for name, where in each.items()}
     assert {name: each.removesuffix("_") for name, each in files.items()} == {
         name: f"gitmesh.cli.commands.{name.replace('-', '_')}" for name in files
@@ -240,7 +247,7 @@ def test_only_the_vault_makes_secrets() -> None:
     broken = [
         each
         for module, source in source_by_module().items()
-        for each in secret_making(module, ast.parse(source))
+        for each in randomness_use(module, ast.parse(source))
     ]
     assert not broken, "\n" + "\n".join(broken)
 

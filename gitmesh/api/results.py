@@ -129,7 +129,7 @@ def to_diagnostics(refusals: Iterable[Refusal], checkout: Checkout) -> tuple[Dia
             file=each["at"]["file"],
             line=each["at"].get("line"),
         )
-        for each in refusal_report.refused(refusals, checkout.files)["refusals"]
+        for each in refusal_report.refused_result(refusals, checkout.files)["refusals"]
     )
 
 

@@ -31,12 +31,12 @@ class DemoMesh(Struct):
 
     @property
     def mesh(self) -> Path:
-        """The operator's clone."""
+        """Return the operator's clone."""
         return self.folder / "mesh"
 
     @property
     def origin(self) -> str:
-        """The URL of the bare repository that serves as origin and mailbox."""
+        """Return the URL of the bare repository that serves as origin and mailbox."""
         return (self.folder / "origin.git").as_uri()
 
     def node(self, name: str) -> Path:

@@ -72,7 +72,7 @@ def restore_database(
     from gitmesh.host.restore.database import Restore, RestoreError, databases_of
     from gitmesh.host.restore.mariadb import DroppedError, restore_mariadb
     from gitmesh.host.restore.postgres import restore_postgres
-    from gitmesh.host.restore.watch import StoppedError, watched
+    from gitmesh.host.restore.watch import StoppedError, watch_restore
 
     declaration = access.local_declaration(root)
     database = _select_database(name, list(databases_of(declaration)), declaration.node)
@@ -84,7 +84,7 @@ def restore_database(
             head, backup = open_backup(
                 file, lambda read: on_progress(f"read {read // 1_000_000:,} MB of the dump")
             )
-            with watched(scratch) as end_watch:
+            with watch_restore(scratch) as end_watch:
                 request = Restore(
                     database=database,
                     source=source or database.name,

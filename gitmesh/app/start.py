@@ -55,7 +55,7 @@ class StartOptions(Struct, frozen=True, kw_only=True):
 
     @property
     def mesh_name(self) -> str:
-        """The requested name, which defaults to the first label of the domain."""
+        """Return the requested name, which defaults to the first label of the domain."""
         return self.name or _first_label(self.domain, "mesh")
 
 

@@ -151,10 +151,10 @@ def _check_store_not_newer(
     # In a newer but damaged store, the pull replaces only the files that cannot be decrypted.
     if local.seq <= backup.seq or not (root / KEYS / "age").exists() or store.damaged():
         return
-    here, there = (f"{each.seq} of {in_utc(each.issued)}" for each in (local, backup))
+    local_version, backup_version = (f"{each.seq} of {in_utc(each.issued)}" for each in (local, backup))
     raise CommandError(
-        f"the store in {store_path} was kept because it is newer (backup {here}) than the mailbox's copy "
-        f"(backup {there})\n  the next pull backs it up to the mailbox again",
+        f"the store in {store_path} was kept because it is newer (backup {local_version}) than the "
+        f"mailbox's copy (backup {backup_version})\n  the next pull backs it up to the mailbox again",
         "sudo gitmesh pull",
     )
 

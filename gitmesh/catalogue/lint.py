@@ -48,7 +48,7 @@ class LintResult(Struct, frozen=True):
 
     @property
     def counts(self) -> dict[str, int]:
-        """The number of exemptions of each kind."""
+        """Return the number of exemptions of each kind."""
         return {kind: sum(each.kind == kind for each in self.counted) for kind in self.kinds}
 
 

@@ -19,7 +19,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.repo.git.transport import RepoError, fetch, init_bare
 from gitmesh.repo.git.tree import open_tree
-from gitmesh.repo.load.catalogues import SEATS, digest, vendored
+from gitmesh.repo.load.catalogues import SEATS, digest, group_vendored_files
 from gitmesh.repo.yaml.edit import put
 
 VENDORED_PATHS = ("modules/", "contracts/", SEATS)
@@ -92,7 +92,7 @@ def _resolve_revision(remote: str, revision: str | None, refs: Mapping[str, str]
 
 def vendored_files(files: Mapping[str, bytes], name: str) -> dict[str, bytes]:
     """Return the files of the vendored catalogue `name`, by path within the catalogue."""
-    return vendored(files).get(name, {})
+    return group_vendored_files(files).get(name, {})
 
 
 def changed_paths(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[tuple[str, str]]:

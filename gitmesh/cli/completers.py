@@ -84,7 +84,7 @@ def nodes_and_services(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 
 @_completer
-def placeable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+def placeable_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the host requirements that have a path or port."""
     requires = _typed_module(mesh, ctx).requires
     return (
@@ -93,7 +93,7 @@ def placeable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
 
 
 @_completer
-def pinnable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+def pinnable_requirements(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
     """Complete the requirements that a module satisfies, except secrets, which cannot be pinned."""
     requires = _typed_module(mesh, ctx).requires
     return (
@@ -160,7 +160,7 @@ def _fields(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 
 @_completer
-def handed(mesh: Mesh, _: click.Context) -> Iterable[str]:
+def handed_secrets(mesh: Mesh, _: click.Context) -> Iterable[str]:
     """Complete the names of handed secrets, both required and already supplied."""
     from gitmesh.core.resolve.resolver import resolve
 

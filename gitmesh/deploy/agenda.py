@@ -73,13 +73,13 @@ class Proposal(Struct, frozen=True):
 
     @property
     def missing(self) -> tuple[VerifyingKey, ...]:
-        """The keys of the approvers who have not signed yet."""
+        """Return the keys of the approvers who have not signed yet."""
         keys = self.state.trusted.root.roles.approver.keys
         return verifying_keys(keys) if self.pending is None else self.pending.missing
 
     @property
     def signatures_needed(self) -> int:
-        """The number of signatures still needed to meet the threshold."""
+        """Return the number of signatures still needed to meet the threshold."""
         threshold = self.state.trusted.root.roles.approver.threshold
         return threshold if self.pending is None else self.pending.signatures_needed
 
@@ -117,7 +117,7 @@ class Agenda(Struct, frozen=True):
 
     @property
     def all(self) -> tuple[Proposal, ...]:
-        """The pending proposals, followed by the new proposal if there is one."""
+        """Return the pending proposals, followed by the new proposal if there is one."""
         return self.pending if self.newest is None else (*self.pending, self.newest)
 
 
@@ -211,8 +211,8 @@ class Reviewer(Struct, frozen=True):
 
     def _is_sole_signer(self, pending: PendingApproval) -> bool:
         """Return whether the approval is incomplete and only this operator has signed it."""
-        mine = raw_key(self.key) if self.key else None
-        return not pending.complete and all(raw_of(each) == mine for each in pending.signers)
+        own_key = raw_key(self.key) if self.key else None
+        return not pending.complete and all(raw_of(each) == own_key for each in pending.signers)
 
     def _propose_main(
         self, remote_state: RemoteState, base: ApprovalBase, tip: str, pending: ApprovalQueue

@@ -59,12 +59,12 @@ def sensitive_changes(before: Mapping[str, bytes], after: Mapping[str, bytes]) -
 
     Pass results of `approved_files` or `build_deploy_files`. Other files raise `VerificationError`.
     """
-    was, will_be = _collect_facts(before), _collect_facts(after)
-    subjects = sorted(was.keys() | will_be.keys(), key=lambda each: (TITLES.index(each[0]), each[1]))
+    old_facts, new_facts = _collect_facts(before), _collect_facts(after)
+    subjects = sorted(old_facts.keys() | new_facts.keys(), key=lambda each: (TITLES.index(each[0]), each[1]))
     return tuple(
-        SensitiveChange(*each, *_trim_common_lines(was.get(each), will_be.get(each)))
+        SensitiveChange(*each, *_trim_common_lines(old_facts.get(each), new_facts.get(each)))
         for each in subjects
-        if was.get(each) != will_be.get(each)
+        if old_facts.get(each) != new_facts.get(each)
     )
 
 
@@ -126,8 +126,8 @@ def _declaration_facts(declaration: Declaration) -> Iterator[Fact]:
 
 def _assignment_facts(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
     for name, directory in spec.directories.items():
-        whose = f"{directory.owner} {directory.mode}" if directory.owner else "image default"
-        yield "mounts", f"{id_} {name}", f"{directory.location} ({whose})"
+        ownership = f"{directory.owner} {directory.mode}" if directory.owner else "image default"
+        yield "mounts", f"{id_} {name}", f"{directory.location} ({ownership})"
         yield from _remaining_facts(encode(directory), f"{id_} {name}", ("location", "owner", "mode"))
     for name, container in spec.containers.items():
         yield from _container_facts(f"{id_} {name}", container)
@@ -230,9 +230,9 @@ def _with_header(header: str, text: str) -> str:
     return f"{header}\n{text}" if "\n" in text else f"{header} {text}"
 
 
-def _trim_common_lines(was: str | None, will_be: str | None) -> tuple[str | None, str | None]:
+def _trim_common_lines(old_value: str | None, new_value: str | None) -> tuple[str | None, str | None]:
     """Return both texts without their common leading and trailing lines, truncated for display."""
-    one, other = (None if each is None else each.split("\n") for each in (was, will_be))
+    one, other = (None if each is None else each.split("\n") for each in (old_value, new_value))
     if one is not None and other is not None and len(one) + len(other) > 2:
         while one and other and one[0] == other[0]:
             del one[0], other[0]

@@ -48,18 +48,18 @@ class PendingApproval(Struct, frozen=True):
 
     @property
     def complete(self) -> bool:
-        """Whether the signatures meet the threshold."""
+        """Return whether the signatures meet the threshold."""
         return len(self.signers) >= self.role.threshold
 
     @property
     def missing(self) -> tuple[VerifyingKey, ...]:
-        """The keys of the approvers who have not signed yet."""
+        """Return the keys of the approvers who have not signed yet."""
         signed = {raw_of(each) for each in self.signers}
         return tuple(each for each in verifying_keys(self.role.keys) if raw_of(each) not in signed)
 
     @property
     def signatures_needed(self) -> int:
-        """The number of signatures still needed to meet the threshold."""
+        """Return the number of signatures still needed to meet the threshold."""
         return max(0, self.role.threshold - len(self.signers))
 
     def awaits_signer(self, key: VerifyingKey) -> bool:

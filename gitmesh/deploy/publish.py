@@ -63,7 +63,7 @@ class FetchedRefs(Struct, frozen=True):
 
     @property
     def lost(self) -> bool:
-        """Whether reader refs exist but the complete deploy is missing."""
+        """Return whether reader refs exist but the complete deploy is missing."""
         return self.commit is None and bool(self.refs)
 
 

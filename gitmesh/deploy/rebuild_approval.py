@@ -54,7 +54,7 @@ class ApprovalBase(Struct, frozen=True):
 
     @property
     def commit(self) -> str:
-        """The approved commit of main, or an empty string before the first approval."""
+        """Return the approved commit of main, or an empty string before the first approval."""
         return "" if self.approval is None else self.approval.source.commit
 
     def approves(self, other: Approval) -> bool:
@@ -115,7 +115,7 @@ class RebuiltApproval(Struct, frozen=True):
 
     @property
     def next_base(self) -> ApprovalBase:
-        """This approval as the base of the next one."""
+        """Return this approval as the base of the next one."""
         approval = self.pending.approval
         same = self.files[RECORD_PATH] == self.base.files.get(RECORD_PATH)
         record = self.base.record if same else open_record(approval, self.files[RECORD_PATH])
@@ -161,8 +161,8 @@ def rebuild_approval(
         if refusals:
             raise StaleApprovalError("is for a commit that does not resolve against the current deployment")
         files = bound_files(build_deploy_files(resolution, state.tree.files))
-        if whom := describe_revoked_recipient(remote_state, state, base.files, files):
-            raise StaleApprovalError(f"would give secrets to {whom}")
+        if recipient := describe_revoked_recipient(remote_state, state, base.files, files):
+            raise StaleApprovalError(f"would give secrets to {recipient}")
     expected = build_approval(
         files,
         approval.source if renews else state.source,

@@ -84,12 +84,12 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def source(self) -> SourceCommit:
-        """The commit and tree ids of main, as recorded in an approval."""
+        """Return the commit and tree ids of main, as recorded in an approval."""
         return SourceCommit(self.commit, tree_of(self.cache, self.commit))
 
     @property
     def record(self) -> Record:
-        """The record to resolve with. Raises `VerificationError` if the deployed record was altered."""
+        """Return the record to resolve with. Raise `VerificationError` if the deployed record was altered."""
         if self.upon is not None:
             return self.upon
         if self.head is None:
@@ -99,7 +99,7 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def published(self) -> RemoteState:
-        """This state under the deployed trust root, or a successor that only extends its expiry.
+        """Return this state under the deployed trust root, or a successor that only extends its expiry.
 
         Any other new root is published only with the approval of a commit that contains it.
         """
@@ -132,17 +132,20 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def next_deploy(self) -> int:
-        """The next deploy's sequence number. Raises `RepoError` if the numbers are exhausted."""
+        """Return the next deploy's sequence number. Raise `RepoError` if the numbers are exhausted."""
         return _next_seq(self.last.deploy, "deploy", "deployer --set KEY") + self.leap
 
     @property
     def next_approval(self) -> int:
-        """The next approval's sequence number. Raises `RepoError` if the numbers are exhausted."""
+        """Return the next approval's sequence number. Raise `RepoError` if the numbers are exhausted."""
         return max(self.least_approval, self._seq_after_last_approval + self.leap)
 
     @property
     def least_approval(self) -> int:
-        """The lowest valid number for the next approval. Raises `RepoError` if the numbers are exhausted."""
+        """Return the lowest valid number for the next approval.
+
+        Raise `RepoError` if the numbers are exhausted.
+        """
         if self.head is None or not self.skipped:
             return self._seq_after_last_approval
         return max(self._seq_after_last_approval, self.head.approval.seq + 1 + self.skipped)
@@ -155,7 +158,7 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def last(self) -> Counters:
-        """The highest sequence numbers issued so far.
+        """Return the highest sequence numbers issued so far.
 
         A number inflated with a stolen key is dropped once main has a trust root without that key, because
         nodes drop it with that root too (S8).
@@ -232,11 +235,11 @@ class Origin(Struct, frozen=True):
         tree = open_tree(self.cache, commit)
         mesh, refused = load(tree.files, unread=tree.refusals)
         refs = fetch_deploy_refs(self.cache, self.url, branch_refs(mesh), self.access, readers=readers)
-        roots, wrong = self._select_roots(commit, tree.files, refs.files)
-        if wrong and all(each.code is not Code.ROOT_BAD for each in refused):
+        roots, root_error = self._select_roots(commit, tree.files, refs.files)
+        if root_error and all(each.code is not Code.ROOT_BAD for each in refused):
             # The required .sops.yaml recipients derive from the roots, so that refusal is only a symptom.
             refused = [each for each in refused if each.code is not Code.SOPS_RULES]
-            refused.append(missing_root_refusal(wrong, first_missing_root(tree.files)[1]))
+            refused.append(missing_root_refusal(root_error, first_missing_root(tree.files)[1]))
         trusted, counters = newest_root(roots), self._load_counters()
         against = Counters(root_version=1) if self.restored else counters
         if self.restored and was_mesh_recreated(refs.files, roots):
@@ -304,15 +307,17 @@ class Origin(Struct, frozen=True):
         valid.
         """
         anchor = Anchor(self._path_beside_cache("roots.json"))
-        wrong: VerificationError | RepoError
+        failure: VerificationError | RepoError
         try:
             newest_root(main)
         except (VerificationError, RepoError) as broken:
-            wrong = broken
+            failure = broken
         else:
             chain = root_chain(main)
             anchor.check(chain)
-            wrong = VerificationError(VerificationReason.ROLLBACK, f"trust root {len(chain) + 1} was removed")
+            failure = VerificationError(
+                VerificationReason.ROLLBACK, f"trust root {len(chain) + 1} was removed"
+            )
             if (
                 not self.restored
                 and _root_files(deployed)
@@ -320,14 +325,14 @@ class Origin(Struct, frozen=True):
             ):
                 # The removed root may be unpublished, so fewer roots may be deployed than were seen.
                 anchor.check(root_chain(deployed))
-                return _root_files(deployed), wrong.message
+                return _root_files(deployed), failure.message
             if self.restored or len(chain) >= len(root_chain(deployed)):
                 anchor.pin_chain(chain, restored=self.restored)
                 return _root_files(main), ""
         if not _root_files(deployed):
-            raise wrong
+            raise failure
         anchor.pin_chain(root_chain(deployed), restored=self.restored)
-        return _root_files(deployed), wrong.message
+        return _root_files(deployed), failure.message
 
     def _was_root_reverted(
         self, tip: str, main: Mapping[str, bytes], deployed: Mapping[str, bytes], anchor: Anchor

@@ -193,8 +193,8 @@ class Controller(Struct, frozen=True):
         key, root = self.key.public_text, remote_state.trusted.root
         if key in root.roles.deployer.keys:
             return
-        mine = People.read(remote_state.tree.files).describe(key)
-        message = f"trust root {root.version} does not list {mine} as the controller key"
+        key_description = People.read(remote_state.tree.files).describe(key)
+        message = f"trust root {root.version} does not list {key_description} as the controller key"
         if (following := pending_root_in(remote_state)) and key in following.roles.deployer.keys:
             raise RepoError(f"{message}; {describe_pending_root(remote_state.tree.files)}", SIGN_ROOT_COMMAND)
         raise RepoError(

@@ -148,12 +148,12 @@ def _collect_for_person(
     # Secrets are revealed only to keys in the trust root.
     named = {each.version for each in roots if not personal_keys(each).isdisjoint(keys)}
 
-    def received(root: int, slice_: Json) -> Collection[str]:
+    def received_secrets(root: int, slice_: Json) -> Collection[str]:
         every = root in recovers
         return [id_ for id_, each in slice_["secrets"].items() if every or each.get("reveal") in keys]
 
     for node in {each.roles.vault.node for each in roots}:
-        _collect_secrets([each for each in deploys if each.root in named], found, node, received)
+        _collect_secrets([each for each in deploys if each.root in named], found, node, received_secrets)
     return found
 
 
@@ -234,9 +234,11 @@ class DeployHistory:
         signing_keys = _node_signing_keys(mesh)
         for name in sorted({each.node for each in last if each.sign not in signing_keys}):
             deploys = self._deploys
-            for at, ((after, there), (before, was)) in enumerate(pairwise(_with_slice_ids(deploys, name))):
+            for at, ((after, later_slice_id), (before, was)) in enumerate(
+                pairwise(_with_slice_ids(deploys, name))
+            ):
                 if (
-                    there is None
+                    later_slice_id is None
                     and was is not None
                     and not _is_still_member(name, before, after, signing_keys)
                 ):
@@ -255,8 +257,8 @@ def _is_still_member(
     new = set(folders_of(cache, after.commit, "nodes")) - set(folders_of(cache, before.commit, "nodes"))
     places = [f"{before.commit}:nodes/{node}", *(f"{after.commit}:nodes/{each}" for each in new)]
     blobs = files_at(cache, [f"{each}/slice.json" for each in places])
-    mine, *others = (read_slice(each).sign for each in blobs if each is not None)
-    return mine in others or mine in signing_keys
+    own_key, *others = (read_slice(each).sign for each in blobs if each is not None)
+    return own_key in others or own_key in signing_keys
 
 
 def requested_before_revocation(origin: Origin) -> SecretHistory:
@@ -269,7 +271,7 @@ def requested_before_revocation(origin: Origin) -> SecretHistory:
         vault = remote.published.trusted.root.roles.vault
         versions = {each.root.version for each in root_chain(remote.roots) if each.root.roles.vault == vault}
 
-        def received(root: int, slice_: Json) -> Collection[str]:
+        def received_secrets(root: int, slice_: Json) -> Collection[str]:
             if slice_["state"] == NodeState.REVOKED:
                 found.received.clear()  # deploys are read newest first, so these followed the revocation
             return _secrets_unless_revoked(root, slice_)
@@ -278,7 +280,7 @@ def requested_before_revocation(origin: Origin) -> SecretHistory:
             [each for each in _verified_deploys(remote, found) if each.root in versions],
             found,
             vault.node,
-            received,
+            received_secrets,
         )
         return found
 
@@ -387,13 +389,13 @@ def _check_digest(digest: str, approved: str, deployed: _PastDeploy) -> None:
 
 def _previous_names(deploys: Sequence[_PastDeploy], node: str) -> Iterator[str]:
     """Yield the names that the machine had just before it became `node`, matched by signing key."""
-    for (after, there), (before, missing) in pairwise(_with_slice_ids(deploys, node)):
-        if there is None or missing is not None:
+    for (after, later_slice_id), (before, missing) in pairwise(_with_slice_ids(deploys, node)):
+        if later_slice_id is None or missing is not None:
             continue
         names = sorted(folders_of(before.cache, before.commit, "nodes"))
-        (mine,) = files_at(before.cache, [f"{after.commit}:nodes/{node}/slice.json"])
+        (own_slice,) = files_at(before.cache, [f"{after.commit}:nodes/{node}/slice.json"])
         others = files_at(before.cache, [f"{before.commit}:nodes/{each}/slice.json" for each in names])
-        sign = read_slice(mine or b"").sign
+        sign = read_slice(own_slice or b"").sign
         yield from (
             name
             for name, blob in zip(names, others, strict=True)

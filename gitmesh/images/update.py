@@ -33,22 +33,22 @@ class ImageLine(Struct, frozen=True, kw_only=True):
 
     @property
     def module(self) -> str:
-        """The module that the file defines or overrides."""
+        """Return the module that the file defines or overrides."""
         return self.file.split("/")[1]
 
     @property
     def repository(self) -> str:
-        """The repository with its registry, such as `docker.io/library/nginx`."""
+        """Return the repository with its registry, such as `docker.io/library/nginx`."""
         return full_image_name(self.image.partition("@")[0]).rpartition(":")[0]
 
     @property
     def tag(self) -> str:
-        """The image tag (default: `latest`)."""
+        """Return the image tag (default: `latest`)."""
         return full_image_name(self.image.partition("@")[0]).rpartition(":")[2]
 
     @property
     def digest(self) -> str | None:
-        """The pinned digest, or None if it is missing or a placeholder."""
+        """Return the pinned digest, or None if it is missing or a placeholder."""
         written = self.image.partition("@")[2]
         return written if _DIGEST.fullmatch(written) else None
 
@@ -67,7 +67,7 @@ class ImageUpdate(Struct, frozen=True):
 
     @property
     def changes(self) -> bool:
-        """Whether the update changes the tag or digest."""
+        """Return whether the update changes the tag or digest."""
         return not self.line.image.endswith(f":{self.tag}@{self.digest}")
 
     def applied(self, blob: bytes) -> bytes:
@@ -153,8 +153,8 @@ def _image_change_warnings(line: ImageLine, old: RemoteImage | None, new: Remote
     """Yield warnings about unmounted new volumes, a changed user and removed ports."""
     if line.keys[0] != "containers":
         return
-    had = () if old is None else old.config.get("Volumes") or ()
-    for path in unmounted_paths(sorted({*(new.config.get("Volumes") or ())} - {*had}), line.mounted):
+    previous = () if old is None else old.config.get("Volumes") or ()
+    for path in unmounted_paths(sorted({*(new.config.get("Volumes") or ())} - {*previous}), line.mounted):
         yield f"the new image has a volume at {path} with no mount, so its data is lost at each start"
     if old is not None and "user" not in line.start and line.mounted and new.user != old.user:
         yield (

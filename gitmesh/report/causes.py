@@ -133,15 +133,17 @@ def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
     states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
     reported = [each for node in status.nodes for each in node.conditions]
     # A provider's complaint may be transient if the consumer has not applied this deployment yet.
-    heard = (APPLIED, STARTING, WAITING, FAILED)
+    reporting_states = (APPLIED, STARTING, WAITING, FAILED)
     reported = [
-        e for e in reported if e.reason is not Reason.PROVIDER_REFUSED or states.get(e.subject) in heard
+        e
+        for e in reported
+        if e.reason is not Reason.PROVIDER_REFUSED or states.get(e.subject) in reporting_states
     ]
     # The controller's job stays failed until its next run, even after a hook or an operator deployed.
     job = (status.controller, Reason.JOB_FAILED)
-    lately = status.now - status.issued < _NEXT_CONTROLLER_RUN_SECONDS
+    is_recent = status.now - status.issued < _NEXT_CONTROLLER_RUN_SECONDS
     reported = [
-        e for e in reported if not ((e.subject, e.reason) == job and lately and e.since <= status.issued)
+        e for e in reported if not ((e.subject, e.reason) == job and is_recent and e.since <= status.issued)
     ]
     yield from reported
     nodes = {node.node: node for node in status.nodes}
@@ -150,9 +152,9 @@ def _collect_conditions(status: MeshStatus) -> Iterator[Condition]:
         if each.reason in _UNREACHABLE and subject_node(each.on) in nodes:
             target = subject_node(each.on) if each.reason is Reason.NODE_UNREACHABLE else each.on
             witnesses.setdefault(target, []).append(each)
-    for target, theirs in witnesses.items():
+    for target, target_witnesses in witnesses.items():
         if not any(each.reason in _ABSENT for each in nodes[subject_node(target)].conditions):
-            yield _unreachable_condition(target, theirs, nodes, status.now)
+            yield _unreachable_condition(target, target_witnesses, nodes, status.now)
 
 
 def _unreachable_condition(
@@ -160,12 +162,12 @@ def _unreachable_condition(
 ) -> Condition:
     """Return the condition for an assignment or reporting node that `witnesses` cannot reach."""
     first = min(witnesses, key=lambda each: each.since)
-    theirs = [subject_node(each.subject) for each in witnesses]
+    witness_nodes = [subject_node(each.subject) for each in witnesses]
     age = nodes[subject_node(target)].age or 0
     # The target reported after all witnesses did, so it may have recovered.
-    back = age < _NEXT_REPORT_SECONDS and all(age < (nodes[each].age or 0) for each in theirs)
+    back = age < _NEXT_REPORT_SECONDS and all(age < (nodes[each].age or 0) for each in witness_nodes)
     failed = any(each.severity.needs_attention for each in witnesses) and not back
-    message = f"cannot be reached from {join_with_and(theirs)}: {parse_unreachable(first.message)}"
+    message = f"cannot be reached from {join_with_and(witness_nodes)}: {parse_unreachable(first.message)}"
     return Condition(
         target, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
     )
@@ -177,16 +179,22 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
     for each in (one for node in nodes for one in node.conditions if one.reason is Reason.NODE_UNREACHABLE):
         witnesses.setdefault(subject_node(each.on), []).append(each)
     for node in nodes:
-        theirs = witnesses.get(node.node)
-        if theirs is None or node.age is None or node.paused:
+        node_witnesses = witnesses.get(node.node)
+        if node_witnesses is None or node.age is None or node.paused:
             continue
-        since, others = min(each.since for each in theirs), [subject_node(each.subject) for each in theirs]
+        since, others = (
+            min(each.since for each in node_witnesses),
+            [subject_node(each.subject) for each in node_witnesses],
+        )
         # In a network partition both nodes report each other, and one report is necessarily older.
         cut = any(
             each.reason in _DISCONNECTED and subject_node(each.on) in others for each in node.conditions
         )
         if now - node.age < since and not cut:
-            late = any(each.severity.needs_attention for each in theirs) or node.age > SILENT_AFTER_SECONDS
+            late = (
+                any(each.severity.needs_attention for each in node_witnesses)
+                or node.age > SILENT_AFTER_SECONDS
+            )
             message = (
                 f"has not reported since {short_time(now - node.age, now)}, and {join_with_and(others)} "
                 "cannot reach it"
@@ -312,8 +320,10 @@ class _CauseGraph:
         """Yield the conditions that show a required provider of `consumer` to be unavailable."""
         for provider in self._needs.get(consumer, ()):
             yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING, Reason.ASSIGNMENT_PAUSED)
-            mine = self._by_subject.get(consumer, ())
-            yield next((each for each in mine if each.reason in _UNREACHABLE and each.on == provider), None)
+            own_conditions = self._by_subject.get(consumer, ())
+            yield next(
+                (each for each in own_conditions if each.reason in _UNREACHABLE and each.on == provider), None
+            )
 
 
 def _build_cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) -> Cause:

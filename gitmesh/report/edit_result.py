@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Refusal
-from gitmesh.report.json import refused
+from gitmesh.report.json import refused_result
 
 ACTIONS = ("added", "changed", "removed", "unchanged")
 """The possible outcomes for a file. `unchanged` means that it already had the requested content."""
@@ -33,6 +33,6 @@ def edit_result_json(
         "v": 1,
         "changes": [{"file": path, "action": action} for path, action in changes],
         "result": "refused" if refusals else "resolved",
-        "refusals": refused(refusals, files)["refusals"],
+        "refusals": refused_result(refusals, files)["refusals"],
         "notes": list(notes),
     }

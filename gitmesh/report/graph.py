@@ -87,13 +87,13 @@ def as_mermaid(shown: Graph) -> str:
     numbers = _vertex_ids(shown)
     lines = ["flowchart LR"]
     for number, (node, assignments) in enumerate(sorted(shown.nodes.items())):
-        lines.append(f"  subgraph n{number}[{_quoted(node)}]")
-        lines += [f"    {numbers[each]}[{_quoted(_label(shown, each))}]" for each in assignments]
+        lines.append(f"  subgraph n{number}[{_quote_name(node)}]")
+        lines += [f"    {numbers[each]}[{_quote_name(_label(shown, each))}]" for each in assignments]
         lines.append("  end")
     for each in shown.edges:
         arrow = "-.->" if each.waits else "-->"
         ends = numbers[each.consumer], numbers[each.provider]
-        lines.append(f"  {ends[0]} {arrow}|{_quoted(each.requirement)}| {ends[1]}")
+        lines.append(f"  {ends[0]} {arrow}|{_quote_name(each.requirement)}| {ends[1]}")
     return "\n".join(lines) + "\n"
 
 
@@ -102,13 +102,13 @@ def as_dot(shown: Graph) -> str:
     numbers = _vertex_ids(shown)
     lines = ["digraph mesh {", "  rankdir=LR;", "  node [shape=box];"]
     for number, (node, assignments) in enumerate(sorted(shown.nodes.items())):
-        lines += [f"  subgraph cluster_{number} {{", f"    label={_quoted(node)};"]
-        lines += [f"    {numbers[each]} [label={_quoted(_label(shown, each))}];" for each in assignments]
+        lines += [f"  subgraph cluster_{number} {{", f"    label={_quote_name(node)};"]
+        lines += [f"    {numbers[each]} [label={_quote_name(_label(shown, each))}];" for each in assignments]
         lines.append("  }")
     for each in shown.edges:
         style = ", style=dashed" if each.waits else ""
         ends = f"{numbers[each.consumer]} -> {numbers[each.provider]}"
-        lines.append(f"  {ends} [label={_quoted(each.requirement)}{style}];")
+        lines.append(f"  {ends} [label={_quote_name(each.requirement)}{style}];")
     return "\n".join([*lines, "}"]) + "\n"
 
 
@@ -140,7 +140,7 @@ def _label(shown: Graph, assignment: str) -> str:
     return f"{assignment} ({', '.join(seats)})" if seats else assignment
 
 
-def _quoted(text: str) -> str:
+def _quote_name(text: str) -> str:
     """Quote a name without escaping. Only valid meshes are drawn, and their names need none."""
     assert text.isprintable() and not set(text) & set('"\\<>'), text
     return f'"{text}"'

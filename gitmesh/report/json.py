@@ -16,7 +16,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.report.locations import LocatedRefusal, SourceLocation, locate_refusals
 
 
-def refused(
+def refused_result(
     refusals: Iterable[Refusal],
     files: Mapping[str, bytes],
     commit: str | None = None,
@@ -31,7 +31,7 @@ def refused(
     return result if record is None else {**result, "record": record}
 
 
-def resolved(counts: Mapping[str, int], record: str, commit: str | None = None) -> dict[str, Json]:
+def resolved_result(counts: Mapping[str, int], record: str, commit: str | None = None) -> dict[str, Json]:
     """Return the result of a successful check, with object counts and the record used."""
     return {
         "v": 1,
@@ -50,7 +50,7 @@ def with_warnings(
     return {**result, "warnings": [_refusal_json(each, files) for each in locate_refusals(warnings, files)]}
 
 
-def failed(message: str, command: str | None = None) -> dict[str, Json]:
+def failed_result(message: str, command: str | None = None) -> dict[str, Json]:
     """Return the result of a check that could not run, with an optional fix command."""
     return {
         "v": 1,

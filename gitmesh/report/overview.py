@@ -155,11 +155,13 @@ class Overview(Struct, frozen=True):
     @property
     def summary(self) -> str:
         """Return the one-sentence headline."""
-        wrong = [each.condition.subject for each in self._causes_with(Severity.FAILED, Severity.OVERDUE)]
+        failed_subjects = [
+            each.condition.subject for each in self._causes_with(Severity.FAILED, Severity.OVERDUE)
+        ]
         waiting = [each.condition.subject for each in self._causes_with(Severity.WAITING)]
         paused = [each.condition.subject for each in self._causes_with(Severity.PAUSED)]
-        if wrong:
-            return f"something is wrong with {join_with_and(wrong)}"
+        if failed_subjects:
+            return f"something is wrong with {join_with_and(failed_subjects)}"
         parts = []
         if down := self.down:
             parts.append(f"{join_with_and(down)} {'is' if len(down) == 1 else 'are'} down")

@@ -81,6 +81,6 @@ def as_json(update: VendorResult, refusals: Sequence[Refusal], files: Mapping[st
         "diff": list(update.diff),
         "left": update.left,
         "plan": None if update.planned is None else plan.as_json(update.planned, None, None, update.record),
-        "refusals": json.refused(refusals, files)["refusals"],
+        "refusals": json.refused_result(refusals, files)["refusals"],
     }
     return json.dump(result) + "\n"

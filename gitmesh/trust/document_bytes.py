@@ -28,7 +28,7 @@ class SignedDocument(Protocol):
 
     @property
     def mesh(self) -> str:
-        """The id of the document's mesh."""
+        """Return the id of the document's mesh."""
 
 
 Document = TypeVar("Document", bound=SignedDocument)

@@ -76,7 +76,7 @@ class Roles(Struct, frozen=True):
 
     @property
     def merges(self) -> bool:
-        """Whether the mesh approves by merging: every approver key is a controller key."""
+        """Return whether the mesh approves by merging: every approver key is a controller key."""
         return set(self.approver.keys) <= set(self.deployer.keys)
 
 

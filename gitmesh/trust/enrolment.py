@@ -65,7 +65,7 @@ class Token(Struct, frozen=True):
 
     @property
     def text(self) -> Secret:
-        """The token's text form, to be copied to the machine."""
+        """Return the token's text form, to be copied to the machine."""
         seed = self.key.to_file().decode("ascii").strip().partition(":")[2]
         return Secret(f"{_TOKEN_PREFIX}:{self.node}:{seed}")
 

@@ -42,7 +42,7 @@ class DocumentKind(StrEnum):
 
     @property
     def type(self) -> str:
-        """The DSSE payload type."""
+        """Return the DSSE payload type."""
         return f"application/vnd.gitmesh.{self.value}.v1+json"
 
 

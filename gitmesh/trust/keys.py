@@ -96,7 +96,7 @@ class _PrivateKey(ABC):
     @property
     @abstractmethod
     def public_text(self) -> str:
-        """The public key in its document form."""
+        """Return the public key in its document form."""
 
 
 class Signer(Protocol):
@@ -104,7 +104,7 @@ class Signer(Protocol):
 
     @property
     def public_text(self) -> str:
-        """The public key as listed in the trust root."""
+        """Return the public key as listed in the trust root."""
         ...
 
     def sign(self, message: bytes) -> bytes:
@@ -128,12 +128,12 @@ class SigningKey(_PrivateKey):
 
     @property
     def public(self) -> bytes:
-        """The raw public key."""
+        """Return the raw public key."""
         return bytes(self._key.verify_key)
 
     @property
     def public_text(self) -> str:
-        """The public key as `ed25519:<base64>`."""
+        """Return the public key as `ed25519:<base64>`."""
         return str(PublicKey(Algorithm.ED25519, self.public))
 
     def sign(self, message: bytes) -> bytes:
@@ -166,12 +166,12 @@ class SealingKey(_PrivateKey):
 
     @property
     def public(self) -> bytes:
-        """The raw public key."""
+        """Return the raw public key."""
         return bytes(self._key.public_key)
 
     @property
     def public_text(self) -> str:
-        """The public key as `x25519:<base64>`."""
+        """Return the public key as `x25519:<base64>`."""
         return str(PublicKey(Algorithm.X25519, self.public))
 
     def open(self, ciphertext: bytes) -> bytes:
@@ -215,7 +215,7 @@ class AgeKey(_PrivateKey):
 
     @property
     def public_text(self) -> str:
-        """The recipient, `age1…`."""
+        """Return the recipient, `age1…`."""
         return self._recipient
 
     def identity(self) -> str:

@@ -51,5 +51,5 @@ def _check_pending_root(
     return []
 
 
-def _message_of(wrong: VerificationError | InvalidKeyError) -> str:
-    return wrong.detail if isinstance(wrong, VerificationError) else wrong.message
+def _message_of(error: VerificationError | InvalidKeyError) -> str:
+    return error.detail if isinstance(error, VerificationError) else error.message

@@ -69,10 +69,10 @@ def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: byt
     ct = payload.pop("ct", None)
     bound = _header_fields(expected)
     if payload != bound:
-        wrong = sorted(key for key in bound if payload.get(key) != bound[key])
+        mismatched = sorted(key for key in bound if payload.get(key) != bound[key])
         raise VerificationError(
             VerificationReason.SEALED_HEADER,
-            f"{name}: sealed with a different {', '.join(wrong) or 'header'}",
+            f"{name}: sealed with a different {', '.join(mismatched) or 'header'}",
         )
     return value_from_json(_decrypt(ct, key, binding_of(bound), "value", name), name)
 

@@ -25,7 +25,7 @@ class SshSigner(Struct, frozen=True):
 
     @property
     def public_text(self) -> str:
-        """The public key as listed in the trust root."""
+        """Return the public key as listed in the trust root."""
         return str(self.public)
 
     def sign(self, message: bytes) -> bytes:

@@ -51,7 +51,7 @@ class SshKey(Struct, frozen=True):
 
     @property
     def blob(self) -> bytes:
-        """The key in OpenSSH's wire format."""
+        """Return the key in OpenSSH's wire format."""
         parts = [self.type.encode(), self.raw]
         return b"".join(
             _encode_string(each) for each in [*parts, *([self.application.encode()] * self.token)]
@@ -59,12 +59,12 @@ class SshKey(Struct, frozen=True):
 
     @property
     def token(self) -> bool:
-        """Whether a FIDO token holds the private key."""
+        """Return whether a FIDO token holds the private key."""
         return self.type == TOKEN
 
     @property
     def fingerprint(self) -> str:
-        """The fingerprint as `ssh-keygen -l` prints it: `SHA256:` and unpadded base64."""
+        """Return the fingerprint as `ssh-keygen -l` prints it: `SHA256:` and unpadded base64."""
         return "SHA256:" + base64.b64encode(hashlib.sha256(self.blob).digest()).decode("ascii").rstrip("=")
 
     @classmethod

@@ -40,7 +40,7 @@ class PendingRoot(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """The root's repository path: the pending path until fully signed, then the versioned path."""
+        """Return the root's repository path: the pending path until fully signed, then the versioned path."""
         return PENDING_ROOT_PATH if self.lacks else f"trust/{self.root.version}.root.json"
 
 
@@ -107,8 +107,8 @@ def _missing_signatures(root: Root, blob: bytes, people: People) -> MissingSigna
     if count <= 0:
         return None
     others = tuple(key for key in role.keys if raw_key(key) not in signed_keys)
-    unheard = tuple(key for key in others if owners[key] not in signed)
-    return MissingSignatures(root.version, count, unheard if len(signed) < enough else others)
+    missing_keys = tuple(key for key in others if owners[key] not in signed)
+    return MissingSignatures(root.version, count, missing_keys if len(signed) < enough else others)
 
 
 def pending_root_signers(current: TrustedRoot | None, pending: PendingRoot) -> tuple[str, ...]:

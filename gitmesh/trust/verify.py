@@ -97,7 +97,7 @@ class VerifiedBundle(Head, frozen=True):
 
     @property
     def mesh(self) -> str:
-        """The mesh's id."""
+        """Return the mesh's id."""
         return self.trusted.root.mesh
 
 

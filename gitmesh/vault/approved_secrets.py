@@ -44,12 +44,12 @@ class ApprovedSecrets(Struct, frozen=True):
 
     @property
     def mesh(self) -> str:
-        """The mesh's id."""
+        """Return the mesh's id."""
         return self.head.trusted.root.mesh
 
     @property
     def vault(self) -> VaultRole:
-        """The vault role in the newest trust root."""
+        """Return the vault role in the newest trust root."""
         return self.head.trusted.root.roles.vault
 
     def readers(self) -> dict[str, Slice]:

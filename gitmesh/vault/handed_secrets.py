@@ -157,8 +157,8 @@ def text_problem(schema: Schema, value: Secret) -> str | None:
         text = value.text()
     except ValueError:
         return "the value is binary, but its contract requires text"
-    wrong = check_value(schema, text)
-    return None if wrong is None else f"the value does not match its contract: {wrong}"
+    problem = check_value(schema, text)
+    return None if problem is None else f"the value does not match its contract: {problem}"
 
 
 _TEXT_KEYWORDS = frozenset({"pattern", "format", "enum", "const", "minLength", "maxLength"})

@@ -61,7 +61,7 @@ class IncomingConfirms(Struct):
 
     @property
     def has_history(self) -> bool:
-        """Whether any node has received a secret before."""
+        """Return whether any node has received a secret before."""
         return bool(self.signed or self.confirmed)
 
     def claimed_version(self, secret: str, node: str) -> int:

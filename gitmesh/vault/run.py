@@ -181,7 +181,7 @@ class Vault(Struct, frozen=True):
             cache, origin, access, box.listed.get(WHOLE_REF) if mailbox == origin else None
         )
 
-        def work() -> VaultResult:
+        def run_vault() -> VaultResult:
             try:
                 approved = read_approved_secrets(cache, whole, head, bundle.roots)
             except VerificationError:
@@ -195,13 +195,13 @@ class Vault(Struct, frozen=True):
             return self._run_if_authorised(approved, place, box, now, restored=restored)
 
         if place is None or has_recovered_store(self.root_folder):
-            return work()
+            return run_vault()
         others = [head.deploy_sha256, head.trusted.digest, whole, box.url, sorted(box.listed.items())]
         digest = inputs_digest(place, [__version__, str(place), *others])
         remarks = idle_remarks(self.root_folder, digest, now)
         if remarks is not None:
             return VaultResult({node: load_sealed(place, node)}, [], remarks)
-        vault_result = work()
+        vault_result = run_vault()
         has_work = (
             vault_result.did
             or vault_result.refused

@@ -115,8 +115,8 @@ class Sealer(Struct, frozen=True):
             if not roles:
                 continue
             state = self.state.secrets.get(secret)
-            given_out = max(numbers.minimum_for(secret, node), 0 if state is None else state.version)
-            if numbers.newest[secret] < given_out:
+            highest_issued = max(numbers.minimum_for(secret, node), 0 if state is None else state.version)
+            if numbers.newest[secret] < highest_issued:
                 carried = self._carry_over(secret, slice_, last)
                 if carried is None and self.incoming.claimed_version(secret, node):
                     return None

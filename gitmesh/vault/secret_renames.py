@@ -62,8 +62,8 @@ def follow_secret_renames(
     if orphaned.keys() - state.orphans.keys():
         store.write(ORPHANED, {each: slots for each, slots in orphaned.items() if each in state.orphans})
     renamed = {old: new for new, old in old_ids.items() if old != new}
-    did = tuple(f"the vault renamed {old} to {new}" for old, new in sorted(renamed.items()))
-    return SecretRenames(state, identities, renamed, did)
+    messages = tuple(f"the vault renamed {old} to {new}" for old, new in sorted(renamed.items()))
+    return SecretRenames(state, identities, renamed, messages)
 
 
 # --- from one id to another ----------------------------------------------------------------------------
@@ -123,10 +123,10 @@ def _mark_purging(record: Record, orphans: Mapping[str, SecretState]) -> dict[st
     """
     kept = _orphan_owners(record.orphans.values())
     tracks_purges = can_read(record.formats or FIRST_RELEASE, V0_2)
-    going = _orphan_owners(each for each in record.purging.values() if tracks_purges or each.gone)
+    purging_owners = _orphan_owners(each for each in record.purging.values() if tracks_purges or each.gone)
     return {
         identity: replace(each, going=True)
-        if _past_owners(each) & going
+        if _past_owners(each) & purging_owners
         else replace(each, going=None)
         if _past_owners(each) & kept
         else each
@@ -186,11 +186,11 @@ def _adopt_orphans(
             each, entries[id_] = _renumber_above(each, orphaned.get(found[id_], {}), state.left.get(id_))
             secrets[id_] = replace(each, identity=coming[id_], going=None)
         store.write(node, {id_: slots for id_, slots in entries.items() if slots})
-    taken_up = set(coming.values())
+    reclaimed = set(coming.values())
     state = replace(
         state,
         secrets=secrets,
-        orphans={identity: each for identity, each in state.orphans.items() if identity not in taken_up},
+        orphans={identity: each for identity, each in state.orphans.items() if identity not in reclaimed},
         left={id_: each for id_, each in state.left.items() if id_ not in secrets},
         taken={**state.taken, **_rekey_entries(state.taken, old_ids)},
         revealed={**state.revealed, **_rekey_entries(state.revealed, old_ids)},
@@ -208,12 +208,15 @@ def _match_orphans(
     orphan that previously had the same id.
     """
     assigned = {each.as_ for each in approved_secrets.record.assignments.values()}
-    mine, data = set(coming.values()), dict[str, str]()
+    claimed, data = set(coming.values()), dict[str, str]()
     for identity, each in state.orphans.items():
-        if identity not in mine and each.by is None and identity.partition(".")[0] not in assigned:
+        if identity not in claimed and each.by is None and identity.partition(".")[0] not in assigned:
             data |= dict.fromkeys(each.was or (), identity)
-    went = [*state.secrets.values(), *(state.orphans[each] for each in mine & state.orphans.keys())]
-    for each in went:  # these secrets moved on together with all their data
+    known_states = [
+        *state.secrets.values(),
+        *(state.orphans[each] for each in claimed & state.orphans.keys()),
+    ]
+    for each in known_states:  # these secrets moved on together with all their data
         for id_ in each.was or ():
             data.pop(id_, None)
     found = {id_: key for id_, key in coming.items() if key in state.orphans}
@@ -257,11 +260,11 @@ def _rekey_entries(entries: Mapping[str, T], old_ids: Mapping[str, str]) -> dict
 
 def _approved_identities(approved_secrets: ApprovedSecrets, stored: Mapping[str, str]) -> dict[str, str]:
     """Return each approved secret's identity by id, given the identities of the `stored` secrets."""
-    mine = {_without_hash_field(id_): _without_hash_field(each) for id_, each in stored.items()}
-    taken, found = set(mine.values()), {}
+    identities = {_without_hash_field(id_): _without_hash_field(each) for id_, each in stored.items()}
+    taken, found = set(identities.values()), {}
     for id_, approved in approved_secrets.secrets.items():
         requirement = _without_hash_field(id_)
-        known, before = approved_secrets.record.known_as(requirement), mine.get(requirement, "")
+        known, before = approved_secrets.record.known_as(requirement), identities.get(requirement, "")
         renamed = requirement.rpartition(".")[2] in approved_secrets.record.of(approved.assignment).was
         if renamed and known not in taken and before.partition(".")[0] == known.partition(".")[0]:
             # The renamed requirement already has its own value, which the application now uses.

@@ -70,7 +70,7 @@ def encrypt(plain: Secret, recipients: Sequence[str], form: Form = "json") -> by
     document = _encrypt_document(plain, file_key)
     document["sops"] |= {
         "age": [
-            {"recipient": each, "enc": _armoured(pyrage.encrypt(file_key.reveal(), [reader]))}
+            {"recipient": each, "enc": _add_armour(pyrage.encrypt(file_key.reveal(), [reader]))}
             for each, reader in readers.items()
         ]
     }
@@ -133,7 +133,7 @@ def _decrypt_file_key(metadata: Json, identities: Sequence[Secret]) -> Secret | 
     return None
 
 
-def _armoured(sealed: bytes) -> str:
+def _add_armour(sealed: bytes) -> str:
     text = base64.b64encode(sealed).decode()
     lines = "".join(f"{text[at : at + 64]}\n" for at in range(0, len(text), 64))
     return lines.join(_ARMOUR)
@@ -165,7 +165,7 @@ class _Cipher:
 
     @property
     def checksum(self) -> str:
-        """The SHA-512 of all values processed so far, in upper-case hex."""
+        """Return the SHA-512 of all values processed so far, in upper-case hex."""
         return self._sum.hexdigest().upper()
 
     def seal(self, plain: bytes, kind: str, bound: str) -> str:
@@ -223,15 +223,15 @@ def _decrypt_document(document: Mapping[str, Json], key: Secret) -> tuple[dict[s
     """Decrypt all values and check the MAC. Return (values, "") or, on failure, ({}, reason)."""
     cipher = _Cipher(key)
 
-    def opened(value: Json, bound: str) -> Json:
+    def decrypt_value(value: Json, bound: str) -> Json:
         if isinstance(value, dict):
-            return {name: opened(each, f"{bound}{name}:") for name, each in value.items()}
+            return {name: decrypt_value(each, f"{bound}{name}:") for name, each in value.items()}
         if isinstance(value, list):
-            return [opened(each, bound) for each in value if not is_comment(each)]
+            return [decrypt_value(each, bound) for each in value if not is_comment(each)]
         return _parse_typed_value(*cipher.open(value, bound))
 
     try:
-        found = {name: opened(each, f"{name}:") for name, each in document.items() if name != "sops"}
+        found = {name: decrypt_value(each, f"{name}:") for name, each in document.items() if name != "sops"}
         checksum = cipher.checksum.encode()
         metadata = document["sops"]
         mac, _ = cipher.open(metadata["mac"], str(metadata.get("lastmodified", "")))

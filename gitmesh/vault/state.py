@@ -69,12 +69,12 @@ class SecretState(Struct, frozen=True):
 
     @property
     def is_key(self) -> bool:
-        """Whether this is a module's own secret that has ever been `fixed`."""
+        """Return whether this is a module's own secret that has ever been `fixed`."""
         return bool(self.fixed) and self.by is None
 
     @property
     def rotation_state(self) -> RotationState:
-        """The phase with the current and next versions."""
+        """Return the phase with the current and next versions."""
         current = None if self.current is None else decode_version(self.current)
         following = None if self.next is None else decode_version(self.next)
         if current is None and following is None:

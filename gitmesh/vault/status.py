@@ -43,7 +43,7 @@ def _secret_status(secret: str, approved: SliceSecret, state: VaultState) -> Sec
         waits = waits or "the vault's next run"
     elif not waits:
         waits = "; ".join(
-            _describe_wait(known.phase, node, wrong) for node, wrong in (known.waits_on or {}).items()
+            _describe_wait(known.phase, node, reason) for node, reason in (known.waits_on or {}).items()
         )
     in_place = approved.rotation == "in-place" and approved.applier is not None
     return SecretStatus(

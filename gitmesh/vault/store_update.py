@@ -118,9 +118,9 @@ class StoreUpdate:
         self._update_and_store(secrets.keys() - hashes, self._update_value)
         # Store hashes last, so that an interrupted run cannot leave the hash of an unsaved value.
         self._update_and_store(hashes, self._update_hash)
-        having = {ORPHANED, *(node_of(each.assignment) for each in secrets.values())}
+        owning_nodes = {ORPHANED, *(node_of(each.assignment) for each in secrets.values())}
         for node in self._store.nodes():
-            if node not in having:
+            if node not in owning_nodes:
                 self._store.write(node, {})
             elif self._store.update_recipients(node):
                 self.contents.actions.append(

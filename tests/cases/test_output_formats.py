@@ -31,7 +31,7 @@ def found(request: pytest.FixtureRequest) -> Found:
 @pytest.mark.rule("B10")
 def test_every_format_reports_each_refusal_with_its_location(found: Found) -> None:
     files, refusals = found
-    rows = as_json.refused(refusals, files)
+    rows = as_json.refused_result(refusals, files)
     SCHEMA.validate(json.loads(as_json.dump({**rows, "commit": None})))
     text = render(refusals, files, colour=False)
     annotations = github.render(refusals, files).splitlines()

@@ -16,7 +16,7 @@ from gitmesh.assets import asset
 from gitmesh.catalogue.vendor import MAX_DIFF_LINES, Pin, diff, split_remote, with_pin
 from gitmesh.cli.main import cli
 from gitmesh.repo.git.tree import open_tree
-from gitmesh.repo.load.catalogues import digest, vendored
+from gitmesh.repo.load.catalogues import digest, group_vendored_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
 from tests.cli.commands.test_edit_terminal import run_on_terminal
@@ -89,7 +89,7 @@ def test_vendor_copies_definitions_and_pins_commit_and_digest(mesh: Path, shop: 
     assert f"from: {shop}" in pin and git(shop, "rev-parse", "HEAD") in pin
     assert refused(mesh) == before
     found = open_tree(mesh).files
-    assert digest(vendored(found)["shop"]) in pin
+    assert digest(group_vendored_files(found)["shop"]) in pin
     loaded, _ = load(found)
     assert loaded.seats["mesh-tickets"] == "ticket" and "tool" in loaded.modules
 

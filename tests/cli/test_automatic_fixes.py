@@ -15,7 +15,7 @@ from gitmesh.core.model.refusal import sort_refusals
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.document import read
-from gitmesh.report.json import refused
+from gitmesh.report.json import refused_result
 from tests.cases.test_cases import HERE, REFUSED, mesh_files, record_of
 from tests.cli.commands.test_edits_after_rename import deploy
 from tests.cli.mesh_setup import apply_edit, gitmesh
@@ -227,7 +227,7 @@ def test_fixes_declare_their_data_cost(mesh):
 
 def refusals(files, record):
     mesh, of_files = load(files)
-    return refused(sort_refusals([*of_files, *resolve(mesh, record).refusals]), files)["refusals"]
+    return refused_result(sort_refusals([*of_files, *resolve(mesh, record).refusals]), files)["refusals"]
 
 
 DESIGN = "only who knows the software can tell what the module should say instead"

@@ -22,7 +22,7 @@ from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.assets import asset
 from gitmesh.cli import main as frame
 from gitmesh.cli.main import COMMANDS, cli, main
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.repo.git.transport import RepoError
 
 NAMES = [name for commands in COMMANDS.values() for name in commands]
@@ -192,9 +192,9 @@ def test_colour_respects_environment_and_pipes(
     monkeypatch.setenv("TERM", "xterm")
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    assert colourful(_Terminal()) is coloured
+    assert supports_colour(_Terminal()) is coloured
     with (tmp_path / "pipe").open("w") as file:
-        assert not colourful(file)
+        assert not supports_colour(file)
 
 
 def imported_by(code):

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
-_MADE = ("password", "base64", "hash", "jwt", "uuid")
+_SECRET_KINDS = ("password", "base64", "hash", "jwt", "uuid")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,11 +27,11 @@ class Template:
 
 def write_template(source: Path, folder: Path) -> Template:
     """Write the template in `source` to `folder`, with its `.env` and mounted files."""
-    told = _toml((source / "template.toml").read_text("utf-8"))
+    template = _toml((source / "template.toml").read_text("utf-8"))
     values = _Values(source.name)
-    for name, text in told.get("variables", {}).items():
+    for name, text in template.get("variables", {}).items():
         values.known[name] = values.filled(str(text), name)
-    config = told.get("config", {})
+    config = template.get("config", {})
     env = config.get("env") or []
     lines = [f"{name}={value}" for name, value in env.items()] if isinstance(env, dict) else env
     code = folder / "code"
@@ -92,7 +92,7 @@ class _Values:
                 return str(20000 + self.count)
             case "timestamp" | "timestamps" | "timestampms":
                 return "1700000000"
-        if kind not in _MADE:
+        if kind not in _SECRET_KINDS:
             return f"${{{what}}}"
         value = {
             "base64": lambda: b64encode(bytes.fromhex(digest)[:length]).decode(),

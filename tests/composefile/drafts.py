@@ -69,15 +69,15 @@ def refusals_for(of: ModuleDraft, **assignment: Any) -> list[str]:
     for key, value in {**of.assignment, **assignment}.items():
         blob = put(blob, [key], value)
     files = {f"modules/app/{name}": text for name, text in of.files.items()}
-    there = {
+    mesh_files = {
         "modules/app/module.yaml": format_document(of.module),
         "assignments/athens/app.yaml": blob,
         **files,
     }
-    there["assignments/sparta/mariadb.yaml"] = b""
+    mesh_files["assignments/sparta/mariadb.yaml"] = b""
     return [
         f"{each.code.value} {each.subject}: {each.message}"
-        for each in template_mesh().with_files(there).resolve()[1]
+        for each in template_mesh().with_files(mesh_files).resolve()[1]
     ]
 
 
@@ -117,9 +117,9 @@ def draft_with_image(folder, text, config):
 
 def routed_containers(done: ModuleDraft) -> set[str]:
     """Return the containers that have a route."""
-    ways = [each.get("upstream", "") for each in done.module["requires"].values()]
+    upstreams = [each.get("upstream", "") for each in done.module["requires"].values()]
     return {
         name
         for name, each in done.module["containers"].items()
-        if any(f"${{{port}:address}}" in ways for port in each.get("publish", ()))
+        if any(f"${{{port}:address}}" in upstreams for port in each.get("publish", ()))
     }

@@ -58,17 +58,19 @@ def our_services(project: Project) -> Any:
 
 
 def _normalise_ours(part: ComposeValue, folder: Path) -> dict[str, Any]:
-    said = {key: to_json(each) for key, each in part.map.items()}
+    settings = {key: to_json(each) for key, each in part.map.items()}
     return {
-        "image": said.get("image") or "",
-        "environment": {name: scalar_text(value) for name, value in (said.get("environment") or {}).items()},
-        "command": said.get("command") or [],
-        "entrypoint": said.get("entrypoint") or [],
-        "ports": sorted(_port(each) for each in (said.get("ports") or {}).values()),
-        "mounts": sorted(_mount(each, folder) for each in (said.get("volumes") or {}).values()),
-        "test": (said.get("healthcheck") or {}).get("test") or [],
-        "after": sorted(said.get("depends_on") or ()),
-        "configs": sorted(each["source"] for each in (said.get("configs") or {}).values()),
+        "image": settings.get("image") or "",
+        "environment": {
+            name: scalar_text(value) for name, value in (settings.get("environment") or {}).items()
+        },
+        "command": settings.get("command") or [],
+        "entrypoint": settings.get("entrypoint") or [],
+        "ports": sorted(_port(each) for each in (settings.get("ports") or {}).values()),
+        "mounts": sorted(_mount(each, folder) for each in (settings.get("volumes") or {}).values()),
+        "test": (settings.get("healthcheck") or {}).get("test") or [],
+        "after": sorted(settings.get("depends_on") or ()),
+        "configs": sorted(each["source"] for each in (settings.get("configs") or {}).values()),
     }
 
 

@@ -257,10 +257,12 @@ def misdirected_routes(done: ModuleDraft, ports: frozenset[tuple[str, str]]) -> 
     return found
 
 
-def told_secrets(project: Project, done: ModuleDraft, known: frozenset[str] = frozenset()) -> list[str]:
-    """The secrets that stand in a written file, the assignment or a list: the `known` values, those of
-    variables that are named like a secret, and passwords in addresses. A short one or a plain word, which may
-    be the application's name too, counts only where it stands as it stood."""
+def leaked_secrets(project: Project, done: ModuleDraft, known: frozenset[str] = frozenset()) -> list[str]:
+    """Return the secrets that appear in a written file, the assignment or the ledger.
+
+    Secrets are the `known` values, values of variables named like a secret, and passwords in URLs. A short
+    value or plain word may also be the application's name, so it counts only in its original context.
+    """
     text = b"\n".join(initial_files(done).values()).decode() + f"\n{done.assignment}\n{done.ledger}"
     places = dict.fromkeys((each, re.escape(each)) for each in known if len(each) > 5)
     for part in our_services(project).values():
@@ -276,7 +278,7 @@ def told_secrets(project: Project, done: ModuleDraft, known: frozenset[str] = fr
     ]
 
 
-def labelled() -> dict[str, set[str]]:
+def load_labels() -> dict[str, set[str]]:
     """Map each file to the containers labelled as possibly public."""
     rows = (line.split() for line in LABELS.read_text().splitlines() if not line.startswith("#"))
     return {name: set(map(to_module_name, parts)) for name, *parts in rows}
@@ -305,7 +307,7 @@ def test_application_templates_become_modules_that_resolve(
             counted["found"] += bool(
                 routed_containers(done) & {to_module_name(each) for each in found.public}
             )
-        told += [source.name] if done.leaked_secret_at or told_secrets(project, done, found.secrets) else []
+        told += [source.name] if done.leaked_secret_at or leaked_secrets(project, done, found.secrets) else []
         wrong += [f"{source.name}: {each}" for each in misdirected_routes(done, found.ports)]
     assert not told and not wrong, wrong
     assert counted["whole"] >= 0.95 * counted["all"]
@@ -323,7 +325,7 @@ def test_compose_files_of_projects_become_modules_that_resolve(
     require(PROGRAM, "no docker-compose (conda-forge has it)")
     folder, there = tmp_path_factory.mktemp("composefile"), mesh()
     counted: Counter[str] = Counter()
-    refused, partly, missed, labels = [], [], [], labelled()
+    refused, partly, missed, labels = [], [], [], load_labels()
     for source in sorted(shared("compose").glob("*.y*ml")):
         (folder / source.stem).mkdir()
         monkeypatch.chdir(folder / source.stem)
@@ -332,7 +334,7 @@ def test_compose_files_of_projects_become_modules_that_resolve(
         name = f"a-{to_module_name(source.stem)}"
         done = draft_module(project, name, there.mesh, images=AnyImageRegistry())
         assert unreported_keys(project, done) + false_entries(done) == []
-        assert not done.leaked_secret_at and not told_secrets(project, done), source.name
+        assert not done.leaked_secret_at and not leaked_secrets(project, done), source.name
         rest = open_refusals(there, name, done)
         refused += [f"{source.name}: {each.code.value} {each.subject}: {each.message}" for each in rest]
         counted["all"] += 1

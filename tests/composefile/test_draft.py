@@ -189,7 +189,7 @@ secrets: {made: {file: ./made.txt}}
 """
 
 
-def test_secrets_are_made_or_handed_over_and_stand_nowhere(folder: Path) -> None:
+def test_secrets_are_generated_or_supplied_and_never_written(folder: Path) -> None:
     done = draft_compose(folder, SECRETS, made__txt="GMCANARY9")
     requires = {
         name: each for name, each in done.module["requires"].items() if each.get("module") == "secret"
@@ -223,7 +223,7 @@ def test_secrets_are_made_or_handed_over_and_stand_nowhere(folder: Path) -> None
     assert "GMCANARY" not in format_document(done.module).decode() + str(done.ledger)
 
 
-def test_a_password_that_is_a_plain_word_is_known_by_its_place(folder: Path) -> None:
+def test_plain_word_password_is_recognised_by_position(folder: Path) -> None:
     done = draft_compose(
         folder,
         """\
@@ -249,7 +249,7 @@ services:
     assert db["command"][2] == 'exec mysqld --user root -p "$MYSQL_ROOT_PASSWORD" --port 3306'
 
 
-def test_a_mounted_file_stands_beside_the_module_without_its_secrets(folder: Path) -> None:
+def test_mounted_file_is_copied_without_its_secrets(folder: Path) -> None:
     done = draft_compose(
         folder,
         """\
@@ -288,7 +288,7 @@ services:
     ]
 
 
-def test_what_runs_once_is_a_job_and_the_rest_is_told(folder: Path) -> None:
+def test_one_off_service_is_a_job_and_omissions_are_reported(folder: Path) -> None:
     done = draft_compose(
         folder,
         """\
@@ -320,7 +320,7 @@ services:
     assert ledger_messages(done, Disposition.ASKS)["web.privileged"].endswith("needs an explicit grant")
 
 
-def test_what_nobody_gave_a_value_is_asked_and_never_empty(folder: Path) -> None:
+def test_unset_variable_needs_review_and_is_never_empty(folder: Path) -> None:
     done = draft_compose(
         folder,
         """\
@@ -355,7 +355,7 @@ OWNERS = [
 
 
 @pytest.mark.parametrize(("part", "owner"), OWNERS, ids=lambda each: str(each)[7:])
-def test_a_directory_belongs_to_who_writes_it(folder: Path, part: str, owner: str | None) -> None:
+def test_writer_owns_the_directory(folder: Path, part: str, owner: str | None) -> None:
     done = draft_compose(folder, f"services: {{web: {{{part}, volumes: ['data:/data']}}}}\n")
     assert done.module["requires"]["data"].get("owner") == (owner if "PUID" in part else None)
     assert "web.user" not in ledger_messages(done, Disposition.ASKS)
@@ -389,7 +389,7 @@ def test_every_key_that_a_service_may_have_is_known() -> None:
     assert sum(map(len, tables)) == len(service_keys())
 
 
-def test_what_an_image_keeps_is_kept_where_the_file_does_not_name_it(folder):
+def test_unmounted_image_volumes_are_kept(folder):
     (folder / "compose.yaml").write_text("services: {web: {image: 'nextcloud:31', tmpfs: [/tmp]}}")
     seen = RemoteImage(DIGEST, config={"Volumes": {"/var/www/html": {}, "/spool/": {}, "/tmp": {}}})
     done = draft_module(

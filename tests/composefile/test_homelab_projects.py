@@ -33,7 +33,7 @@ def test_no_part_of_a_password_stays_in_an_address(folder, server, password):
     assert len(done.module["requires"].keys() & {"database", "db", "postgres-password"}) == 1
 
 
-def test_a_secret_that_others_may_know_is_not_replaced_without_a_word(folder):
+def test_possibly_shared_secret_is_not_replaced_silently(folder):
     names = ("IDP_CLIENT_SECRET", "SONARR_API_KEY", "DB_PASSWORD", "SESSION_SECRET")
     variables = ", ".join(f"{name}: GMCANARY{number}" for number, name in enumerate(names))
     done = draft_compose(folder, compose_text(f"environment: {{DB_HOST: nas.lan, {variables}}}"))
@@ -42,7 +42,7 @@ def test_a_secret_that_others_may_know_is_not_replaced_without_a_word(folder):
 
 
 @pytest.mark.parametrize("place", ["/home/ada/db", "/opt/app/db"])
-def test_what_data_depends_on_is_not_rotated_and_is_asked_where_the_data_is_there(folder, place):
+def test_data_bound_secrets_are_fixed_and_need_review(folder, place):
     web = "environment: {APP_KEY: '${TOKEN}', RESTIC_PASSWORD: GMCANARY2, DB_PASS: GMCANARY3}"
     db = f"image: a/pg:1, environment: {{POSTGRES_PASSWORD: GMCANARY3}}, volumes: ['{place}:/data']"
     done = draft_compose(folder, compose_text(web, db=db), __env="TOKEN=GMCANARY1")
@@ -64,7 +64,7 @@ def test_an_entrypoint_gets_its_arguments_where_a_secret_is_among_them(folder, f
     )
 
 
-def test_a_login_at_the_proxy_is_left_out_aloud(folder):
+def test_proxy_authentication_is_reported_as_left_out(folder):
     labels = [
         "traefik.http.routers.a.rule=Host(`a.example.net`) && ClientIP(`10.0.0.0/8`)",
         "traefik.http.routers.a.middlewares=tls,authelia@docker",
@@ -93,7 +93,7 @@ def test_nextcloud_keeps_its_database_server(folder):
     )
 
 
-def test_what_an_application_may_write_stays_writable_or_is_asked(folder):
+def test_writable_mount_stays_writable_or_needs_review(folder):
     (folder / "config").mkdir()
     (folder / "config/settings.json").write_text("{}")
     text = compose_text("volumes: ['./config:/config', './users.json:/users.json']")
@@ -111,7 +111,7 @@ def test_a_job_keeps_its_user_and_mounts(folder):
     assert refusals_for(done, values={"web.name": "a.example.net"}) == []
 
 
-def test_a_job_comes_after_a_container_that_is_there_on_nodes_that_know_of_it(folder):
+def test_job_after_needs_a_known_container_and_a_recent_release(folder):
     web = "depends_on: {own: {condition: service_completed_successfully}}"
     done = draft_compose(
         folder, compose_text(web, own="image: a/b:1, command: up, depends_on: [db]", db="image: mongo")
@@ -127,7 +127,7 @@ def test_a_job_comes_after_a_container_that_is_there_on_nodes_that_know_of_it(fo
     assert "`gone`" in refusals_for(done)[0]
 
 
-def test_a_folder_of_settings_that_the_image_keeps_its_state_in_is_a_directory(folder):
+def test_config_folder_with_state_becomes_a_directory(folder):
     (folder / "config").mkdir()
     text = "services: {ldap: {image: osixia/openldap, volumes: ['./config:/etc/ldap/slapd.d']}}"
     done = draft_compose(folder, text, **{"config/cn.ldif": "dn: cn=config\n"}).module

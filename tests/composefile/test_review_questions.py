@@ -17,7 +17,7 @@ from tests.composefile.drafts import (
 )
 
 
-def mounting(folder, file, text):
+def draft_with_mounted_file(folder, file, text):
     return draft_compose(
         folder, compose_text(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text}
     )
@@ -35,7 +35,7 @@ def mounting(folder, file, text):
     ],
 )
 @pytest.mark.parametrize("value", ["GMCANARYsesame", "GMCANARY and more", "https://a.org/push/GMCANARY1"])
-def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder, keys, value):
+def test_env_file_values_stay_out_of_the_module(folder, keys, value):
     done = draft_compose(folder, compose_text(keys), __env=f"DOOR={value}", app__conf=f"say {value}")
     assert "GMCANARY" not in repr(done)
     assert done.module["requires"]["door"] == {"module": "secret", "source": "operator"}
@@ -52,12 +52,12 @@ def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder,
         "TSIG_SECRET_ZONE: sesame",
     ],
 )
-def test_what_is_written_as_a_password_is_in_doubt_in_the_compose_file_too(folder, line):
+def test_password_like_literal_stays_out_of_the_module(folder, line):
     done = draft_compose(folder, compose_text(f"environment: {{{line}}}"))
     assert line.split()[1].encode() not in format_document(done.module)
 
 
-def test_what_is_plainly_a_setting_is_written(folder):
+def test_plain_settings_are_written(folder):
     lines = (
         "A=true B=8080 C=/data D=ada@a.org E=10.0.0.0/8,::1 F=web:80 G=https://a.org/api/v1 LOG_LEVEL=loud"
     )
@@ -67,26 +67,26 @@ def test_what_is_plainly_a_setting_is_written(folder):
     assert len(done.module["containers"]["web"]["env"]) == 9
 
 
-def test_what_laravel_chooses_among_is_a_setting(folder):
+def test_laravel_options_are_settings(folder):
     done = draft_compose(
         folder, compose_text("env_file: .env"), __env="LOG_CHANNEL=daily\nQUEUE_CONNECTION=sync\n"
     )
     assert done.module["containers"]["web"]["env"] == {"LOG_CHANNEL": "daily", "QUEUE_CONNECTION": "sync"}
 
 
-def test_a_number_is_a_setting_where_any_word_of_its_name_tells_an_amount(folder):
+def test_number_named_as_a_quantity_is_a_setting(folder):
     lines = "RETENTION_AUDIT=1209600 APP_RUNTIMES=node-22,php-8.3 DB_DOOR=1209601 TTL_DOOR=sesame"
     done = draft_compose(folder, compose_text("env_file: .env"), __env=lines.replace(" ", "\n"))
     assert done.module["containers"]["web"]["env"].keys() == {"RETENTION_AUDIT", "APP_RUNTIMES"}
 
 
-def test_a_value_in_doubt_that_is_a_tag_too_stops_no_import(folder):
+def test_suspected_secret_used_as_a_tag_does_not_block_import(folder):
     done = draft_compose(folder, "services: {web: {image: 'a/b:$X', env_file: .env}}", __env="X=nightly-7b")
     assert not done.leaked_secret_at and "x" not in done.module["requires"]
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "192.168.1.5", "[::1]", "${LAN}"])
-def test_what_was_bound_to_an_address_is_not_public_until_a_person_says_so(folder, address):
+def test_port_bound_to_an_address_is_private_by_default(folder, address):
     ports = [f"{address}:8080:80", f"{address}:53:53"]
     done = draft_compose(folder, f"services: {{web: {{image: a/b:1, ports: {ports}}}}}")
     assert done.module["requires"]["web"]["optional"]
@@ -95,7 +95,7 @@ def test_what_was_bound_to_an_address_is_not_public_until_a_person_says_so(folde
     assert refusals_for(done) == refusals_for(done, uses=["web"], values={"web.name": "a.example.net"}) == []
 
 
-def test_a_lone_store_is_not_public_until_a_person_says_so(folder):
+def test_lone_store_is_private_by_default(folder):
     done = draft_compose(folder, "services: {minio: {image: minio/minio, ports: ['9000:9000']}}")
     assert done.module["requires"]["web"]["optional"]
 
@@ -116,12 +116,12 @@ RULE = "traefik.http.routers.a.rule=Host(`a.example.net`)"
         (f"labels: ['{RULE}', traefik.http.routers.a.entrypoints=websecure]", False),
     ],
 )
-def test_letting_everybody_in_is_asked_unless_a_proxy_did(folder, keys, is_asked):
+def test_public_access_needs_review_unless_already_proxied(folder, keys, is_asked):
     done = draft_compose(folder, f"services: {{web: {{image: a/b:1, {keys}}}}}")
     assert any("public" in each.message for each in done.ledger.with_outcome(Disposition.ASKS)) == is_asked
 
 
-def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
+def test_one_off_service_without_dependents_is_a_job(folder):
     text = compose_text(
         "restart: always",
         seed="image: a/c:1, command: 'curl http://web/seed'",
@@ -142,7 +142,7 @@ def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
     "line",
     ["    user: a: b", '    user: "a', "\tuser: a", "   user: a", " user: a", "    user: [a", "    user: *a"],
 )
-def test_broken_yaml_costs_no_other_service(folder, line):
+def test_broken_yaml_does_not_affect_other_services(folder, line):
     text = "services:\n  a:\n    image: &i a/b:1\n"
     text += f'  b:\n    image: "b"\n{line}\n  c:\n    image: *i\n    user: "1"\n'
     done = draft_compose(folder, text)
@@ -160,7 +160,7 @@ def test_broken_yaml_costs_no_other_service(folder, line):
         ("    ports:\n\t- 1", "ports"),
     ],
 )
-def test_broken_yaml_costs_the_key_that_it_stands_in(folder, line, left):
+def test_broken_yaml_drops_only_its_key(folder, line, left):
     done = draft_compose(folder, f'services:\n  a:\n    image: a/b:1\n{line}\n    command: "c"\n')
     assert done.module["containers"]["a"]["command"] == ["c"]
     (entry,) = done.ledger.with_outcome(Disposition.LEFT)
@@ -183,14 +183,14 @@ def test_broken_yaml_costs_the_key_that_it_stands_in(folder, line, left):
         ),
     ],
 )
-def test_what_was_not_for_everybody_has_its_route_off(folder, keys, more):
+def test_restricted_service_has_its_route_disabled(folder, keys, more):
     done = draft_compose(folder, compose_text(keys))
     assert done.module["requires"]["web"]["optional"]
     assert f"--use web{more}" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
     assert not [each for each in refusals_for(done) if not each.startswith("grant-missing")]
 
 
-def test_a_broken_line_may_have_kept_people_out(folder):
+def test_broken_line_disables_the_route(folder):
     done = draft_compose(folder, "services:\n  a:\n    image: a/b:1\n    ports:\n\t- 127.0.0.1:80:80\n")
     assert done.module["requires"]["web"]["optional"]
 
@@ -213,7 +213,7 @@ def test_a_command_that_ends_is_a_job_whatever_its_service_is_called(folder, key
 
 @pytest.mark.parametrize("keys", ["env_file: .env", "command: [run, '${DOOR}']"])
 @pytest.mark.parametrize("rest", ["_-GMCANARY=", " GMCANARY", "(GMCANARY)x"])
-def test_no_drawn_stretch_is_cut_out_of_a_value_in_doubt(folder, keys, rest):
+def test_suspected_secret_is_replaced_whole(folder, keys, rest):
     done = draft_compose(folder, compose_text(keys), __env=f"DOOR=Ab3dE9xQ2mZ7kLp0Rt5vYw{rest}")
     assert "GMCANARY" not in repr(done) and "Ab3d" not in repr(done)
 
@@ -269,7 +269,7 @@ def test_a_key_with_dashes_or_dots_is_one_secret(folder, keys, word, is_secret):
         ("SMTP_HOST: mail.example.net", False),
     ],
 )
-def test_one_question_names_what_may_depend_on_the_old_address(folder, line, is_named):
+def test_one_question_lists_address_dependent_settings(folder, line, is_named):
     done = draft_compose(folder, compose_text(f"environment: {{{line}, USE_SSL: 'no'}}"))
     assert settings_to_review(done) == f"`{line.partition(':')[0]}`, " * is_named + "`USE_SSL`"
 
@@ -302,7 +302,7 @@ def test_an_address_at_a_port_that_was_published_is_asked_about(folder, value, i
         ("mariadb:11", "?serverVersion=11.4.2-MariaDB", False, False),
     ],
 )
-def test_mariadb_stands_in_for_mysql_only_with_a_question(folder, image, more, stays, is_asked):
+def test_replacing_mysql_with_mariadb_needs_review(folder, image, more, stays, is_asked):
     db = f"image: {image}, environment: {{MYSQL_DATABASE: d, MYSQL_USER: u, MYSQL_PASSWORD: GMCANARY1}}"
     done = draft_compose(
         folder, compose_text(f"environment: {{URL: 'mysql://u:GMCANARY1@db/d{more}'}}", db=db)
@@ -330,19 +330,19 @@ def test_mariadb_stands_in_for_mysql_only_with_a_question(folder, image, more, s
         "healthcheck: {test: 'ask %s'}",
     ],
 )
-def test_what_looks_drawn_is_not_written_whatever_it_is_called(folder, keys, value):
+def test_random_looking_value_is_never_written(folder, keys, value):
     done = draft_compose(folder, compose_text(keys.replace("%s", value)), __env=f"LOG_LEVEL={value}")
     assert value[:8] not in repr(done) and value[-7:-1] not in repr(done)
 
 
-def test_a_line_that_looks_drawn_is_named_in_a_file_that_is_copied(folder):
+def test_random_looking_line_in_a_copied_file_is_reported(folder):
     done = draft_compose(
         folder, compose_text("volumes: ['./c:/c:ro']"), c="a: 1\nhook: https://h.net/GMCANARYx7Qp\n"
     )
     assert "line 2 of /c" in ledger_messages(done, Disposition.ASKS)["web.volumes"]
 
 
-def test_a_password_keeps_its_value_where_a_file_that_is_not_copied_has_it(folder):
+def test_password_in_an_uncopied_file_keeps_its_value(folder):
     (folder / "data").mkdir()
     (folder / "data/settings.py").write_text("LOGIN = ('ann', 'GMCANARY1')\n")
     done = draft_compose(
@@ -362,7 +362,7 @@ services:
 
 
 @pytest.mark.parametrize("env", ["", "VIRTUAL_HOST=desk.example.net"])
-def test_services_that_share_what_a_proxy_is_told_have_one_route(folder, env):
+def test_services_sharing_proxy_settings_have_one_route(folder, env):
     done = draft_compose(folder, DESK, __env=env)
     assert [name for name, each in done.module["containers"].items() if "publish" in each] == ["front"]
     assert done.assignment["values"] == {"web.name": "desk.example.net"}
@@ -374,7 +374,7 @@ def test_a_variable_that_is_only_passed_on_stays_unset(folder):
     assert "stays unset" in ledger_messages(done, Disposition.ASKS)["WORKERS"]
 
 
-def test_a_job_in_the_image_of_the_application_has_the_stores_that_it_ran_beside(folder):
+def test_job_in_the_application_image_keeps_its_stores(folder):
     assert draft_compose(folder, DESK).module["jobs"]["init"]["after"] == ["search"]
     other = DESK.replace("command: [init]", "image: busybox, command: [init]")
     assert "after" not in draft_compose(folder, other).module["jobs"]["init"]
@@ -386,7 +386,7 @@ def test_a_sender_with_a_name_and_the_options_of_libpq_are_settings(folder):
     assert len(done.module["containers"]["web"]["env"]) == 3
 
 
-def test_an_entry_that_stands_twice_costs_no_other(folder):
+def test_duplicate_entry_does_not_affect_others(folder):
     done = draft_compose(
         folder,
         "services: {web: {image: 'example/chat:1', environment: [A=1, B=2, A=3, A=1], labels: ["
@@ -410,7 +410,7 @@ def test_an_entry_that_stands_twice_costs_no_other(folder):
         ("restrat: always", False),
     ],
 )
-def test_unread_labels_or_variables_may_have_kept_people_out(folder, more, is_off):
+def test_unreadable_labels_or_variables_disable_the_route(folder, more, is_off):
     done = draft_compose(
         folder, "services: {web: {image: 'example/wiki:1', ports: ['8080:80'], " + more + "}}"
     )
@@ -441,7 +441,7 @@ def test_a_locale_a_folder_and_a_cache_of_nginx_are_settings(folder):
         ("HTTP_AUTH", {"source": "operator"}),
     ],
 )
-def test_a_secrets_word_counts_where_it_is_numbered_or_run_together(folder, name, asks):
+def test_numbered_or_joined_secret_word_is_recognised(folder, name, asks):
     done = draft_compose(folder, compose_text(f"environment: {{{name}: sunflower24}}"))
     assert "sunflower24" not in repr(done)
     secrets = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
@@ -451,7 +451,7 @@ def test_a_secrets_word_counts_where_it_is_numbered_or_run_together(folder, name
 @pytest.mark.parametrize(
     "line", ["PUBLICKEY: sunflower24", "HOTKEY: ctrl", "CACHE_VALKEY: valkey", "AUTH: oauth2"]
 )
-def test_a_word_that_only_ends_as_a_secrets_does_is_none(folder, line):
+def test_coincidental_secret_suffix_is_ignored(folder, line):
     name, value = line.split(": ")
     (container,) = (
         draft_compose(folder, compose_text(f"environment: {{{line}}}")).module["containers"].values()
@@ -490,8 +490,8 @@ def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
         ("a.yml", "url: https://push.example.net/send?auth=sunflower24&to=me"),
     ],
 )
-def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
-    done = mounting(folder, file, text)
+def test_password_in_code_is_found_in_any_syntax(folder, file, text):
+    done = draft_with_mounted_file(folder, file, text)
     (container,) = done.module["containers"].values()
     assert re.sub(r"\$\{[a-z-]+:value\}", "sunflower24", container["files"][f"/{file}"]["text"]) == text
     assert "sunflower24" not in repr(done)
@@ -509,8 +509,8 @@ def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
         ("a.sh", "psql <<EOF\nCREATE TABLE users (\n  password varchar(60),\n  name text\n);\nEOF\n"),
     ],
 )
-def test_words_of_sql_are_no_passwords(folder, file, text):
-    done = mounting(folder, file, text)
+def test_sql_keywords_are_not_passwords(folder, file, text):
+    done = draft_with_mounted_file(folder, file, text)
     assert done.files == {file: text.encode()} and "may contain a secret" not in repr(done)
 
 
@@ -530,8 +530,8 @@ def test_the_line_of_a_password_in_a_row_is_named(folder):
         ("a.sh", "sqlplus <<< 'CREATE USER k IDENTIFIED BY daisy;'"),
     ],
 )
-def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file, line):
-    done = mounting(folder, file, f"\n{line}\n")
+def test_password_in_unknown_quotes_is_reported_by_line(folder, file, line):
+    done = draft_with_mounted_file(folder, file, f"\n{line}\n")
     assert f"line 2 of /{file} may contain a secret" in repr(done)
 
 
@@ -558,7 +558,7 @@ def test_an_entry_in_curly_quotes_is_left_out(folder, key):
 @pytest.mark.parametrize(
     ("waits", "is_asked"), [("{}", True), ("{seed: {condition: service_completed_successfully}}", False)]
 )
-def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(folder, waits, is_asked):
+def test_rerunning_a_job_without_dependents_needs_review(folder, waits, is_asked):
     text = (
         f"services: {{app: {{image: a/b:1, depends_on: {waits}}}, seed: {{image: a/b:1, command: [seed]}}}}"
     )
@@ -579,8 +579,8 @@ def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(f
         ("a.conf", "\ufeff#requirepass sunflower24\n"),
     ],
 )
-def test_a_comment_loses_its_password_however_it_is_begun(folder, file, text):
-    done = mounting(folder, file, text)
+def test_password_is_removed_from_any_comment_style(folder, file, text):
+    done = draft_with_mounted_file(folder, file, text)
     assert done.files == {file: text.replace("sunflower24", "...").encode()}
 
 
@@ -594,6 +594,6 @@ def test_a_comment_loses_its_password_however_it_is_begun(folder, file, text):
         ("a.ini", "[a]\npassword =\u00a0sunflower24\n"),
     ],
 )
-def test_no_mark_of_an_editor_or_a_web_page_hides_a_password(folder, file, text):
-    done = mounting(folder, file, text)
+def test_pasted_characters_do_not_hide_a_password(folder, file, text):
+    done = draft_with_mounted_file(folder, file, text)
     assert "sunflower24" not in repr(done) and not done.files

@@ -176,10 +176,10 @@ def outcome(done):
     reported = {
         (each.about, each.message) for each in done.ledger.entries if each.outcome is not Disposition.TAKEN
     }
-    return json.dumps([done.module, answered(done)]), reported
+    return json.dumps([done.module, apply_answers(done)]), reported
 
 
-def answered(done):
+def apply_answers(done):
     """Return the assignment with all suggested answers."""
     assignment = {"values": {}, "place": {}, "uses": [], "grants": []}
     if "web" in done.module["requires"]:
@@ -218,5 +218,5 @@ def test_every_form_is_imported_or_reported(tmp_path, key):
             faults.append(f"{label} is silently dropped")
         if written not in RESOLVED:
             RESOLVED.add(written)
-            faults += [f"{label} is refused: {each}" for each in refusals_for(done, **answered(done))]
+            faults += [f"{label} is refused: {each}" for each in refusals_for(done, **apply_answers(done))]
     assert not faults, "\n".join(faults)

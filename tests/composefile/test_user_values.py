@@ -12,7 +12,7 @@ from tests.composefile.drafts import compose_text, draft_compose, ledger_message
 SCRAMBLED = "GMCANARY!@4aQ7zP49xw4kTr656bn#tail"
 
 
-def written(done):
+def module_text(done):
     return b"".join((format_document(done.module), *done.files.values())).decode()
 
 
@@ -24,8 +24,8 @@ def written(done):
         "volumes: ['./c:/c:ro']",
     ],
 )
-def test_no_piece_of_a_drawn_password_with_symbols_stays(folder, keys):
-    text = written(draft_compose(folder, compose_text(keys), c=f'sign = "{SCRAMBLED}"\n'))
+def test_random_password_with_symbols_is_fully_replaced(folder, keys):
+    text = module_text(draft_compose(folder, compose_text(keys), c=f'sign = "{SCRAMBLED}"\n'))
     assert "GMCANARY" not in text and "tail" not in text
 
 
@@ -34,14 +34,14 @@ def test_several_secrets_in_one_variable_are_handed_over(folder, name):
     done = draft_compose(
         folder, compose_text(f"environment: {{{name}: 'GMCANARYa,GMCANARYb', MAX_TOKENS: 4k}}")
     )
-    assert "GMCANARY" not in written(done) and "MAX_TOKENS: 4k" in written(done)
-    assert "source: operator" in written(done)
+    assert "GMCANARY" not in module_text(done) and "MAX_TOKENS: 4k" in module_text(done)
+    assert "source: operator" in module_text(done)
 
 
 def test_a_file_of_users_and_passwords_is_known_by_its_form(folder):
     mounts = compose_text("volumes: ['./c:/people.txt:ro', './d:/peers.txt:ro']")
     done = draft_compose(folder, mounts, c="# who\nann:GMCANARYa\nbob:GMCANARYb\n", d="one:8080\ntwo:8080\n")
-    assert "GMCANARY" not in written(done) and list(done.files) == ["d"]
+    assert "GMCANARY" not in module_text(done) and list(done.files) == ["d"]
 
 
 @pytest.mark.parametrize(
@@ -56,20 +56,20 @@ def test_a_file_of_users_and_passwords_is_known_by_its_form(folder):
         ("WEB_API_KEY", False),
     ],
 )
-def test_the_vault_makes_no_half_of_a_pair_and_no_key_of_somebody_else(folder, name, is_handed):
+def test_key_pairs_and_external_keys_are_not_generated(folder, name, is_handed):
     both = compose_text("env_file: .env", other="image: c/d:1, env_file: .env")
     done = draft_compose(folder, both, __env=f"{name}=GMCANARY4aQ7zP49xw4k\n")
-    assert ("source: operator" in written(done)) is is_handed
+    assert ("source: operator" in module_text(done)) is is_handed
 
 
-def test_a_key_that_two_services_are_each_told_is_their_own(folder):
+def test_key_set_in_two_services_is_generated(folder):
     told = "environment: {SEARCH_API_KEY: GMCANARY1}"
-    assert "source: operator" not in written(
+    assert "source: operator" not in module_text(
         draft_compose(folder, compose_text(told, other=f"image: c/d:1, {told}"))
     )
 
 
-def test_one_file_of_variables_for_all_does_not_make_a_secret_their_own(folder):
+def test_shared_env_file_does_not_make_a_secret_internal(folder):
     both = compose_text("env_file: .env", other="image: c/d:1, env_file: .env")
     env = "SCRAPER_PASSWORD=GMCANARY1\nCAMERA=rtsp://a:GMCANARY2@192.0.2.1/\nOTP_SECRET=GMCANARY3\n"
     done = draft_compose(folder, both, __env=env)
@@ -87,13 +87,13 @@ def test_a_tab_that_indents_nothing_is_a_space(folder):
     assert not ledger_messages(done, Disposition.LEFT)
 
 
-def test_an_open_merge_is_called_so(folder):
+def test_merge_conflict_is_reported(folder):
     text = "services:\n  web:\n    image: a/b:1\n<<<<<<< HEAD\n    user: a\n=======\n    user: b\n>>>>>>> x\n"
     with pytest.raises(ComposeSyntaxError, match="merge"):
         draft_compose(folder, text)
 
 
-def test_an_open_merge_is_called_so_where_other_services_stay(folder):
+def test_merge_conflict_is_reported_in_a_partial_import(folder):
     text = "services:\n  web: {image: a/b:1}\n  b:\n<<<<<<< HEAD\n    image: a/c:1\n=======\n>>>>>>> x\n"
     done = draft_compose(folder, text, __env="<<<<<<< HEAD\nA=1\n=======\nA=2\n>>>>>>> x\n")
     left = done.ledger.with_outcome(Disposition.LEFT)
@@ -109,7 +109,7 @@ def test_a_service_that_did_tls_itself_is_asked_about_its_redirect(folder, ports
     assert (len(done.module["containers"]["web"]["publish"]) == 1) == ports.startswith("'443:")
 
 
-def test_a_limit_that_no_module_has_is_left_out(folder):
+def test_unsupported_limit_is_left_out(folder):
     done = draft_compose(folder, compose_text("ulimits: {memlock: {soft: -1, hard: -1}}"))
     assert "memlock" in ledger_messages(done, Disposition.LEFT)["web.ulimits"]
 
@@ -130,7 +130,7 @@ def test_a_folder_in_the_home_is_asked_about(folder, source):
         ("~/.n8n:/home/node/.n8n", "directory"),
     ],
 )
-def test_what_can_not_be_looked_at_is_a_directory_only_if_the_mount_allows(folder, mount, kind):
+def test_unresolved_source_gets_its_kind_from_the_mount(folder, mount, kind):
     done = draft_compose(folder, compose_text(f"volumes: ['{mount}']"))
     (name,) = (key for key, each in done.module["requires"].items() if each.get("host") == kind)
     assert f"--place {name}=PATH" in [each.command for each in done.ledger.with_outcome(Disposition.ASKS)]
@@ -138,7 +138,7 @@ def test_what_can_not_be_looked_at_is_a_directory_only_if_the_mount_allows(folde
 
 def test_names_of_classes_and_periods_are_settings(folder):
     env = "CLIENT_CLASS=a.b.Client\nLOCK_HANDLER=a.b.Lock\nRETENTION_PERIOD=31556952\n"
-    assert "secret" not in written(draft_compose(folder, compose_text("env_file: .env"), __env=env))
+    assert "secret" not in module_text(draft_compose(folder, compose_text("env_file: .env"), __env=env))
 
 
 @pytest.mark.parametrize(("login", "secrets"), [("", 0), ("ann:GMCANARY1@", 1)])

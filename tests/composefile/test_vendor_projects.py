@@ -57,7 +57,7 @@ def test_a_one_shot_keeps_its_own_image_entrypoint_and_secrets(folder):
     assert set(ledger_messages(done, Disposition.LEFT)) == {"m.shm_size"}
 
 
-def test_ports_that_fewer_reach_than_before_are_asked_about(folder):
+def test_ports_with_reduced_reach_need_review(folder):
     text = "services:\n  web: {image: a/b, ports: ['21115:21115', '21118:21118', '3479:3478/udp']}\n"
     done = draft_compose(folder, text + "  db: {image: mongo, ports: ['27017:27017']}\n")
     asked = "\n".join(each.message for each in done.ledger.with_outcome(Disposition.ASKS))
@@ -82,7 +82,7 @@ def test_an_empty_password_and_an_old_address_are_asked_about(folder):
     assert settings_to_review(done) == "`TA_HOST`, `ISSUER`"
 
 
-def test_a_bad_line_of_variables_costs_that_line_alone(folder):
+def test_only_invalid_env_lines_are_dropped(folder):
     env = 'A=1\nGMCANARY pasted\nGMCANARYab==\nK="GMCANARY\nM=${x\nB=2\nEMPTY=\n'
     done = draft_compose(folder, compose_text("env_file: .env"), __env=env)
     assert done.module["containers"]["web"]["env"] == {"A": "1", "B": "2", "EMPTY": ""}
@@ -90,7 +90,7 @@ def test_a_bad_line_of_variables_costs_that_line_alone(folder):
     assert "GMCANARY" not in repr(done)
 
 
-def test_of_a_key_that_stands_twice_the_first_is_taken(folder):
+def test_first_duplicate_key_wins(folder):
     done = draft_compose(folder, compose_text("environment: {A: 1}") + "  web: {image: c}\n")
     assert done.module["containers"]["web"]["env"] == {"A": "1"}
     [left] = done.ledger.with_outcome(Disposition.LEFT)
@@ -107,7 +107,7 @@ def test_of_a_key_that_stands_twice_the_first_is_taken(folder):
         ("", ", environment: {PEER: 'http://base:9000'}", False),
     ],
 )
-def test_a_service_that_nothing_keeps_running_and_nobody_uses_may_end(folder, base, web, is_asked):
+def test_unused_service_without_restart_needs_review(folder, base, web, is_asked):
     services = f"base: {{image: 'a/b:1'{base}}}, web: {{image: 'a/b:1', ports: ['80:80']{web}}}"
     done = draft_compose(folder, f"services: {{{services}}}")
     assert ("whenever it exits" in ledger_messages(done, Disposition.ASKS).get("base", "")) is is_asked
@@ -115,7 +115,7 @@ def test_a_service_that_nothing_keeps_running_and_nobody_uses_may_end(folder, ba
 
 
 @pytest.mark.parametrize("files", [{"u": "shop"}, {"u": "other"}, {"u": ""}, {}], ids=str)
-def test_a_users_name_in_a_file_of_secrets_is_one_that_is_handed_over_to_all(folder, files):
+def test_user_name_in_a_secret_file_is_supplied_to_all(folder, files):
     """Zabbix does this. The value may also be the database's name, or be unavailable."""
     both = "environment: {POSTGRES_USER_FILE: /run/secrets/u, POSTGRES_DB: shop}, secrets: [u]"
     services = f"{{app: {{image: a, {both}}}, db: {{image: 'postgres:16', {both}}}}}"
@@ -125,7 +125,7 @@ def test_a_users_name_in_a_file_of_secrets_is_one_that_is_handed_over_to_all(fol
         assert each["env"]["POSTGRES_USER_FILE"] == {"file": "${u:value}"}
 
 
-def test_the_form_that_passwords_must_have_is_a_setting(folder):
+def test_password_pattern_is_a_setting(folder):
     module = draft_compose(
         folder, "services: {a: {image: a, environment: {PASSWORD_REGEX: '^.{5,}'}}}"
     ).module
@@ -148,7 +148,7 @@ def test_the_secret_key_beside_a_public_one_is_half_of_a_pair(folder):
     )
 
 
-def test_a_secret_that_is_read_from_a_variable_is_the_same_wherever_that_stands(folder):
+def test_environment_secret_is_shared_by_all_its_uses(folder):
     app = "{image: a, environment: {URL: 'x://u:${DB_PASSWORD}@db/d'}}"
     db = "{image: b, environment: {PASSWORD_FILE: /run/secrets/pw}, secrets: [pw]}"
     text = f"services: {{app: {app}, db: {db}}}\nsecrets: {{pw: {{environment: DB_PASSWORD}}}}\n"

@@ -31,7 +31,7 @@ def test_output_matches_golden_file(name: str, face: str) -> None:
     files, refusals = refusals_of(CASES / "refused" / name)
     match face:
         case "json":
-            found = json.dumps(as_json.refused(refusals, files), indent=1) + "\n"
+            found = json.dumps(as_json.refused_result(refusals, files), indent=1) + "\n"
         case "sarif.json":
             log = sarif.build_log(refusals, files)
             # The version and help text change independently of the format.

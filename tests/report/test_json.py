@@ -40,7 +40,7 @@ def test_refusal_has_expected_json() -> None:
         "assignments/athens/gitea.yaml": b"pins: {}\n",
         "modules/gitea/module.yaml": b"module: gitea\nrequires: {}\n",
     }
-    found = as_json.refused([refusal(at=At("assignments/athens/gitea.yaml"))], files, COMMIT, "empty")
+    found = as_json.refused_result([refusal(at=At("assignments/athens/gitea.yaml"))], files, COMMIT, "empty")
     assert found == {
         "v": 1,
         "result": "refused",
@@ -88,7 +88,7 @@ def test_refusal_has_expected_json() -> None:
 @pytest.mark.parametrize("code", list(Code))
 def test_every_code_matches_schema(code: Code, schema: jsonschema.Draft202012Validator) -> None:
     places = [NOWHERE, At("no/such/file.yaml"), At("x.yaml", span=Span(2, 3, 2, 9))]
-    found = as_json.refused([refusal(code, at) for at in places], {"x.yaml": b"a: 1\nb: 2\n"}, None)
+    found = as_json.refused_result([refusal(code, at) for at in places], {"x.yaml": b"a: 1\nb: 2\n"}, None)
     schema.validate(json.loads(as_json.dump(found)))
     assert [each["at"] for each in found["refusals"]] == [
         None,
@@ -100,9 +100,9 @@ def test_every_code_matches_schema(code: Code, schema: jsonschema.Draft202012Val
 @pytest.mark.parametrize(
     "outcome",
     [
-        as_json.resolved({"assignments": 9, "nodes": 3}, "origin/deploy at 0123", COMMIT),
-        as_json.failed("no mesh.yaml"),
-        as_json.failed("no commit yet", "git commit"),
+        as_json.resolved_result({"assignments": 9, "nodes": 3}, "origin/deploy at 0123", COMMIT),
+        as_json.failed_result("no mesh.yaml"),
+        as_json.failed_result("no commit yet", "git commit"),
     ],
 )
 def test_other_outcomes_match_schema(
@@ -136,5 +136,5 @@ def test_schema_rejects_invalid_output(
 @pytest.mark.rule("F6")
 def test_output_is_printable_ascii() -> None:
     hostile = Refusal(Code.SCHEMA, "\x1b[2J", "\u202e", At("\x1b.yaml"))
-    printed = as_json.dump(as_json.refused([hostile], {}))
+    printed = as_json.dump(as_json.refused_result([hostile], {}))
     assert printed.isascii() and printed.isprintable()

@@ -11,7 +11,7 @@ from gitmesh import explain
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import NOWHERE, At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.report import sarif
-from gitmesh.report.json import refused
+from gitmesh.report.json import refused_result
 
 FILES = {"a b.yaml": "é: 1\ntwo: 2\n".encode(), "b.yaml": b"x: 1\n"}
 
@@ -83,7 +83,7 @@ def test_a_message_has_no_placeholder_and_no_link() -> None:
 
 def test_sarif_and_json_list_same_codes() -> None:
     found = [refusal(code, At("b.yaml", ("x",))) for code in Code]
-    codes = [each["code"] for each in refused(found, FILES)["refusals"]]
+    codes = [each["code"] for each in refused_result(found, FILES)["refusals"]]
     assert [each["ruleId"] for each in results(*found)] == codes
 
 

@@ -164,7 +164,9 @@ def missing_servers(
         is_settled = assignment is not None and (
             name in assignment.awaited or assignment.has_moved(name) or assignment.is_fresh(name)
         )
-        users = (each for each, it in module.containers.items() if name in requirements_read(it))
+        users = (
+            each for each, container in module.containers.items() if name in requirements_read(container)
+        )
         absent = ", ".join(f"`{each}`" for each in users if each not in adoption.containers)
         if absent and not is_settled:
             how = (
@@ -190,8 +192,8 @@ def idle_servers(
     """Yield the old servers of imported modules whose clients are `stopped`, given as (module, project)."""
     for (module, project), server in product(stopped, unnamed):
         required = {each.contract for each in module.requires.values()}
-        is_its = server.project == (project or module.name) and contract_of(server) in required
-        if is_its and server.name not in matched:
+        is_dependency = server.project == (project or module.name) and contract_of(server) in required
+        if is_dependency and server.name not in matched:
             why = (
                 f"this server belongs to `{module.name}`, but no running container uses it; stop it if the "
                 "mesh now runs that service and the database is copied, otherwise start the service"

@@ -133,6 +133,6 @@ def containers_to_stop(
     adopted: Collection[RunningContainer], server: RunningContainer, running: Iterable[RunningContainer]
 ) -> list[str]:
     """Return the containers to stop for a copy: those `adopted`, and the server unless it may be shared."""
-    is_theirs = server.project and all(each.project == server.project for each in adopted)
+    same_project = server.project and all(each.project == server.project for each in adopted)
     shared = any(is_client(each, server) for each in running if each not in (*adopted, server))
-    return [each.name for each in adopted] + ([server.name] if is_theirs and not shared else [])
+    return [each.name for each in adopted] + ([server.name] if same_project and not shared else [])

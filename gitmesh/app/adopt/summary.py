@@ -87,8 +87,8 @@ def ordered_takeover_command(
 
     ordered = sorted(adopted, key=lambda each: each.module in used)
     ended = (each for each in ordered if not awaited_databases(mesh, f"{each.module}@{node}"))
-    there = [there for each in ended for there in each.containers.values()]
-    return takeover_command(there) if there else None
+    container = [container for each in ended for container in each.containers.values()]
+    return takeover_command(container) if container else None
 
 
 def next_steps(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | None) -> Iterator[str]:

@@ -27,9 +27,9 @@ def assign_to_node(
 ) -> dict[str, bytes | None]:
     """Return the assignment file for `node`, keeping its existing settings. Raises UsageError."""
     draft = AssignmentDraft.of(checkout.with_files(_with_placeholder_digests(changes, module)), module, node)
-    standing = checkout.mesh.assignments.get(f"{module}@{node}")
+    existing = checkout.mesh.assignments.get(f"{module}@{node}")
     others = [each.id for each in checkout.assignments_of(module)]
-    if standing is None and others:
+    if existing is None and others:
         # Usually the module was moved, and the command comes from the shell history.
         message = (
             f"the module is already assigned as {others[0]}\n"
@@ -39,19 +39,19 @@ def assign_to_node(
             "to import a different project, pass --name"
         )
         raise UsageError(message)
-    if standing is None and module in draft.checkout.mesh.modules:
+    if existing is None and module in draft.checkout.mesh.modules:
         add_assignment_headings(draft, draft.checkout.mesh.modules[module])
     for key, values in drafted.assignment.items():
-        present = () if standing is None else getattr(standing, key)
+        present = () if existing is None else getattr(existing, key)
         draft.put_each(key, {name: value for name, value in values.items() if name not in present})
     set_default_names(draft, f"{module}@{node}")
-    if standing is None:
+    if existing is None:
         pin_current_providers(draft, f"{module}@{node}")
     elif new := _new_requirements(checkout, draft.checkout, module):
         # A pin that the user removed stays removed.
         pinned = AssignmentDraft(draft.checkout, draft.path, draft.blob)
-        pin_current_providers(pinned, standing.id)
-        current = pinned.after().mesh.assignments.get(standing.id, standing)
+        pin_current_providers(pinned, existing.id)
+        current = pinned.after().mesh.assignments.get(existing.id, existing)
         for name in sorted(new & current.pins.keys()):
             draft.put(["pins", name], current.pins[name])
     return {draft.path: draft.blob}
@@ -98,19 +98,19 @@ def _new_requirements(checkout: Checkout, after: Checkout, module: str) -> set[s
 
 def drop_answered_questions(checkout: Checkout, module: str, node: str | None, ledger: Ledger) -> None:
     """Replace the questions in `ledger` that assignments or supplied secrets already answer."""
-    standing = [each for each in checkout.assignments_of(module) if node in (None, each.node)]
+    existing = [each for each in checkout.assignments_of(module) if node in (None, each.node)]
     path = f"modules/{module}/module.yaml"
     handed = supplied_secrets(
         checkout, module, read(path, checkout.files[path])[0] if path in checkout.files else None
     )
-    for entry in ledger.with_outcome(Disposition.ASKS) if standing else ():
+    for entry in ledger.with_outcome(Disposition.ASKS) if existing else ():
         secret = next((each.name for each in entry.answers if each.action == "hand"), "")
         # A route that is in use has a name, even if it is not the suggested one.
         needed = [each for each in entry.answers if each.action == entry.answers[0].action]
-        if needed and all(_has_answer(each, answer) for each in standing for answer in needed):
+        if needed and all(_has_answer(each, answer) for each in existing for answer in needed):
             del ledger.entries[entry]
             ledger.imported(entry.at, entry.about, f"the assignment already covers `{entry.command}`")
-        elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
+        elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in existing):
             del ledger.entries[entry]
             why = "this secret was already supplied; supply it again if its value has changed"
             if secret not in handed:
@@ -134,16 +134,16 @@ def _has_answer(assignment: Assignment, answer: ImportAnswer) -> bool:
 
 def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -> None:
     """Ask about each host name and path in the draft that the assignments lack or set differently."""
-    standing = after.assignments_of(module)
-    for each in standing[:1]:
+    existing = after.assignments_of(module)
+    for each in existing[:1]:
         note_route_names(draft, each.values)
     for key in ("values", "place"):
         for name, value in draft.assignment.get(key, {}).items():
             answer = ImportAnswer("place" if key == "place" else "set", name, value)
-            if not standing:
+            if not existing:
                 at = ComposeLine(f"modules/{module}/module.yaml", 1)
                 draft.ledger.ask_for(at, name, "this setting belongs in an assignment", answer)
-            for each in (each for each in standing if getattr(each, key).get(name) != value):
+            for each in (each for each in existing if getattr(each, key).get(name) != value):
                 at = ComposeLine(f"assignments/{each.node}/{module}.yaml", 1)
                 why = (
                     f"{each.id} keeps {getattr(each, key).get(name, 'no value')}, but the Compose files "

@@ -164,13 +164,13 @@ def _may_have_run(checkout: Checkout, module: str) -> bool:
     )
 
 
-def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, anew: ModuleDraft) -> None:
+def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, fresh_draft: ModuleDraft) -> None:
     """Suggest starting over if a fresh draft differs, since the kept choices may come from a mistake."""
 
     def kinds(of: ModuleDraft) -> list[str]:
         return sorted(str(each.get("module", each.get("host"))) for each in of.module["requires"].values())
 
-    if kinds(drafted) != kinds(anew):
+    if kinds(drafted) != kinds(fresh_draft):
         module = drafted.module["module"]
         own = [f"modules/{module}", *fnmatch.filter(checkout.files, f"assignments/*/{module}.yaml")]
         why = (
@@ -213,8 +213,8 @@ def module_changes(
         )
     with edit_errors(f"{folder}module.yaml"):
         files, differences = reimport_files(draft, existing)
-    edits, told = remaining_edits(draft, {**existing, **files}), {each.where for each in differences}
+    edits, reported = remaining_edits(draft, {**existing, **files}), {each.where for each in differences}
     current, written = (read("module.yaml", each["module.yaml"] or b"")[0] for each in (existing, files))
     note_edits(draft, current, written, edits)
-    untold = [f"{where}: {outcome}" for where, outcome in edits.items() if where not in told]
-    return {f"{folder}{path}": blob for path, blob in files.items()}, differences, untold
+    unreported = [f"{where}: {outcome}" for where, outcome in edits.items() if where not in reported]
+    return {f"{folder}{path}": blob for path, blob in files.items()}, differences, unreported

@@ -93,8 +93,8 @@ def _root_change_lines(proposal: Proposal) -> Iterator[str]:
     old: Root = open_root(before).root
     yield f"trust root {newest.version} replaces trust root {old.version}"
     changed = root_differences(old, newest, People.read(proposal.state.tree.files))
-    for name, (was, will_be) in changed.items():
-        yield from _value_change_lines(name, was, will_be)
+    for name, (old_value, new_value) in changed.items():
+        yield from _value_change_lines(name, old_value, new_value)
     if not changed:
         yield "  only the expiry date changes"
 
@@ -103,18 +103,18 @@ def _with_key_owners(changes: Sequence[SensitiveChange], remote: RemoteState) ->
     """Add the owner's name to each key in the changes that concern secret recipients."""
     people, following = People.read(remote.tree.files), pending_root_in(remote)
 
-    def named(text: str | None) -> str | None:
+    def label_key(text: str | None) -> str | None:
         for key in personal_keys(remote.trusted.root):
-            goes = following is not None and key not in personal_keys(following)
-            whose = ", ".join(
-                filter(None, [people.owner_of(key), "removed by the pending trust root" * goes])
+            is_removed = following is not None and key not in personal_keys(following)
+            label = ", ".join(
+                filter(None, [people.owner_of(key), "removed by the pending trust root" * is_removed])
             )
-            if text is not None and whose:
-                text = text.replace(key, f"{key} ({whose})")
+            if text is not None and label:
+                text = text.replace(key, f"{key} ({label})")
         return text
 
     return [
-        replace(each, was=named(each.was), will_be=named(each.will_be))
+        replace(each, was=label_key(each.was), will_be=label_key(each.will_be))
         if each.title == "recipients"
         else each
         for each in changes
@@ -133,20 +133,22 @@ def _sensitive_change_lines(changes: Sequence[SensitiveChange]) -> Iterator[str]
         alike: dict[tuple[str | None, str | None], list[str]] = {}
         for each in group:
             alike.setdefault((each.was, each.will_be), []).append(each.subject)
-        for (was, will_be), subjects in alike.items():
-            yield from _value_change_lines(first_and_more(subjects, _MAX_LISTED_SUBJECTS), was, will_be)
+        for (old_value, new_value), subjects in alike.items():
+            yield from _value_change_lines(
+                first_and_more(subjects, _MAX_LISTED_SUBJECTS), old_value, new_value
+            )
 
 
-def _value_change_lines(subject: str, was: str | None, will_be: str | None) -> Iterable[str]:
-    """Format a changed value. `was` is None for an addition, and `will_be` is None for a removal."""
-    if was is None:
-        return [f"  + {safe(subject)}: {_indent_value(will_be or '')}"]
-    if will_be is None:
-        return [f"  - {safe(subject)}: {_indent_value(was)}"]
+def _value_change_lines(subject: str, old_value: str | None, new_value: str | None) -> Iterable[str]:
+    """Format a changed value. `old_value` is None for an addition, and `new_value` for a removal."""
+    if old_value is None:
+        return [f"  + {safe(subject)}: {_indent_value(new_value or '')}"]
+    if new_value is None:
+        return [f"  - {safe(subject)}: {_indent_value(old_value)}"]
     return [
         f"  {safe(subject)}",
-        f"    was      {_indent_value(was)}",
-        f"    will be  {_indent_value(will_be)}",
+        f"    was      {_indent_value(old_value)}",
+        f"    will be  {_indent_value(new_value)}",
     ]
 
 

@@ -344,11 +344,11 @@ def _describe_enrolment_conflict(root: Path, settings: dict[str, str]) -> str:
     Removing the settings file keeps the keys, so that is suggested only if the machine remains the same node.
     """
     again = "remove the file and enrol again, which keeps this machine's keys"
-    anew = "run `sudo gitmesh leave` first, which stops this machine's services and removes its keys"
+    leave_hint = "run `sudo gitmesh leave` first, which stops this machine's services and removes its keys"
     try:
         old = read_installation(root)
     except NotEnrolledError:
-        return f"different settings\nto remain the same node, {again}\nto become another node, {anew}"
+        return f"different settings\nto remain the same node, {again}\nto become another node, {leave_hint}"
     before = {
         "node": old.node, "origin": old.origin, "mailbox": old.mailbox, "root_sha256": old.root_sha256
     }  # fmt: skip
@@ -356,10 +356,10 @@ def _describe_enrolment_conflict(root: Path, settings: dict[str, str]) -> str:
         f"`{key}: {without_credentials(before[key])}`" for key in settings if before[key] != settings[key]
     ]
     if old.root_sha256 != settings["root_sha256"]:
-        return f"{', '.join(other)}\nif that value was mistyped, {again}\nto join another mesh, {anew}"
+        return f"{', '.join(other)}\nif that value was mistyped, {again}\nto join another mesh, {leave_hint}"
     if old.node != settings["node"]:
         renamed = f"if the node was renamed, run `sudo gitmesh enrol {settings['node']} --renamed`"
-        return f"{', '.join(other)}\n{renamed}\non a cloned machine, or to become another node, {anew}"
+        return f"{', '.join(other)}\n{renamed}\non a cloned machine, or to become another node, {leave_hint}"
     return f"{', '.join(other) or 'the same settings in a different format'}\n{again}"
 
 

@@ -87,12 +87,12 @@ def received_by_old_vault(checkout: Checkout) -> Exposure:
     mesh, exposure = checkout.mesh, Exposure()
     if not mesh.rotations:
         return exposure
-    known_as, had = (
+    known_as, history = (
         checkout.resolve()[0].record.known_as,
         _read_secret_history(checkout, received.requested_before_revocation).received,
     )
     for id_, generation in sorted(mesh.rotations.items()):
-        before = had.get(known_as(id_))
+        before = history.get(known_as(id_))
         if generation > (before.generation if before else 0) and id_ not in mesh.abandon:
             exposure.rotatable[id_] = generation + 1
     return exposure
@@ -124,22 +124,24 @@ def classify_exposure(
     `current` adds the secrets that the present commit gives to the same recipient.
     """
     mesh, known_as = resolution.mesh, resolution.record.known_as
-    had = {known: each.generation for known, each in history.received.items()}
+    generations = {known: each.generation for known, each in history.received.items()}
     for id_ in current:
         of = resolution.secrets[id_].of or id_
-        had[known_as(of)] = max(had.get(known_as(of), 0), mesh.rotations.get(of, 0))
+        generations[known_as(of)] = max(generations.get(known_as(of), 0), mesh.rotations.get(of, 0))
     by_stable_id = {known_as(id_): each for id_, each in resolution.secrets.items()}
     handed = set(mesh.handed) if history.whole_store else set[str]()
     handed |= {each.handed for each in history.received.values() if each.handed is not None}
     handed |= {
-        each.handed for each in map(by_stable_id.get, had) if each is not None and each.handed is not None
+        each.handed
+        for each in map(by_stable_id.get, generations)
+        if each is not None and each.handed is not None
     }
     read = {each.handed for each in by_stable_id.values()} | {
         each.credential for each in mesh.registries.values()
     }
     exposure = Exposure(handed=sorted(handed & read), unused=sorted(handed - read), history_gap=history.gap)
     orphaned = {name for each in resolution.record.orphans.values() for name in (each.assignment, each.as_)}
-    for known, generation in sorted(had.items()):
+    for known, generation in sorted(generations.items()):
         secret = by_stable_id.get(known)
         if secret is None:
             gone = history.received[known]

@@ -53,7 +53,7 @@ class RootChain(Struct, frozen=True):
 
     @property
     def newest(self) -> TrustedRoot | None:
-        """The newest fully signed trust root, or None if there is none yet."""
+        """Return the newest fully signed trust root, or None if there is none yet."""
         return self.chain[-1] if self.chain else None
 
 

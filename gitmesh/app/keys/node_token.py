@@ -28,7 +28,7 @@ class NodeFile(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """The file's path relative to the repository."""
+        """Return the file's path relative to the repository."""
         return f"nodes/{self.name}.yaml"
 
     def put(self, entries: Mapping[str, Json]) -> NodeFile:

@@ -175,8 +175,8 @@ def _root_with_operator(root: Root, known: Sequence[str], new: Sequence[str]) ->
     read = [key for key in new if key.startswith(_AGE_PREFIX)]
     if sign and not roles.merges:
         roles = replace(roles, approver=_replace_role_keys(roles.approver, known, sign))
-    had_one = not set(known).isdisjoint(roles.root.keys)
-    if sign and (had_one or roles.merges or roles.root.threshold >= roles.approver.threshold):
+    had_root_key = not set(known).isdisjoint(roles.root.keys)
+    if sign and (had_root_key or roles.merges or roles.root.threshold >= roles.approver.threshold):
         # In any other case, a root key would let an approver bypass the approval threshold.
         roles = replace(roles, root=_replace_role_keys(roles.root, known, sign))
     age = _replace_keys(root.recovery.age, known, read) if read else root.recovery.age

@@ -47,7 +47,7 @@ class Route(Struct, frozen=True):
 
     @property
     def command_line(self) -> str:
-        """The ssh command as an operator would type it."""
+        """Return the ssh command as an operator would type it."""
         return shlex.join(word for word in self.ssh() if word != "--")
 
 

@@ -403,7 +403,7 @@ def _unreported_status(
 def _revoked_status(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
     """Return a revoked node's status, ignoring its reports. If `replaced`, another machine may enrol."""
 
-    def way(id_: str) -> str:
+    def describe_fix(id_: str) -> str:
         if replaced:
             return f"has no node until another machine enrols as {name}"
         return f"has no node: gitmesh move {id_} NODE, or gitmesh node replace {name}"
@@ -413,13 +413,13 @@ def _revoked_status(name: str, assignments: Sequence[str], replaced: bool) -> No
         first, *others = assignments
         more = f"; the same applies to {join_with_and(others)}" if others else ""
         runs_on = "the revoked machine may still be running its services outside the mesh"
-        message = f"is revoked, and {first} {way(first)}{more}; {runs_on}"
+        message = f"is revoked, and {first} {describe_fix(first)}{more}; {runs_on}"
         conditions.append(Condition(name, Reason.NODE_REVOKED, message, Severity.FAILED))
     return NodeStatus(
         name,
         note=REVOKED,
         assignments=dict.fromkeys(assignments, FAILED),
-        why={id_: [way(id_)] for id_ in assignments},
+        why={id_: [describe_fix(id_)] for id_ in assignments},
         notes=[] if assignments else [REVOKED],
         conditions=conditions,
         approved=False,

@@ -67,18 +67,18 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
 
     @property
     def repo(self) -> str:
-        """The path of the bare repository on the machine."""
+        """Return the path of the bare repository on the machine."""
         return bare_repo(self.name)
 
     @property
     def origin(self) -> str:
-        """The URL from which nodes pull."""
+        """Return the URL from which nodes pull."""
         host = f"[{self.public}]" if ":" in self.public else self.public
         return f"ssh://git@{host}{'' if self.port == '22' else f':{self.port}'}{self.repo}"
 
     @property
     def is_local(self) -> bool:
-        """Whether the domain is a local name, which public authorities do not certify."""
+        """Return whether the domain is a local name, which public authorities do not certify."""
         return f".{self.domain}".endswith(_LOCAL_SUFFIXES)
 
     def existing_mesh(self) -> Mesh | None:

@@ -29,7 +29,7 @@ class AddCommit(Struct, frozen=True):
 
     @property
     def side_branch(self) -> str:
-        """The branch that receives the commit if main is protected."""
+        """Return the branch that receives the commit if main is protected."""
         return f"add-{self.module}"
 
     def branch(self) -> str:

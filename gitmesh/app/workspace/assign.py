@@ -232,12 +232,12 @@ def _reclaim_orphans(draft: AssignmentDraft, module: Module, node: str, uses: Co
 
 def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> None:
     """Raise UsageError if the requirement stores no data."""
-    able = with_content(module, draft.checkout.mesh.contracts)
+    eligible = with_content(module, draft.checkout.mesh.contracts)
     lookup_requirement(module, name)
-    if name not in able:
+    if name not in eligible:
         raise UsageError(
             f"`{name}` stores no data\n"
-            f"requirements of `{module.name}` that store data: {', '.join(able) or 'none'}"
+            f"requirements of `{module.name}` that store data: {', '.join(eligible) or 'none'}"
         )
 
 
@@ -279,8 +279,8 @@ def _check_fresh_supported(draft: AssignmentDraft, id_: str, fresh: Sequence[str
         return
     kept, new = draft.checkout.record.of(id_), resolution.record.of(id_)
     for name in fresh:
-        had = kept.places.get(name) or kept.providers.get(name)
-        if had is not None and had == (new.places.get(name) or new.providers.get(name)):
+        previous = kept.places.get(name) or kept.providers.get(name)
+        if previous is not None and previous == (new.places.get(name) or new.providers.get(name)):
             first = raise_release_fix(draft.checkout.mesh.gitmesh, "run this command again")
             message = (
                 f"the release set in mesh.yaml cannot reset `{name}` of {id_} in place\nfirst {first.text}"

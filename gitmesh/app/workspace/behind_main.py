@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import warn
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.repo.git.log import fork_point, untracked
+from gitmesh.repo.git.log import fork_point, untracked_paths
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.report.safe import safe
@@ -87,7 +87,7 @@ def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -
 
 def rebase_command(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
     """Return the command that rebases onto main, first adding untracked files that would block it."""
-    new = untracked(folder, [path for path, blob in on_branch.items() if blob is not None])
+    new = untracked_paths(folder, [path for path, blob in on_branch.items() if blob is not None])
     return f"git add {shlex.join(new)} && {REBASE}" if new else REBASE
 
 

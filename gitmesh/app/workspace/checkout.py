@@ -17,7 +17,7 @@ from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
-from gitmesh.repo.git.tree import open_staged, open_tree, unmerged
+from gitmesh.repo.git.tree import open_staged, open_tree, unmerged_files
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
@@ -89,7 +89,7 @@ class Checkout(Struct, frozen=True):
         return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
 
     def preview(self, changes: Mapping[str, bytes | None]) -> Checkout:
-        """Like `with_files`, but keep refusals that loading cannot find: links and unfinished merges."""
+        """Behave like `with_files`, but keep refusals that loading misses: links and unfinished merges."""
         changed = self.with_files(changes)
         loaded = self.with_files({}).refused if self.refused else ()
         from_folder = (each for each in self.refused if each not in loaded)
@@ -114,7 +114,7 @@ def open_mesh(
         where += _missing_record_note(folder, mesh, tree.files)
     if revision is None and not staged:
         unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
-        refused = [*refused, *map(unmerged_refusal, unmerged(folder, unmarked))]
+        refused = [*refused, *map(unmerged_refusal, unmerged_files(folder, unmarked))]
     refusals = (*tree.refusals, *refused)
     checkout = Checkout(
         folder=folder,

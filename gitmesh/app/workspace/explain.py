@@ -49,11 +49,11 @@ def _mask_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) ->
         for text in _scalar_texts(value)
     }
 
-    def shown(part: FieldExplanation) -> FieldExplanation:
+    def mask_part(part: FieldExplanation) -> FieldExplanation:
         leaks = any(each in text for text in _scalar_texts(part.value) for each in hidden)
         return replace(part, value="********") if leaks else part
 
-    return tuple(replace(row, parts=tuple(map(shown, row.parts))) for row in rows)
+    return tuple(replace(row, parts=tuple(map(mask_part, row.parts))) for row in rows)
 
 
 def _scalar_texts(value: Json) -> list[str]:

@@ -19,10 +19,10 @@ from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.repo.git.log import untracked
+from gitmesh.repo.git.log import untracked_paths
 from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
 from gitmesh.repo.git.run import RepoError
-from gitmesh.repo.git.tree import Tree, ignored, open_tree, unadded
+from gitmesh.repo.git.tree import Tree, ignored_files, open_tree, unadded_files
 from gitmesh.repo.load.commit import load
 
 _NAME = re.compile(rb"(?m)^module:.*")
@@ -63,7 +63,7 @@ def _with_plain_mv(refusal: Refusal, checkout: Checkout) -> Refusal:
     if (
         checkout.commit
         or not command.startswith("git mv ")
-        or not untracked(checkout.folder, [refusal.at.file])
+        or not untracked_paths(checkout.folder, [refusal.at.file])
     ):
         return refusal
     plain = command.removeprefix("git ")
@@ -132,9 +132,9 @@ def _renamed_module(
 ) -> tuple[str, str] | None:
     """Return a missing module's old and new name if exactly one new folder has the same definition."""
 
-    def by_content(there: Mapping[str, bytes], paths: Iterable[str]) -> dict[bytes, str]:
+    def by_content(files: Mapping[str, bytes], paths: Iterable[str]) -> dict[bytes, str]:
         definitions = fnmatch.filter(paths, "modules/*/module.yaml")
-        return {_NAME.sub(b"", there[each]): each.split("/")[1] for each in definitions}
+        return {_NAME.sub(b"", files[each]): each.split("/")[1] for each in definitions}
 
     old = by_content(earlier, fnmatch.filter(earlier.keys() - files.keys(), refusal.missing[0]))
     new = by_content(files, files.keys() - earlier.keys())
@@ -165,21 +165,21 @@ def with_revert_fixes(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[
     known = set(map(_refusal_key, checkout.resolve()[1]))
 
     @cache
-    def left(number: int, path: str) -> set[tuple[Code, str]]:
+    def remaining_refusals(number: int, path: str) -> set[tuple[Code, str]]:
         trial = checkout.with_files({path: earlier[number].files[path]})
         return set(map(_refusal_key, trial.resolve()[1]))
 
-    def answered(refusal: Refusal) -> Refusal:
+    def with_fix(refusal: Refusal) -> Refusal:
         key = _refusal_key(refusal)
         # During a merge, the earlier file lacks all changes from the other side.
         for number, path in changed if key in known and refusal.code is not Code.FILE_CONFLICT else ():
-            if left(number, path) <= known - {key}:
+            if remaining_refusals(number, path) <= known - {key}:
                 command = _restore_command(earlier[number], path)
                 back = Fix(f"revert all changes to {path}", command, cost=Cost.DISCARDS_TEXT)
                 return replace(refusal, answers=(*refusal.answers, back))
         return refusal
 
-    return tuple(map(answered, refusals))
+    return tuple(map(with_fix, refusals))
 
 
 def _refusal_key(refusal: Refusal) -> tuple[Code, str]:
@@ -222,7 +222,7 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
 
 def gitignore_warnings(checkout: Checkout) -> Iterator[Refusal]:
     """Yield a warning for each mesh file that git ignores."""
-    for path in _mesh_files_among(checkout, ignored(checkout.folder)):
+    for path in _mesh_files_among(checkout, ignored_files(checkout.folder)):
         add = Fix("add the file if it contains no secrets", shlex.join(("git", "add", "-f", path)))
         message = "git ignores this file, so it would not be committed or deployed"
         yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
@@ -235,7 +235,7 @@ def untracked_warnings(checkout: Checkout) -> Iterator[Refusal]:
     """
     if checkout.commit is not None or checkout.record is EMPTY:
         return
-    if (paths := _mesh_files_among(checkout, unadded(checkout.folder))) and checkout.deployed_commit():
+    if (paths := _mesh_files_among(checkout, unadded_files(checkout.folder))) and checkout.deployed_commit():
         more = f" (along with {len(paths) - 1} more)" if paths[1:] else ""
         message = f"this file is part of the mesh but is untracked{more}, so `git commit -a` would omit it"
         add = Fix(
@@ -250,7 +250,7 @@ def stage_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
     A mesh that was never deployed is staged whole. `written` files are staged even if their module is
     invalid.
     """
-    new = [] if checkout.record is EMPTY else unadded(checkout.folder)
+    new = [] if checkout.record is EMPTY else unadded_files(checkout.folder)
     read = sorted({*_mesh_files_among(checkout, new), *{*written}.intersection(new)})
     return "git add -A" if len(read) == len(new) else f"git add -u && {_git_add_command(checkout, read)}"
 
@@ -268,7 +268,9 @@ def _mesh_files_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
         for folder in (each.at.file.rpartition("/")[0], f"modules/{each.name}")
         for name in (*each.sources, "imported.yaml")
     }
-    there = sorted(checkout.files.keys() & paths)
+    mesh_paths = sorted(checkout.files.keys() & paths)
     return [
-        each for each in there if each in named or classify_path(each, Shape.FILE) is not PathMeaning.SOURCE
+        each
+        for each in mesh_paths
+        if each in named or classify_path(each, Shape.FILE) is not PathMeaning.SOURCE
     ]

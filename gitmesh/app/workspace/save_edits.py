@@ -25,7 +25,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.grants import unsafe_place_warnings
 from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
 from gitmesh.fsops import RootDir, exclusive_lock
-from gitmesh.repo.git.log import unignored
+from gitmesh.repo.git.log import is_unignored
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.earlier_names import without_duplicate_pins
 from gitmesh.repo.yaml.edit import UneditableError
@@ -106,7 +106,7 @@ def _edit_warnings(after: Checkout, changes: Changes) -> Iterator[str]:
 def exposed_input_warnings(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
     """Return a warning if `git add` would stage any of the `inputs` that secrets were read from."""
     found = [
-        str(each) for each in dict.fromkeys(inputs) if each.is_file() and unignored(checkout.folder, each)
+        str(each) for each in dict.fromkeys(inputs) if each.is_file() and is_unignored(checkout.folder, each)
     ]
     how = "before `git add`, move each file out of the mesh repository or list it in .gitignore"
     return [safe(f"warning: {', '.join(found)} may contain plaintext secrets: {how}")] if found else []

@@ -143,13 +143,13 @@ def minutes_to_wait(minutes: int | None, *, attended: bool) -> int | None:
 def _review_and_sign(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
     """Show and confirm each proposal, and return the result of `sign_approvals`."""
 
-    def agreed(proposal: Proposal) -> bool:
+    def confirm_proposal(proposal: Proposal) -> bool:
         if form != "json":
             click.echo(review_text(proposal), nl=False)
         return yes or _confirm_signing(proposal.approval.seq)
 
     with _exit_if_unresolved(form):
-        return sign_approvals(operator, agreed)
+        return sign_approvals(operator, confirm_proposal)
 
 
 @contextlib.contextmanager
@@ -292,5 +292,5 @@ def _node_report_lines(reports: Acknowledgements) -> Iterator[str]:
         yield "alarm: the approval has not been published"
     elif not reports.missing:
         yield f"every node has reported deploy {reports.seq}"
-    for node, wrong in reports.missing.items():
-        yield f"alarm: {node} has not reported deploy {reports.seq}: it {wrong}"
+    for node, reason in reports.missing.items():
+        yield f"alarm: {node} has not reported deploy {reports.seq}: it {reason}"

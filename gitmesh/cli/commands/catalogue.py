@@ -26,7 +26,7 @@ from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import exit_refused, refusals_text
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
 from gitmesh.repo.yaml.document import locate
@@ -85,7 +85,7 @@ def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes]) -> st
 
 def _lint_text(found: LintResult, files: Mapping[str, bytes]) -> str:
     """Render each exemption, the count per kind, the warnings and the refusals."""
-    colour = colourful(sys.stdout)
+    colour = supports_colour(sys.stdout)
     lines = [_exemption_line(each, files) for each in found.counted]
     lines += [f"{kind}: {count}" for kind, count in found.counts.items()]
     listed = "".join(f"{line}\n" for line in lines)
@@ -101,8 +101,8 @@ def _lint_json(found: LintResult, files: Mapping[str, bytes]) -> dict[str, Json]
     return {
         "v": 1,
         "result": "refused" if found.refusals else "clean",
-        "refusals": json.refused(found.refusals, files)["refusals"],
-        "warnings": json.refused(found.warnings, files)["refusals"],
+        "refusals": json.refused_result(found.refusals, files)["refusals"],
+        "warnings": json.refused_result(found.warnings, files)["refusals"],
         "counts": {kind: {"count": count, "allowed": None} for kind, count in found.counts.items()},
         "counted": [
             {

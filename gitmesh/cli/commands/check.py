@@ -12,7 +12,7 @@ from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.git_hints import with_revert_fixes
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def _render_refused(
 
     match form:
         case "json":
-            result = as_json.refused(refusals, checkout.files, checkout.commit, checkout.where)
+            result = as_json.refused_result(refusals, checkout.files, checkout.commit, checkout.where)
             return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
         case "github":
             append_job_summary(_markdown_comment(checkout, refusals))
@@ -92,7 +92,7 @@ def _render_refused(
         case "markdown":
             return _markdown_comment(checkout, refusals)
         case _:
-            text = terminal.render(refusals, checkout.files, colour=colourful(sys.stdout))
+            text = terminal.render(refusals, checkout.files, colour=supports_colour(sys.stdout))
             return f"{text}record: {checkout.where}\n"
 
 
@@ -114,7 +114,7 @@ def _render_resolved(
     if form == "json":
         from gitmesh.report import json as as_json  # imported late because text output does not need it
 
-        result = as_json.resolved(counts, checkout.where, checkout.commit)
+        result = as_json.resolved_result(counts, checkout.where, checkout.commit)
         return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
     if form == "sarif":
         from gitmesh.report import sarif

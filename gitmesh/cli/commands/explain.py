@@ -13,7 +13,7 @@ from gitmesh.app.errors import RefusedError, UsageError, did_you_mean
 from gitmesh.cli.completers import explain_topics
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.refusal import Code
 from gitmesh.report import page
 
@@ -48,13 +48,13 @@ def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.app.workspace.explain import explain_subject
     from gitmesh.report import explanations
-    from gitmesh.report.json import refused
+    from gitmesh.report.json import refused_result
 
     checkout = open_mesh(repo)
     found, refusals = explain_subject(checkout, subject)
     if found is None:  # `open_mesh` has reported the unreadable files
         if form == "json":
-            click.echo(json.dumps(refused(refusals, checkout.files, checkout.commit, checkout.where)))
+            click.echo(json.dumps(refused_result(refusals, checkout.files, checkout.commit, checkout.where)))
         sys.exit(RefusedError.exit_code)
     if form == "json":
         click.echo(json.dumps(explanations.as_json(found, refusals, checkout.where)))
@@ -81,7 +81,7 @@ def _explain_code(code: str, form: str) -> None:
         click.echo(
             json.dumps({"v": 1, **(_code_json(code) if code in known else {"code": code}), "page": text})
         )
-    elif colourful(sys.stdout):
+    elif supports_colour(sys.stdout):
         page.show(text, sys.stdout)
     else:
         click.echo(text, nl=False)

@@ -13,7 +13,7 @@ from gitmesh.app.errors import CommandError, unknown_name_error
 from gitmesh.cli.completers import assignments
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 
 
 @click.command(epilog="Example: gitmesh graph gitea@athens --format dot > gitea.dot")
@@ -32,7 +32,7 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     from gitmesh.app.workspace.checkout import open_mesh, report_unreadable_files
     from gitmesh.report import graph as drawn
     from gitmesh.report import terminal
-    from gitmesh.report.json import refused
+    from gitmesh.report.json import refused_result
 
     with report_errors_as(form):
         checkout = open_mesh(repo, quiet=True)
@@ -43,9 +43,9 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
             raise unknown_name_error("assignment", assignment, known, refusals)
     if refusals:
         if form == "json":
-            click.echo(json.dumps(refused(refusals, checkout.files, checkout.commit, checkout.where)))
+            click.echo(json.dumps(refused_result(refusals, checkout.files, checkout.commit, checkout.where)))
         click.echo(
-            terminal.render(refusals, checkout.files, colour=colourful(sys.stderr)), nl=False, err=True
+            terminal.render(refusals, checkout.files, colour=supports_colour(sys.stderr)), nl=False, err=True
         )
         sys.exit(3)
     whole = drawn.build_graph(resolution, assignment)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     context_settings={"allow_extra_args": True, "ignore_unknown_options": True},
     epilog="Example: gitmesh hand gitea@athens.smtp --file password.txt",
 )
-@click.argument("name", shell_complete=completers.handed)
+@click.argument("name", shell_complete=completers.handed_secrets)
 @click.option(
     "--file",
     "file",

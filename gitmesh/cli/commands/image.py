@@ -153,12 +153,12 @@ def _render_outcome(before: Checkout, after: Checkout) -> str:
 
 
 def _lookups_json(found: ImageLookups) -> Iterator[dict[str, Json]]:
-    def about(line: ImageLine) -> dict[str, Json]:
+    def image_json(line: ImageLine) -> dict[str, Json]:
         return {"module": line.module, "container": line.keys[1], "image": line.image}
 
     for each in found.updates:
         news = {"tag": each.tag, "digest": each.digest, "outdated": each.changes, "major": each.major}
         news |= {"warning": each.warning} if each.warning else {}
-        yield about(each.line) | news | ({"stale": list(each.stale)} if each.stale else {})
+        yield image_json(each.line) | news | ({"stale": list(each.stale)} if each.stale else {})
     for line, error in found.errors:
-        yield about(line) | {"error": str(error), "command": error.command}
+        yield image_json(line) | {"error": str(error), "command": error.command}

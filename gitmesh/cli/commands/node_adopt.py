@@ -56,7 +56,7 @@ def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Pat
             message = f"no running container on {name} could be adopted"
             if form != "json":
                 raise CommandError(message)
-            click.echo(as_json.dump({**as_json.failed(message), **plan.report}))
+            click.echo(as_json.dump({**as_json.failed_result(message), **plan.report}))
             sys.exit(1)
         save_and_print(plan.edit, form, plan.report)
         if plan.invalid_draft:

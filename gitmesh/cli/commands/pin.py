@@ -14,7 +14,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 
 @click.command(epilog="Example: gitmesh pin gitea@athens database postgres@sparta")
 @click.argument("assignment", shell_complete=completers.assignments)
-@click.argument("requirement", shell_complete=completers.pinnable)
+@click.argument("requirement", shell_complete=completers.pinnable_requirements)
 @click.argument("provider", required=False, shell_complete=completers.providers)
 @click.option("--unset", is_flag=True, help="Remove the pin.")
 @click.option(

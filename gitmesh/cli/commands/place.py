@@ -17,7 +17,7 @@ from gitmesh.cli.output.json_errors import report_errors_as
 
 @click.command(epilog="Example: gitmesh place gitea@athens data /mnt/disk2/gitea")
 @click.argument("assignment", shell_complete=completers.assignments)
-@click.argument("requirement", shell_complete=completers.placeable)
+@click.argument("requirement", shell_complete=completers.placeable_requirements)
 @click.argument("where", metavar="PATH|NUMBER", required=False)
 @click.option("--unset", is_flag=True, help="Return to the default path or port.")
 @repo_option

@@ -13,7 +13,7 @@ import click
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli.completers import revisions
 from gitmesh.cli.options import make_format_option, repo_option
-from gitmesh.cli.output.terminal import colourful, command_errors
+from gitmesh.cli.output.terminal import command_errors, supports_colour
 
 if TYPE_CHECKING:
     from gitmesh.app.workspace.plan import UnresolvedCommitError
@@ -55,7 +55,7 @@ def plan(
     except (RepoError, CommandError) as error:
         if form != "json":
             raise
-        failed = refusal_json.failed(error.message, error.command)
+        failed = refusal_json.failed_result(error.message, error.command)
         click.echo(refusal_json.dump(plan_report.not_planned(failed, None)))
         sys.exit(1)
     except UnresolvedCommitError as refused:
@@ -69,7 +69,7 @@ def plan(
             click.echo(json.dumps(plan_report.as_json(planned, old.commit, new.commit, old.where)))
         case "markdown":
             click.echo(plan_report.as_markdown(planned, old.where), nl=False)
-        case _ if colourful(sys.stdout):
+        case _ if supports_colour(sys.stdout):
             click.echo(plan_report.as_tree(planned, old.where, shutil.get_terminal_size().columns), nl=False)
         case _:
             click.echo(plan_report.as_text(planned, old.where), nl=False)
@@ -87,9 +87,9 @@ def _render_unresolved(refused: UnresolvedCommitError, form: str) -> str:
     checkout, refusals = refused.checkout, refused.refusals
     match form:
         case "json":
-            document = refusal_json.refused(refusals, checkout.files, checkout.commit, checkout.where)
+            document = refusal_json.refused_result(refusals, checkout.files, checkout.commit, checkout.where)
             return refusal_json.dump(plan_report.not_planned(document, refused.side)) + "\n"
         case "markdown":
             return markdown.render(refusals, checkout.files)
         case _:
-            return terminal.render(refusals, checkout.files, colour=colourful(sys.stdout))
+            return terminal.render(refusals, checkout.files, colour=supports_colour(sys.stdout))

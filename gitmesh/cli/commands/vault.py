@@ -81,8 +81,8 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
         return
     when = in_utc(backup.issued)
     click.echo(f"restored backup {backup.seq}, created {when}: {sum(backup.secrets.values())} secrets")
-    whose = {ORPHANED: "orphaned data"}
-    shown = (f"{whose.get(node, node)} ({count})" for node, count in sorted(backup.secrets.items()))
+    owner_labels = {ORPHANED: "orphaned data"}
+    shown = (f"{owner_labels.get(node, node)} ({count})" for node, count in sorted(backup.secrets.items()))
     click.echo(f"  {', '.join(shown)}")
     if result.is_trusted:
         click.echo("next: gitmesh pull")

@@ -32,10 +32,10 @@ def what_if(node: str, repo: Path | None, credentials: Path | None, form: str) -
     from gitmesh.report.what_if import as_json, loss_of, render
 
     with report_errors_as(form):
-        there = fetch_published(repo, credentials)
-        declared = there.declarations()
+        published = fetch_published(repo, credentials)
+        declared = published.declarations()
         if node not in declared:
             raise UsageError(f"no deployed node is named `{node}`{did_you_mean(node, list(declared))}")
-    counts = [name for name in declared if there.is_active(name)]
-    loss = loss_of(node, counts, there.record, uses_of(declared.values(), there.record))
+    counts = [name for name in declared if published.is_active(name)]
+    loss = loss_of(node, counts, published.record, uses_of(declared.values(), published.record))
     click.echo(json.dumps(as_json(loss)) + "\n" if form == "json" else render(loss), nl=False)

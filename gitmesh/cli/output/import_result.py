@@ -25,14 +25,14 @@ def print_text(result: ImportResult) -> None:
     _print_ledger(result.ledger, result.module, result.node)
     for line in (*result.edits, *(f"{each.where}: {each.outcome}" for each in result.differences)):
         click.echo(safe(line))
-    did = (
+    verbs = (
         ("would write", "would remove")
         if result.dry_run or result.needs_confirmation
         else ("wrote", "removed")
     )
     actions = file_actions(checkout, checkout.differing(changes))
     for path, action in actions:
-        click.echo(safe(f"{did[action == 'removed']} {path}"))
+        click.echo(safe(f"{verbs[action == 'removed']} {path}"))
     if result.needs_confirmation and not result.dry_run:
         click.echo(
             f"if modules/{result.module} belongs to another project, choose a different name with --name"
@@ -80,7 +80,7 @@ def print_failure(error: NothingImportedError, form: str) -> None:
     """Print the ledger and the reason why nothing was written."""
     if form == "json":
         lists = _ledger_json(error.ledger, error.module, None)
-        click.echo(as_json.dump({**as_json.failed(error.message), "lists": lists}))
+        click.echo(as_json.dump({**as_json.failed_result(error.message), "lists": lists}))
     else:
         _print_ledger(error.ledger, error.module, None)
         click.echo(safe(error.message))

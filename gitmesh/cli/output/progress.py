@@ -6,13 +6,13 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 
 
 @contextmanager
 def progress_line(fallback: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
     """Yield a function that updates a status line on standard error, or `fallback` without a terminal."""
-    if not colourful(sys.stderr):
+    if not supports_colour(sys.stderr):
         yield fallback
         return
     from rich.console import Console  # imported late because only a terminal needs it

@@ -8,7 +8,7 @@ from typing import NoReturn
 
 import click
 
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report import json as as_json
 from gitmesh.report.terminal import DEFAULT_EFFECT, render, render_warnings
@@ -18,7 +18,7 @@ def refusals_text(
     refusals: Iterable[Refusal], files: Mapping[str, bytes], effect: str = DEFAULT_EFFECT
 ) -> str:
     """Render refusals, in colour if standard output supports it."""
-    return render(refusals, files, colour=colourful(sys.stdout), effect=effect)
+    return render(refusals, files, colour=supports_colour(sys.stdout), effect=effect)
 
 
 def exit_refused(
@@ -32,7 +32,7 @@ def exit_refused(
 ) -> NoReturn:
     """Print refusals and exit with 3. Text output shows `effect`; JSON has `commit` and `record`."""
     if form == "json":
-        click.echo(as_json.dump(as_json.refused(refusals, files, commit, record)))
+        click.echo(as_json.dump(as_json.refused_result(refusals, files, commit, record)))
     else:
         click.echo(refusals_text(refusals, files, effect), nl=False)
     sys.exit(3)
@@ -40,4 +40,4 @@ def exit_refused(
 
 def print_warnings(warnings: tuple[Refusal, ...], files: Mapping[str, bytes]) -> None:
     """Print warnings with their source lines on standard error."""
-    click.echo(render_warnings(warnings, files, colour=colourful(sys.stderr)), nl=False, err=True)
+    click.echo(render_warnings(warnings, files, colour=supports_colour(sys.stderr)), nl=False, err=True)

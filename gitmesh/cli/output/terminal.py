@@ -15,7 +15,7 @@ from gitmesh.app.log import handling_warnings
 from gitmesh.cli.options import repo_hint
 
 
-def colourful(stream: IO[Any]) -> bool:
+def supports_colour(stream: IO[Any]) -> bool:
     """Return whether `stream` is a terminal and neither NO_COLOR nor TERM=dumb is set."""
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
@@ -69,6 +69,6 @@ def printing_warnings() -> AbstractContextManager[None]:
             click.echo(message, err=True)
         elif not printed_details:
             printed_details = True
-            click.echo(details(colourful(sys.stderr)), err=True)
+            click.echo(details(supports_colour(sys.stderr)), err=True)
 
     return handling_warnings(print_warning)

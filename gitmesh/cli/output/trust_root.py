@@ -134,8 +134,8 @@ def print_root_change(chain: RootChain, pending: PendingRoot) -> None:
     before = chain.newest.root
     click.echo(f"changes in trust root {pending.root.version}, valid until {day_of(pending.root.expires)}:")
     changes = root_differences(before, pending.root, people)
-    for name, (was, will_be) in changes.items():
-        click.echo(f"  {name}\n    was      {was}\n    will be  {will_be}")
+    for name, (old_value, new_value) in changes.items():
+        click.echo(f"  {name}\n    was      {old_value}\n    will be  {new_value}")
     if not changes:
         click.echo("  no changes to keys or settings")
     _print_warnings(signing_warnings(chain, pending))
@@ -149,7 +149,9 @@ def _changes_json(chain: RootChain, pending: PendingRoot) -> dict[str, dict[str,
     if chain.newest is None:
         return {}
     changes = root_differences(chain.newest.root, pending.root, chain.people)
-    return {name: {"was": was, "will-be": will_be} for name, (was, will_be) in changes.items()}
+    return {
+        name: {"was": old_value, "will-be": new_value} for name, (old_value, new_value) in changes.items()
+    }
 
 
 def _print_warnings(sentences: Sequence[str]) -> None:

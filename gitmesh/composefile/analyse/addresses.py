@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from gitmesh.composefile.analyse import proxy
-from gitmesh.composefile.common.grouping import grouped
+from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.texts import replace_matches
 from gitmesh.composefile.common.value import END, UNSET, ComposeValue
 from gitmesh.composefile.common.words import (
@@ -54,7 +54,7 @@ class Address(Struct, frozen=True):
 
     @property
     def effective_port(self) -> str:
-        """The explicit port or the scheme's default; empty for a bare host."""
+        """Return the explicit port or the scheme's default; empty for a bare host."""
         return self.port or {"http": "80", "ws": "80", "https": "443", "wss": "443"}.get(self.scheme, "")
 
 
@@ -86,12 +86,12 @@ class Ingress:
         self.declared: Final = tuple(
             each for each in _declared_addresses(services) if each[0].host not in internal
         )
-        self.proxied: Final = grouped(
+        self.proxied: Final = group_by_key(
             (host, name) for name, service in services.items() for _, host, _ in proxy.proxied_hosts(service)
         )
         self.strictly_declared: Final = frozenset(_declared_addresses(services, strict=True))
         # A service that publishes no port was reached through another service.
-        self.owners: Final = grouped(
+        self.owners: Final = group_by_key(
             (address, owner) for address, owner in self.declared if owner in entry_points
         )
 

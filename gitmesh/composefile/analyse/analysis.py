@@ -11,7 +11,7 @@ from msgspec import Struct
 from gitmesh.composefile.analyse.addresses import Ingress, RouteTarget
 from gitmesh.composefile.analyse.public_services import PublicService
 from gitmesh.composefile.analyse.servers import Server
-from gitmesh.composefile.common.grouping import grouped
+from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.services import container_names, host_names, image_of
 from gitmesh.composefile.common.value import ComposeValue, scalars
 from gitmesh.composefile.read.load import Project
@@ -126,7 +126,7 @@ def index_project(
     hosts = host_names(project.services, names)
     services = {name: service for service, name in names.items()}
     service_by_host = {host: services[name] for host, name in hosts.items()}
-    clients = grouped(
+    clients = group_by_key(
         (server, service)
         for service, value in project.services.items()
         for server in {
@@ -147,8 +147,8 @@ def index_project(
         hosts=MappingProxyType(hosts),
         hosts_in=hosts.keys_in,
         service_by_host=MappingProxyType(service_by_host),
-        hosts_by_container=grouped((name, host) for host, name in hosts.items()),
-        dependents=grouped(
+        hosts_by_container=group_by_key((name, host) for host, name in hosts.items()),
+        dependents=group_by_key(
             each for value in project.services.values() for each in value.under("depends_on").items()
         ),
         possible_clients=MappingProxyType({service: clients.get(service, ()) for service in names}),

@@ -30,12 +30,13 @@ def find_jobs(analysis: Analysis, ledger: Ledger) -> tuple[str, ...]:
     rest = {service: value for service, value in services.items() if service not in once and image_of(value)}
     ending = [service for service, value in rest.items() if _may_exit(service, value)]
     for service in ending:
-        if beside := [
+        if dependents := [
             each for each in referenced_services(analysis, service) if _depends_on(analysis, each, service)
         ]:
             # As a job, it would deadlock with the service that it connects to.
             why = (
-                f"this service connects to `{beside[0]}`, which waits for it, so it stays a container and "
+                f"this service connects to `{dependents[0]}`, which waits for it, "
+                "so it stays a container and "
                 "restarts whenever it exits; end its command with `sleep infinity`, set `restart: always`, "
                 "and import again"
             )

@@ -142,8 +142,8 @@ def _replaced_before(analysis: Analysis) -> dict[str, str]:
     Each is recognised by the variables that held its host or, if those are gone, by its image.
     """
     services, found = analysis.project.services, {}
-    had = {*section(analysis.before, "containers"), *section(analysis.before, "jobs")}
-    new = [service for service in services if analysis.names[service] not in had]
+    previous = {*section(analysis.before, "containers"), *section(analysis.before, "jobs")}
+    new = [service for service in services if analysis.names[service] not in previous]
     for requirement, entry in section(analysis.before, "requires").items():
         if (contract := entry.get("module")) not in _CONTRACT_LABELS:
             continue
@@ -152,7 +152,8 @@ def _replaced_before(analysis: Analysis) -> dict[str, str]:
             each.text
             for service, value in services.items()
             for name, each in value.under("environment").items()
-            if name in variables and (analysis.names[service] in had or not had & {*analysis.names.values()})
+            if name in variables
+            and (analysis.names[service] in previous or not previous & {*analysis.names.values()})
         )
         same = [service for service in new if analysis.contract(services[service]) == contract]
         unknown = [service for service in new if analysis.contract(services[service]) is None]

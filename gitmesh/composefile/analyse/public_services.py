@@ -87,22 +87,24 @@ def find_public_services(
     if not any(port in _WEB for name in alone for port in _tcp_ports(services[name])):
         # A sidecar may also serve another protocol, such as an SNMP trap receiver in the same image.
         images = {_image(services[name]) for name in alone}
-        kin = [name for name in http_entry_points(services, stores) if _image(services[name]) in images]
-        alone = [name for name in kin if set(_tcp_ports(services[name])) & set(_SURELY_WEB)] or alone
+        same_image = [
+            name for name in http_entry_points(services, stores) if _image(services[name]) in images
+        ]
+        alone = [name for name in same_image if set(_tcp_ports(services[name])) & set(_SURELY_WEB)] or alone
     ranked = sorted(alone, key=ranks.__getitem__, reverse=True)
     if not ranked or not _may_serve_http(services[ranked[0]], known.get(ranked[0])):
         return []
     first, open_ = ranked[0], http_entry_points(services, stores)
     is_front = service_words(first, services[first]) & _FRONTS
-    led = ingress.reached_by_port() | ingress.reached_by_name()
-    reached = ingress.reached_by_port() if is_front else led
+    proxied = ingress.reached_by_port() | ingress.reached_by_name()
+    reached = ingress.reached_by_port() if is_front else proxied
     meant = [name for name in open_ if name in reached]
-    if meant and first not in led and (first in open_ or not is_front):
+    if meant and first not in proxied and (first in open_ or not is_front):
         first = max(meant, key=ranks.__getitem__)
-    could = [
+    http_services = [
         name for name in ranked if not is_worker(name) and any(map(may_be_http, _tcp_ports(services[name])))
     ]
-    candidates = {*open_, *could}
+    candidates = {*open_, *http_services}
     rivals = tuple(name for name in services if name != first and name in candidates)
     return [replace(_to_public_service(first, services[first], known.get(first)), rivals=rivals)]
 

@@ -114,11 +114,11 @@ class RedisServer(Server):
             if stem(name) & _NAMED or stems.variables[name].text.startswith(("redis", "valkey"))
             if not self.url_pattern.search(stems.variables[name].text)
         ]
-        whys = (
+        reasons = (
             stems.why_shared(name, others if "prefix" in fields_read(text, self.requirement) else ())
             for name, text in fields.items()
         )
-        return next(filter(None, whys), "")
+        return next(filter(None, reasons), "")
 
     def _rewrite_related(self, stems: Stems, numbers: set[str]) -> dict[str, Text]:
         """Rewrite the variables named after Redis or after its host variable, such as `KV_PORT`."""

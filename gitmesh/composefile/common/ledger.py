@@ -53,7 +53,7 @@ class ImportAnswer(Struct, frozen=True):
 
     @property
     def requirement(self) -> str:
-        """The requirement that `name` refers to, as in `web.name` or `device:gpu`."""
+        """Return the requirement that `name` refers to, as in `web.name` or `device:gpu`."""
         return self.name.rpartition(":")[2].partition(".")[0]
 
     def __str__(self) -> str:

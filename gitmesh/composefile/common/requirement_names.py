@@ -75,12 +75,12 @@ def choose_names(
     New requirements avoid the names `in_use`, and get their fallback name rather than a number.
     """
     given, required, drafted = naming.allocated, section(before, "requires"), section(current, "requires")
-    had: dict[Use, list[str]] = {}
+    previous: dict[Use, list[str]] = {}
     for use, name in requirement_uses(before):
-        had.setdefault(use, []).append(name)
+        previous.setdefault(use, []).append(name)
         if use[2:4] == ("env-file", "env"):
             # A new value may need a file. The reverse is not allowed, since the vault may hold such a value.
-            had.setdefault((*use[:2], "env", f"{use[4]}_FILE", "file", *use[5:]), []).append(name)
+            previous.setdefault((*use[:2], "env", f"{use[4]}_FILE", "file", *use[5:]), []).append(name)
     # A directory follows its volume or folder, even if the service was renamed.
     folders = {folder: name for name, folder in (before.get(FOLDERS) or {}).items()}
     overrides: dict[str, str] = {
@@ -94,12 +94,12 @@ def choose_names(
             reused.add(old)
 
     for use, name in requirement_uses(current):
-        for old in had.get(use, ()):
+        for old in previous.get(use, ()):
             if _NUMBER.sub("", old) == _NUMBER.sub("", name):
                 reuse(name, old)
     # A moved or renamed folder keeps its data, and a variable keeps its secret.
     for use, name in requirement_uses(current):
-        for old in had.get(use, ()):
+        for old in previous.get(use, ()):
             kinds = {
                 requirement.get("host") or requirement.get("module")
                 for requirement in (required.get(old, {}), drafted.get(name, {}))
@@ -129,7 +129,9 @@ def choose_names(
         if (use[:3], name) in ports:
             reuse(name, name)
     taken = given.union(required, overrides.values())
-    others = {name for names in had.values() for name in names if name in in_use} - _operator_values(before)
+    others = {name for names in previous.values() for name in names if name in in_use} - _operator_values(
+        before
+    )
     for name in sorted((given - overrides.keys()) & {*overrides.values(), *others, *naming.numbered}):
         preferred = naming.fallbacks.get(name, _NUMBER.sub("", name))
         overrides[name] = first_free_name(preferred, taken)

@@ -66,17 +66,17 @@ class ComposeValue(Struct, frozen=True):
 
     @property
     def map(self) -> Mapping[str, ComposeValue]:
-        """The entries; empty unless this is a mapping."""
+        """Return the entries; empty unless this is a mapping."""
         return self.content if isinstance(self.content, dict) else {}
 
     @property
     def items(self) -> Sequence[ComposeValue]:
-        """The items; empty unless this is a list."""
+        """Return the items; empty unless this is a list."""
         return self.content if isinstance(self.content, list) else []
 
     @property
     def text(self) -> str:
-        """The scalar as Compose formats it; empty for other values."""
+        """Return the scalar as Compose formats it; empty for other values."""
         return scalar_text(self.content)
 
     def under(self, key: str) -> Mapping[str, ComposeValue]:

@@ -281,7 +281,7 @@ def names_initial_user(name: str) -> bool:
 
 def is_foreign(name: str, ours: str) -> bool:
     """Return whether a variable is named after something outside `ours`, the project's lower-case names."""
-    whose = (
+    owner_words = (
         words(name)
         - WORD_LISTS["api"]
         - WORD_LISTS["own"]
@@ -290,7 +290,7 @@ def is_foreign(name: str, ours: str) -> bool:
         - _DATA_KEY_WORDS
         - _PLAIN
     )
-    return bool(whose) and not any(each.lower() in ours for each in whose)
+    return bool(owner_words) and not any(each.lower() in ours for each in owner_words)
 
 
 def is_external_key(name: str, ours: str) -> bool:
@@ -305,9 +305,11 @@ def rotation_mode_of(name: str) -> str | None:
     terms = words(name)
     if terms & WORD_LISTS["encrypts"]:
         return "never"
-    whose = {found[1] for each in terms if (found := _KEY.fullmatch(each))}
-    may_encrypt = (terms | whose) & _DATA_KEY_WORDS or not (terms | whose) & WORD_LISTS["admits"]
-    if name.upper().endswith("SECRET_KEY") or (whose and may_encrypt):
+    key_prefixes = {found[1] for each in terms if (found := _KEY.fullmatch(each))}
+    may_encrypt = (terms | key_prefixes) & _DATA_KEY_WORDS or not (terms | key_prefixes) & WORD_LISTS[
+        "admits"
+    ]
+    if name.upper().endswith("SECRET_KEY") or (key_prefixes and may_encrypt):
         return "never"
     return "first-start" if is_password(name) else None
 

@@ -150,7 +150,7 @@ def _candidates(builder: ModuleBuilder, file: ComposeValue) -> Iterator[tuple[in
         **deepcopy({each.name: getattr(builder.secrets, each.name) for each in fields(Secrets)})
     )
 
-    def keyed(found: re.Match[str]) -> Text | None:
+    def replace_keyed_secret(found: re.Match[str]) -> Text | None:
         value = found["value"]
         is_attribute = found["name"] == "key" and found["head"].endswith(("='", '="'))
         is_elsewhere = value.startswith(("<", "/", "{")) or is_reference(value)
@@ -159,7 +159,9 @@ def _candidates(builder: ModuleBuilder, file: ComposeValue) -> Iterator[tuple[in
         return (found["head"], *copy.reference(copy.add(found["name"], value, file.at)))
 
     position = 0
-    for piece in replace_matches(copy.replace_all(file, builder.analysis.project.variables), _KEY, keyed):
+    for piece in replace_matches(
+        copy.replace_all(file, builder.analysis.project.variables), _KEY, replace_keyed_secret
+    ):
         if isinstance(piece, str):
             position += len(piece)
             continue

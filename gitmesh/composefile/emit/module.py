@@ -44,7 +44,7 @@ class ModuleDraft(Struct, frozen=True):
 
     @property
     def as_previous(self) -> dict[str, Json]:
-        """The document that a later import receives as `before`."""
+        """Return the document that a later import receives as `before`."""
         return {**self.module, FOLDERS: dict(self.folders), EMPTY_PASSWORDS: list(self.empty_passwords)}
 
 
@@ -107,5 +107,5 @@ def _assemble_draft(builder: ModuleBuilder, name: str) -> ModuleDraft:
         folders=builder.folders,
         empty_passwords=builder.secrets.empty_passwords,
         project=analysis.project.name,
-        env_files=tuple(name for name, is_there in analysis.project.env_files.items() if is_there),
+        env_files=tuple(name for name, exists in analysis.project.env_files.items() if exists),
     )

@@ -257,8 +257,8 @@ def _require_source(builder: ModuleBuilder, service: str, mount: ServiceMount) -
     name = builder.sources[key] = builder.require(outside or inside, asks, fallback)
     if source.kind == "directory" and mount.spelling:
         # The project's folder may have moved by the next import.
-        beside = analysis.project.folder.resolve()
-        text = os.path.relpath(key, beside) if key.startswith("/") else f"volume {key}"
+        project_folder = analysis.project.folder.resolve()
+        text = os.path.relpath(key, project_folder) if key.startswith("/") else f"volume {key}"
         builder.folders[name] = sha256(text.encode(errors="replace")).hexdigest()[:16]
     becomes = ", with owner {owner} and mode {mode}".format_map(asks) if "mode" in asks else ""
     if source.kind in ("access", "device"):

@@ -101,8 +101,8 @@ def _record_options(
 ) -> bool:
     """Record the unsupported options under `key`, and return whether there are any."""
     # Most networks only connect a project to its proxy, but only the user can confirm that.
-    tell = builder.ledger.ask if key == "networks" else builder.ledger.left_out
+    record = builder.ledger.ask if key == "networks" else builder.ledger.left_out
     found = list(unknown_options(known, key, value))
     for option, why in found:
-        tell(option.at, about, why)
+        record(option.at, about, why)
     return bool(found)

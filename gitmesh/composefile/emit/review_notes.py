@@ -80,7 +80,7 @@ class _Setting(Struct, frozen=True):
 
     @property
     def pairs(self) -> list[tuple[str, str]]:
-        """The names and values in the setting's text."""
+        """Return the names and values in the setting's text."""
         lines = re.sub(r"\$\{[^}]*\}", "${}", self.text).split("\n")
         inner = [each for line in lines if not _COMMENT.match(line) for each in _PAIR.findall(line)]
         return [(self.variable, self.text), *inner] if self.variable else inner

@@ -130,13 +130,13 @@ def _put_hostname(_builder: ModuleBuilder, _part: str, value: ComposeValue, cont
 
 
 def _limit_handler(key: str) -> KeyHandler:
-    def take(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    def import_limit(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
         container.setdefault("limits", {})[key] = (
             convert_size(value.text) if key == "memory" else _parse_cpus(value)
         )
         return f"`limits: {{{key}}}`"
 
-    return take
+    return import_limit
 
 
 def _parse_cpus(value: ComposeValue) -> Json:

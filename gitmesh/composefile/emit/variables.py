@@ -91,7 +91,7 @@ def put_variables(builder: ModuleBuilder, service: str, container: dict[str, Jso
             builder.ledger.left_out(setting.at, about, f"{error} (use `files` in the module)")
             continue
         if text != join_literals([setting.text]):
-            taken += f"; it {'is new:' if name in more else 'becomes'} {_abridged(format_text(text))}"
+            taken += f"; it {'is new:' if name in more else 'becomes'} {_abridge_value(format_text(text))}"
         builder.ledger.imported(
             setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text)))
         )
@@ -130,7 +130,7 @@ def _stays_unset(builder: ModuleBuilder, service: str, name: str, value: Compose
     return not is_address and to_module_name(name) not in section(analysis.before, "requires")
 
 
-def _abridged(written: str) -> str:
+def _abridge_value(written: str) -> str:
     """Quote a value for the ledger, or list only its references if it is long."""
     if len(written) > _MAX_QUOTED or "\n" in written:
         return f"a rewritten value{references_suffix(written)}"
@@ -141,7 +141,7 @@ def rewritten_command_suffix(value: ComposeValue, written: Json) -> str:
     """Return a message suffix that shows the `written` command, or "" if it is unchanged."""
     if not written or written == [format_text((each.text,)) for each in value.items]:
         return ""
-    return f"; it becomes {_abridged(shlex.join(written))}"
+    return f"; it becomes {_abridge_value(shlex.join(written))}"
 
 
 def _value_warning(name: str, value: Text) -> str:

@@ -88,11 +88,11 @@ def without_stray_dollars(
     If it were kept as an unset variable, that part of a secret would be displayed and written as a name.
     """
 
-    def kept(found: re.Match[str]) -> str:
+    def drop_stray_reference(found: re.Match[str]) -> str:
         name = found[2]
         return "" if name and name not in variables and not is_variable_name(name) else found[0]
 
-    rest = _START.sub(kept, text)
+    rest = _START.sub(drop_stray_reference, text)
     if rest != text:
         message = "Compose reads a `$` here as an unset variable and drops the word after it"
         problems.append(ComposeProblem(at, message, f"for a literal dollar sign, {answer}"))

@@ -69,12 +69,12 @@ class Project(Struct, frozen=True):
 
     @property
     def settings(self) -> list[tuple[str, ComposeValue]]:
-        """The name and value of every service's environment variables."""
+        """Return the name and value of every service's environment variables."""
         return [each for service in self.services.values() for each in service.under("environment").items()]
 
     @property
     def own_names(self) -> str:
-        """The names of the project, its services and their images, as one lower-case string."""
+        """Return the names of the project, its services and their images, as one lower-case string."""
         images = (service.map["image"].text for service in self.services.values() if "image" in service.map)
         return " ".join((self.name, *self.services, *images)).lower()
 
@@ -94,13 +94,13 @@ def default_files(folder: Path) -> tuple[Path, ...]:
 def shadowed_files(folder: Path) -> list[Path]:
     """Return the files with a default name that Compose ignores in favour of another default name."""
     taken = {each.resolve() for each in default_files(folder)}
-    there = (
+    existing = (
         [folder / name for name in names if (folder / name).is_file()]
         for names in (DEFAULT_NAMES, _OVERRIDE_NAMES)
     )
     return [
         each
-        for files in there
+        for files in existing
         if files and files[0].resolve() in taken
         for each in files
         if each.resolve() not in taken
@@ -302,15 +302,15 @@ def _load_includes(
             continue
         paths = entry.map["path"].items or [entry.map["path"]]
         files = [base / one.text for one in paths]
-        wrong = next(
+        problem = next(
             filter(
                 None,
                 (_why_unreadable(one.text, file, opened) for one, file in zip(paths, files, strict=True)),
             ),
             "",
         )
-        if wrong:
-            problems.append(ComposeProblem(each.at, f"`include`: {wrong}"))
+        if problem:
+            problems.append(ComposeProblem(each.at, f"`include`: {problem}"))
             continue
         folder = entry.get("project_directory")
         below = files[0].parent if folder is None else base / folder.text
@@ -360,9 +360,9 @@ def _resolve_extends(
     of, file = extends.map["service"].text, extends.get("file")
     if file is not None:
         path = base / file.text
-        wrong = _why_unreadable(file.text, path, ())
-        if wrong:
-            problems.append(ComposeProblem(extends.at, f"`extends`: {wrong}", hides_settings=True))
+        problem = _why_unreadable(file.text, path, ())
+        if problem:
+            problems.append(ComposeProblem(extends.at, f"`extends`: {problem}", hides_settings=True))
             return own
         document = next(iter(parse_documents(_read_text(path), str(path), problems)), None)
         if document is None:

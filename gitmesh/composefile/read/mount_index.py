@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.composefile.common.grouping import grouped
+from gitmesh.composefile.common.grouping import group_by_key
 from gitmesh.composefile.common.value import UNSET, ComposeValue
 from gitmesh.composefile.common.words import WORD_LISTS, words
 from gitmesh.composefile.read.load import Project
@@ -40,12 +40,12 @@ class ServiceMount(Struct, frozen=True):
 
     @property
     def about(self) -> str:
-        """The mount's key path in the ledger."""
+        """Return the mount's key path in the ledger."""
         return f"{self.service}.{self.key}"
 
     @property
     def is_written(self) -> bool:
-        """Whether the mount is persistent and writable."""
+        """Return whether the mount is persistent and writable."""
         return self.source.kind in _PERSISTENT and not self.read_only
 
     def contains(self, other: ServiceMount) -> bool:
@@ -70,10 +70,12 @@ class MountIndex:
 
     def __init__(self, mounts: Iterable[ServiceMount]) -> None:
         self._mounts = mounts = tuple(mounts)
-        self.by_service: Final = grouped((each.service, each) for each in mounts)
-        self.by_source: Final = grouped((each.source_id, each) for each in mounts)
-        self._at = grouped((PurePosixPath(each.source_id), position) for position, each in enumerate(mounts))
-        self._below = grouped(
+        self.by_service: Final = group_by_key((each.service, each) for each in mounts)
+        self.by_source: Final = group_by_key((each.source_id, each) for each in mounts)
+        self._at = group_by_key(
+            (PurePosixPath(each.source_id), position) for position, each in enumerate(mounts)
+        )
+        self._below = group_by_key(
             (parent, each) for each in mounts for parent in PurePosixPath(each.source_id).parents[:-1]
         )
 

@@ -165,8 +165,8 @@ def _violations(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
 def _invalid_entries(value: ComposeValue, path: Keys) -> list[Keys]:
     """Narrow an error at `path` to the non-string entries of a collection of strings, if possible."""
     entries: Iterable[tuple[str | int, ComposeValue]] = (*value.map.items(), *enumerate(value.items))
-    wrong = [key for key, each in entries if isinstance(each.content, dict | list)]
-    return [(*path, key) for key in wrong] if wrong and path[-1] in _STRING_COLLECTIONS else [path]
+    invalid = [key for key, each in entries if isinstance(each.content, dict | list)]
+    return [(*path, key) for key in invalid] if invalid and path[-1] in _STRING_COLLECTIONS else [path]
 
 
 def _spacing_fix(document: ComposeValue, keys: Keys) -> str:

@@ -116,12 +116,14 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, fully_read: b
     lost |= dict.fromkeys(_carry_routes_and_ports(module, before, current, fully_read=fully_read), True)
     targets = [_route_targets(each) for each in (before, current, module)]
     for name in sorted(routes_and_ports):
-        imported, went, goes = (each.get(name) for each in targets)
-        if went and goes and went != goes and went == imported:
-            why = f"the route keeps its host name, but its target changes from `{went}` to `{goes}`"
+        imported, old_target, new_target = (each.get(name) for each in targets)
+        if old_target and new_target and old_target != new_target and old_target == imported:
+            why = (
+                f"the route keeps its host name, but its target changes from `{old_target}` to `{new_target}`"
+            )
             ledger.ask(at, f"requires.{name}", f"{why}; check that the new target should be public")
         was_off, is_off = ("optional" in _mapping_at(each, ("requires", name)) for each in (current, module))
-        if goes and was_off and not is_off and "optional" in before["requires"][name]:
+        if new_target and was_off and not is_off and "optional" in before["requires"][name]:
             ledger.ask(
                 at,
                 f"requires.{name}",
@@ -188,10 +190,10 @@ def lost_image_details(module: Json, before: Json, image_errors: Mapping[str, st
     """
     old = _services(before)
     for name, (_, service) in _services(module).items():
-        image, had = str(service.get("image")), old.get(name, ("", {}))[1]
-        if image in image_errors and "@" in str(had.get("image")):
+        image, previous = str(service.get("image")), old.get(name, ("", {}))[1]
+        if image in image_errors and "@" in str(previous.get("image")):
             # If the Compose file pins the digest, only copied keys show that the registry responded.
-            lost = {"user", "entrypoint"} & (had.keys() - service.keys())
+            lost = {"user", "entrypoint"} & (previous.keys() - service.keys())
             if lost or "@" not in image:
                 return (
                     f"`{name}` would lose the image details that the last import read from the registry: "
@@ -352,18 +354,18 @@ def _carry_service(
     """Restore a service's old bindings. Yield each setting and whether it was missing rather than changed."""
     heading, new = drafted
     slots, existing, variables = _slots(new), _slots(current), []
-    for slot, had in _slots(old).items():
-        has, bound = slots.get(slot, {}), _bindings(had)
+    for slot, previous in _slots(old).items():
+        has, bound = slots.get(slot, {}), _bindings(previous)
         is_edited = slot not in existing or _bindings(existing[slot]) != bound
         data = [each for each in bound if each not in routes_and_ports]
-        is_there = bool(has) and (_is_file(has) or not _is_file(had))
+        is_present = bool(has) and (_is_file(has) or not _is_file(previous))
         if is_edited or (
-            _is_subsequence(data, _bindings(has)) and (is_there or (slot[0] == "key" and not data))
+            _is_subsequence(data, _bindings(has)) and (is_present or (slot[0] == "key" and not data))
         ):
             continue
         for keys in has:
             _delete_at(new, keys)
-        for keys, value in had.items():
+        for keys, value in previous.items():
             _restore_at(new, old, keys, value, requires)
         variables += [slot[1]] if slot[0] == "variable" and bound else []
         new |= {key: old[key] for key in ("reads-as", "image-paths") if key in old and key not in new}
@@ -479,10 +481,10 @@ def _reject_replacement(
         if (len(images) > 1 or has_directory) and data.isdisjoint(_REFERENCE.findall(str(each))):
             continue  # a different program or dataset that only uses the same variable name
         slots = _slots(each)
-        for slot, had in _slots(service).items():
+        for slot, previous in _slots(service).items():
             has = _bindings(slots.get(slot, {}))
             if has and (
-                kept := [one for one in _bindings(had) if kinds.get(one) == "secret" and one not in has]
+                kept := [one for one in _bindings(previous) if kinds.get(one) == "secret" and one not in has]
             ):
                 raise RenamedServiceError(
                     f"`{other}` would get a new secret for {slot[1]}, while `{name}`, which is no longer in "
@@ -494,9 +496,9 @@ def _follow_renamed_variables(
     new: dict[str, Json], old: dict[str, Json], existing: dict[str, Json], requires: Json
 ) -> None:
     """Keep the user's binding for a variable that was renamed in both the files and the module."""
-    drafted, had = _slots(new), _slots(old)
+    drafted, previous = _slots(new), _slots(old)
     for slot, entries in _slots(existing).items():
-        if slot in drafted.keys() - had.keys() and {*_bindings(entries)} & _requirements_of(old):
+        if slot in drafted.keys() - previous.keys() and {*_bindings(entries)} & _requirements_of(old):
             for keys in entries.keys() & drafted[slot].keys():
                 _restore_at(new, existing, keys, entries[keys], requires)
 
@@ -515,12 +517,16 @@ def _reject_renamed_key(
             if slot[0] == "variable" and _mapping_at(module, ("requires", each)).get("takes") == "never"
         }
 
-    had, has, slots = keys(existing, before), keys(new, drafted), _slots(existing)
-    gone = [each for each, key in had.items() if each not in has and key not in has.values()]
-    come = [each for each, key in has.items() if ("variable", each) not in slots and key not in had.values()]
-    if gone and come:
+    previous, current, slots = keys(existing, before), keys(new, drafted), _slots(existing)
+    gone = [each for each, key in previous.items() if each not in current and key not in current.values()]
+    added = [
+        each
+        for each, key in current.items()
+        if ("variable", each) not in slots and key not in previous.values()
+    ]
+    if gone and added:
         raise RenamedServiceError(
-            f"`{name}` would get a new key for {', '.join(come)}, and the Compose files no longer contain "
+            f"`{name}` would get a new key for {', '.join(added)}, and the Compose files no longer contain "
             f"{', '.join(gone)}; rename or remove the old variables in module.yaml, and import again"
         )
 
@@ -595,16 +601,16 @@ def _outdated_entries(ledger: Ledger, drafted: Json, module: Json) -> list[Ledge
     for entry in ledger.with_outcome(Disposition.TAKEN):
         prefixes = [entry.about[: each.start()] for each in re.finditer(r"\.|$", entry.about)]
         service = next((each for each in prefixes if each and to_module_name(each) in services), "")
-        is_untrue = not missing.isdisjoint(entry.drafted.reads)
-        if service and not is_untrue:
+        is_outdated = not missing.isdisjoint(entry.drafted.reads)
+        if service and not is_outdated:
             name, key = to_module_name(service), entry.about[len(service) + 1 :]
             if name not in has:
-                is_untrue = True
+                is_outdated = True
             elif key == "ports" or entry.topic is Topic.ROUTE:
-                is_untrue = not was_reached[name] <= is_reached[name]
+                is_outdated = not was_reached[name] <= is_reached[name]
             else:
-                is_untrue = _differs(key, entry.drafted, services[name][1], has[name][1])
-        found += [entry] if is_untrue else []
+                is_outdated = _differs(key, entry.drafted, services[name][1], has[name][1])
+        found += [entry] if is_outdated else []
     return found
 
 

@@ -45,7 +45,7 @@ class ComposeChange(Struct, frozen=True):
 
     @property
     def outcome(self) -> str:
-        """A description of the effect on the module."""
+        """Return a description of the effect on the module."""
         if self.by_hand and self.removed and not self.old:
             return "is no longer mounted, so your edits have no effect; reapply them if you still need them"
         if self.by_hand:
@@ -95,14 +95,19 @@ def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes
         return blob
     whole = read(IMPORT_RECORD, blob)[0]
     for heading in ("containers", "jobs"):
-        had, has = section(whole["drafted"], heading), section(current, heading)
+        previous, current_entries = section(whole["drafted"], heading), section(current, heading)
         names: dict[str, str] = {}
-        pairs = product(had.keys() - {*has, *services}, has.keys() & {*services} - had.keys())
-        for alike, old, new in sorted(((similarity(had[a], has[b]), a, b) for a, b in pairs), reverse=True):
+        pairs = product(
+            previous.keys() - {*current_entries, *services},
+            current_entries.keys() & {*services} - previous.keys(),
+        )
+        for alike, old, new in sorted(
+            ((similarity(previous[a], current_entries[b]), a, b) for a, b in pairs), reverse=True
+        ):
             if alike and old not in names and new not in names.values():
                 names[old] = new
         if names:
-            whole["drafted"][heading] = {names.get(name, name): each for name, each in had.items()}
+            whole["drafted"][heading] = {names.get(name, name): each for name, each in previous.items()}
             blob = _HEAD + format_document(whole)
     return blob
 
@@ -122,8 +127,8 @@ def missing_env_file(project: Project, blob: bytes) -> str:
 
     Without that file, settings would silently revert to their defaults.
     """
-    had = _record_field(blob, _ENV_FILES)
-    for name in had if isinstance(had, list) else ():
+    recorded = _record_field(blob, _ENV_FILES)
+    for name in recorded if isinstance(recorded, list) else ():
         if project.env_files.get(str(name)) is False:
             how = (
                 "restore the file, create an empty one if it is no longer needed, or pass --name if this "
@@ -185,14 +190,20 @@ def reimport_files(
         if not by_hand:
             blob = drop(blob, keys) if new is _ABSENT else put_formatted(blob, keys, new)
     files: dict[str, bytes | None] = {"module.yaml": blob}
-    beside = before.get("beside") or {}
-    retained = {name: beside[name] for name in beside.keys() - draft.files if mounts_file(draft.module, name)}
-    for name in sorted({*beside, *draft.files} - retained.keys()):
-        new_file, mine = draft.files.get(name), existing.get(name)
-        is_known = new_file is not None and beside.get(name) == sha256(new_file).hexdigest()
-        if new_file == mine or (is_known and (mine is not None or not mounts_file(current, name))):
+    extra_files = before.get("beside") or {}
+    retained = {
+        name: extra_files[name]
+        for name in extra_files.keys() - draft.files
+        if mounts_file(draft.module, name)
+    }
+    for name in sorted({*extra_files, *draft.files} - retained.keys()):
+        new_file, current_file = draft.files.get(name), existing.get(name)
+        is_known = new_file is not None and extra_files.get(name) == sha256(new_file).hexdigest()
+        if new_file == current_file or (
+            is_known and (current_file is not None or not mounts_file(current, name))
+        ):
             continue
-        edited = mine is not None and sha256(mine).hexdigest() != beside.get(name)
+        edited = current_file is not None and sha256(current_file).hexdigest() != extra_files.get(name)
         changes.append(ComposeChange(name, by_hand=edited, removed=new_file is None))
         if not edited:
             files[name] = new_file

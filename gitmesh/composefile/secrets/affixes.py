@@ -46,8 +46,8 @@ class SecretAffixes(Struct, frozen=True):
                 raise self.duplicate_error()
             value = value.removesuffix(padding[0])
         line = f"{self.before}{_PLACEHOLDER}{self.after}".strip()
-        is_telling = len("".join(line.replace(_PLACEHOLDER, "").split())) >= _MIN_AFFIX_LENGTH
-        if is_telling and fnmatchcase(value.strip(), glob.escape(line).replace(_PLACEHOLDER, "*")):
+        is_distinctive = len("".join(line.replace(_PLACEHOLDER, "").split())) >= _MIN_AFFIX_LENGTH
+        if is_distinctive and fnmatchcase(value.strip(), glob.escape(line).replace(_PLACEHOLDER, "*")):
             raise self.duplicate_error()
         return value
 

@@ -346,7 +346,7 @@ class Secrets:
         """Replace each item of a matched list, or a whole text block or byte array, with a secret."""
         name, value = found["name"], found["value"]
 
-        def handed(text: str) -> Text | None:
+        def handed_reference(text: str) -> Text | None:
             single = re.sub("(?<!s)s$", "", name)
             if not self._is_literal_secret(single, text, found.string):
                 return None
@@ -357,8 +357,10 @@ class Secrets:
 
         is_list = "[" in found["head"] or value.startswith(("- ", '"', "'"))
         if is_list and not patterns.BYTES.fullmatch(value):
-            return found["head"], *replace_matches((value,), patterns.ITEM, lambda item: handed(item[0]))
-        return found["head"], *(handed(value) or (value,))
+            return found["head"], *replace_matches(
+                (value,), patterns.ITEM, lambda item: handed_reference(item[0])
+            )
+        return found["head"], *(handed_reference(value) or (value,))
 
     def _replace_option(self, found: re.Match[str], at: ComposeLine) -> Text | None:
         """Replace an option's secret value. After `-p`, which may take a port, only known secrets count."""
@@ -370,12 +372,12 @@ class Secrets:
         """Replace random-looking matches of `word` with supplied secrets, as their origin is
         unknown."""
 
-        def handed(found: re.Match[str]) -> Text | None:
+        def handed_reference(found: re.Match[str]) -> Text | None:
             if found["public"] or not _has_random_part(found[0]):
                 return None
             return self.reference(self.add(variable or "token", found[0], at, SecretOrigin.HANDED))
 
-        return replace_matches(text, re.compile(f"(?P<public>{PUBLIC_KEY})|{word.pattern}"), handed)
+        return replace_matches(text, re.compile(f"(?P<public>{PUBLIC_KEY})|{word.pattern}"), handed_reference)
 
     def _is_distinctive(self, value: str) -> bool:
         """Return whether `value` is unusual enough that every occurrence must be the secret."""

@@ -56,8 +56,10 @@ class ComposeSecret:
 
     @property
     def takes(self) -> str | None:
-        """The strictest rotation mode that the secret's names imply. A secret recognised only by its format
-        could be an encryption key, so it is never rotated."""
+        """Return the strictest rotation mode that the secret's names imply.
+
+        A secret recognised only by its format could be an encryption key, so it is never rotated.
+        """
         names = {self.variable, unset_variable(self.value), *self.aliases}
         if not self.is_login and not any(is_secret(each, "x") for each in names):
             return "never"
@@ -66,12 +68,15 @@ class ComposeSecret:
 
     @property
     def is_unset(self) -> bool:
-        """Whether no project file sets the value."""
+        """Return whether no project file sets the value."""
         return bool(unset_variable(self.value)) and not self.in_file
 
     @property
     def requirement(self) -> dict[str, Json]:
-        """The entry under `requires`. It reveals only the value's format, which a cipher may depend on."""
+        """Return the entry under `requires`.
+
+        It reveals only the value's format, which a cipher may depend on.
+        """
         more: dict[str, Json] = {"optional": True} if self.optional else {}
         takes: dict[str, Json] = {"takes": self.takes} if self.takes else {}
         if self.kind is SecretOrigin.HANDED:
@@ -100,7 +105,7 @@ class ComposeSecret:
 
     @property
     def text(self) -> Text:
-        """The text that replaces the value: a reference, with any base64 prefix and padding."""
+        """Return the text that replaces the value: a reference, with any base64 prefix and padding."""
         if self.kind is SecretOrigin.MADE and (padded := _BASE64.fullmatch(self._without_prefix)):
             head = ("base64:",) if self._without_prefix != (self.content or self.value) else ()
             return (*head, Ref(self.name, "value"), padded[2])

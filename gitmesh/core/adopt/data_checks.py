@@ -111,8 +111,8 @@ def first_start_warnings(
 
 def _describe_version_change(old: str, new: str) -> str:
     """Describe a downgrade or major version change between two image tags, or return an empty string."""
-    had, has = (version_of(each, Upgrade(3, manual=False)) for each in (old, new))
-    if had and has and compare_versions(has, had) < 0:
+    previous, current = (version_of(each, Upgrade(3, manual=False)) for each in (old, new))
+    if previous and current and compare_versions(current, previous) < 0:
         return "OLDER and may be unable to read the data"
     return "another MAJOR version" if len({major_of(old), major_of(new)} - {None}) > 1 else ""
 

@@ -30,7 +30,7 @@ class MountPoint(Struct, frozen=True):
 
     @property
     def is_anonymous(self) -> bool:
-        """Whether this is an unnamed volume, which may be deleted with its container."""
+        """Return whether this is an unnamed volume, which may be deleted with its container."""
         return _ANONYMOUS.fullmatch(self.volume) is not None
 
 
@@ -78,27 +78,27 @@ class RunningContainer(PartialStruct, frozen=True):
 
     @property
     def project(self) -> str:
-        """The name of the Compose project, or an empty string."""
+        """Return the name of the Compose project, or an empty string."""
         return self._compose_label("project")
 
     @property
     def service_name(self) -> str:
-        """The Compose service name, or the container name if there is none."""
+        """Return the Compose service name, or the container name if there is none."""
         return self._compose_label("service") or self.name
 
     @property
     def has_terminal(self) -> bool:
-        """Whether the container has a TTY or keeps standard input open."""
+        """Return whether the container has a TTY or keeps standard input open."""
         return bool(self.config.get("Tty") or self.config.get("OpenStdin"))
 
     @property
     def is_one_off(self) -> bool:
-        """Whether `compose run` started the container, which then only borrows a service's name."""
+        """Return whether `compose run` started the container, which then only borrows a service's name."""
         return self._compose_label("oneoff") == "True"
 
     @property
     def depends_on(self) -> list[str]:
-        """The Compose services that must run alongside this container."""
+        """Return the Compose services that must run alongside this container."""
         entries = (each.split(":") for each in self._compose_label("depends_on").split(",") if each)
         return [name for name, *how in entries if "service_completed_successfully" not in how]
 
@@ -111,7 +111,7 @@ class RunningContainer(PartialStruct, frozen=True):
 
     @property
     def is_managed(self) -> bool:
-        """Whether gitmesh started the container."""
+        """Return whether gitmesh started the container."""
         return "gitmesh.mesh" in self.labels
 
 

@@ -23,14 +23,14 @@ def takeover_changes(spec: AssignmentSpec, containers: Mapping[str, RunningConta
             yield f"`{name}` is new"
             continue
         running = containers[name]
-        whose = f"`{name}`: " if len(spec.containers) > 1 else ""
+        prefix = f"`{name}`: " if len(spec.containers) > 1 else ""
         for compared in (
             _process_changes,
             _describe_mount_changes,
             _describe_port_changes,
             _describe_env_changes,
         ):
-            yield from (f"{whose}{each}" for each in compared(container, running))
+            yield from (f"{prefix}{each}" for each in compared(container, running))
 
 
 def _process_changes(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:

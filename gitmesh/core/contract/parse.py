@@ -153,11 +153,11 @@ class _ContractParser:
     def _check_defaults(self, contract: Contract) -> None:
         for name, ask in contract.asks.items():
             if ask.has_default and not self._has_refusal_under("asks", name):
-                wrong = check_value(ask.schema, ask.default)
-                if wrong is not None:
+                problem = check_value(ask.schema, ask.default)
+                if problem is not None:
                     self.refuse(
                         ("asks", name, "default"),
-                        f"the default of `{name}` is invalid: {wrong}",
+                        f"the default of `{name}` is invalid: {problem}",
                         "set a valid default, or remove `default`",
                     )
 

@@ -213,12 +213,12 @@ def _escape_set_operators(pattern: str) -> str:
     def member(found: re.Match[str]) -> str:
         return "-".join(f"\\{end}" if end in "[-&|~" else end for end in found.groups() if end)
 
-    def whole(found: re.Match[str]) -> str:
+    def translate_token(found: re.Match[str]) -> str:
         text = found.group()
         start = 2 if text.startswith("[^") else 1
         return text[:start] + _MEMBER.sub(member, text[start:-1]) + text[-1]
 
-    return re.sub(rf"\\.|{_CLASS.pattern}", whole, pattern)
+    return re.sub(rf"\\.|{_CLASS.pattern}", translate_token, pattern)
 
 
 def intersect_patterns(first: str, second: str) -> str:

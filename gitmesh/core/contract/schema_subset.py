@@ -94,9 +94,9 @@ def _keyword_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys,
     elif keyword in ("enum", "const"):
         yield from _enum_or_const_faults(keyword, value, at)
     elif keyword == "pattern":
-        wrong = pattern_problem(value) if isinstance(value, str) else "is not text"
-        if wrong is not None:
-            yield at, f"the pattern {wrong}"
+        problem = pattern_problem(value) if isinstance(value, str) else "is not text"
+        if problem is not None:
+            yield at, f"the pattern {problem}"
     elif keyword == "format":
         if not isinstance(value, str) or value not in FORMATS:
             yield at, f"expected one of the formats {', '.join(FORMATS)}"

@@ -149,37 +149,37 @@ def _count_problem(schema: Schema, min_keyword: str, max_keyword: str, count: in
 
 
 def _list_problem(schema: Schema, value: Sequence[Json]) -> str | None:
-    wrong = _count_problem(schema, "minItems", "maxItems", len(value), "items")
-    if wrong is not None:
-        return wrong
+    problem = _count_problem(schema, "minItems", "maxItems", len(value), "items")
+    if problem is not None:
+        return problem
     items = schema.get("items", {})
     for number, each in enumerate(value, 1):
-        wrong = check_value(items, each)
-        if wrong is not None:
-            return f"item {number}: {wrong}"
+        problem = check_value(items, each)
+        if problem is not None:
+            return f"item {number}: {problem}"
         if schema.get("uniqueItems") and any(_json_equal(each, other) for other in value[: number - 1]):
             return f"item {number} is a duplicate"
     return None
 
 
 def _map_problem(schema: Schema, value: Mapping[str, Json]) -> str | None:
-    wrong = _count_problem(schema, "minProperties", "maxProperties", len(value), "entries")
-    if wrong is not None:
-        return wrong
+    problem = _count_problem(schema, "minProperties", "maxProperties", len(value), "entries")
+    if problem is not None:
+        return problem
     for name in schema.get("required", ()):
         if name not in value:
             return f"the key `{name}` is missing"
     properties, others = schema.get("properties", {}), schema.get("additionalProperties", True)
     for name, each in value.items():
         shown = f"`{name}`" if PRINTABLE_KEY.fullmatch(name) else "a key"
-        wrong = check_value(schema.get("propertyNames", {}), name)
-        if wrong is not None:
-            return f"invalid key {shown}: {wrong}" if shown.startswith("`") else f"invalid key: {wrong}"
+        problem = check_value(schema.get("propertyNames", {}), name)
+        if problem is not None:
+            return f"invalid key {shown}: {problem}" if shown.startswith("`") else f"invalid key: {problem}"
         if name not in properties and others is False:
             return f"{shown} is not one of the allowed keys ({', '.join(properties) or 'none'})"
-        wrong = check_value(properties.get(name, {} if isinstance(others, bool) else others), each)
-        if wrong is not None:
-            return f"{shown}: {wrong}"
+        problem = check_value(properties.get(name, {} if isinstance(others, bool) else others), each)
+        if problem is not None:
+            return f"{shown}: {problem}"
     return None
 
 

@@ -475,12 +475,12 @@ def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
     }
     admins = {each.admin for each in provisions if each.admin is not None}
     secret_ids = sorted((presents | applies | admins) & resolution.secrets.keys())
-    lent = _lent_secrets(resolution, bare)
+    lent_secrets = _lent_secrets(resolution, bare)
     return replace(
         bare,
         secrets={
             each: _secret_spec(
-                resolution.secrets[each], bare.node, each in presents, each in applies, each in lent
+                resolution.secrets[each], bare.node, each in presents, each in applies, each in lent_secrets
             )
             for each in secret_ids
         },
@@ -500,7 +500,9 @@ def _lent_secrets(resolution: Resolution, bare: Declaration) -> set[str]:
     }
 
 
-def _secret_spec(secret: ResolvedSecret, node: str, presents: bool, applies: bool, lent: bool) -> SecretSpec:
+def _secret_spec(
+    secret: ResolvedSecret, node: str, presents: bool, applies: bool, is_lent: bool
+) -> SecretSpec:
     """Build a secret's spec for a node that logs in with it (`presents`) or sets it (`applies`)."""
     if secret.own:
         role = "own" if secret.assignment.endswith(f"@{node}") else "present"
@@ -509,7 +511,7 @@ def _secret_spec(secret: ResolvedSecret, node: str, presents: bool, applies: boo
     else:
         role = "present"
     # `takes` describes only the owner. Consumers of a lent secret read it at start.
-    takes = str(RotationMode.START) if lent else secret.takes
+    takes = str(RotationMode.START) if is_lent else secret.takes
     return SecretSpec(
         assignment=secret.assignment,
         field=secret.field,

@@ -148,12 +148,12 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
             "correct the type: see docs/reference/configuration.md#value-type",
         )
     if requirement.has_default and not faults:
-        wrong = check_value(schema, requirement.default)
-        if wrong is not None:
+        problem = check_value(schema, requirement.default)
+        if problem is not None:
             checker.refuse(
                 Code.VALUE_TYPE,
                 requirement.name,
-                f"the default is invalid: {wrong}",
+                f"the default is invalid: {problem}",
                 requirement.at.child("default").of_value(),
                 "set a valid default, or remove `default`",
             )
@@ -227,15 +227,15 @@ def _check_ask_value(
     ask: ContractParameter,
     value: Json,
 ) -> None:
-    wrong = check_value(ask.schema, value)
-    if wrong is None and contract.name == "secret" and (name, value) == ("form", "text"):
+    problem = check_value(ask.schema, value)
+    if problem is None and contract.name == "secret" and (name, value) == ("form", "text"):
         handed = literal_value(requirement.asks.get("source", ())) == "operator"
-        wrong = None if handed else "`form: text` is only allowed for secrets that an operator supplies"
-    if wrong is not None:
+        problem = None if handed else "`form: text` is only allowed for secrets that an operator supplies"
+    if problem is not None:
         checker.refuse(
             Code.ASK_TYPE,
             f"{requirement.name}.{name}",
-            wrong,
+            problem,
             requirement.at.child(name).of_value(),
             f"use a value that the contract `{contract.name}` allows",
             *([drop_fix("or remove it")] if ask.has_default else []),
@@ -257,14 +257,14 @@ def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Co
                 suggest(name, contract.fields, "field"),
             )
             continue
-        schema, wrong = narrow(field.schema, narrowing)
-        if wrong is None and not vault_can_satisfy(requirement, contract, name, schema):
-            wrong = "the vault cannot generate a matching value with this secret's `form`"
-        if wrong is not None:
+        schema, problem = narrow(field.schema, narrowing)
+        if problem is None and not vault_can_satisfy(requirement, contract, name, schema):
+            problem = "the vault cannot generate a matching value with this secret's `form`"
+        if problem is not None:
             checker.refuse(
                 Code.NARROW_LOOSENS,
                 f"{requirement.name}.{name}",
-                wrong,
+                problem,
                 at.of_value(),
                 drop_fix("use a schema that is at least as strict as the contract's"),
                 related=(RelatedPlace(contract.at.child("fields", name), "the contract's schema"),),

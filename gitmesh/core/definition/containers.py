@@ -39,24 +39,24 @@ def check_containers(checker: ModuleChecker) -> None:
         check_upgrade(checker, container)
     for job in module.jobs.values():
         _check_schedule(checker, job)
-        beside = module.containers.get(job.container or "") if job.where == "in" else None
+        job_container = module.containers.get(job.container or "") if job.where == "in" else None
         if job.container is not None and job.container not in module.containers:
             refuse_unknown_container(
                 checker, f"jobs.{job.name}", job.container, job.at.child(job.where).of_value()
             )
         if job.where != "host":
-            _check_container(checker, job.spec, f"jobs.{job.name}", beside or job.spec)
+            _check_container(checker, job.spec, f"jobs.{job.name}", job_container or job.spec)
     _check_after(checker)
     _check_restart_on(checker)
 
 
 def _check_schedule(checker: ModuleChecker, job: Job) -> None:
-    wrong = schedule.schedule_problem(job.schedule)
-    if wrong is not None:
+    problem = schedule.schedule_problem(job.schedule)
+    if problem is not None:
         fix = fill_fix(
             schedule.SCHEDULE_HINT, {"type": "string", "examples": ["daily", "Mon..Fri *-*-* 02:30"]}
         )
-        checker.refuse(Code.SCHEMA, f"jobs.{job.name}", wrong, job.at.child("at").of_value(), fix)
+        checker.refuse(Code.SCHEMA, f"jobs.{job.name}", problem, job.at.child("at").of_value(), fix)
 
 
 def _check_container(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
@@ -300,13 +300,16 @@ def _check_paths(checker: ModuleChecker, container: Container, name: str, inside
     """Refuse absolute paths in environment variables that are outside the container's known paths (A3)."""
     always = [*_unconditional_paths(container), *_unconditional_paths(inside)]
     for part in container_parts(container):
-        beside = (
+        other_parts = (
             other
             for each in (container, inside)
             for other in container_parts(each)
             if other.used == part.used
         )
-        known_paths = [*always, *(side for other in beside if part.used for side in mount_targets(other))]
+        known_paths = [
+            *always,
+            *(side for other in other_parts if part.used for side in mount_targets(other)),
+        ]
         for variable, text, keys in inline_variables(part):
             if paths := [
                 path

@@ -43,12 +43,12 @@ def always_fits(requirement: Requirement, secret: Contract, schema: Schema) -> b
     asks = _generation_asks(requirement, secret)
     if asks is None:
         return True
-    own, wrong = narrow(secret.fields["value"].schema, requirement.narrow.get("value", {}))
+    own, problem = narrow(secret.fields["value"].schema, requirement.narrow.get("value", {}))
     length = generated_length(own, int(asks["length"] or DEFAULT_SECRET_LENGTH))
     alphabet = ALPHABETS[str(asks["form"])]
     ring = alphabet * (length // len(alphabet) + 2)
     tries = (ring[start : start + length] for start in range(len(alphabet)))
-    return wrong is not None or all(check_value(schema, each) is None for each in tries)
+    return problem is not None or all(check_value(schema, each) is None for each in tries)
 
 
 def _generation_asks(requirement: Requirement, secret: Contract) -> Mapping[str, Json] | None:

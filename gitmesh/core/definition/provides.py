@@ -190,7 +190,7 @@ def _check_missing_fields(checker: ModuleChecker, provision: Provision, contract
     if not lacking or len(lacking) == len(unknown) == 1:
         return
     several = len(lacking) > 1
-    them = "them" if several else "it"
+    pronoun = "them" if several else "it"
     named = " and ".join(f"`{each}`" for each in lacking)
     checker.refuse(
         Code.PROVIDES_MISMATCH,
@@ -198,8 +198,8 @@ def _check_missing_fields(checker: ModuleChecker, provision: Provision, contract
         f"the module does not provide the {'fields' if several else 'field'} {named} of `{contract.name}`",
         provision.at,
         fill_fix(
-            f"define {them} with `serves: {{{lacking[0]}: …}}`, or list {them} in `answers` if only the "
-            f"backend knows {them}",
+            f"define {pronoun} with `serves: {{{lacking[0]}: …}}`, "
+            f"or list {pronoun} in `answers` if only the backend knows {pronoun}",
             {"type": "string", "description": f"The value that a consumer receives as `{lacking[0]}`."},
             provision.at.child("serves", lacking[0]),
         ),
@@ -262,8 +262,8 @@ def _literal_fault(field: Field, name: str, text: Text) -> str | None:
         [literal, int(literal)] if literal.isascii() and literal.removeprefix("-").isdecimal() else [literal]
     )
     readings += [literal == "true"] if literal in ("true", "false") else []
-    wrong = [check_value(field.schema, each) for each in readings]
-    return None if None in wrong else f"the value served for `{name}` is invalid: {wrong[0]}"
+    problems = [check_value(field.schema, each) for each in readings]
+    return None if None in problems else f"the value served for `{name}` is invalid: {problems[0]}"
 
 
 def _fields_without_source(provision: Provision, contract: Contract) -> list[str]:
@@ -291,12 +291,12 @@ def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contr
                 suggest(name, contract.asks, "ask"),
             )
             continue
-        _, wrong = narrow(ask.schema, schema)
-        if wrong is not None:
+        _, problem = narrow(ask.schema, schema)
+        if problem is not None:
             checker.refuse(
                 Code.NARROW_LOOSENS,
                 f"provides.{contract.name}.{name}",
-                wrong,
+                problem,
                 at,
                 "use a schema that is at least as strict as the contract's",
                 related=(RelatedPlace(contract.at.child("asks", name), "the contract's schema"),),

@@ -254,7 +254,11 @@ def _check_location(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None
     if usage.on_host:
         return
     paths = {
-        tuple(path for path, it in each.mounts.items() if it.requirement == ref.requirement and not it.sub)
+        tuple(
+            path
+            for path, mount in each.mounts.items()
+            if mount.requirement == ref.requirement and not mount.sub
+        )
         for each in _receiving_containers(checker.module, usage)
     }
     fix = Fix(f"add `mounts: {{/a/path: {ref.requirement}}}`, and use that path here")

@@ -138,9 +138,9 @@ def _decode_scalar(kind: type, value: Any, where: str) -> Any:
 
 
 def _decode_and_validate(read: _Decoder, check: Callable[[Any], str | None], value: Any, where: str) -> Any:
-    wrong = check(read(value, where))
-    if wrong is not None:
-        raise DecodeError(f"{where}: expected {wrong}")
+    problem = check(read(value, where))
+    if problem is not None:
+        raise DecodeError(f"{where}: expected {problem}")
     return value
 
 

@@ -29,7 +29,7 @@ class Severity(StrEnum):
 
     @property
     def needs_attention(self) -> bool:
-        """Whether the condition is unlikely to clear by waiting."""
+        """Return whether the condition is unlikely to clear by waiting."""
         return self in (Severity.FAILED, Severity.OVERDUE)
 
 
@@ -142,7 +142,7 @@ class Condition(Struct, frozen=True):
 
     @property
     def key(self) -> tuple[str, Reason, str]:
-        """The condition's identity, which is stable even if its message changes."""
+        """Return the condition's identity, which is stable even if its message changes."""
         return self.subject, self.reason, self.on
 
 

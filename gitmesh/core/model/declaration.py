@@ -164,7 +164,7 @@ class ContainerSpec(Struct, frozen=True):
 
     @property
     def in_host_network(self) -> bool:
-        """Whether the container uses the host's network namespace."""
+        """Return whether the container uses the host's network namespace."""
         return self.plain.get("network") == "host"
 
 
@@ -327,7 +327,7 @@ class AssignmentSpec(Struct, frozen=True):
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:
-        """The specs of all containers, followed by those of all jobs."""
+        """Return the specs of all containers, followed by those of all jobs."""
         return (*self.containers.values(), *(job.spec for job in self.jobs.values()))
 
 
@@ -417,7 +417,7 @@ class Declaration(Struct, frozen=True):
 
     @property
     def addresses(self) -> Mapping[str, str]:
-        """`hosts` plus former names, which consumers use until a renamed provider has answered."""
+        """Return `hosts` plus former names, which consumers use until a renamed provider has answered."""
         domain = f"{self.name}.internal"
         earlier = {f"{old}.{domain}": self.hosts.get(f"{new}.{domain}") for old, new in self.renamed.items()}
         return {**{name: address for name, address in earlier.items() if address}, **self.hosts}

@@ -54,7 +54,7 @@ class Health(PartialStruct, frozen=True):
 
     @property
     def works(self) -> bool:
-        """Whether the container is healthy or there is nothing to check."""
+        """Return whether the container is healthy or there is nothing to check."""
         return self.state in (HealthState.NONE, HealthState.HEALTHY)
 
 

@@ -44,7 +44,7 @@ class RotationMode(StrEnum):
 
     @property
     def once(self) -> bool:
-        """Whether the service accepts only one value for the lifetime of its data."""
+        """Return whether the service accepts only one value for the lifetime of its data."""
         return self in (RotationMode.FIRST_START, RotationMode.NEVER)
 
 
@@ -104,17 +104,17 @@ class Contract(Struct, frozen=True, dict=True):
 
     @cached_property
     def has_hashes(self) -> bool:
-        """Whether any field is a hash of the contract's secret."""
+        """Return whether any field is a hash of the contract's secret."""
         return any(each.hashed is not None for each in self.fields.values())
 
     @property
     def keeps_content(self) -> bool:
-        """Whether providers store data for each consumer, as implied by a credential with a login check."""
+        """Return whether providers store data per consumer, implied by a credential with a login check."""
         return self.credential is not None and self.credential.check != "none"
 
     @property
     def supports_fresh(self) -> bool:
-        """Whether recreating a lost resource needs `fresh`: it holds data or a provider-issued credential."""
+        """Return whether recreating a lost resource needs `fresh`: it has data or an issued credential."""
         return self.keeps_content or (self.credential is not None and self.credential.by == "provider")
 
 
@@ -317,7 +317,7 @@ class ModuleText(Struct, frozen=True):
 
     @property
     def where(self) -> At:
-        """The text's source location: the YAML key for a path, otherwise the value."""
+        """Return the text's source location: the YAML key for a path, otherwise the value."""
         return self.at if self.place is TextPosition.PATH else self.at.of_value()
 
 
@@ -341,7 +341,7 @@ class Module(Struct, frozen=True, dict=True):
 
     @cached_property
     def runs(self) -> tuple[Container, ...]:
-        """All containers, followed by the container settings of all jobs."""
+        """Return all containers, followed by the container settings of all jobs."""
         return (*self.containers.values(), *(job.spec for job in self.jobs.values()))
 
 
@@ -417,7 +417,7 @@ class SourceDatabase(Struct, frozen=True):
 
     @property
     def where(self) -> str:
-        """The database's location, for messages."""
+        """Return the database's location, for messages."""
         return f"{self.container} on {self.node}"
 
 
@@ -444,7 +444,7 @@ class Assignment(Struct, frozen=True, dict=True):
 
     @cached_property
     def id(self) -> str:
-        """`module@node`, cached (hence `dict=True`) because resolution reads it about fifty times."""
+        """Return `module@node`, cached (hence `dict=True`) because resolution reads it about fifty times."""
         return f"{self.module}@{self.node}"
 
     def opts_into(self, requirement: str) -> bool:
@@ -461,7 +461,7 @@ class Assignment(Struct, frozen=True, dict=True):
 
     @property
     def awaited(self) -> dict[str, SourceDatabase]:
-        """The external databases in `from_` that have not been copied yet."""
+        """Return the external databases in `from_` that have not been copied yet."""
         return {
             name: each
             for name, each in self.from_.items()

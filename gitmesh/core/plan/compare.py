@@ -66,7 +66,7 @@ class ContainerFingerprint(Struct, frozen=True):
 
     @property
     def identity(self) -> str:
-        """A single digest of the whole fingerprint."""
+        """Return a single digest of the whole fingerprint."""
         return _json_digest([dict(self.frame), dict(self.content)])
 
 

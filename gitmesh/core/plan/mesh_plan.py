@@ -76,7 +76,7 @@ class MeshPlan(Struct, frozen=True):
 
     @property
     def changed(self) -> frozenset[str]:
-        """The IDs of the assignments that have a plan."""
+        """Return the IDs of the assignments that have a plan."""
         return frozenset(each.assignment for planned in self.nodes.values() for each in planned)
 
 
@@ -106,11 +106,11 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     carried = {id_: _secret_move_step(id_, was, before, after) for id_, was in previous_ids.items()}
     moved = _moved_assignments(old.record, new.record)
     # Node plans do not compare a moved assignment with its spec under the old ID.
-    had, has = _assignment_specs(before_all), _assignment_specs(new_nodes)
+    previous, current = _assignment_specs(before_all), _assignment_specs(new_nodes)
     unseen = {
-        id_: tuple(data_path_change_steps(had[was], has[id_]))
+        id_: tuple(data_path_change_steps(previous[was], current[id_]))
         for was, id_ in moved.items()
-        if was in had and id_ in has
+        if was in previous and id_ in current
     }
     nodes = {
         node: tuple(
@@ -231,11 +231,15 @@ def _reclaimed_secrets(old: Resolution, new: Resolution) -> Iterator[str]:
     for id_ in new.secrets.keys() - old.secrets.keys():
         assignment, _, name = id_.partition(".")
         entry = new.record.of(assignment)
-        had = old.record.unassigned.get(entry.as_) or old.record.assignments.get(assignment)
+        previous = old.record.unassigned.get(entry.as_) or old.record.assignments.get(assignment)
         # A handed value may differ from the kept value.
         if new.secrets[id_].handed is not None:
             continue
-        if had is not None and name in had.secrets and entry.begun.get(name) == had.begun.get(name):
+        if (
+            previous is not None
+            and name in previous.secrets
+            and entry.begun.get(name) == previous.begun.get(name)
+        ):
             yield id_
 
 
@@ -410,16 +414,16 @@ def _data_steps(
         yield Step(Verb.PURGE_DATA, describe_orphan(orphan), (f"orphan {id_}", *warning))
     renamed = _moved_assignments(before, after)
     names = {new_id: old_id for old_id, new_id in renamed.items()}
-    taken_up = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}
+    reclaimed = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}
     for id_, name, step in _transferred_directories(before, after):
-        taken_up.add((id_, name))
+        reclaimed.add((id_, name))
         yield step
     for id_, each in sorted(after.assignments.items()):
         earlier = before.of(names.get(id_, id_))
         for name, why_empty in _empty_starts(new.mesh, id_, earlier, each, renamed):
             # An existing vault store is never reset, regardless of `fresh` (S49).
             again = name in earlier.places and _is_vault_store(declared, id_, name)
-            if (id_, name) in taken_up or again:
+            if (id_, name) in reclaimed or again:
                 continue
             if not earlier.as_ and each.had.get(name) == each.begun.get(name, 0):
                 yield Step(
@@ -477,21 +481,21 @@ def _empty_starts(
     a path that the operator chose, as after an adoption.
     """
     assignment = mesh.assignments[id_]
-    had = {before.was.get(name, name): name for name in (*before.places, *before.resources)}
+    previous = {before.was.get(name, name): name for name in (*before.places, *before.resources)}
     where = dict(after.places)
     for name, resource in after.resources.items():
         if mesh.contracts[resource.contract].keeps_content:
             where[name] = after.providers[name]
     for name, place in sorted(where.items()):
-        old = had.get(after.was.get(name, name), "")
+        old = previous.get(after.was.get(name, name), "")
         is_fresh = after.begun.get(name, 0) > before.begun.get(old, 0)
         provider = before.data_at.get(old, before.providers.get(old))
         elsewhere = name in after.resources and renamed.get(str(provider), provider) != place
         under_way = name in after.data_at or name in after.moving or after.has_moved(name)
         under_way |= name in assignment.awaited
-        had_there = _used_same_location(before, after, name, renamed)
-        if is_fresh or ((not old or elsewhere) and not under_way and not had_there):
-            unknown = had_there or (not old and name in assignment.place)
+        same_location = _used_same_location(before, after, name, renamed)
+        if is_fresh or ((not old or elsewhere) and not under_way and not same_location):
+            unknown = same_location or (not old and name in assignment.place)
             yield name, (f"at {place}", _EXISTING_DATA_NOTE) if unknown else (f"at {place}",)
 
 

@@ -109,21 +109,21 @@ def plan_node(
             generation = max(version.generation, old_version.generation)
             after[id_] = replace(version, generation=generation, handed=version.handed or old_version.handed)
     change = _NodeChange(old, new, before, after, _secret_renewal_steps(old, new, before, after))
-    had, has = old.assignments, new.assignments
+    previous, current = old.assignments, new.assignments
     if old == new and not change.renewed:
         return ()
     secrets, accepted, waits = _secret_steps(change), _accepted_answer_steps(old, new), _wait_steps(old, new)
-    images = _images_used(had.values())
+    images = _images_used(previous.values())
     planned = []
-    for each in (*sorted(had.keys() - has.keys()), *_sort_providers_first(has)):
+    for each in (*sorted(previous.keys() - current.keys()), *_sort_providers_first(current)):
         steps = [*secrets.pop(each, ()), *accepted.get(each, ())]
-        steps += [*_assignment_steps(change, had.get(each), has.get(each)), *waits.get(each, ())]
-        if each in has:
-            pulled = _images_used([has[each]]) - images
+        steps += [*_assignment_steps(change, previous.get(each), current.get(each)), *waits.get(each, ())]
+        if each in current:
+            pulled = _images_used([current[each]]) - images
             images |= pulled
             steps += [Step(Verb.PULL_IMAGE, image) for image in sorted(pulled)]
-        if steps or had.get(each) != has.get(each):
-            kind = "new" if each not in had else "changed" if each in has else "left"
+        if steps or previous.get(each) != current.get(each):
+            kind = "new" if each not in previous else "changed" if each in current else "left"
             planned.append(AssignmentPlan(each, kind, sort_steps(steps)))
     return (*_plan_node_settings(change, secrets), *planned)
 
@@ -304,9 +304,9 @@ def data_path_change_steps(before: AssignmentSpec, after: AssignmentSpec) -> Ite
         if None not in (old, new) and old != new:
             yield Step(Verb.BEGIN_EMPTY, name, (f"the data is {old}, but the container would look {new}",))
         elif old is None:
-            had, has = _directory_mounts(before, was), _directory_mounts(after, name)
-            for path, (first, location) in sorted(had.items()):
-                now_first, now_location = has.get(path, (None, None))
+            previous, current = _directory_mounts(before, was), _directory_mounts(after, name)
+            for path, (first, location) in sorted(previous.items()):
+                now_first, now_location = current.get(path, (None, None))
                 if first != now_first and location != now_location:
                     why = (
                         f"`{first}` is no longer mounted at {path}",
@@ -342,13 +342,13 @@ def _describe_data_path(container: ContainerSpec) -> str | None:
 
 def _directory_steps(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     """Yield steps for changed directories. Unlike volumes, undeclared directories are kept (E5)."""
-    had, has = _directories_by_original_name(before), _directories_by_original_name(after)
-    for first in sorted(had.keys() | has.keys()):
+    previous, current = _directories_by_original_name(before), _directories_by_original_name(after)
+    for first in sorted(previous.keys() | current.keys()):
         # If only one side has the directory, use that spec for both.
-        (_, old), (name, new) = had.get(first) or has[first], has.get(first) or had[first]
-        if first not in has:
+        (_, old), (name, new) = previous.get(first) or current[first], current.get(first) or previous[first]
+        if first not in current:
             yield Step(Verb.KEEP_DIRECTORY, name, (old.location,))
-        elif first not in had:
+        elif first not in previous:
             yield Step(Verb.MAKE_DIRECTORY, name, (new.location,))
         elif old.location != new.location:
             why = (f"{old.location} to {new.location}", "waits until the data is copied")

@@ -157,9 +157,9 @@ def _reveal_changes(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
             at = At("reveals.yaml", (id_,))
             lines = by_file.setdefault(new.dropped_in.get(at, at).file, {}).setdefault(assignment, [])
             lines.append(f"its {requirement} is revealed to {new.reveals[id_]}")
-    for file, whose in by_file.items():
+    for file, by_assignment in by_file.items():
         yield _build_change(
-            file, (AffectedAssignment(each, "; ".join(lines)) for each, lines in whose.items())
+            file, (AffectedAssignment(each, "; ".join(lines)) for each, lines in by_assignment.items())
         )
 
 

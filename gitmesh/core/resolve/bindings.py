@@ -235,8 +235,8 @@ def _bind_operator_value(mesh: Mesh, assignment: Assignment, requirement: Requir
         return _local_binding(assignment, requirement, "operator", "default", {"value": requirement.default})
     if not found:
         return missing_value_refusal(assignment, requirement, requirement.name, requirement.schema or {})
-    if wrong := value_type_refusal(assignment, requirement, at, requirement.schema or {}, value):
-        return wrong
+    if refusal := value_type_refusal(assignment, requirement, at, requirement.schema or {}, value):
+        return refusal
     return _local_binding(assignment, requirement, "operator", "the operator's value", {"value": value})
 
 
@@ -265,16 +265,16 @@ def value_type_refusal(
     assignment: Assignment, requirement: Requirement, at: At, schema: Schema, value: Json
 ) -> Refusal | None:
     """Return a refusal if the operator's value at `at` violates `schema`, otherwise None."""
-    wrong, key = check_value(schema, value), str(at.keys[-1])
+    problem, key = check_value(schema, value), str(at.keys[-1])
     if value == "VALUE" and schema.get("format") == "hostname":
         # In other kinds of text, the word may be intended.
-        wrong = "`VALUE` is a placeholder for a host name such as git.example.org"
-    if wrong is None:
+        problem = "`VALUE` is a placeholder for a host name such as git.example.org"
+    if problem is None:
         return None
     return Refusal(
         Code.VALUE_TYPE,
         f"{assignment.id}.{key}",
-        wrong,
+        problem,
         at.of_value(),
         related=(RelatedPlace(requirement.at, "the type is defined here"),),
         answers=(

@@ -41,16 +41,18 @@ def candidates_among(
     mesh: Mesh, offers: list[str], requirement: Requirement, contract: Contract
 ) -> Candidates:
     """Divide the providers in `offers` into those that accept the requirement's asks and the rest."""
-    able: list[str] = []
+    eligible: list[str] = []
     out: dict[str, str] = {}
     for provider in offers:
         accepts = mesh.modules[mesh.assignments[provider].module].provides[contract.name].accepts
-        wrong = _rejection_reason(accepts, requirement, contract)
-        if wrong is None:
-            able.append(provider)
+        problem = _rejection_reason(accepts, requirement, contract)
+        if problem is None:
+            eligible.append(provider)
         else:
-            out[provider] = wrong
-    return Candidates(tuple(able), out, {} if able else _unsuitable_modules(mesh, requirement, contract))
+            out[provider] = problem
+    return Candidates(
+        tuple(eligible), out, {} if eligible else _unsuitable_modules(mesh, requirement, contract)
+    )
 
 
 def _unsuitable_modules(mesh: Mesh, requirement: Requirement, contract: Contract) -> dict[str, str]:
@@ -75,9 +77,9 @@ def _rejection_reason(
             lacking = sorted({str(each) for each in asked} - {str(each) for each in items})
             if lacking:
                 return f"has no {', '.join(lacking)}"
-        wrong = check_value(schema, asked)
-        if wrong is not None:
-            return f"does not accept `{ask}`: {wrong}"
+        problem = check_value(schema, asked)
+        if problem is not None:
+            return f"does not accept `{ask}`: {problem}"
     return None
 
 
@@ -97,8 +99,8 @@ def may_need_refused_file(mesh: Mesh, choice: Refusal, holder: str | None) -> bo
     if choice.code not in (Code.NO_PROVIDER, Code.PIN_BAD):
         return False
     providers = ("modules/", "spreads/", "nodes/")
-    might = any("@" in each or each.startswith(providers) for each in mesh.broken)
-    return might or any(not loaded_cleanly(mesh, each) for each in mesh.assignments.values())
+    may_provide = any("@" in each or each.startswith(providers) for each in mesh.broken)
+    return may_provide or any(not loaded_cleanly(mesh, each) for each in mesh.assignments.values())
 
 
 def may_be_held(mesh: Mesh, seat: str) -> bool:

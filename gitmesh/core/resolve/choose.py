@@ -189,14 +189,14 @@ def _choose_by_rule(
 
 
 def _reconcile_with_record(
-    consumer: Assignment, requirement: Requirement, ruled: Choice | None, recorded: str, able: bool
+    consumer: Assignment, requirement: Requirement, ruled: Choice | None, recorded: str, is_eligible: bool
 ) -> Choice | ImplicitProviderChange:
     """Keep the recorded provider unless a rule picks another, which only `choose` may do freely (G1)."""
     if ruled is None:
         return Choice(recorded, RECORDED)
     if ruled.provider == recorded or ruled.rule == FOR_MESH:
         return ruled
-    return ImplicitProviderChange(consumer, requirement, recorded, ruled, able)
+    return ImplicitProviderChange(consumer, requirement, recorded, ruled, is_eligible)
 
 
 def _ambiguous_provider_refusal(
@@ -204,10 +204,10 @@ def _ambiguous_provider_refusal(
     holders: Mapping[str, str],
     consumer: Assignment,
     requirement: Requirement,
-    able: tuple[str, ...],
+    eligible: tuple[str, ...],
 ) -> Refusal:
     seats = {holder: seat for seat, holder in holders.items() if mesh.seats.get(seat) == requirement.contract}
-    first = sorted(able, key=lambda each: (each not in seats, each))
+    first = sorted(eligible, key=lambda each: (each not in seats, each))
     options = [
         ProviderOption(each, f"`{each}`" + (f" (holds `{seats[each]}`)" if each in seats else ""))
         for each in first
@@ -222,7 +222,7 @@ def _ambiguous_provider_refusal(
     return Refusal(
         Code.AMBIGUOUS_PROVIDER,
         f"{consumer.id}.{requirement.name}",
-        f"{len(able)} assignments provide `{requirement.contract}`, and none is chosen",
+        f"{len(eligible)} assignments provide `{requirement.contract}`, and none is chosen",
         consumer.at,
         f"no pin for `{requirement.name}`",
         related=(RelatedPlace(requirement.at, "required here"),),
@@ -269,9 +269,9 @@ def cost_of_leaving(mesh: Mesh, requirement: Requirement) -> Cost | None:
 
 
 def _pin_fixes(
-    mesh: Mesh, consumer: Assignment, requirement: Requirement, able: list[str], recorded: str | None
+    mesh: Mesh, consumer: Assignment, requirement: Requirement, eligible: list[str], recorded: str | None
 ) -> tuple[Fix, ...]:
-    if not able:
+    if not eligible:
         command = None if consumer.spread else _pin_command(consumer, requirement, "--unset")
         return (Fix(f"remove the pin of `{requirement.name}`", command, edits=() if command else (Drop(),)),)
     cost = None if recorded is None else cost_of_leaving(mesh, requirement)
@@ -281,7 +281,7 @@ def _pin_fixes(
             _pin_command(consumer, requirement, each),
             cost=None if each == recorded else cost,
         )
-        for each in able
+        for each in eligible
     )
 
 

@@ -32,14 +32,14 @@ def _check_env_from_values(
     at = at if found else binding.requirement.at.child("default")
     defined = _defined_variables(assignment, container, bindings)
     for variable, value in binding.fields["value"].items():
-        wrong = _env_line_problem(variable, scalar_text(value))
+        problem = _env_line_problem(variable, scalar_text(value))
         if variable in defined:
-            wrong = f"`{variable}` is already set by the module"
-        if wrong is not None:
+            problem = f"`{variable}` is already set by the module"
+        if problem is not None:
             yield Refusal(
                 Code.VALUE_TYPE,
                 f"{assignment.id}.{name}",
-                wrong,
+                problem,
                 at.child(variable),
                 related=(
                     RelatedPlace(

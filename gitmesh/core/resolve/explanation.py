@@ -101,12 +101,12 @@ def _unchosen_providers(
         return {}
     candidates = candidates_of(resolution.mesh, requirement)
     if rule is None:
-        able = dict.fromkeys(candidates.able, "could provide it")
+        eligible = dict.fromkeys(candidates.able, "could provide it")
     else:
         seat = seat_of(requirement)
         why = _NOT_CHOSEN_REASONS.get(rule, f"does not hold the seat `{seat}`")
-        able = {each: why for each in candidates.able if each != by}
-    return dict(sorted({**able, **candidates.out}.items()))
+        eligible = {each: why for each in candidates.able if each != by}
+    return dict(sorted({**eligible, **candidates.out}.items()))
 
 
 def _explain_fields(resolution: Resolution, binding: Binding) -> tuple[FieldExplanation, ...]:

@@ -83,9 +83,9 @@ class FieldReader(Struct, frozen=True):
         if read := tree_references(tree):
             if self.mesh.assignments[binding.by].node != binding.consumer.node:
                 self._check_reach(binding, binding.consumer, read)
-            wrong = None if isinstance(value, TextWithHoles) else check_value(ask.schema, value)
-            if wrong is not None:
-                raise UnreadableFieldError(_ask_type_refusal(binding, name, wrong))
+            problem = None if isinstance(value, TextWithHoles) else check_value(ask.schema, value)
+            if problem is not None:
+                raise UnreadableFieldError(_ask_type_refusal(binding, name, problem))
         return value
 
     def text(self, text: Text, assignment: str, consumer: Binding | None = None) -> FillableText:
@@ -194,10 +194,10 @@ class FieldReader(Struct, frozen=True):
                 return ask.default
             raise UnreadableFieldError(missing_value_refusal(consumer, requirement, key, ask.schema))
         value = consumer.values[key]
-        if wrong := value_type_refusal(
+        if refusal := value_type_refusal(
             consumer, requirement, consumer.at.child("values", key), ask.schema, value
         ):
-            raise UnreadableFieldError(wrong)
+            raise UnreadableFieldError(refusal)
         return canonical_hostname(value) if ask.schema.get("format") == "hostname" else value
 
     def _check_reach(self, binding: Binding, owner: Assignment, read: tuple[Ref, ...]) -> None:
@@ -273,12 +273,12 @@ def _local_port_refusal(binding: Binding, owner: Assignment, port: Requirement) 
     )
 
 
-def _ask_type_refusal(binding: Binding, name: str, wrong: str) -> Refusal:
+def _ask_type_refusal(binding: Binding, name: str, problem: str) -> Refusal:
     requirement = binding.requirement
     return Refusal(
         Code.ASK_TYPE,
         f"{binding.consumer.id}.{requirement.name}.{name}",
-        wrong,
+        problem,
         requirement.at.child(name),
         related=(RelatedPlace(binding.contract.at.child("asks", name), "the type is defined here"),),
         answers=(Fix(f"use a value that the contract `{binding.contract.name}` allows"),),

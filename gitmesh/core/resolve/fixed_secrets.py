@@ -39,18 +39,18 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
     mesh, before, formats = draft.mesh, draft.demand.known, draft.formats
     unfit: dict[tuple[str, str], list[tuple[Assignment, str]]] = {}
     for id_, entry in draft.entries.items():
-        assignment, had = mesh.assignments[id_], before.of(id_)
+        assignment, previous = mesh.assignments[id_], before.of(id_)
         named = () if isinstance(assignment.fresh, bool) else assignment.fresh
         for name in entry.secrets:
             if name in named:
-                yield from _check_fresh_count(mesh, assignment, had, name)
+                yield from _check_fresh_count(mesh, assignment, previous, name)
             if name in named and not can_read(formats, V0_2):
                 at = assignment.at.child("fresh", named.index(name))
                 yield release_needed(
                     f"{id_}.{name}", f"`fresh` regenerates the secret `{name}`", at, mesh.gitmesh
                 )
-            elif name in had.secrets and (name not in named or name in had.fresh):
-                why = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, had.secrets[name])
+            elif name in previous.secrets and (name not in named or name in previous.fresh):
+                why = _schema_conflict(draft.secrets[f"{id_}.{name}"].schema, previous.secrets[name])
                 if why:
                     unfit.setdefault((assignment.module, name), []).append((assignment, why))
     for (_, name), group in unfit.items():
@@ -65,14 +65,14 @@ def counts_regenerations(mesh: Mesh, secret: str) -> bool:
 
 
 def _check_fresh_count(
-    mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name: str
+    mesh: Mesh, assignment: Assignment, previous: AssignmentRecord, name: str
 ) -> Iterator[Refusal]:
     """Refuse a repeated `fresh` of a secret unless rotations.yaml has the matching count.
 
     A revert could restore `fresh` and cost the data its key, but cannot restore a count that never existed.
     """
-    secret, newly_fresh = f"{assignment.id}.{name}", name not in had.fresh
-    count = had.begun.get(name, 0) + newly_fresh
+    secret, newly_fresh = f"{assignment.id}.{name}", name not in previous.fresh
+    count = previous.begun.get(name, 0) + newly_fresh
     if mesh.rotations.get(secret) == count:
         return
     if newly_fresh and count > 1:

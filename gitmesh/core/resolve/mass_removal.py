@@ -99,8 +99,8 @@ def _mass_removals(
     """Return the entries of `dropped` that empty a node, or all of them if most of the mesh is removed."""
     count = sum(map(len, removed.values()))
     most = count >= MIN_MASS_REMOVAL and 2 * count > len(record.assignments)
-    had = Counter(node_of(each) for each in record.assignments) if dropped else Counter()
-    return {name: ids for name, ids in dropped.items() if ids and (most or len(ids) == had[name])}
+    previous = Counter(node_of(each) for each in record.assignments) if dropped else Counter()
+    return {name: ids for name, ids in dropped.items() if ids and (most or len(ids) == previous[name])}
 
 
 def _mass_removal_refusal(mesh: Mesh, massive: Mapping[str, list[str]], used_up: Sequence[str]) -> Refusal:

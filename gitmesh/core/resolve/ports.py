@@ -22,12 +22,12 @@ class PortRequest(Struct, frozen=True):
 
     @property
     def key(self) -> tuple[str, str]:
-        """The pair of assignment ID and requirement name."""
+        """Return the pair of assignment ID and requirement name."""
         return self.assignment.id, self.requirement.name
 
     @property
     def at(self) -> At:
-        """The source location of the port's `place` entry, or else of the assignment."""
+        """Return the source location of the port's `place` entry, or else of the assignment."""
         assignment, name = self.assignment, self.requirement.name
         return assignment.at.child("place", name).of_value() if name in assignment.place else assignment.at
 

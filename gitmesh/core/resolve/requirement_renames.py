@@ -86,30 +86,30 @@ def rename_in_record(
 ) -> AssignmentRecord:
     """Return `entry` with requirements renamed by `names` (old to new) and `was` set to `originals`."""
 
-    def named(entries: Mapping[str, Any]) -> dict[str, Any]:
+    def rename_keys(entries: Mapping[str, Any]) -> dict[str, Any]:
         return {names.get(name, name): each for name, each in entries.items()}
 
     return replace(
         entry,
-        ports=named(entry.ports),
-        providers=named(entry.providers),
-        leaving=named(entry.leaving),
-        places=named(entry.places),
-        resources=named(entry.resources),
-        moving=named(entry.moving),
+        ports=rename_keys(entry.ports),
+        providers=rename_keys(entry.providers),
+        leaving=rename_keys(entry.leaving),
+        places=rename_keys(entry.places),
+        resources=rename_keys(entry.resources),
+        moving=rename_keys(entry.moving),
         was=originals,
         moved=entry.moved
         if isinstance(entry.moved, bool)
         else tuple(names.get(name, name) for name in entry.moved),
         fresh=tuple(names.get(name, name) for name in entry.fresh),
-        begun=named(entry.begun),
-        data_at=named(entry.data_at),
-        secrets=named(entry.secrets),
-        had=named(entry.had),
-        came=named(entry.came),
-        unconfirmed=named(entry.unconfirmed),
-        returns=named(entry.returns),
-        awaited=named(entry.awaited),
+        begun=rename_keys(entry.begun),
+        data_at=rename_keys(entry.data_at),
+        secrets=rename_keys(entry.secrets),
+        had=rename_keys(entry.had),
+        came=rename_keys(entry.came),
+        unconfirmed=rename_keys(entry.unconfirmed),
+        returns=rename_keys(entry.returns),
+        awaited=rename_keys(entry.awaited),
         unused=tuple(names.get(name, name) for name in entry.unused),
     )
 
@@ -195,14 +195,14 @@ def _name_reuse_refusal(module: str, new: Requirement, old: Requirement) -> Refu
 
 def unused_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
     """Yield one warning per module for each deployed directory or key that is no longer used."""
-    had = {
+    previous = {
         (each.module, name)
         for id_, each in mesh.assignments.items()
         for entry in [record.of(id_)]
         for name in {*entry.places, *entry.secrets} - {*entry.unused}
     }
-    unused = {name: unused_requirements(mesh.modules[name]) for name in {module for module, _ in had}}
-    for module, name in sorted(had):
+    unused = {name: unused_requirements(mesh.modules[name]) for name in {module for module, _ in previous}}
+    for module, name in sorted(previous):
         if name in unused[module]:
             yield Refusal(
                 Code.MOVE_UNSAID,
@@ -238,7 +238,7 @@ def suspected_renames(
         *_suspected_secret_renames(each, before, after, unused),
     )
 
-    def anew(name: str) -> bool:
+    def is_fresh(name: str) -> bool:
         """Return whether `fresh` covers `name`. A secret must be listed explicitly."""
         named = name not in after.secrets or not isinstance(each.fresh, bool)
         return each.is_fresh(name) and named
@@ -250,15 +250,15 @@ def suspected_renames(
             is_deployed=lost.name in before.unused,
         )
         for lost in found
-        if lost.gone and not anew(lost.name)
+        if lost.gone and not is_fresh(lost.name)
     )
 
 
 def _suspected_directory_renames(
     each: Assignment, before: AssignmentRecord, after: AssignmentRecord, unused: Collection[str]
 ) -> Iterator[SuspectedRename]:
-    had = {name: at for name, at in before.places.items() if name not in before.unused}
-    gone = {name: at for name, at in had.items() if name not in after.places or name in unused}
+    previous = {name: at for name, at in before.places.items() if name not in before.unused}
+    gone = {name: at for name, at in previous.items() if name not in after.places or name in unused}
     for name, where in after.places.items():
         if (
             _is_new(name, before.places, before, unused)
@@ -273,9 +273,9 @@ def _suspected_resource_renames(
 ) -> Iterator[SuspectedRename]:
     for name, resource in after.resources.items():
         gone = {
-            old: f"`{had.as_}` at {before.providers.get(old)}"
-            for old, had in before.resources.items()
-            if old not in after.resources and had.contract == resource.contract
+            old: f"`{previous.as_}` at {before.providers.get(old)}"
+            for old, previous in before.resources.items()
+            if old not in after.resources and previous.contract == resource.contract
         }
         places = {(before.resources[old].as_, before.providers.get(old)) for old in gone}
         if name not in before.resources and (resource.as_, after.providers[name]) not in places:
@@ -285,8 +285,8 @@ def _suspected_resource_renames(
 def _suspected_secret_renames(
     each: Assignment, before: AssignmentRecord, after: AssignmentRecord, unused: Collection[str]
 ) -> Iterator[SuspectedRename]:
-    had = [name for name in before.secrets if name not in before.unused]
-    names = (name for name in had if name not in after.secrets or name in unused)
+    previous = [name for name in before.secrets if name not in before.unused]
+    names = (name for name in previous if name not in after.secrets or name in unused)
     gone = dict.fromkeys(names, "a secret that never changes")
     new = (name for name in after.secrets if _is_new(name, before.secrets, before, unused))
     return (SuspectedRename(each, name, gone) for name in new)
@@ -303,7 +303,7 @@ def undeclared_rename_refusal(
     """Return one refusal for a suspected rename, covering all affected assignments of the module."""
     first, name = group[0].assignment, group[0].name
     requirement = mesh.modules[first.module].requires[name]
-    had = ", ".join(f"`{old}` ({what})" for old, what in group[0].gone.items())
+    old_names = ", ".join(f"`{old}` ({what})" for old, what in group[0].gone.items())
     more = f" (also for {len(group) - 1} more of the assignments of `{first.module}`)" if group[1:] else ""
     was, file = next(iter(group[0].gone)), requirement.at.file
     existing = mesh.modules[first.module].requires.get(was)
@@ -346,7 +346,7 @@ def undeclared_rename_refusal(
     return Refusal(
         Code.MOVE_UNSAID,
         f"{first.id}.{name}",
-        f"`{name}` {new} and would start from scratch, while {had} is "
+        f"`{name}` {new} and would start from scratch, while {old_names} is "
         f"{'unused' if existing else 'gone'}{more}",
         first.at,
         related=(RelatedPlace(requirement.at, "required here"),),

@@ -94,7 +94,7 @@ class Resolution(Struct, frozen=True):
 
     @property
     def reader(self) -> FieldReader:
-        """A reader for the fields of these bindings."""
+        """Return a reader for the fields of these bindings."""
         return FieldReader(self.mesh, self.bindings)
 
 
@@ -120,10 +120,10 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
 
     entries = _build_record_entries(mesh, demand, bindings, ports, secrets)
     baseline = _baseline_record(mesh, renamed_record, entries)
-    next_record, taken_up = _next_record(
+    next_record, reclaimed = _next_record(
         mesh, record, renamed_record, baseline=baseline, names=names, holders=holders, entries=entries
     )
-    versioned, version_refusals = with_versions(mesh, renamed_record, next_record, taken_up, formats)
+    versioned, version_refusals = with_versions(mesh, renamed_record, next_record, reclaimed, formats)
     on_todays_nodes = apply_node_renames(mesh, record)
     version_refusals += check_pending_upgrades(mesh, on_todays_nodes, versioned)
     versioned, folder_refusals = with_folders(FieldReader(mesh, bindings), renamed_record, versioned)
@@ -142,7 +142,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         entries=entries,
         baseline=baseline,
         next_record=next_record,
-        taken_up=taken_up,
+        taken_up=reclaimed,
     )
     stage_refusals = [
         *node_refusals,
@@ -164,7 +164,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
             mesh, sort_refusals([relocate_refusal(each, mesh.dropped_in) for each in refusals])
         ),
         ports=ports,
-        taken_up=taken_up,
+        taken_up=reclaimed,
         formats=formats,
         complete=not stage_refusals,
     )

@@ -160,18 +160,18 @@ def _is_on_revoked_node(mesh: Mesh, assignment: str) -> bool:
 
 def fill_seat_fixes(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
     """Return fixes for an unheld seat: give it to an assignment, or else assign a suitable module (B2)."""
-    able = sorted(name for name, module in mesh.modules.items() if seat in module.seats)
-    assigned = [each for each in _sorted_assignments(mesh) if each.module in able]
+    eligible = sorted(name for name, module in mesh.modules.items() if seat in module.seats)
+    assigned = [each for each in _sorted_assignments(mesh) if each.module in eligible]
     if assigned:
         return tuple(
             Fix(f"give the seat to {each.id}", f"gitmesh assign {each.module} {each.node} --hold {seat}")
             for each in assigned
         )
-    if able:
+    if eligible:
         nodes = sorted(mesh.nodes)
         node = nodes[0] if len(nodes) == 1 else "NODE"
         return tuple(
             Fix(f"assign `{name}`, which can hold the seat", f"gitmesh assign {name} {node} --hold {seat}")
-            for name in able
+            for name in eligible
         )
     return (Fix(f"no module of this mesh declares `{seat}` in its `seats`; add one that does"),)

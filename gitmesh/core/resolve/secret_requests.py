@@ -28,11 +28,11 @@ def check_secret_requests(draft: ResolutionDraft) -> Iterator[Refusal]:
         ("rotations.yaml", mesh.rotations, secrets.keys() | accepts),
         ("reveals.yaml", mesh.reveals, secrets),
     )
-    for file, named, able in requests:
+    for file, named, eligible in requests:
         for id_ in named:
             binding = bindings.get(_split_requirement_id(id_))
-            if binding is not None and id_ not in able:
-                yield _no_secret_refusal(At(file, (id_,)), id_, binding.requirement, able)
+            if binding is not None and id_ not in eligible:
+                yield _no_secret_refusal(At(file, (id_,)), id_, binding.requirement, eligible)
     for id_ in mesh.rotations:
         secret = secrets.get(id_)
         if secret is None or id_ in accepts or (secret.own and counts_regenerations(mesh, id_)):

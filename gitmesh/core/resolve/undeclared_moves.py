@@ -135,10 +135,10 @@ def _find_successors(
         if node not in mesh.nodes and machines:
             return SuspectedMove(gone, machines, ("node", node))
         return SuspectedMove(gone, like)
-    beside = [each for each in new if each.node == node]
-    had = {*entry.places, *entry.resources}
-    fitting = [each for each in beside if had <= mesh.modules[each.module].requires.keys()]
-    return SuspectedMove(gone, tuple(fitting or beside), ("module", module))
+    same_node = [each for each in new if each.node == node]
+    previous = {*entry.places, *entry.resources}
+    fitting = [each for each in same_node if previous <= mesh.modules[each.module].requires.keys()]
+    return SuspectedMove(gone, tuple(fitting or same_node), ("module", module))
 
 
 def assume_moves(mesh: Mesh, record: Record, suspected: Iterable[SuspectedMove]) -> Mesh:

@@ -95,18 +95,18 @@ class VersionChange(Struct, frozen=True):
 
     @property
     def manual(self) -> bool:
-        """Whether an operator must migrate the data."""
+        """Return whether an operator must migrate the data."""
         return self.container.upgrade is not None and self.container.upgrade.manual
 
     @property
     def needs_consent(self) -> bool:
-        """Whether the software would migrate the data but a commit must allow that first."""
+        """Return whether the software would migrate the data but a commit must allow that first."""
         upgrade = self.container.upgrade
         return upgrade is not None and upgrade.confirmed and compare_versions(self.old, self.new) < 0
 
     @property
     def is_refused(self) -> bool:
-        """Whether the change needs a migration or consent that the commit does not declare."""
+        """Return whether the change needs a migration or consent that the commit does not declare."""
         upgrade = self.container.upgrade
         follows = upgrade is None or (can_read_data(self.old, self.new, upgrade) and not self.needs_consent)
         return not (follows or self.is_confirmed or (self.manual and self.moving))
@@ -121,13 +121,13 @@ def version_changes(
         orphaned.setdefault(each.assignment, {}).update(each.orphan.versions)
     for id_, entry in after.assignments.items():
         earlier = before.of(id_)
-        had = {**orphaned.get(id_, {}), **earlier.versions}
+        previous = {**orphaned.get(id_, {}), **earlier.versions}
         if earlier.not_started and _tracks_attempts(after, entry):
             reads = image_data_versions(mesh.modules[mesh.assignments[id_].module])
             changed = (name for name, version in earlier.versions.items() if reads.get(name) != version)
-            had |= {name: data_version(earlier, name) for name in changed}
-        if had:
-            yield from _assignment_version_changes(mesh, mesh.assignments[id_], earlier, entry, had)
+            previous |= {name: data_version(earlier, name) for name in changed}
+        if previous:
+            yield from _assignment_version_changes(mesh, mesh.assignments[id_], earlier, entry, previous)
 
 
 def _tracks_attempts(record: Record, entry: AssignmentRecord) -> bool:
@@ -173,13 +173,13 @@ def _assignment_version_changes(
     assignment: Assignment,
     before: AssignmentRecord,
     after: AssignmentRecord,
-    had: Mapping[str, str],
+    previous: Mapping[str, str],
 ) -> Iterator[VersionChange]:
-    """Yield one assignment's version changes. `had` is the data's version by container."""
+    """Yield one assignment's version changes. `previous` is the data's version by container."""
     module = mesh.modules[assignment.module]
     containers, returned = versioned_containers(module), _is_move_reverted(assignment.node, before, after)
     for name, new in image_data_versions(module).items():
-        old, earlier = had.get(name), before.earlier.get(name)
+        old, earlier = previous.get(name), before.earlier.get(name)
         if returned and earlier is not None:
             old = earlier
         elif earlier is not None and not compare_versions(earlier, new):
@@ -417,9 +417,9 @@ def _stale_endpoints(
         if node_of(old) != node_of(new):
             yield f"would keep looking for its `{name}` on {node_of(old)}"
         elif before.of(old).as_ == now.of(new).as_:
-            had, has = before.of(old).ports, now.of(new).ports
-            unused = _unserved_ports(mesh, new, entry.resources[name].contract, has)
-            for port in sorted({had[each] for each in had.keys() - unused} - set(has.values())):
+            previous, current = before.of(old).ports, now.of(new).ports
+            unused = _unserved_ports(mesh, new, entry.resources[name].contract, current)
+            for port in sorted({previous[each] for each in previous.keys() - unused} - set(current.values())):
                 yield f"would keep looking for its `{name}` on port {port}"
     for name, address in sorted(was.addresses.items()):
         if entry.addresses.get(name, address) != address:
@@ -532,20 +532,20 @@ def upgrade_steps(
         for name, container in versioned_containers(new.modules[assignment.module]).items():
             if container.upgrade is None or name not in containers:
                 continue
-            had = old_entry.versions.get(name) or version_of(containers[name].image, container.upgrade)
+            previous = old_entry.versions.get(name) or version_of(containers[name].image, container.upgrade)
             has = version_of(container.image, container.upgrade)
-            if had != has and name in entry.upgrades:
-                had = entry.upgrades[name].previous
-            if had is not None and has is not None and compare_versions(had, has):
+            if previous != has and name in entry.upgrades:
+                previous = entry.upgrades[name].previous
+            if previous is not None and has is not None and compare_versions(previous, has):
                 data = _data_requirements(
                     new, _writable_directories(new.modules[assignment.module], container), entry
                 )
-                migrates = can_read_data(had, has, container.upgrade)
+                migrates = can_read_data(previous, has, container.upgrade)
                 if not migrates and _newly_moved(assignment, earlier, data):
                     outcome = f"`moved` confirms that the data is already at version {has}"
                 else:
-                    outcome = _describe_migration(container, entry, assignment, had, has)
-                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (f"{had} to {has}", outcome))
+                    outcome = _describe_migration(container, entry, assignment, previous, has)
+                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (f"{previous} to {has}", outcome))
             elif container.upgrade.manual and collation_differs(containers[name].image, container.image):
                 tags = f"{tag_of(containers[name].image)} to {tag_of(container.image)}"
                 yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (tags, REINDEX_NOTE))

@@ -40,7 +40,7 @@ def sign_in(
         raise RejectedError(f"{login}: the password is not valid UTF-8") from None
     taken = False
 
-    def framing(connection: amqp.Connection, then: Callable[..., Any]) -> Any:
+    def make_handler(connection: amqp.Connection, then: Callable[..., Any]) -> Any:
         """Create the frame handler, which the client requests once the TCP connection is accepted."""
         nonlocal taken
         taken = True
@@ -48,8 +48,8 @@ def sign_in(
 
     host = f"[{address}]" if ":" in address else address
     connection = amqp.Connection(
-        f"{host}:{port}", login, password, login_method="PLAIN", virtual_host=vhost, frame_handler=framing,
-        connect_timeout=limit, read_timeout=limit, write_timeout=limit,
+        f"{host}:{port}", login, password, login_method="PLAIN", virtual_host=vhost,
+        frame_handler=make_handler, connect_timeout=limit, read_timeout=limit, write_timeout=limit,
     )  # fmt: skip
     del password
     failure: Exception

@@ -169,11 +169,11 @@ class CaddyEdge:
     ) -> tuple[int, Any, str]:
         """Call Caddy's configuration API, and return (status, JSON body, ETag)."""
 
-        def once() -> tuple[int, Any, str]:
+        def attempt_request() -> tuple[int, Any, str]:
             with _api_address(backend) as at:
                 return request_json("Caddy", at, method, "/config/", config, if_match=etag, limit=self._limit)
 
-        return _retry(once, BackendDownError)
+        return _retry(attempt_request, BackendDownError)
 
     def _check_certificate(self, backend: Backend, port: int, consumer: Consumer) -> None:
         """Check through a TLS handshake that Caddy serves a current certificate for the consumer."""

@@ -248,16 +248,16 @@ def _hba_warnings(session: PostgresSession) -> tuple[str, ...]:
     """
     if session.one("SHOW is_superuser") != "on":
         return ()
-    ((file, wrong, trusts, unread),) = session.run(_HBA_STATUS)
+    ((file, errors, trusts, unread),) = session.run(_HBA_STATUS)
     if trusts:
         why = (
             f"the server requires no password because of line {trusts} of {file} in its container; set a "
             "password for each login role (the superuser's is in the vault), replace trust with "
             "scram-sha-256 in that file"
         )
-    elif wrong:
+    elif errors:
         why = (
-            f"line {wrong} of {file} in the container is invalid and would prevent the server from "
+            f"line {errors} of {file} in the container is invalid and would prevent the server from "
             "starting; fix the line"
         )
     elif unread:

@@ -179,12 +179,12 @@ def _removed_ids(before: Collection[str], filled: FilledDeclaration, runs: Colle
 def directories_of(root: RootDir, runtime: Runtime, filled: FilledAssignment, now: int) -> Directories:
     """Return a checker for the assignment's directories. If the runtime fails, they count as unused."""
 
-    def runs(location: str) -> bool:
+    def is_running(location: str) -> bool:
         with suppress(ContainerError, OSError):
             return runtime.runs_on(filled, location)
         return False
 
-    return Directories(root, filled, runs, now, starts=runtime.starts_containers)
+    return Directories(root, filled, is_running, now, starts=runtime.starts_containers)
 
 
 def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:
@@ -303,12 +303,12 @@ class _AssignmentRun:
 
     @property
     def paths(self) -> Collection[str]:
-        """The paths of the assignment's generated files."""
+        """Return the paths of the assignment's generated files."""
         return self._items.keys()
 
     @property
     def blocked(self) -> Mapping[str, str]:
-        """The reason why no container may start on a directory, by location."""
+        """Return the reason why no container may start on a directory, by location."""
         return self._placement.blocked
 
     def fail_blocked_mounts(self, blocked: Mapping[str, str]) -> None:

@@ -326,8 +326,8 @@ def _update_histories(
             bad.pop(digest, None)
         elif watch.state is AssignmentHealth.FAILED and digest not in bad:
             bad[digest] = FailedDeclaration(int(name.partition("-")[0] or 0), watch.why, now)
-        lately = sorted(bad.items(), key=lambda item: item[1].since)[-MAX_REMEMBERED_FAILURES:]
-        found[id_] = RunHistory(watch, worked, dict(lately))
+        recent = sorted(bad.items(), key=lambda item: item[1].since)[-MAX_REMEMBERED_FAILURES:]
+        found[id_] = RunHistory(watch, worked, dict(recent))
     return found
 
 

@@ -49,12 +49,12 @@ def ok(subject: str, message: str) -> Finding:
     return Finding(subject, Verdict.OK, message)
 
 
-def doubtful(subject: str, message: str, command: str = "") -> Finding:
+def warning_finding(subject: str, message: str, command: str = "") -> Finding:
     """Return a warning about a problem that does not prevent pulls."""
     return Finding(subject, Verdict.DOUBTFUL, message, command)
 
 
-def wrong(subject: str, message: str, command: str = "") -> Finding:
+def problem_finding(subject: str, message: str, command: str = "") -> Finding:
     """Return a finding for a problem that must be fixed."""
     return Finding(subject, Verdict.WRONG, message, command)
 
@@ -105,21 +105,23 @@ def _run_check(subject: str, check: Check, context: DoctorContext) -> Iterator[F
     try:
         yield from check(context)
     except NotEnrolledError as why:
-        yield wrong(subject, str(why), "gitmesh enrol NODE --origin URL --root-sha256 HEX")
+        yield problem_finding(subject, str(why), "gitmesh enrol NODE --origin URL --root-sha256 HEX")
     except InvalidKeyError as why:
-        yield wrong(subject, why.message, why.fix or "")
+        yield problem_finding(subject, why.message, why.fix or "")
     except DamagedStateError as why:
-        yield wrong(subject, f"{why}; {why.fix}")
+        yield problem_finding(subject, f"{why}; {why.fix}")
     except RepoError as why:
-        yield wrong(subject, why.message, why.command or "")
+        yield problem_finding(subject, why.message, why.command or "")
     except VerificationError as why:
-        yield wrong(subject, str(why), "gitmesh pull")
+        yield problem_finding(subject, str(why), "gitmesh pull")
     except PermissionError as why:
-        yield doubtful(subject, f"{why.filename}: only the root user has access", "sudo gitmesh doctor")
+        yield warning_finding(
+            subject, f"{why.filename}: only the root user has access", "sudo gitmesh doctor"
+        )
     except OSError as why:
-        yield wrong(subject, f"{why.filename or 'the machine'}: {why.strerror or why}")
+        yield problem_finding(subject, f"{why.filename or 'the machine'}: {why.strerror or why}")
     except Exception as why:  # the remaining checks must still run
-        yield wrong(subject, f"could not be checked: {type(why).__name__}: {why}")
+        yield problem_finding(subject, f"could not be checked: {type(why).__name__}: {why}")
 
 
 def run_query(*arguments: str) -> ProgramOutput:

@@ -9,7 +9,15 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.host.doctor.examine import Check, DoctorContext, Finding, doubtful, ok, run_query, wrong
+from gitmesh.host.doctor.examine import (
+    Check,
+    DoctorContext,
+    Finding,
+    ok,
+    problem_finding,
+    run_query,
+    warning_finding,
+)
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER, UNITS, program_in, unit_texts
 from gitmesh.host.node.firewall import allow_dns_command, blocking_rules
@@ -38,27 +46,31 @@ def check_time(_: DoctorContext) -> Iterator[Finding]:
     """Check that the clock is synchronised over the network."""
     reply = run_query("timedatectl", "show", "--property=NTPSynchronized", "--value")
     if reply.code != 0:
-        yield doubtful("time", "systemd does not report whether the clock is synchronised", "timedatectl")
+        yield warning_finding(
+            "time", "systemd does not report whether the clock is synchronised", "timedatectl"
+        )
     elif reply.out == "yes":
         yield ok("time", "the clock is synchronised over the network")
     else:
-        yield doubtful("time", "the clock is not synchronised", "sudo timedatectl set-ntp true")
+        yield warning_finding("time", "the clock is not synchronised", "sudo timedatectl set-ntp true")
 
 
 def check_timer(context: DoctorContext) -> Iterator[Finding]:
     """Check that the pull timer is enabled and that the last pull succeeded."""
     timer = _unit_properties(TIMER, "LoadState", "ActiveState", "UnitFileState", "LastTriggerUSec")
     if timer is None:
-        yield wrong(
+        yield problem_finding(
             "timer", "systemd is not responding, so pulls do not run automatically", "systemctl status"
         )
         return
     if timer["LoadState"] != "loaded":
-        yield wrong("timer", f"{TIMER} is not installed, so pulls do not run automatically", _REINSTALL_TIMER)
+        yield problem_finding(
+            "timer", f"{TIMER} is not installed, so pulls do not run automatically", _REINSTALL_TIMER
+        )
         return
     if timer["ActiveState"] != "active" or timer["UnitFileState"] != "enabled":
         state = f"{timer['ActiveState']} and {timer['UnitFileState'] or 'not enabled'}"
-        yield wrong("timer", f"{TIMER} is {state}", f"sudo systemctl enable --now {TIMER}")
+        yield problem_finding("timer", f"{TIMER} is {state}", f"sudo systemctl enable --now {TIMER}")
         return
     yield ok("timer", f"pulls run every minute; last run: {timer['LastTriggerUSec'] or 'not yet'}")
     yield from _check_last_pull()
@@ -71,11 +83,11 @@ def _check_unit_files(context: DoctorContext) -> Iterator[Finding]:
     ours = unit_texts()
     if program_in(texts[SERVICE]) != program_in(ours[SERVICE]):
         program = program_in(texts[SERVICE])
-        yield doubtful(
+        yield warning_finding(
             "timer", f"the timer runs a different gitmesh installation: {program}", f"{program} doctor"
         )
     elif texts != ours:
-        yield doubtful(
+        yield warning_finding(
             "timer", "the units were edited or come from an older gitmesh version", _REINSTALL_TIMER
         )
 
@@ -91,9 +103,9 @@ def _check_last_pull() -> Iterator[Finding]:
             "journalctl", "--quiet", "--boot", "--lines=1", "--output=cat", "--identifier=gitmesh"
         ).out
         how = f"failed ({last['Result']}, exit code {status}), {when}"
-        yield wrong("last pull", f"{how}: {why}" if why else how, log)
+        yield problem_finding("last pull", f"{how}: {why}" if why else how, log)
     elif status != "0":
-        yield doubtful("last pull", f"accepted no new deploy (exit code {status}), {when}", log)
+        yield warning_finding("last pull", f"accepted no new deploy (exit code {status}), {when}", log)
     else:
         yield ok("last pull", f"succeeded, {when}")
 
@@ -122,7 +134,7 @@ def check_units(context: DoctorContext) -> Iterator[Finding]:
     failed = [line.split()[0] for line in reply.out.splitlines() if line.startswith(ours)]
     for unit in failed:
         if unit != SERVICE:  # reported as "last pull"
-            yield wrong("units", f"{unit} failed", f"journalctl -u {unit} -n 20")
+            yield problem_finding("units", f"{unit} failed", f"journalctl -u {unit} -n 20")
     if not failed:
         yield ok("units", "no unit of the mesh has failed")
 
@@ -133,19 +145,25 @@ def check_podman(context: DoctorContext) -> Iterator[Finding]:
     wanted = declaration is not None and any(each.containers for each in declaration.assignments.values())
     if shutil.which("podman") is None:
         if wanted:
-            yield wrong("podman", "not installed, but containers are declared", "apt-get install podman")
+            yield problem_finding(
+                "podman", "not installed, but containers are declared", "apt-get install podman"
+            )
         else:
             yield ok("podman", "not installed, and no container is declared")
         return
     reply = run_query("podman", "version", "--format", "{{.Client.Version}}")
     version = re.match(r"(\d+)\.(\d+)", reply.out)
     if reply.code != 0 or version is None:
-        yield wrong("podman", f"fails to start: {reply.error.rpartition(chr(10))[2]}", "podman version")
+        yield problem_finding(
+            "podman", f"fails to start: {reply.error.rpartition(chr(10))[2]}", "podman version"
+        )
         return
     quadlet = any(each.exists() for each in QUADLET_GENERATORS)
     how = "with Quadlet" if quadlet else "without Quadlet, so containers run as plain units"
     if (int(version[1]), int(version[2])) < _MIN_PODMAN_VERSION:
-        yield wrong("podman", f"{reply.out} is too old; 4.3 or later is required", "apt-get install podman")
+        yield problem_finding(
+            "podman", f"{reply.out} is too old; 4.3 or later is required", "apt-get install podman"
+        )
     else:
         yield ok("podman", f"{reply.out}, {how}")
 
@@ -155,11 +173,11 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
     declaration = context.declaration()
     specs = () if declaration is None else declaration.assignments.values()
     ports = [port for each in specs for one in each.containers.values() for port in one.publish]
-    make_finding = wrong if any(each.reach != "local" for each in ports) else doubtful
+    make_finding = problem_finding if any(each.reach != "local" for each in ports) else warning_finding
     found = blocking_rules(doubts=True)
     for each in found:
         if each.blocks_outbound and specs:
-            yield wrong(
+            yield problem_finding(
                 "firewall",
                 f"{each.firewall} blocks traffic between containers and other machines",
                 each.command,
@@ -169,10 +187,10 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
                 f"{each.firewall} drops traffic by default, and no rule clearly allows incoming traffic to "
                 "podman's ports"
             )
-            yield doubtful("firewall", message, each.command)
+            yield warning_finding("firewall", message, each.command)
         elif each.by:
             # Mesh ports may still be reachable through another interface.
-            how = wrong if any(port.reach == "public" for port in ports) else doubtful
+            how = problem_finding if any(port.reach == "public" for port in ports) else warning_finding
             yield how(
                 "firewall",
                 f"{each.firewall} drops incoming traffic on {each.by} to podman's ports",
@@ -196,14 +214,16 @@ def check_name_server(context: DoctorContext) -> Iterator[Finding]:
     )
     if not podman_state.has_name_server():
         message = "podman has no DNS server, so containers cannot resolve each other's names"
-        yield (wrong if found else doubtful)("name server", message, _INSTALL_DNS)
+        yield (problem_finding if found else warning_finding)("name server", message, _INSTALL_DNS)
     elif DnsFailure.FOREIGN in found.values():
         message = "another program listens on port 53 of podman's networks; bind it to another address"
-        yield wrong("name server", message, f"ss -ulpn 'sport = :53'  # afterwards: sudo {_RELOAD}")
+        yield problem_finding("name server", message, f"ss -ulpn 'sport = :53'  # afterwards: sudo {_RELOAD}")
     elif found and run_query("pgrep", "-x", "aardvark-dns").code == 1:
-        yield wrong("name server", "podman's DNS server has exited or cannot bind port 53", f"sudo {_RELOAD}")
+        yield problem_finding(
+            "name server", "podman's DNS server has exited or cannot bind port 53", f"sudo {_RELOAD}"
+        )
     elif found:
-        yield wrong(
+        yield problem_finding(
             "name server",
             "the firewall drops queries from containers to podman's DNS server",
             allow_dns_command(),
@@ -218,14 +238,14 @@ def check_boot(_: DoctorContext) -> Iterator[Finding]:
         message = (
             "openssl is not installed, so there is no fallback copy of the secrets if gitmesh fails at boot"
         )
-        yield doubtful("boot", message, "sudo apt-get install openssl")
+        yield warning_finding("boot", message, "sudo apt-get install openssl")
 
 
 def check_selinux(_: DoctorContext) -> Iterator[Finding]:
     """Report enforcing SELinux, because gitmesh targets Debian and does not label mounts."""
     if _read_text_or_empty(SELINUX).strip() == "1":
         message = "enforcing mode denies containers access to their files; gitmesh is designed for Debian"
-        yield wrong("SELinux", message, "sudo setenforce permissive")
+        yield problem_finding("SELinux", message, "sudo setenforce permissive")
 
 
 def check_limits(_: DoctorContext) -> Iterator[Finding]:
@@ -238,7 +258,7 @@ def check_limits(_: DoctorContext) -> Iterator[Finding]:
     )
     lacking = [each for each in _CGROUP_CONTROLLERS if each not in available]
     if lacking:
-        yield doubtful(
+        yield warning_finding(
             "limits",
             f"the kernel has no cgroup controller for {', '.join(lacking)}, so these limits are ignored or "
             "prevent containers from starting",
@@ -256,7 +276,7 @@ def check_names(context: DoctorContext) -> Iterator[Finding]:
     if is_local_address(declaration.address):
         yield ok("address", f"{declaration.address} belongs to this machine")
     else:
-        yield wrong(
+        yield problem_finding(
             "address",
             f"{declaration.address} is not an address of this machine, so no port can be bound to it",
             "ip -brief address",
@@ -267,7 +287,7 @@ def check_names(context: DoctorContext) -> Iterator[Finding]:
         if _resolve_host(name) not in (None, each)
     }
     for name, address in others.items():
-        yield doubtful(
+        yield warning_finding(
             "names",
             f"{name} resolves to {_resolve_host(name)} on this machine, but to {address} in the mesh",
             f"getent hosts {name}",
@@ -282,12 +302,14 @@ def check_wireguard(context: DoctorContext) -> Iterator[Finding]:
     if declaration is None or (spec := declaration.wireguard) is None:
         return
     if package := wireguard.missing_package():
-        yield wrong("WireGuard", f"{package} is not installed", f"sudo apt-get install {package}")
-    elif (heard := wireguard.connected_peers(context.now)) is None:
-        yield wrong("WireGuard", "the interface is not up", f"sudo journalctl --unit {wireguard.SERVICE}")
-    elif silent := list(wireguard.tunnel_conditions(declaration.node, spec, heard)):
+        yield problem_finding("WireGuard", f"{package} is not installed", f"sudo apt-get install {package}")
+    elif (connected := wireguard.connected_peers(context.now)) is None:
+        yield problem_finding(
+            "WireGuard", "the interface is not up", f"sudo journalctl --unit {wireguard.SERVICE}"
+        )
+    elif silent := list(wireguard.tunnel_conditions(declaration.node, spec, connected)):
         look = f"sudo wg show {wireguard.INTERFACE}"
-        yield from (wrong("WireGuard", f"{each.subject} {each.message}", look) for each in silent)
+        yield from (problem_finding("WireGuard", f"{each.subject} {each.message}", look) for each in silent)
     else:
         yield ok("WireGuard", f"listening on UDP port {spec.port}, with no unresponsive peers")
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from gitmesh import __version__, fsops
 from gitmesh.fsops import RootDir
-from gitmesh.host.doctor.examine import Check, DoctorContext, Finding, doubtful, ok, wrong
+from gitmesh.host.doctor.examine import Check, DoctorContext, Finding, ok, problem_finding, warning_finding
 from gitmesh.host.node.clock import clock_ahead_hint, clock_behind_message
 from gitmesh.host.node.enrolment import GIT_KEY, is_ssh
 from gitmesh.host.node.installation import read_installation
@@ -60,10 +60,12 @@ def check_keys(context: DoctorContext) -> Iterator[Finding]:
             fsops.read_private(context.root / GIT_KEY)
         except fsops.ExposedFileError:
             path = context.root / GIT_KEY
-            yield wrong("keys", f"{path} is readable by other users, so ssh ignores it", f"chmod 600 {path}")
+            yield problem_finding(
+                "keys", f"{path} is readable by other users, so ssh ignores it", f"chmod 600 {path}"
+            )
             return
         except FileNotFoundError:
-            yield doubtful(
+            yield warning_finding(
                 "keys",
                 "the sign and seal keys exist, but the git key is missing, so git uses the root user's ssh "
                 "keys",
@@ -80,7 +82,7 @@ def check_clock(context: DoctorContext) -> Iterator[Finding]:
         return
     issued = read_unverified(accepted["deploy.json"], DocumentKind.DEPLOY).payload["issued"]
     if why := clock_behind_message(context.now, int(issued)):
-        yield wrong("clock", why, "sudo timedatectl set-ntp true")
+        yield problem_finding("clock", why, "sudo timedatectl set-ntp true")
     else:
         yield ok("clock", "the clock is not behind the last accepted deploy")
 
@@ -105,15 +107,15 @@ def _disk_space_finding(path: str, free_bytes: int, free_inodes: int, total_inod
     quoted = shlex.quote(path)
     show = f"du -xh --max-depth=2 {quoted} | sort -h | tail"
     if free_bytes < _CRITICAL_BYTES:
-        return wrong("disk", f"{path} has {free_bytes >> 20} MB left", show)
+        return problem_finding("disk", f"{path} has {free_bytes >> 20} MB left", show)
     if total_inodes and free_inodes < total_inodes // 100:
-        return wrong(
+        return problem_finding(
             "disk",
             f"{path} can hold {free_inodes} more files",
             f"du -x --inodes -d2 {quoted} | sort -n | tail",
         )
     if free_bytes < _LOW_BYTES:
-        return doubtful("disk", f"{path} has {free_bytes >> 20} MB left", show)
+        return warning_finding("disk", f"{path} has {free_bytes >> 20} MB left", show)
     return ok("disk", f"{path} has {free_bytes >> 30} GB left")
 
 
@@ -123,7 +125,7 @@ def check_secrets(context: DoctorContext) -> Iterator[Finding]:
     if is_in_memory(path):
         yield ok("secrets", f"{path} is kept in memory")
     else:
-        yield doubtful(
+        yield warning_finding(
             "secrets", f"{path} is on a disk, so secrets persist there", "mount -t tmpfs tmpfs /run"
         )
 
@@ -131,7 +133,7 @@ def check_secrets(context: DoctorContext) -> Iterator[Finding]:
 def check_remotes(context: DoctorContext) -> Iterator[Finding]:
     """Check that origin and the mailbox are reachable with the credentials that a pull uses."""
     if shutil.which("git") is None:
-        yield wrong("git", "git is not installed", "apt-get install git")
+        yield problem_finding("git", "git is not installed", "apt-get install git")
         return
     installation = read_installation(context.root)
     for name, url in {"origin": installation.origin, "mailbox": installation.mailbox}.items():
@@ -141,10 +143,12 @@ def check_remotes(context: DoctorContext) -> Iterator[Finding]:
         try:
             refs = remote_refs(url, [FRESH_REF], ResourceLimits(seconds=20), installation.access())
         except RepoError as why:
-            yield wrong(name, why.message, why.command or "")
+            yield problem_finding(name, why.message, why.command or "")
             continue
         if name == "origin" and not refs:
-            yield doubtful(name, f"{shown} is reachable, but nothing has been deployed yet", "gitmesh deploy")
+            yield warning_finding(
+                name, f"{shown} is reachable, but nothing has been deployed yet", "gitmesh deploy"
+            )
         else:
             yield ok(name, f"{shown} is reachable")
 
@@ -159,9 +163,9 @@ def check_name(context: DoctorContext) -> Iterator[Finding]:
         init_bare(cache)
         name = current_node_name(cache, installation)
     if name is None:
-        yield wrong("name", "no node of the mesh has this machine's keys", "gitmesh pull")
+        yield problem_finding("name", "no node of the mesh has this machine's keys", "gitmesh pull")
     elif name != installation.node:
-        yield wrong("name", *other_name_hint(context.accepted(), name))
+        yield problem_finding("name", *other_name_hint(context.accepted(), name))
     else:
         yield ok("name", f"the mesh also calls this node {name}")
 
@@ -170,13 +174,13 @@ def check_accepted(context: DoctorContext) -> Iterator[Finding]:
     """Check that the node has accepted a deploy that has not expired."""
     accepted = context.accepted()
     if not accepted:
-        yield doubtful("declaration", "this node has not accepted a deploy yet", "gitmesh pull")
+        yield warning_finding("declaration", "this node has not accepted a deploy yet", "gitmesh pull")
         return
     read_declaration(accepted["declaration.json"])
     deploy = read_unverified(accepted["deploy.json"], DocumentKind.DEPLOY).payload
     left = int(deploy["expires"]) - context.now
     if left <= 0:
-        yield wrong(
+        yield problem_finding(
             "declaration",
             f"deploy {deploy['seq']} has expired, but its services keep running; "
             f"{clock_ahead_hint(context.now)}",
@@ -193,9 +197,9 @@ def check_release(context: DoctorContext) -> Iterator[Finding]:
     with RootDir(context.root) as files:
         failed, remarks = release_problems(files, wanted)
     for each in failed:
-        yield wrong("release", each.message)
+        yield problem_finding("release", each.message)
     for remark in remarks:
-        yield doubtful("release", remark)
+        yield warning_finding("release", remark)
     if wanted in (None, __version__):
         yield ok("release", f"gitmesh {__version__}{'' if wanted is None else ', as declared'}")
 
@@ -212,7 +216,9 @@ def check_vault(context: DoctorContext) -> Iterator[Finding]:
     vault = Vault.load(context.root, root)
     place = store_location(context.root, context.accepted())
     if place is None:
-        yield doubtful("vault", "the approval declares no vault store on this node", "gitmesh vault status")
+        yield warning_finding(
+            "vault", "the approval declares no vault store on this node", "gitmesh vault status"
+        )
         return
     store = Store(place, vault.age_file, (root.roles.vault.age, *root.recovery.age))
     try:
@@ -220,7 +226,7 @@ def check_vault(context: DoctorContext) -> Iterator[Finding]:
     except SopsEncryptError as why:
         damaged = [str(why)]
     for each in damaged:
-        yield wrong("vault", each, "gitmesh vault recover --help")
+        yield problem_finding("vault", each, "gitmesh vault recover --help")
     if not damaged:
         yield ok(
             "vault", f"the store in {place} can be decrypted and has secrets for {len(store.nodes())} nodes"

@@ -124,15 +124,17 @@ def open_bundle(
     opened = opener.open(seal, earlier)
     known = known or {}
     retained = _retained_secrets(kept or files, declaration)
-    had = opener.open_retained(retained, seal, earlier)
-    held_secrets = {} if _read_disputed(files) is None else replace(opened, all=had | opened.all).held()
-    if kept and (had or opener.refused or not only_vault(kept).items() <= files.items()):
+    retained_secrets = opener.open_retained(retained, seal, earlier)
+    held_secrets = (
+        {} if _read_disputed(files) is None else replace(opened, all=retained_secrets | opened.all).held()
+    )
+    if kept and (retained_secrets or opener.refused or not only_vault(kept).items() <= files.items()):
         stored, offered, before = (
             open_ignoring_counters(kept),
             open_ignoring_counters(files),
             _read_disputed(kept),
         )
-        stored = replace(stored, all=had | stored.all)
+        stored = replace(stored, all=retained_secrets | stored.all)
         conflicts = _conflicting_secrets(
             declaration, stored, offered, [*(before or ()), *offered.lost_keys(known)]
         )
@@ -190,8 +192,10 @@ class _OpenedSecrets(Struct):
 
     def lost_keys(self, known: Mapping[str, KnownKey]) -> list[str]:
         """Return the ids of keys whose previous value on this node the vault has lost."""
-        had = ((id_, key, known.get(key.identity)) for id_, key in self.keys().items())
-        return [id_ for id_, key, was in had if was and was.secret == id_ and not key.follows(was.made)]
+        known_keys = ((id_, key, known.get(key.identity)) for id_, key in self.keys().items())
+        return [
+            id_ for id_, key, was in known_keys if was and was.secret == id_ and not key.follows(was.made)
+        ]
 
     def regressed_versions(self, counters: Counters) -> dict[str, HeldSecret]:
         """Return the highest version seen of each secret for which the index has a lower version."""
@@ -246,12 +250,14 @@ def _conflicting_secrets(
     """
     found = []
     for secret, have in stored.all.items():
-        spec, theirs = declaration.secrets[secret], offered.all.get(secret, ())
+        spec, offered_values = declaration.secrets[secret], offered.all.get(secret, ())
         conflicts = any(
-            one.version == each.version and one.value != each.value for one in have for each in theirs
+            one.version == each.version and one.value != each.value for one in have for each in offered_values
         )
-        if _is_data_bound(spec) and not any(one.value == each.value for one in have for each in theirs):
-            older = any(each.version < have[0].version for each in theirs)
+        if _is_data_bound(spec) and not any(
+            one.value == each.value for one in have for each in offered_values
+        ):
+            older = any(each.version < have[0].version for each in offered_values)
             # A login is legitimately missing until its new provider has set it.
             lacks = spec.by is None and offered.index is not None and secret not in offered.index.secrets
             conflicts = conflicts or older or (lacks and secret in stored.reading) or secret in disputed
@@ -438,7 +444,7 @@ class _BundleOpener:
                 expected = {to: spec for to, spec in self.declaration.answers.items() if spec.node == source}
                 taken, errors = accept_answers(document, expected)
                 answers |= taken
-                self.refused += [(source, wrong.message) for wrong in errors]
+                self.refused += [(source, error.message) for error in errors]
         return answers
 
 

@@ -110,7 +110,7 @@ class FilledContainer(Struct, frozen=True):
 
     @property
     def identity(self) -> str:
-        """A single fingerprint of the container's whole configuration."""
+        """Return a single fingerprint of the container's whole configuration."""
         return self.marks.identity
 
 
@@ -147,7 +147,7 @@ class FilledDeclaration(Struct, frozen=True):
 
     @property
     def declared(self) -> frozenset[str]:
-        """The ids of all declared assignments, including waiting ones, which must not be removed."""
+        """Return the ids of all declared assignments, including waiting ones, which must not be removed."""
         on_hold = {each.assignment for each in self.waiting} | {each.assignment for each in self.withheld}
         return frozenset(self.assignments) | on_hold | self.untouched | self.awaiting_data.keys()
 

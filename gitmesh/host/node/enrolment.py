@@ -159,8 +159,8 @@ def program_in(service: str) -> str:
 
 def _gitmesh_command() -> str:
     """Return the `ExecStart` command for this gitmesh installation, independent of PATH."""
-    beside = Path(sys.executable).with_name("gitmesh")
-    words = [str(beside)] if beside.exists() else [sys.executable, "-P", "-m", "gitmesh"]
+    sibling = Path(sys.executable).with_name("gitmesh")
+    words = [str(sibling)] if sibling.exists() else [sys.executable, "-P", "-m", "gitmesh"]
     return " ".join(each.replace("%", "%%") for each in map(shlex.quote, words))
 
 

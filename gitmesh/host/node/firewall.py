@@ -55,7 +55,7 @@ class BlockingRule(Struct, frozen=True):
 
     @property
     def blocks_outbound(self) -> bool:
-        """Whether containers cannot reach other machines."""
+        """Return whether containers cannot reach other machines."""
         return bool(self.traffic - {Traffic.INBOUND})
 
 

@@ -32,7 +32,7 @@ class KeyPair(Struct, frozen=True):
 
     @property
     def public(self) -> OwnKeys:
-        """The public signing and sealing keys."""
+        """Return the public signing and sealing keys."""
         return OwnKeys(self.sign.public_text, self.seal.public_text)
 
 

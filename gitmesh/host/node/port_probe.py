@@ -41,7 +41,7 @@ class Reply(StrEnum):
 
     @property
     def is_listening(self) -> bool:
-        """Whether a process listens on the port."""
+        """Return whether a process listens on the port."""
         return self in (Reply.OPEN, Reply.LOCAL)
 
 

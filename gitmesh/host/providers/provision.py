@@ -399,8 +399,10 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 f"refused {'this consumer' if self.secret is None else 'the login'}: {rejected}"
             )
             if self.value is not None and self.value.phase is not Phase.CURRENT:
-                wrong = Confirm(self.value.slot, self.value.version, wrong=str(rejected)[:MAX_ERROR_LENGTH])
-                self.provision.provided.confirms[consumer.to] = wrong
+                rejection = Confirm(
+                    self.value.slot, self.value.version, wrong=str(rejected)[:MAX_ERROR_LENGTH]
+                )
+                self.provision.provided.confirms[consumer.to] = rejection
 
     def _record_failure(self, why: str) -> None:
         self.provision.provided.failed.append(

@@ -54,12 +54,12 @@ class Backoff(Struct, frozen=True):
 
     @property
     def has_given_up(self) -> bool:
-        """Whether timed pulls have stopped fetching."""
+        """Return whether timed pulls have stopped fetching."""
         return self.certain and self.asked - self.since >= _MONTH
 
     @property
     def remark(self) -> str:
-        """A message that explains the backoff and how to uninstall gitmesh."""
+        """Return a message that explains the backoff and how to uninstall gitmesh."""
         cause = (
             "this machine is no longer in the mesh"
             if self.certain

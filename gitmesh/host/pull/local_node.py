@@ -32,12 +32,12 @@ class LocalNode(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """The node's enrolled name."""
+        """Return the node's enrolled name."""
         return self.installed.node
 
     @property
     def cache(self) -> Path:
-        """The bare repository that the node fetches into."""
+        """Return the bare repository that the node fetches into."""
         return self.installed.root / CACHE
 
     def applied_ids(self) -> tuple[str, ...]:

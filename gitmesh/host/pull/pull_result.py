@@ -58,10 +58,10 @@ class PullResult(Struct):
 
     @property
     def changed(self) -> bool:
-        """Whether the pull changed anything."""
+        """Return whether the pull changed anything."""
         return bool(self.new)
 
     @property
     def settled(self) -> bool:
-        """Whether the pull changed nothing and left no work for a later pull."""
+        """Return whether the pull changed nothing and left no work for a later pull."""
         return not any((self.new, self.stale, self.paused, self.waiting, self.failed, self.conditions))

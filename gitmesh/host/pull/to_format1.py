@@ -26,7 +26,7 @@ _DRIFT_REPORT_SECONDS = 86400
 """How long drift is reported. It is repaired immediately, but operators look later."""
 
 
-def waiting(
+def waiting_entries(
     found: Sequence[PullFinding],
     conditions: Iterable[Condition],
     declaration: Declaration | None,
@@ -54,7 +54,7 @@ def waiting(
             yield ReportedWait(each.subject, each.on, "a connection", each.since)
 
 
-def failed(found: Iterable[PullFinding], conditions: Iterable[Condition]) -> list[ApplyFailure]:
+def failed_entries(found: Iterable[PullFinding], conditions: Iterable[Condition]) -> list[ApplyFailure]:
     """Return the `failed` entries: step errors, then failed conditions of subjects without an error."""
     errors = [each.error for each in found if each.error]
     listed = {assignment_of(each.subject) for each in errors}

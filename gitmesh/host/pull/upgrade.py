@@ -353,9 +353,9 @@ def _migrate(
 
 def _make_directories(root: RootDir, old: _DeclaredServer, new: _DeclaredServer) -> None:
     """Create the directories that only the new version has, as a pull would."""
-    had = {each.location for each in old.filled.directories.values()}
+    previous = {each.location for each in old.filled.directories.values()}
     for each in new.filled.directories.values():
-        if each.location == new.location or not (each.location in had or each.moving):
+        if each.location == new.location or not (each.location in previous or each.moving):
             for location in (each.location, *(f"{each.location}/{sub}" for sub in each.subs)):
                 if each.owner is None or each.mode is None:
                     owner, mode = ownership_from_images(new.filled, location)

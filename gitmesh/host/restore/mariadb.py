@@ -30,7 +30,7 @@ from gitmesh.host.restore.database import (
     run_sql,
 )
 from gitmesh.host.restore.mariadb_dump import MariadbDump, rewrite_for_trial
-from gitmesh.host.restore.watch import StoppedError, watched
+from gitmesh.host.restore.watch import StoppedError, watch_restore
 
 _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
@@ -112,7 +112,7 @@ def _replace_database(
         rollback = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
         try:
             # On a full disk the server waits for space, which blocks all its consumers.
-            with watched(restore.scratch, disk_alone=True) as end_watch:
+            with watch_restore(restore.scratch, disk_alone=True) as end_watch:
                 _load_database(replace(restore, end_watch=end_watch), database.name, options, contents)
         except (RestoreError, StoppedError, KeyboardInterrupt) as error:
             gone = f"{database.name} is missing until a dump is loaded; its previous contents are backed up"

@@ -19,7 +19,7 @@ class StoppedError(Exception):
 
 
 @contextmanager
-def watched(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], None]]:
+def watch_restore(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], None]]:
     """Raise `StoppedError` inside the block if the caller disconnects or `folder` runs low on space.
 
     Call the yielded function to stop watching once finishing is safer than aborting. `disk_alone` ignores a
@@ -31,7 +31,7 @@ def watched(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], 
     if not (disk_alone or os.isatty(1)):
         output.register(1, select.POLLERR)
 
-    def look(*_: object) -> None:
+    def check_restore(*_: object) -> None:
         """Raise `StoppedError` if the load must stop, or schedule the next check."""
         if output.poll(0):
             raise StoppedError("the calling process has disconnected")
@@ -43,11 +43,11 @@ def watched(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], 
     def end() -> None:
         """Stop watching after one last check."""
         if signal.signal(signal.SIGALRM, signal.SIG_IGN) != signal.SIG_IGN:  # only once
-            look()
+            check_restore()
 
-    signal.signal(signal.SIGALRM, look)
+    signal.signal(signal.SIGALRM, check_restore)
     try:
-        look()
+        check_restore()
         yield end
     finally:
         signal.signal(signal.SIGALRM, signal.SIG_IGN)

@@ -100,9 +100,9 @@ def _check_data_folder(
     if folder is None and not (server.entrypoint or server.command or database_from_image(server.spec.image)):
         return  # an image derived from the server's may run any program
     for name, found in _find_data_folders(root, filled, container, database.sign, folder):
-        there = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
+        location = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
         raise ContainerError(
-            f"the server would start empty {there}, ignoring the data in {root.shown(found)}; point "
+            f"the server would start empty {location}, ignoring the data in {root.shown(found)}; point "
             f"{database.folder} and its mount at that data again, or stop the server and move the data; "
             f"{_start_empty_hint(filled, name)}"
         )
@@ -238,8 +238,8 @@ def _check_rabbitmq_name(
     folder = _host_data_path(root, filled, container, base)
     found = list(_find_data_folders(root, filled, container, "msg_stores", folder))
     # Ignore the domain, because a setting decides whether the name includes it.
-    there = () if folder is None else root.entries(folder)
-    own = (each for each in there if each.partition(".")[0] == name.partition(".")[0])
+    entries = () if folder is None else root.entries(folder)
+    own = (each for each in entries if each.partition(".")[0] == name.partition(".")[0])
     if found and not any(root.exists(f"{folder}/{each}/msg_stores") for each in own):
         above, _, old = found[0][1].rpartition("/")
         raise ContainerError(

@@ -133,8 +133,8 @@ def _rest_of_project(
     """
     images = {repository(each.spec.image) for each in filled.containers.values()}
     projects = {each.project for each in writers if each.project}
-    beside = (each for each in others if each.project in projects and each not in writers)
-    return [each for each in beside if repository(each.image) in images]
+    siblings = (each for each in others if each.project in projects and each not in writers)
+    return [each for each in siblings if repository(each.image) in images]
 
 
 def _stop_writer_command(writer: _SecondWriter) -> str:
@@ -238,13 +238,13 @@ class ForeignContainers:
             if repository(each.image) in images
             if any(has_service_name(each, name) for name in filled.containers)
         )
-        in_the_way = (
+        conflicting = (
             each
             for name in filled.containers
             for each, resource in self._conflicts(filled, name)
             if not _is_port_clash(filled, name, each, resource)
         )
-        named = {each.id for each in (first, *rest, *in_the_way)}
+        named = {each.id for each in (first, *rest, *conflicting)}
         return takeover_command(each for each in self._running if each.id in named)
 
     def _conflicts(self, filled: FilledAssignment, container: str) -> Iterator[tuple[RunningContainer, str]]:
@@ -316,9 +316,9 @@ def _would_abandon_data(filled: FilledAssignment, container: str, foreign: Runni
 
 
 def _directories_written_by(filled: FilledAssignment, foreign: RunningContainer) -> Iterator[str]:
-    theirs = [Path(each.source).resolve() for each in foreign.mounts.values() if each.writable]
+    writable_sources = [Path(each.source).resolve() for each in foreign.mounts.values() if each.writable]
     for directory in filled.directories.values():
-        if any(each.is_relative_to(Path(directory.location).resolve()) for each in theirs):
+        if any(each.is_relative_to(Path(directory.location).resolve()) for each in writable_sources):
             yield directory.location
 
 

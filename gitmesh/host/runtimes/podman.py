@@ -300,8 +300,10 @@ class PodmanRuntime:
         self._units.clear_cache()
 
     def _find_running(self, assignment: str, container: str) -> PodmanContainer | None:
-        mine = (assignment, container)
-        instance = (each for each in self._running_containers() if (each.assignment, each.container) == mine)
+        own_key = (assignment, container)
+        instance = (
+            each for each in self._running_containers() if (each.assignment, each.container) == own_key
+        )
         return next(instance, None)
 
     def _current_identity(self, running: PodmanContainer) -> str:

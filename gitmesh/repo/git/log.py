@@ -28,7 +28,7 @@ class Commit(Struct, frozen=True):
 
     @property
     def subject(self) -> str:
-        """The first line of its message."""
+        """Return the first line of its message."""
         return self.message.partition("\n")[0]
 
 
@@ -56,7 +56,7 @@ def history_contains(repo: Path, tip: str, content: bytes) -> bool:
     return bool(_git(repo, "log", "-1", "--format=%H", f"--find-object={blob}", tip, "--").stdout)
 
 
-def untracked(repo: Path, paths: Iterable[str]) -> list[str]:
+def untracked_paths(repo: Path, paths: Iterable[str]) -> list[str]:
     """Return the sorted `paths` that contain no tracked files, or [] outside a repository."""
     done = _git(repo, "ls-files", "-z")
     known = {PurePosixPath(each) for each in os.fsdecode(done.stdout).split("\0")}
@@ -64,7 +64,7 @@ def untracked(repo: Path, paths: Iterable[str]) -> list[str]:
     return [] if done.returncode else sorted(each for each in paths if PurePosixPath(each) not in known)
 
 
-def unignored(repo: Path, path: Path) -> bool:
+def is_unignored(repo: Path, path: Path) -> bool:
     """Return whether `path` is inside the working tree and not ignored by git."""
     return _git(repo, "check-ignore", "--quiet", "--", str(path.resolve())).returncode == 1
 

@@ -271,7 +271,7 @@ def remote_refs(
 def _validate_ref_names(refs: Iterable[str]) -> None:
     """Raise `RepoError` for a ref name that is unsafe to pass to git."""
     for ref in refs:
-        if not _REF.fullmatch(ref) or any(wrong in ref for wrong in ("..", "//", "/.", ".lock/")):
+        if not _REF.fullmatch(ref) or any(forbidden in ref for forbidden in ("..", "//", "/.", ".lock/")):
             raise RepoError(f"{ref!a} is not a valid ref name")
 
 

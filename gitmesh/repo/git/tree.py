@@ -81,12 +81,12 @@ def would_commit(path: Path, file: str) -> bool:
     return bool(query_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
 
 
-def ignored(path: Path) -> list[str]:
+def ignored_files(path: Path) -> list[str]:
     """Return the untracked, ignored files in the mesh's directories."""
     return _untracked_files(path, "--ignored", "--", *TOP_FOLDERS)
 
 
-def unadded(path: Path) -> list[str]:
+def unadded_files(path: Path) -> list[str]:
     """Return the untracked files that `git add -A` would stage."""
     return _untracked_files(path)
 
@@ -98,7 +98,7 @@ def _untracked_files(path: Path, *arguments: str) -> list[str]:
     return os.fsdecode(done.stdout).split("\0")[:-1]
 
 
-def unmerged(path: Path, files: Container[str]) -> tuple[str, ...]:
+def unmerged_files(path: Path, files: Container[str]) -> tuple[str, ...]:
     """Return the files with a merge conflict but no conflict markers.
 
     These are in `handed/` or `trust/`, which git never merges, or are `files` that one side lacks.
@@ -351,8 +351,10 @@ def _hook_index_file(path: Path) -> str | None:
     """Return GIT_INDEX_FILE if git set it for a hook of this repository, otherwise None."""
     variable = os.environ.get("GIT_INDEX_FILE")
     own = query_git(path, "rev-parse", "--absolute-git-dir").stdout.decode().strip()
-    at_hand = Path(variable or "").absolute()
-    return str(at_hand) if variable and own and at_hand.parent.resolve() == Path(own).resolve() else None
+    index_path = Path(variable or "").absolute()
+    return (
+        str(index_path) if variable and own and index_path.parent.resolve() == Path(own).resolve() else None
+    )
 
 
 def _parse_index_entry(record: bytes) -> TreeEntry:

@@ -466,8 +466,8 @@ def _check_has_content(
         for each in module.requires.values()
     ):
         return
-    able = with_content(module, contracts)
-    provided = [name for name in able if module.requires[name].contract not in ("directory", "secret")]
+    eligible = with_content(module, contracts)
+    provided = [name for name in eligible if module.requires[name].contract not in ("directory", "secret")]
     for name in assignment.from_:
         if name not in provided:
             yield _unknown_name_refusal(
@@ -475,8 +475,8 @@ def _check_has_content(
             )
     for word, names in listed.items():
         for number, name in enumerate(names):
-            if name not in able:
+            if name not in eligible:
                 at = assignment.at.child(word, number)
                 yield _unknown_name_refusal(
-                    subject, module, name, at=at, known=able, noun="stateful requirement"
+                    subject, module, name, at=at, known=eligible, noun="stateful requirement"
                 )

@@ -17,7 +17,7 @@ FILE = "catalogue.yaml"
 SEATS = "seats.yaml"
 
 
-def vendored(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
+def group_vendored_files(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
     """Group vendored files by catalogue name, then by path within the catalogue."""
     found: dict[str, dict[str, bytes]] = {}
     for path, blob in files.items():
@@ -39,7 +39,7 @@ def digest(files: Mapping[str, bytes]) -> str:
 
 def check_pins(files: Mapping[str, bytes], pins: Mapping[str, Mapping[str, Json]]) -> Iterator[Refusal]:
     """Yield refusals for catalogues that are unpinned, missing or different from their pin."""
-    folders = vendored(files)
+    folders = group_vendored_files(files)
     for name, pin in pins.items():
         yield from check_remote(pin["from"], At(FILE, (name, "from"), value=True))
     for name, content in folders.items():

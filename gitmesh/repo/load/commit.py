@@ -171,7 +171,7 @@ class _CommitLoader:
         next_vault = None if refused else vault_node(self.files.get(PENDING_ROOT_PATH))
         self.refusals += refused or check_sops_rules(self.files, self.cache)
         self.refusals += check_reveal_keys(reveals, self.files, self.cache)
-        beside = CommitContents(
+        contents = CommitContents(
             contracts=contracts,
             modules=modules,
             nodes=nodes,
@@ -179,7 +179,7 @@ class _CommitLoader:
             handed=handed,
             broken=self.broken,
         )
-        self.refusals += check_mesh_references(settings, beside)
+        self.refusals += check_mesh_references(settings, contents)
         return Mesh(
             name=settings.get("mesh", ""),
             id=settings.get("id", ""),
@@ -306,15 +306,15 @@ class _CommitLoader:
                 value, is_valid = self._apply_override(file, value, f"modules/{name}/{OVERRIDE}")
             folder = file.removesuffix("/module.yaml")
             own = self.paths.beside.get(f"modules/{name}", {}) if overridden else {}
-            beside = {**self.paths.beside.get(folder, {}), **own}
+            extra_files = {**self.paths.beside.get(folder, {}), **own}
             sources = (
                 artifact_refusal(f"modules/{name}/{path}" if path in own else f"{folder}/{path}", blob)
-                for path, blob in beside.items()
+                for path, blob in extra_files.items()
             )
             artifacts = [each for each in sources if each is not None]
             self.refusals += [each for each in artifacts if each not in self.refusals]
             if is_valid and self._check_name_matches("module", name, file, value):
-                module, refused = read_module(file, value, beside)
+                module, refused = read_module(file, value, extra_files)
                 refused += check_module(module, contracts, seats, broken)
                 self.refusals += refused
                 if not refused and not artifacts:
@@ -343,13 +343,13 @@ class _CommitLoader:
         return result, not refused
 
     def _check_overrides(self) -> None:
-        for folder, beside in self.paths.beside.items():
+        for folder, extra_files in self.paths.beside.items():
             top, _, name = folder.partition("/")
             if top == "modules" and name in self.paths.modules and f"{folder}/module.yaml" not in self.files:
-                self.refusals += misnamed_overrides(folder, beside)
+                self.refusals += misnamed_overrides(folder, extra_files)
             if (
                 top == "modules"
-                and OVERRIDE in beside
+                and OVERRIDE in extra_files
                 and name not in self.paths.modules
                 and folder not in self.broken
             ):
@@ -516,8 +516,10 @@ class _CommitLoader:
             written = ValueLayers(At(file), value.get("mesh", {}), value.get("labels", {}))
             layers[name] = layers_with_current_names(written, requirement_renames(modules.get(name)))
             if name in modules:
-                mine = [each for each in assignments.values() if each.module == name]
-                self.refusals += check_layers(layers[name], modules[name], contracts, mine, nodes)
+                module_assignments = [each for each in assignments.values() if each.module == name]
+                self.refusals += check_layers(
+                    layers[name], modules[name], contracts, module_assignments, nodes
+                )
             elif f"modules/{name}" not in self.broken:
                 self._refuse_unknown_name(
                     Code.MODULE_UNKNOWN,

@@ -54,7 +54,7 @@ class EditorSchema(Struct, frozen=True):
 
     @property
     def blob(self) -> bytes:
-        """The file's bytes."""
+        """Return the file's bytes."""
         return (json.dumps(self.schema, indent=2, ensure_ascii=False) + "\n").encode()
 
 
@@ -84,16 +84,19 @@ def editor_schemas(mesh: Mesh) -> list[EditorSchema]:
     schemas.append(_combine_schemas("spread", "spreads/*.yaml", spread_schema(schema("spread"), mesh)))
     existing = _valid_assignments(mesh)
     for name in _all_module_names(mesh):
-        assignment, values, beside = schema("assignment"), schema("values"), []
+        assignment, values, module_schemas = schema("assignment"), schema("values"), []
         if module := mesh.modules.get(name):
             assignment, values = (
                 assignment_schema(assignment, mesh, module),
                 values_schema(values, mesh, module),
             )
             others = (each for each in existing if each.module != name)
-            beside = [rules.provided_uses_rule(mesh, module), *rules.unique_name_rules(mesh, module, others)]
+            module_schemas = [
+                rules.provided_uses_rule(mesh, module),
+                *rules.unique_name_rules(mesh, module, others),
+            ]
         schemas.append(
-            _combine_schemas(f"assignment/{name}", f"assignments/*/{name}.yaml", assignment, *beside)
+            _combine_schemas(f"assignment/{name}", f"assignments/*/{name}.yaml", assignment, *module_schemas)
         )
         schemas.append(_combine_schemas(f"values/{name}", f"values/{name}.yaml", values))
     return schemas

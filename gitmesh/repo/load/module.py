@@ -57,13 +57,13 @@ _PROVISIONER = ("adapter", "at", "keys", "login", "admin")
 
 
 def read_module(
-    file: str, value: Mapping[str, Json], beside: Mapping[str, bytes]
+    file: str, value: Mapping[str, Json], extra_files: Mapping[str, bytes]
 ) -> tuple[Module, list[Refusal]]:
     """Return the module, and refusals for invalid references, `like` targets and `from` files.
 
-    `value` must match `schemas/module.json`. `beside` holds the module directory's files by relative path.
+    `value` must match `schemas/module.json`. `extra_files` holds the module's files by relative path.
     """
-    reading = _ModuleParser(At(file), value, beside)
+    reading = _ModuleParser(At(file), value, extra_files)
     module = reading.module()
     return replace(module, texts=tuple(module_texts(module))), reading.refusals
 

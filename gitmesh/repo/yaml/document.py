@@ -250,16 +250,16 @@ class _ValueBuilder:
     ) -> None:
         if len(self.refusals) >= MAX_PROBLEMS:
             return
-        here, there = self._span(second[0]), self._span(first[0])
+        second_span, first_span = self._span(second[0]), self._span(first[0])
         self.refusals.append(
             Refusal(
                 Code.YAML_DUPLICATE_KEY,
                 self.file,
-                f"`{format_keys((*keys, key))}` is defined on line {there.line} and again on "
-                f"line {here.line}",
-                At(self.file, (*keys, key), span=here),
+                f"`{format_keys((*keys, key))}` is defined on line {first_span.line} and again on "
+                f"line {second_span.line}",
+                At(self.file, (*keys, key), span=second_span),
                 label="again here",
-                related=(RelatedPlace(At(self.file, (*keys, key), span=there), "first here"),),
+                related=(RelatedPlace(At(self.file, (*keys, key), span=first_span), "first here"),),
                 answers=(
                     self._remove_entry_fix(second, "keep the first"),
                     self._remove_entry_fix(first, "or keep the second"),

@@ -64,7 +64,7 @@ class YamlNode(Struct):
 
     @property
     def empty(self) -> bool:
-        """Whether the value was omitted entirely."""
+        """Return whether the value was omitted entirely."""
         return self.kind == "scalar" and self.plain and self.start == self.end
 
     def children(self) -> Iterator[YamlNode]:

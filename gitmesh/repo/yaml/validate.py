@@ -82,10 +82,11 @@ def check(kind: str, file: str, value: Json) -> list[Refusal]:
         value = [] if schema(kind).get("type") == "array" else {}
     if _fast_validator(kind).is_valid(value):
         return []
-    errors, wholes = root_violations(_detailed_validator(kind).iter_errors(value), value)
+    errors, whole_values = root_violations(_detailed_validator(kind).iter_errors(value), value)
     refusals = {refusal for error in errors for refusal in _violation_refusals(file, error)}
     refusals |= {
-        _schema_refusal(file, keys, message, _SEE_SCHEMA.format(kind)) for keys, message in wholes.items()
+        _schema_refusal(file, keys, message, _SEE_SCHEMA.format(kind))
+        for keys, message in whole_values.items()
     }
     if not refusals:
         return [

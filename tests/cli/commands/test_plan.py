@@ -461,7 +461,7 @@ def test_progress_is_shown_only_on_terminal(
     with progress_line() as say:
         say("reading base")
     assert capsys.readouterr().err == ""
-    monkeypatch.setattr("gitmesh.cli.output.progress.colourful", lambda _: True)
+    monkeypatch.setattr("gitmesh.cli.output.progress.supports_colour", lambda _: True)
     monkeypatch.setenv("FORCE_COLOR", "1")
     with progress_line() as say:
         say("reading base")

@@ -11,7 +11,7 @@ from tests.composefile.drafts import AnyImageRegistry, compose_text, draft_compo
 MOUNTED = compose_text("volumes: ['./c:/c:ro']")
 
 
-def made(of) -> list[str]:
+def generated_secrets(of) -> list[str]:
     secrets = {name: each for name, each in of.module["requires"].items() if each.get("module") == "secret"}
     assert secrets
     return [name for name, each in secrets.items() if "source" not in each]
@@ -25,13 +25,15 @@ def made(of) -> list[str]:
         "storage:\n  access_key: GMCANARY1\n  secret_key: GMCANARY2\n",
     ],
 )
-def test_what_only_a_mounted_file_has_is_handed_over(folder, text):
-    assert not made(draft_compose(folder, MOUNTED, c=text))
+def test_secret_found_only_in_a_mounted_file_is_supplied(folder, text):
+    assert not generated_secrets(draft_compose(folder, MOUNTED, c=text))
 
 
-def test_a_file_does_not_change_who_makes_the_secret_of_a_variable(folder):
+def test_file_does_not_change_the_origin_of_a_secret(folder):
     text = compose_text("volumes: ['./c:/c:ro'], environment: {S3_SECRET: rose, JWT_SECRET: GMCANARY2}")
-    assert made(draft_compose(folder, text, c="secret: rose\ntoken: GMCANARY2\n")) == ["jwt-secret"]
+    assert generated_secrets(draft_compose(folder, text, c="secret: rose\ntoken: GMCANARY2\n")) == [
+        "jwt-secret"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -51,11 +53,11 @@ def test_a_file_does_not_change_who_makes_the_secret_of_a_variable(folder):
         "PASSWORD_PROD: p@ss.word",
     ],
 )
-def test_a_password_for_a_host_outside_or_a_possible_setting_is_handed_over(folder, variables):
-    assert not made(draft_compose(folder, compose_text(f"environment: {{{variables}}}")))
+def test_external_or_uncertain_password_is_supplied(folder, variables):
+    assert not generated_secrets(draft_compose(folder, compose_text(f"environment: {{{variables}}}")))
 
 
-def test_a_first_user_and_a_server_of_the_project_get_theirs_from_the_vault(folder):
+def test_initial_user_and_own_server_get_generated_passwords(folder):
     text = """services:
   web:
     image: x/web
@@ -64,7 +66,11 @@ def test_a_first_user_and_a_server_of_the_project_get_theirs_from_the_vault(fold
        REDIS_HOST: redis, REDIS_PASSWORD: GMCANARY3}
   redis: {image: redis, command: redis-server --requirepass GMCANARY3}
 """
-    assert made(draft_compose(folder, text)) == ["web-admin-password", "secret-key-base", "redis-password"]
+    assert generated_secrets(draft_compose(folder, text)) == [
+        "web-admin-password",
+        "secret-key-base",
+        "redis-password",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -75,28 +81,28 @@ def test_a_first_user_and_a_server_of_the_project_get_theirs_from_the_vault(fold
         ("gitea/act_runner", "GITEA_RUNNER_REGISTRATION_TOKEN: GMCANARY1"),
     ],
 )
-def test_what_a_worker_alone_has_is_for_a_server_elsewhere(folder, image, variables):
+def test_worker_only_password_is_external(folder, image, variables):
     worker = f"services:\n  ci: {{image: {image}, environment: {{{variables}}}}}\n"
-    assert not made(draft_compose(folder, worker))
-    assert made(
+    assert not generated_secrets(draft_compose(folder, worker))
+    assert generated_secrets(
         draft_compose(folder, f"{worker}  web: {{image: x/web, command: serve --secret GMCANARY1}}\n")
     )
 
 
 @pytest.mark.parametrize("start", ["WEB", "NEXTAUTH", "APP", "BETTER_AUTH"])
-def test_the_address_of_the_application_itself_is_no_host_outside(folder, start):
+def test_own_address_is_not_an_external_host(folder, start):
     variables = f"{start}_URL: 'https://a.example.org', {start}_SECRET: GMCANARY1, {start}_TOKEN: GMCANARY2"
-    assert len(made(draft_compose(folder, compose_text(f"environment: {{{variables}}}")))) == 2
+    assert len(generated_secrets(draft_compose(folder, compose_text(f"environment: {{{variables}}}")))) == 2
 
 
-def test_the_sender_of_mail_about_passwords_stays(folder):
+def test_password_mail_sender_is_not_a_secret(folder):
     text = compose_text("volumes: ['./c:/c:ro'], environment: {PASSWORD_RESET_FROM: no@example.org}")
     done = draft_compose(folder, text, c='<?php\n$wgPasswordSender = "wiki@example.org";\n')
     assert done.module["containers"]["web"]["env"] == {"PASSWORD_RESET_FROM": "no@example.org"}
     assert b"wiki@example.org" in b"".join(done.files.values())
 
 
-def test_what_the_vault_has_made_since_the_last_import_stays_its_own(folder):
+def test_reimport_keeps_generated_secrets_generated(folder):
     text = compose_text(
         "volumes: ['./c:/c:ro'], environment: {DB_HOST: a.example.net, DB_PASSWORD: GMCANARY1}"
     )
@@ -106,4 +112,4 @@ def test_what_the_vault_has_made_since_the_last_import_stays_its_own(folder):
     again = draft_module(
         load([folder / "compose.yaml"]), "app", template_mesh().mesh, images=AnyImageRegistry(), before=before
     )
-    assert made(again) == ["db-password", "secret-key"]
+    assert generated_secrets(again) == ["db-password", "secret-key"]

@@ -49,7 +49,7 @@ def project(other="", keys="", variables=""):
         project(variables="BACKUP_MODE: 'dump db'"),
     ],
 )
-def test_a_server_stays_where_something_would_miss_it(folder, text):
+def test_server_stays_a_container_if_still_needed(folder, text):
     (folder / "config").mkdir()
     (folder / "config/app.ini").write_text("pw = GMCANARY1\n")
     (folder / "wait.sh").write_text("#!/bin/sh\nnc -z $DB_HOST 5432\n")
@@ -69,7 +69,7 @@ def test_a_server_stays_where_something_would_miss_it(folder, text):
         project(variables="SESSION_DRIVER: db"),
     ],
 )
-def test_a_word_that_is_no_host_keeps_no_server(folder, text):
+def test_non_host_word_does_not_keep_a_server(folder, text):
     assert "database" in draft_compose(folder, text).module["requires"]
 
 
@@ -78,17 +78,17 @@ def test_a_shell_reaches_a_container_by_its_new_name(folder):
     assert draft_compose(folder, text).module["containers"]["other"]["command"][-1] == "</dev/tcp/db/5432"
 
 
-def test_who_came_by_its_published_port_is_asked_for(folder):
+def test_published_server_port_needs_review(folder):
     done = draft_compose(folder, project().replace("container_name: shop_pg", "ports: ['5432:5432']"))
     assert "external clients" in ledger_messages(done, Disposition.ASKS)["db.ports"]
 
 
-def test_a_server_under_another_name_says_why_it_stays(folder):
+def test_server_under_another_name_reports_why_it_is_kept(folder):
     done = draft_compose(folder, project().replace("postgres:17", "mirror.lan:5000/library/postgres:17"))
     assert "docker.io/library/postgres" in ledger_messages(done, Disposition.TAKEN)["db"]
 
 
-def test_waiting_for_a_service_that_is_not_there_is_left_out(folder):
+def test_dependency_on_a_missing_service_is_left_out(folder):
     assert (
         "`dbb`"
         in ledger_messages(draft_compose(folder, project("depends_on: [dbb]")), Disposition.LEFT)[
@@ -97,14 +97,14 @@ def test_waiting_for_a_service_that_is_not_there_is_left_out(folder):
     )
 
 
-def test_the_list_says_why_a_redis_stays(tmp_path):
+def test_ledger_explains_why_redis_is_kept(tmp_path):
     web = "web: {image: 'a/b:1', environment: {CACHE: 'redis://cache'}}"
     done = draft_compose(tmp_path, f"services: {{{web}, cache: {{image: 'redis:7'}}}}")
     assert "key prefix" in ledger_messages(done, Disposition.TAKEN)["cache"]
 
 
 @pytest.mark.parametrize("image", ["pgvector/pgvector", "postgis/postgis", "ghcr.io/immich-app/postgres"])
-def test_a_server_with_other_extensions_says_that_it_stays(folder, image):
+def test_server_with_other_extensions_is_reported_as_kept(folder, image):
     done = draft_compose(folder, project().replace("postgres:17", f"{image}:17"))
     assert "db" in done.module["containers"]
     assert "extension" in ledger_messages(done, Disposition.TAKEN)["db"]
@@ -121,7 +121,7 @@ def test_a_server_with_other_extensions_says_that_it_stays(folder, image):
         ("QUEUE_DATABASE_NAME: jobs", "`QUEUE_DATABASE_NAME` uses another database"),
     ],
 )
-def test_a_server_stays_where_one_login_and_database_are_not_enough(folder, variables, why):
+def test_server_with_several_logins_or_databases_is_kept(folder, variables, why):
     done = draft_compose(folder, project(variables=variables))
     assert "db" in done.module["containers"]
     assert why in ledger_messages(done, Disposition.TAKEN)["db"]
@@ -135,11 +135,11 @@ def test_a_server_stays_where_one_login_and_database_are_not_enough(folder, vari
         "OLD_DATABASE_HOST: old.example.org, OLD_DATABASE_USER: bob",
     ],
 )
-def test_a_login_elsewhere_keeps_no_server(folder, variables):
+def test_external_login_does_not_keep_a_server(folder, variables):
     assert "database" in draft_compose(folder, project(variables=variables)).module["requires"]
 
 
-def test_one_question_names_what_the_server_was_told_and_what_its_users_still_say(folder):
+def test_one_question_lists_server_and_client_settings(folder):
     text = project(variables="PGSSLMODE: disable, DB_TYPE: postgres, OWNER: ann")
     done = draft_compose(folder, text.replace("{POSTGRES_USER", "{LC_COLLATE: C, POSTGRES_USER"))
     question = ledger_messages(done, Disposition.ASKS)["db"]
@@ -165,7 +165,7 @@ def test_one_question_names_what_the_server_was_told_and_what_its_users_still_sa
         ),
     ],
 )
-def test_a_login_in_a_command_becomes_the_meshs_whole(folder, command, becomes):
+def test_login_in_a_command_is_fully_replaced(folder, command, becomes):
     done = draft_compose(
         folder, project(keys=f"""command: [sh, -c, 'serve "{command}" --token GMCANARY2']""")
     )

@@ -34,7 +34,7 @@ def web(folder, *told):
         ("caddy_0=a.meier.net", "caddy_0.respond=403"),
     ],
 )
-def test_what_may_keep_people_out_turns_the_route_off(folder, told):
+def test_possible_access_restriction_disables_the_route(folder, told):
     done = web(folder, *told)
     assert done.module["requires"]["web"].get("optional")
     assert done.ledger.with_outcome(Disposition.LEFT)
@@ -54,7 +54,7 @@ def test_what_may_keep_people_out_turns_the_route_off(folder, told):
         (("VIRTUAL_HOST=a.meier.net", "HSTS=off"), "HSTS"),
     ],
 )
-def test_what_the_route_lacks_is_left_out(folder, told, lost):
+def test_unsupported_proxy_features_are_left_out(folder, told, lost):
     done = web(folder, *told)
     assert any(lost in each.message for each in done.ledger.with_outcome(Disposition.LEFT))
     assert "optional" not in done.module["requires"]["web"]
@@ -71,7 +71,7 @@ def test_what_the_route_lacks_is_left_out(folder, told, lost):
         ("caddy=a.meier.net", "caddy.reverse_proxy={{upstreams https 81}}", "VIRTUAL_ENV=/venv"),
     ],
 )
-def test_what_a_route_does_is_taken(folder, told):
+def test_supported_proxy_features_are_imported(folder, told):
     done = web(folder, *told)
     assert not done.ledger.with_outcome(Disposition.LEFT)
     assert done.module["requires"]["web"]["scheme"] == "https"
@@ -79,7 +79,7 @@ def test_what_a_route_does_is_taken(folder, told):
     assert done.assignment["values"] == {"web.name": "a.meier.net"}
 
 
-def test_a_service_that_gets_no_route_says_so(folder):
+def test_service_without_a_route_is_reported(folder):
     parts = f"web: {{image: a/b:1, labels: ['{RULE}']}}"
     parts += ", api: {image: a/c:1, labels: ['traefik.http.routers.b.rule=PathPrefix(`/api`)']}"
     assert (
@@ -88,7 +88,7 @@ def test_a_service_that_gets_no_route_says_so(folder):
     )
 
 
-def test_the_port_of_a_tcp_router_is_not_the_routes(folder):
+def test_tcp_router_port_is_not_routed(folder):
     done = web(folder, RULE, "traefik.tcp.services.ssh.loadbalancer.server.port=22", PORT.format("a", 3000))
     assert done.module["requires"]["http"]["listens"] == 3000
     assert (

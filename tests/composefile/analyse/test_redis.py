@@ -54,7 +54,7 @@ def test_each_field_may_have_its_own_variable(folder, stem):
         ("n8nio/n8n:2.9.1", "QUEUE_BULL_REDIS_HOST: redis, N8N_REDIS_KEY_PREFIX: a", ["QUEUE_BULL_PREFIX"]),
     ],
 )
-def test_what_is_known_of_an_image_gives_the_variables(folder, image, given, prefixes):
+def test_known_image_determines_the_variables(folder, image, given, prefixes):
     done = draft_compose(folder, project(given, image))
     assert all(variables(done)[each].startswith("${redis:prefix}") for each in prefixes)
     assert not done.leaked_secret_at and not refusals_for(done, values={"web.name": "a.example.net"})
@@ -76,7 +76,7 @@ def test_a_database_and_a_redis_both_become_requirements(folder):
     assert {"redis", "database"} <= done.module["requires"].keys()
 
 
-def test_it_takes_no_name_that_a_secret_has(folder):
+def test_requirement_name_avoids_secret_names(folder):
     done = draft_compose(folder, project(f"{PREFIXED}, REDIS: 'x://a:GMCANARY2@b.net'"))
     assert [done.module["requires"][each]["module"] for each in ("redis", "redis-2")] == ["secret", "redis"]
     assert variables(done)["REDIS_KEY_PREFIX"] == "${redis-2:prefix}shop"
@@ -102,7 +102,7 @@ def test_it_takes_no_name_that_a_secret_has(folder):
         (project("QUEUE_BULL_REDIS_HOST: redis", "n8nio/n8n:1.50.0"), "N8N_REDIS_KEY_PREFIX"),
     ],
 )
-def test_one_that_the_mesh_can_not_stand_in_for_stays(folder, text, why):
+def test_irreplaceable_redis_stays_a_container(folder, text, why):
     done = draft_compose(folder, text)
     assert "redis" in done.module["containers"]
     assert why in ledger_messages(done, Disposition.TAKEN)["redis"]

@@ -62,14 +62,14 @@ def test_an_installation_in_a_volume_keeps_its_database(tmp_path, image, target,
     ],
     ids=["named", "only stored", "alias"],
 )
-def test_a_container_still_answers_to_the_name_that_others_knew(tmp_path, text):
+def test_container_keeps_its_old_host_name(tmp_path, text):
     done = draft_compose(tmp_path, text)
     assert done.module["containers"]["db"]["hostname"] == "shop-sql"
     assert not refusals_for(done, values={"web.name": "a.example.org"})
     assert "shop-sql" not in ledger_messages(done, Disposition.ASKS).get("db", "").partition("still use")[2]
 
 
-def test_a_later_import_gives_no_new_host_name_since_data_may_lie_under_the_old(tmp_path):
+def test_reimport_adds_no_host_name(tmp_path):
     before = draft_compose(tmp_path, shop()).module
     del before["containers"]["db"]["hostname"]
     done = draft_module(
@@ -110,14 +110,14 @@ def test_a_name_with_an_underscore_is_kept(tmp_path):
     assert done.module["containers"]["db"]["hostname"] == "shop_sql"
 
 
-def test_a_name_that_is_lost_is_asked_about_with_the_one_to_store(tmp_path):
+def test_lost_host_name_is_reported_with_its_replacement(tmp_path):
     done = draft_compose(tmp_path, shop().replace("shop-sql", "ShopSql"))
     assert "`ShopSql`; change such references to `db`" in ledger_messages(done, Disposition.ASKS)["db"]
 
 
 @pytest.mark.parametrize("authority", [False, True])
 @pytest.mark.parametrize("mount", ["volumes: ['./a.pem:/a.pem:ro']", "secrets: [a]", "configs: [a]"])
-def test_the_copy_of_a_certificate_is_asked_about_since_nothing_renews_it(tmp_path, mount, authority):
+def test_copied_certificate_needs_review(tmp_path, mount, authority):
     make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=a -keyout a.key -out a.pem -addext"
     usage = f"basicConstraints=CA:{str(authority).upper()}"
     subprocess.run([*make.split(), usage, "-config", "/dev/null"], cwd=tmp_path, check=True)

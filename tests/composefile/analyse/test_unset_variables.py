@@ -35,7 +35,7 @@ def test_a_secret_without_a_value_is_optional(folder, variable):
         "environment: {POSTGRES_PASSWORD: '${ENCRYPTION_KEY}'}",
     ],
 )
-def test_one_that_can_not_stay_away_is_drawn_and_said_to_be_new(folder, more):
+def test_required_unset_secret_is_generated_and_reported(folder, more):
     done = draft_compose(folder, APP % more)
     assert "optional" not in done.module["requires"]["encryption-key"]
     assert any("secret has no value" in each for each in ledger_messages(done, Disposition.ASKS).values())
@@ -46,7 +46,7 @@ def test_one_that_can_not_stay_away_is_drawn_and_said_to_be_new(folder, more):
     "name", ["DATABASE_URL", "APP_DB_URI", "DB_DSN", "BROKER_URL", "HTTPS_PROXY", "ConnectionStrings__Main"]
 )
 @pytest.mark.parametrize("form", ["[%s]", "{%s: '${GIVEN}'}", "{X: '${%s}'}"])
-def test_an_address_without_a_value_is_handed_over(folder, name, form):
+def test_unset_connection_url_is_a_supplied_secret(folder, name, form):
     done = draft_compose(folder, APP % f"environment: {form % name}")
     assert [each for name, each in done.module["requires"].items() if name not in ("http", "web")] == [
         {"module": "secret", "source": "operator", "optional": True}
@@ -54,7 +54,7 @@ def test_an_address_without_a_value_is_handed_over(folder, name, form):
     assert refusals_for(done, values=NAME) == []
 
 
-def test_the_address_that_people_come_by_is_no_secret(folder):
+def test_public_url_is_not_a_secret(folder):
     done = draft_compose(folder, APP % "environment: [BASE_URL]")
     assert all(each.get("module") != "secret" for each in done.module["requires"].values())
 
@@ -69,7 +69,7 @@ def test_a_secret_that_was_in_use_stays_when_its_value_leaves_the_files(folder):
 
 
 @pytest.mark.parametrize("name", ["SMTP_PASSWORD", "DATABASE_URL"])
-def test_one_that_compose_insists_on_is_required_though_it_is_handed_over(folder, name):
+def test_mandatory_variable_becomes_a_required_supplied_secret(folder, name):
     done = draft_compose(folder, APP % f"environment: ['{name}=${{GIVEN:?}}']")
     assert done.module["requires"]["given"] == {"module": "secret", "source": "operator"}
     assert any("secret has no value" in each for each in ledger_messages(done, Disposition.ASKS).values())
@@ -90,7 +90,7 @@ def test_a_placeholder_does_not_join_the_secrets_of_two_issuers(folder, one, oth
     assert sum(each.get("source") == "operator" for each in done.module["requires"].values()) == count
 
 
-def test_a_user_that_only_the_shell_knew_is_not_asked_for(folder):
+def test_unset_user_id_gets_a_default(folder):
     done = draft_compose(folder, APP % "environment: {PUID: '${ME}', PGID: '${US}'}, volumes: [./data:/data]")
     assert done.module["containers"]["app"]["env"] == {"PUID": "1000", "PGID": "1000"}
     assert done.module["requires"]["data"]["owner"] == "1000:1000"
@@ -102,7 +102,7 @@ def test_a_user_that_only_the_shell_knew_is_not_asked_for(folder):
     assert again.module["containers"]["app"]["env"] == {"PUID": "${me:value}", "PGID": "1000"}
 
 
-def test_a_password_for_mail_is_not_said_to_be_a_stores(folder):
+def test_mail_password_is_not_attributed_to_a_store(folder):
     more = "environment: {SMTP_PASSWORD: GMCANARY1, REDIS_URL: 'redis://cache'}}, cache: {image: 'redis:7'"
     assert (
         "cache" not in ledger_messages(draft_compose(folder, APP % more), Disposition.ASKS)["SMTP_PASSWORD"]
@@ -119,7 +119,7 @@ def test_a_password_for_mail_is_not_said_to_be_a_stores(folder):
     ],
 )
 @pytest.mark.parametrize("password", ["$unflower24", "Tulip7$Unflower24!"])
-def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line, password):
+def test_dollar_suffix_of_a_password_is_not_shown_as_a_name(folder, keys, env, line, password):
     done = draft_compose(folder, (APP % keys).replace("%s", password), __env=env.replace("%s", password))
     assert "nflower" not in repr(done)
     (left,) = done.ledger.with_outcome(Disposition.LEFT)
@@ -130,7 +130,7 @@ def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line,
 
 
 @pytest.mark.parametrize("value", ["$DOOR", "$the_door", "${door}"])
-def test_a_variable_in_a_password_is_one_still(folder, value):
+def test_variable_in_a_password_is_still_interpolated(folder, value):
     done = draft_compose(folder, APP % f"environment: {{SMTP_PASSWORD: '{value}'}}")
     assert not done.ledger.with_outcome(Disposition.LEFT)
     assert "secret has no value" in ledger_messages(done, Disposition.ASKS)["SMTP_PASSWORD"]
@@ -152,14 +152,14 @@ def test_a_password_that_begins_with_a_dollar_is_neither_written_nor_shown(folde
 
 
 @pytest.mark.parametrize("line", ["password: $unflower24", "url: rtsp://admin:$unflower24@cam.lan/1"])
-def test_nor_is_one_in_a_mounted_file(folder, line):
+def test_dollar_password_in_a_mounted_file_does_not_leak(folder, line):
     assert "nflower" not in repr(
         draft_compose(folder, APP % "volumes: ['./c.yml:/c.yml:ro']", c__yml=f"{line}\n")
     )
 
 
 @pytest.mark.parametrize("word", ["$$DOOR", "$$password", "$${door}", "$$1", "$$drawn", "$$(cat /door)"])
-def test_what_a_shell_fills_in_is_no_password(folder, word):
+def test_shell_expansion_is_not_a_password(folder, word):
     done = draft_compose(
         folder,
         APP % f"environment: {{DOOR: ''}}, command: [sh, -c, 'drawn=$$RANDOM; serve --password={word}']",
@@ -168,7 +168,7 @@ def test_what_a_shell_fills_in_is_no_password(folder, word):
 
 
 @pytest.mark.parametrize("outer", ["/home/${USER}/data", "${DATA}", "~/data"])
-def test_a_folder_that_only_the_shell_knew_is_asked_for_also_around_another(folder, outer):
+def test_unresolved_parent_folder_needs_a_placement(folder, outer):
     text = f"""\
 services:
   app: {{image: a/b:1, volumes: ['{outer}:/data']}}
@@ -180,7 +180,7 @@ services:
 
 
 @pytest.mark.parametrize("password", ["$$Sunflower_2024!", "$$SUNFLOWER"])
-def test_a_word_that_no_container_has_as_a_variable_is_the_password(folder, password):
+def test_undefined_shell_variable_is_treated_as_the_password(folder, password):
     done = draft_compose(folder, APP % f"environment: {{URL: 'smtp://me:{password}@mail.example.net'}}")
     assert "sunflower" not in repr(done).lower()
 
@@ -220,14 +220,14 @@ secrets: {key: {file: './key«»'}}
 
 
 @pytest.mark.parametrize("place", range(RICH.count("«»")))
-def test_the_mark_of_a_variable_without_a_value_is_neither_written_nor_shown(folder, place):
+def test_unset_marker_does_not_leak(folder, place):
     *before, after = RICH.split("«»", place + 1)
     text = ("".join(before) + "${GONE}" + after).replace("«»", "")
     done = draft_compose(folder, text, a__conf="a\n", key="k")
     assert ascii(UNSET)[1:-1] not in ascii(done)
 
 
-def test_a_mount_at_a_path_that_is_not_whole_is_left_out(folder):
+def test_mount_with_an_unresolved_target_is_left_out(folder):
     done = draft_compose(folder, APP % "volumes: ['./work:/home/${USER}/work', './data:/data']")
     assert ledger_messages(done, Disposition.LEFT)["app.volumes"].startswith("`USER` has no value")
     assert (

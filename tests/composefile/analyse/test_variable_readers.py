@@ -24,7 +24,7 @@ DB = "services:\n  db:\n    image: mysql:8\n    environment: {MYSQL_ROOT_PASSWOR
         "configs: [up]\nconfigs: {up: {content: 'echo $$MYSQL_ROOT_PASSWORD'}}",
     ],
 )
-def test_a_variable_that_another_may_read_stays(folder, more):
+def test_variable_with_other_readers_stays_a_variable(folder, more):
     done = draft_compose(folder, DB % ("GMCANARY1", more), up__sh='mysql -p"$MYSQL_ROOT_PASSWORD"\n')
     db = done.module["containers"]["db"]
     assert "MYSQL_ROOT_PASSWORD_FILE" not in db.get("env", {})
@@ -32,12 +32,12 @@ def test_a_variable_that_another_may_read_stays(folder, more):
 
 
 @pytest.mark.parametrize("more", ["", "command: [--skip-log-bin]", "healthcheck: {test: mysqladmin ping}"])
-def test_one_that_the_image_alone_reads_is_a_file(folder, more):
+def test_variable_read_only_by_the_image_becomes_a_file(folder, more):
     done = draft_compose(folder, DB % ("GMCANARY1", more))
     assert list(done.module["containers"]["db"]["env"]) == ["MYSQL_ROOT_PASSWORD_FILE"]
 
 
-def test_a_health_check_gets_what_no_env_file_can_hold(folder):
+def test_health_check_gets_a_value_unfit_for_an_env_file(folder):
     text = """\
 services:
   app:
@@ -61,7 +61,7 @@ services:
         ("postgres", "POSTGRES_PASSWORD", "'PGPASSWORD=GMCANARY1 psql -c select'"),
     ],
 )
-def test_a_command_gets_no_variable_whose_file_the_image_is_given(folder, image, name, test):
+def test_variable_and_its_file_variant_are_never_both_set(folder, image, name, test):
     """Entrypoints exit if both are set."""
     keys = f"image: {image}, environment: {{{name}: GMCANARY1}}, healthcheck: {{test: {test}}}"
     done = draft_compose(folder, f"services: {{db: {{{keys}}}}}", __env="GIVEN=GMCANARY1")

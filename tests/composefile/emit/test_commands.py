@@ -20,7 +20,7 @@ TEXTS = [
 
 
 @pytest.mark.real
-def test_a_command_in_one_text_has_the_words_that_compose_gives_it(tmp_path):
+def test_string_command_is_split_as_in_compose(tmp_path):
     require(PROGRAM, "no docker-compose (conda-forge has it)")
     services = {f"s{number}": {"image": "a", "command": each} for number, each in enumerate(TEXTS)}
     (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
@@ -30,13 +30,13 @@ def test_a_command_in_one_text_has_the_words_that_compose_gives_it(tmp_path):
     }
 
 
-def test_what_compose_does_not_pass_on_is_named(tmp_path):
+def test_arguments_dropped_by_compose_are_reported(tmp_path):
     done = draft_compose(tmp_path, "services: {app: {image: a, command: up && finish}}")
     assert "`sh -c`" in ledger_messages(done, Disposition.LEFT)[""]
 
 
 @pytest.mark.parametrize("login", ["app:tulip-seven", "app"])
-def test_a_user_who_is_called_as_a_service_is_no_reason_to_wait_for_that(tmp_path, login):
+def test_user_named_like_a_service_adds_no_dependency(tmp_path, login):
     variables = f"environment: {{DSN: 'postgres://{login}@db.example.net/app'}}"
     done = draft_compose(
         tmp_path,
@@ -57,7 +57,7 @@ def test_a_user_who_is_called_as_a_service_is_no_reason_to_wait_for_that(tmp_pat
         ("entrypoint: [sh, -c, 'serve --masterkey tulip-seven']", False),
     ],
 )
-def test_a_shell_that_only_the_module_needs_is_asked_about(tmp_path, key, is_asked):
+def test_added_shell_needs_review(tmp_path, key, is_asked):
     done = draft_compose(tmp_path, f"services: {{app: {{image: a, {key}}}}}")
     assert (
         any(each.topic is Topic.NEEDS_SHELL for each in done.ledger.with_outcome(Disposition.ASKS))
@@ -68,7 +68,7 @@ def test_a_shell_that_only_the_module_needs_is_asked_about(tmp_path, key, is_ask
 @pytest.mark.parametrize(
     ("outer", "inner", "placed"), [(".", "./dags", "dags"), ("./data", "./data/up", "data")]
 )
-def test_the_places_that_are_offered_can_be_taken_together(tmp_path, outer, inner, placed):
+def test_suggested_placements_are_compatible(tmp_path, outer, inner, placed):
     (tmp_path / inner).mkdir(parents=True)
     (tmp_path / inner / "kept").write_bytes(b"\0")
     done = draft_compose(

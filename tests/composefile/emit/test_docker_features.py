@@ -10,7 +10,7 @@ from gitmesh.images.registry import RemoteImage
 from tests.composefile.drafts import DIGEST, AnyImageRegistry, draft_compose, refusals_for
 
 
-def asked(done):
+def questions(done):
     found = (
         each
         for each in done.ledger.with_outcome(Disposition.ASKS)
@@ -37,13 +37,13 @@ def project(folder, text):
 @pytest.mark.parametrize(
     "text", ["127.0.0.11", "http://host.docker.internal:81", "172.17.0.1:53", "unix:///var/run/docker.sock"]
 )
-def test_it_is_asked_about_wherever_it_stands(tmp_path, text):
-    assert asked(project(tmp_path, text)) == ["`OTHER`, the command of `app`, /etc/a.conf:2"]
+def test_docker_host_address_needs_review_in_any_setting(tmp_path, text):
+    assert questions(project(tmp_path, text)) == ["`OTHER`, the command of `app`, /etc/a.conf:2"]
 
 
 @pytest.mark.parametrize("text", ["127.0.0.1", "127.0.0.110", "172.17.0.12"])
-def test_other_addresses_are_not(tmp_path, text):
-    assert asked(project(tmp_path, text)) == []
+def test_other_addresses_need_no_review(tmp_path, text):
+    assert questions(project(tmp_path, text)) == []
 
 
 def test_dockers_host_is_not_the_applications_address(tmp_path):
@@ -52,11 +52,11 @@ def test_dockers_host_is_not_the_applications_address(tmp_path):
     assert done.module["containers"]["app"]["env"]["BASE_URL"] == url
 
 
-def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeypatch):
+def test_docker_dns_server_is_replaced_by_the_nodes(tmp_path, monkeypatch):
     config = {"Env": ["RESOLVER=127.0.0.11", "API=172.17.0.1"], "Cmd": ["printenv", "RESOLVER"]}
     monkeypatch.setattr(AnyImageRegistry, "get", lambda *_: RemoteImage(DIGEST, "", config=config))
     done = draft_compose(tmp_path, "services: {app: {image: a/b:1}}")
-    assert asked(done) == ["", "`API` in the image of `app`"]
+    assert questions(done) == ["", "`API` in the image of `app`"]
     assert not refusals_for(done, values={"web.name": "app.example.net"})
     (tmp_path / "resolv.conf").write_text("search dns.podman\nnameserver 10.89.6.1\nnameserver 10.0.0.1\n")
     app = done.module["containers"]["app"]
@@ -74,13 +74,13 @@ def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeyp
         ("image: a/b:1, healthcheck: {test: [CMD, mysqladmin, ping, -h, db]}", False),
     ],
 )
-def test_raw_sockets_are_asked_about_where_they_may_be_missed(tmp_path, service, is_asked):
+def test_possible_raw_socket_use_needs_review(tmp_path, service, is_asked):
     assert (
         "no raw sockets" in str(draft_compose(tmp_path, f"services: {{a: {{{service}}}}}").ledger)
     ) == is_asked
 
 
-def test_a_link_is_an_order_and_another_time_zone_is_asked_about(tmp_path):
+def test_link_sets_start_order_and_time_zone_needs_review(tmp_path):
     a = "a: {image: a/b:1, links: ['b:c'], environment: {TZ: Asia/Tokyo}}"
     done = draft_compose(tmp_path, f"services: {{{a}, b: {{image: a/b:1}}}}")
     assert done.module["containers"]["a"]["after"] == ["b"] and "set `timezone`" in str(done.ledger)

@@ -20,7 +20,7 @@ from tests.composefile.drafts import DIGEST, draft_compose, ledger_messages, ref
         "healthcheck: {test: 'check --token GMCANARY3'}",
     ],
 )
-def test_the_lint_does_not_advise_a_file_for_what_was_kept_a_variable(folder, keys):
+def test_lint_accepts_secrets_kept_as_variables(folder, keys):
     secrets = "environment: {A_PASSWORD: GMCANARY1, B_PASSWORD: GMCANARY2}"
     done = draft_compose(folder, f"services: {{web: {{image: 'outlinewiki/outline:1', {secrets}, {keys}}}}}")
     assert "env-file" in done.module["containers"]["web"]
@@ -43,7 +43,7 @@ def test_the_lint_does_not_advise_a_file_for_what_was_kept_a_variable(folder, ke
         ("image: grafana/grafana, entrypoint: [other]", None),
     ],
 )
-def test_the_page_of_health_is_asked_only_where_it_is_known_to_be(folder, part, path):
+def test_health_path_is_probed_only_if_known(folder, part, path):
     health = draft_compose(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]["health"]
     assert health.get("http", {}).get("path") == path
 
@@ -52,7 +52,7 @@ def test_the_page_of_health_is_asked_only_where_it_is_known_to_be(folder, part, 
     ("image", "user", "number"),
     [("gotenberg/gotenberg", "gotenberg", "1001:1001"), ("memcached", "memcache", "11211:11211")],
 )
-def test_the_number_of_a_known_images_user_is_not_asked(folder, image, user, number):
+def test_known_image_user_id_needs_no_review(folder, image, user, number):
     part = f"image: '{image}:1', environment: {{KEY_FILE: /run/secrets/key}}, secrets: [key]"
     file = folder / "compose.yaml"
     file.write_text(f"services: {{web: {{{part}}}}}\nsecrets: {{key: {{environment: KEY}}}}")
@@ -70,7 +70,7 @@ def test_the_number_of_a_known_images_user_is_not_asked(folder, image, user, num
     ("tag", "path"),
     [("17", "/var/lib/postgresql/data"), ("18.1", "/var/lib/postgresql"), ("latest", "/var/lib/postgresql")],
 )
-def test_a_postgres_without_a_volume_keeps_its_data_where_its_version_has_it(folder, tag, path):
+def test_postgres_data_path_follows_its_version_106_known_data_path_is_never_a_cache(folder, tag, path):
     done = draft_compose(folder, f"services: {{db: {{image: 'postgres:{tag}'}}}}")
     assert list(done.module["containers"]["db"]["mounts"]) == [path]
     assert not refusals_for(done)
@@ -83,7 +83,7 @@ def test_what_an_image_is_known_to_keep_is_no_cache_whatever_it_is_called(folder
 
 @pytest.mark.parametrize("image", ["a/as-mastodon:1", "a/begins-as-root:1"])
 @pytest.mark.parametrize("keys", ["secrets: [key]", "secrets: [key], environment: [A_FILE=/run/secrets/key]"])
-def test_a_user_whose_number_only_the_image_has_reads_its_secrets(folder, image, keys):
+def test_user_defined_in_the_image_can_read_its_secrets(folder, image, keys):
     text = f"services: {{web: {{image: '{image}', {keys}}}}}\nsecrets: {{key: {{file: key}}}}"
     done = draft_compose(folder, text, key="GMCANARY1")
     assert "web.user" not in ledger_messages(done, Disposition.ASKS)
@@ -98,7 +98,7 @@ def test_a_user_whose_number_only_the_image_has_reads_its_secrets(folder, image,
     assert (file.secret, file.mode) == (True, "0444")
 
 
-def test_a_key_that_was_closed_to_others_stays_so(folder):
+def test_private_key_file_stays_private(folder):
     (folder / "key").touch(0o600)
     done = draft_compose(
         folder, "services: {web: {image: a/b:1, secrets: [key]}}\nsecrets: {key: {file: key}}"
@@ -107,7 +107,7 @@ def test_a_key_that_was_closed_to_others_stays_so(folder):
 
 
 @pytest.mark.parametrize(("tag", "reader"), [("6", "33:33"), ("6-fpm-alpine", "anybody"), ("cli", "anybody")])
-def test_wordpress_reads_its_password_as_whom_it_has_become(folder, tag, reader):
+def test_wordpress_reads_its_password_as_the_runtime_user(folder, tag, reader):
     part = f"image: 'wordpress:{tag}', environment: {{WORDPRESS_DB_PASSWORD: GMCANARY1}}"
     web = draft_compose(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]
     assert "WORDPRESS_DB_PASSWORD_FILE" in web["env"] and web["reads-as"] == reader

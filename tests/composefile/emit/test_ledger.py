@@ -29,7 +29,7 @@ from tests.composefile.drafts import compose_text, draft_compose, ledger_message
         "tmpfs: ['/run:uid=33']",
     ],
 )
-def test_what_is_not_written_is_not_taken_over(folder, keys):
+def test_omitted_settings_are_not_reported_as_imported(folder, keys):
     done, about = draft_compose(folder, compose_text(keys)), f"web.{keys.partition(':')[0]}"
     assert about in ledger_messages(done, Disposition.LEFT) and about not in ledger_messages(
         done, Disposition.TAKEN
@@ -45,7 +45,7 @@ def test_what_is_not_written_is_not_taken_over(folder, keys):
         "deploy: {restart_policy: {condition: any}}",
     ],
 )
-def test_what_a_mesh_does_anyway_is_not_left_out(folder, keys):
+def test_default_behaviour_is_not_reported_as_left_out(folder, keys):
     assert not ledger_messages(draft_compose(folder, compose_text(keys)), Disposition.LEFT)
 
 
@@ -64,13 +64,13 @@ def test_an_option_that_nothing_reads_is_left_out(folder, keys, option):
     assert f"`{option}`" in ledger_messages(done, Disposition.LEFT)[f"web.{keys.partition(':')[0]}"]
 
 
-def test_limits_are_taken_beside_replicas(folder):
+def test_limits_are_imported_despite_replicas(folder):
     done = draft_compose(folder, compose_text("deploy: {replicas: 3, resources: {limits: {memory: 1g}}}"))
     assert done.module["containers"]["web"]["limits"] == {"memory": "1g"}
     assert "several nodes" in ledger_messages(done, Disposition.LEFT)["web.deploy"]
 
 
-def test_a_network_that_is_more_than_a_name_is_asked_about(folder):
+def test_network_with_options_needs_review(folder):
     networks = "networks: {a: {internal: true}, b: {driver: macvlan}, c: {driver: bridge}}\n"
     done = draft_compose(folder, compose_text("networks: {a: {ipv4_address: 10.0.0.2}}") + networks)
     assert ledger_messages(done, Disposition.ASKS).keys() == {
@@ -82,7 +82,7 @@ def test_a_network_that_is_more_than_a_name_is_asked_about(folder):
     assert not ledger_messages(done, Disposition.LEFT)
 
 
-def test_a_port_with_tls_that_goes_is_asked_about(folder):
+def test_dropped_tls_port_needs_review(folder):
     done = draft_compose(folder, "services: {web: {image: a/b:1, ports: ['80:80', '443:443']}}")
     assert "redirect" in ledger_messages(done, Disposition.ASKS)["web.ports"]
 
@@ -92,7 +92,7 @@ def test_a_log_is_not_copied_into_the_repo(folder):
     assert not done.files and "web.volumes" in ledger_messages(done, Disposition.LEFT)
 
 
-def test_what_a_job_can_not_have_is_not_taken_over(folder):
+def test_unsupported_job_settings_are_not_imported(folder):
     done = draft_compose(
         folder, compose_text("restart: always", migrate="image: a/m:1, mem_limit: 1g, privileged: true")
     )
@@ -100,7 +100,7 @@ def test_what_a_job_can_not_have_is_not_taken_over(folder):
     assert not {"migrate.mem_limit", "migrate.privileged"} & ledger_messages(done, Disposition.TAKEN).keys()
 
 
-def test_a_switch_may_be_a_string_and_an_environment_variable_stays_one(folder):
+def test_boolean_may_be_a_string_and_variables_stay_strings(folder):
     web = draft_compose(folder, compose_text("tty: 'no', environment: {tty: 'no'}")).module["containers"][
         "web"
     ]

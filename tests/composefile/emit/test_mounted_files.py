@@ -33,7 +33,7 @@ MOUNT = "volumes: ['./a.conf:/a.conf:ro']"
         "mosquitto_sub -p stays -P GMCANARY1",
     ],
 )
-def test_a_secret_is_found_that_does_not_follow_its_name_at_once(folder, text):
+def test_secret_separated_from_its_name_is_found(folder, text):
     done = draft_compose(folder, compose_text(MOUNT), a__conf=text)
     written = repr((done.module, done.files))
     assert "GMCANARY" not in written and "201" not in written and "stays" in written
@@ -46,7 +46,7 @@ def test_a_password_behind_a_short_option_is_found_in_a_list_of_words(folder):
 
 
 @pytest.mark.parametrize(("mode", "kept"), [(0o755, "0555"), (0o644, "0444"), (0o700, "0500")])
-def test_a_file_with_a_secret_is_read_and_run_by_whom_it_was(folder, mode, kept):
+def test_file_with_a_secret_keeps_its_permissions(folder, mode, kept):
     (folder / "a.conf").touch()
     (folder / "a.conf").chmod(mode)
     done = draft_compose(
@@ -56,7 +56,7 @@ def test_a_file_with_a_secret_is_read_and_run_by_whom_it_was(folder, mode, kept)
     assert (kv["files"]["/a.conf"]["mode"], kv["reads-as"]) == (kept, "999:999")
 
 
-def test_a_file_names_containers_as_they_are_called_now(folder):
+def test_file_uses_the_new_container_names(folder):
     text = compose_text(MOUNT, kv_store="image: redis, container_name: my_kv")
     done = draft_compose(
         folder, text, a__conf='to kv_store:80 http://my_kv;\n"kv_host": "my_kv", "user": "my_kv"'
@@ -66,7 +66,7 @@ def test_a_file_names_containers_as_they_are_called_now(folder):
 
 
 @pytest.mark.parametrize("web", [MOUNT, "environment: {DB_PASS: GMCANARY1}"])
-def test_what_a_secrets_file_holds_is_one_secret_wherever_it_stands(folder, web):
+def test_secret_file_value_is_one_secret_everywhere(folder, web):
     db = "image: a/db, secrets: [db], environment: {PASSWORD_FILE: /run/secrets/db}"
     text = compose_text(web, db=db) + "secrets: {db: {file: db.txt}}"
     done = draft_compose(folder, text, db__txt="GMCANARY1\n", a__conf="password: GMCANARY1\nsay GMCANARY1")
@@ -74,7 +74,7 @@ def test_what_a_secrets_file_holds_is_one_secret_wherever_it_stands(folder, web)
     assert "GMCANARY" not in repr(done)
 
 
-def test_the_options_of_a_server_that_became_a_requirement_are_asked(folder):
+def test_options_of_a_replaced_server_need_review(folder):
     web = f"environment: {{DB: 'postgres://postgres:GMCANARY1@db/postgres'}}, {MOUNT}"
     db = "image: postgres, command: -c fsync=off, environment: {POSTGRES_PASSWORD: GMCANARY1}"
     done = draft_compose(folder, compose_text(web, db=db), a__conf="db: 1")
@@ -111,7 +111,7 @@ def test_a_certificate_or_a_public_key_is_copied_whole(folder, text):
 @pytest.mark.parametrize(
     ("name", "file"), [("KEY_FILENAME", "dev_key"), ("TLS_KEY", "dev_1.key"), ("CERT", "dev_cert.pem")]
 )
-def test_the_name_of_a_key_s_file_is_no_secret(folder, name, file):
+def test_key_file_name_is_not_a_secret(folder, name, file):
     compose = f"services: {{app: {{image: a/b:1, env_file: .env, volumes: ['./a.conf:/c/{file}:ro']}}}}"
     done = draft_compose(folder, compose, a__conf="a b\n", __env=f"{name}={file}\n")
     assert done.module["containers"]["app"]["env"] == {name: file} and not done.leaked_secret_at

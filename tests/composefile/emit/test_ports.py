@@ -44,7 +44,7 @@ def test_localhost_is_no_name_that_makes_a_bound_port_public(tmp_path, host, is_
         ("'8000:8000', '9100:9100', '443:443'", None, 8000, False),
     ],
 )
-def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched, routed, is_asked):
+def test_route_choice_considers_the_compose_file(tmp_path, ports, fetched, routed, is_asked):
     health = f", healthcheck: {{test: 'wget http://localhost:{fetched}/'}}" if fetched else ""
     done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]{health}}}}}")
     assert done.module["requires"]["http"]["listens"] == routed
@@ -64,20 +64,20 @@ def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched,
         ("image: maxking/mailman-web:0.4, expose: [8000, 8080]", 8000, False),
     ],
 )
-def test_a_label_or_a_known_image_settles_only_the_port_that_it_tells(tmp_path, service, routed, is_asked):
+def test_label_or_known_image_settles_only_its_own_port(tmp_path, service, routed, is_asked):
     done = draft_compose(tmp_path, f"services: {{app: {{{service}}}}}")
     assert done.module["requires"]["http"]["listens"] == routed
     assert ("serves HTTP" in ledger_messages(done, Disposition.ASKS).get("app.ports", "")) is is_asked
 
 
-def test_a_long_range_is_left_out_alone(tmp_path):
+def test_only_the_long_port_range_is_left_out(tmp_path):
     ports = "'80:80', '22:22', '5000-5500:5000-5500/udp', '7000-7001:7000-7001'"
     done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]}}}}")
     assert done.module["containers"]["app"]["publish"] == ["http", "ssh", "port-7000", "port-7001"]
     assert "(5000-5500/udp)" in ledger_messages(done, Disposition.LEFT)["app.ports"]
 
 
-def test_an_agent_with_the_socket_of_docker_leaves_the_route_to_what_it_waits_for(tmp_path):
+def test_docker_agent_leaves_the_route_to_its_dependency(tmp_path):
     side = "{image: a/b:1, depends_on: [main], volumes: ['/var/run/docker.sock:/var/run/docker.sock']}"
     done = draft_compose(tmp_path, f"services: {{main: {{image: grafana/grafana}}, side: {side}}}")
     assert done.module["containers"]["main"].get("publish") == ["http"]

@@ -27,7 +27,7 @@ def env(done):
     return container.get("env", {}) | container.get("env-file", {}).get("env", {})
 
 
-def test_each_value_that_differs_is_listed_with_what_it_becomes(app):
+def test_changed_values_are_listed_with_their_replacements(app):
     variables = f"{LOGIN}, {PREFIXED}, TZ: UTC, JWT_SECRET: GMCANARY2, APP_URL: 'https://a.net', A: '$${{b}}'"
     done = app(variables, DB, REDIS)
     taken = ledger_messages(done, Disposition.TAKEN)
@@ -37,7 +37,7 @@ def test_each_value_that_differs_is_listed_with_what_it_becomes(app):
     assert "GMCANARY" not in str(done.ledger)
 
 
-def test_so_is_a_file_for_a_variable_a_command_and_a_mounted_file(app):
+def test_rewritten_files_and_commands_are_listed(app):
     more = (
         "command: [run, 'https://a.net'], volumes: ['./a.ini:/etc/a.ini:ro'], "
         "healthcheck: {test: [CMD, ask, 'https://a.net']}"
@@ -53,56 +53,56 @@ def test_so_is_a_file_for_a_variable_a_command_and_a_mounted_file(app):
 
 
 @pytest.mark.parametrize("host", ["cache", "redis.corp.net"])
-def test_a_variable_goes_with_the_redis_of_its_own_stem(app, host):
-    theirs = {"HOST": host, "PORT": "6379", "DB": "0", "PREFIX": "c"}
-    given = ", ".join(f"CACHE_REDIS_{key}: {value}" for key, value in theirs.items())
-    told = env(app(f"{PREFIXED}, {given}", CACHE, REDIS))
-    assert {key: told[f"CACHE_REDIS_{key}"] for key in theirs} == theirs
-    assert told["REDIS_PREFIX"] == "${redis:prefix}a"
+def test_variable_belongs_to_the_redis_with_the_same_stem(app, host):
+    cache_settings = {"HOST": host, "PORT": "6379", "DB": "0", "PREFIX": "c"}
+    given = ", ".join(f"CACHE_REDIS_{key}: {value}" for key, value in cache_settings.items())
+    imported = env(app(f"{PREFIXED}, {given}", CACHE, REDIS))
+    assert {key: imported[f"CACHE_REDIS_{key}"] for key in cache_settings} == cache_settings
+    assert imported["REDIS_PREFIX"] == "${redis:prefix}a"
 
 
 @pytest.mark.parametrize(
     "other", ["CACHE_REDIS_URL: 'redis://cache'", "CACHE_REDIS_HOST: cache", "JOBS: 'redis://r.corp.net'"]
 )
-def test_where_another_redis_may_share_the_prefix_both_stay(app, other):
+def test_redis_servers_that_may_share_a_prefix_are_kept(app, other):
     done = app(f"{PREFIXED}, {other}", CACHE, REDIS)
     assert {"cache", "redis"} <= done.module["containers"].keys() and env(done)["REDIS_PREFIX"] == "a"
     assert "`REDIS_PREFIX`" in ledger_messages(done, Disposition.TAKEN)["redis"]
 
 
-def test_a_database_outside_keeps_its_variables(app):
-    told = env(
+def test_external_database_keeps_its_variables(app):
+    imported = env(
         app(
             f"{LOGIN}, OLD_DB_HOST: pg.corp.net, OLD_DB_PORT: 5432, OLD_DB_USER: u, OLD_DB_NAME: d, "
             "OLD_DB_PASSWORD: GMCANARY2",
             DB,
         )
     )
-    assert [told[f"OLD_DB_{each}"] for each in ("PORT", "USER", "NAME")] == ["5432", "u", "d"]
-    assert told["DB_PORT"] == "${database:port}"
+    assert [imported[f"OLD_DB_{each}"] for each in ("PORT", "USER", "NAME")] == ["5432", "u", "d"]
+    assert imported["DB_PORT"] == "${database:port}"
 
 
 @pytest.mark.parametrize(
     "more", ["DB_REPLICA_HOST: pg.corp.net", "SESSIONS: db", "STATS: 'host=db port=5432 dbname=stats'"]
 )
-def test_a_database_of_which_a_variable_may_mean_something_else_stays(app, more):
+def test_database_with_an_ambiguous_variable_is_kept(app, more):
     assert "db" in app(f"{LOGIN}, {more}", DB).module["containers"]
 
 
 def test_a_word_that_is_also_a_containers_old_name_stays(app):
     other = "store: {image: 'ex/store:1', container_name: shop}"
-    told = env(app("STORE_HOST: shop, DB_USER: shop, POSTGRES_DB: shop, THEME: shop", other))
-    assert told == {"STORE_HOST": "store", "DB_USER": "shop", "POSTGRES_DB": "shop", "THEME": "shop"}
+    imported = env(app("STORE_HOST: shop, DB_USER: shop, POSTGRES_DB: shop, THEME: shop", other))
+    assert imported == {"STORE_HOST": "store", "DB_USER": "shop", "POSTGRES_DB": "shop", "THEME": "shop"}
 
 
 @pytest.mark.parametrize("prefix", ["{bull}", "q/", "my app", "ü#"])
-def test_any_prefix_stays_behind_the_meshs(app, prefix):
+def test_own_prefix_is_appended_to_the_mesh_prefix(app, prefix):
     done = app(f"REDIS_URL: 'redis://redis', REDIS_PREFIX: '{prefix}'", REDIS)
     assert env(done)["REDIS_PREFIX"] == "${redis:prefix}" + prefix
     assert not refusals_for(done, values={"web.name": "a.example.net"})
 
 
-def test_of_two_names_that_tie_none_is_taken(app):
+def test_tied_host_names_are_both_unchanged(app):
     done = app("LOCAL_DOMAIN: meier.net, WEB_DOMAIN: social.meier.net")
     assert env(done) == {"LOCAL_DOMAIN": "meier.net", "WEB_DOMAIN": "social.meier.net"}
     assert "values" not in done.assignment
@@ -127,7 +127,7 @@ def test_a_mailbox_a_login_and_another_server_do_not_follow_the_route(app, name,
     assert env(done) == {"APP_URL": "${web:url}", name: value, "TRUSTED_HOSTS": "a.net,${web:name}"}
 
 
-def test_a_name_that_stays_in_a_variable_of_unknown_kind_is_asked_about(app):
+def test_host_name_in_an_unknown_variable_needs_review(app):
     done = app("APP_URL: 'https://meier.net', RP_ID: meier.net")
     assert settings_to_review(done) == "`RP_ID`"
 
@@ -140,7 +140,7 @@ def test_a_name_that_stays_in_a_variable_of_unknown_kind_is_asked_about(app):
         ("DOMAIN: '${DOMAIN}'", {"DOMAIN": "${web:name}"}),
     ],
 )
-def test_an_address_without_a_value_is_the_routes_and_is_asked_about(app, given, expected):
+def test_unset_address_uses_the_route_and_needs_review(app, given, expected):
     done = app(given)
     assert env(done) == expected
     assert (
@@ -160,6 +160,6 @@ def test_an_address_without_a_value_is_the_routes_and_is_asked_about(app, given,
         ("SITE_ROOT: 'http://localhost:8000'", "ALLOWED_HOSTS: ''", False),
     ],
 )
-def test_a_list_of_names_without_the_routes_is_asked_about(tmp_path_factory, site, hosts, is_asked):
+def test_host_list_without_the_route_name_needs_review(tmp_path_factory, site, hosts, is_asked):
     text = f"services:\n  web: {{image: a/web:1, ports: ['8000:8000'], environment: {{{site}, {hosts}}}}}\n"
     assert bool(settings_to_review(draft_compose(tmp_path_factory.mktemp("composefile"), text))) == is_asked

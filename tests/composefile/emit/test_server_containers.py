@@ -23,7 +23,7 @@ from tests.composefile.drafts import (
 DATA = "/var/lib/postgresql/data"
 
 
-def kinds(done):
+def mount_kinds(done):
     mounts = done.module["containers"]["db"]["mounts"]
     return {path: done.module["requires"][name]["host"] for path, name in mounts.items()}
 
@@ -38,20 +38,20 @@ def kinds(done):
         ("image: mariadb, volumes: ['db:/var/lib']", "/var/lib/mysql"),
     ],
 )
-def test_a_database_lies_in_a_directory(tmp_path, keys, kept):
+def test_database_is_stored_in_a_directory(tmp_path, keys, kept):
     done = draft_compose(tmp_path, f"services: {{db: {{{keys}, x-gitmesh: container}}}}")
-    assert kinds(done).get(kept) == "directory"
+    assert mount_kinds(done).get(kept) == "directory"
     assert not refusals_for(done)
 
 
-def test_an_images_own_volume_is_not_kept_by_a_mount_around_it(tmp_path):
+def test_parent_mount_does_not_cover_an_image_volume(tmp_path):
     (tmp_path / "compose.yaml").write_text(
         "services: {db: {image: example/pg:1, volumes: ['db:/var/lib/postgresql']}}"
     )
     config = {"Env": [f"PGDATA={DATA}"], "Volumes": {DATA: {}, "/var/lib/postgresql/sockets": {}}}
     images = {"docker.io/example/pg:1": replace(RemoteImage(DIGEST, ""), config=config)}
     done = draft_module(load([tmp_path / "compose.yaml"]), "app", template_mesh().mesh, images=images)
-    assert kinds(done) == {
+    assert mount_kinds(done) == {
         "/var/lib/postgresql": "directory",
         DATA: "directory",
         "/var/lib/postgresql/sockets": "volume",
@@ -62,7 +62,7 @@ def test_an_images_own_volume_is_not_kept_by_a_mount_around_it(tmp_path):
     "login", ["AMQP_URI: 'amqp://guest:guest@queue'", "AMQP_HOST: queue, AMQP_PASSWORD: guest"]
 )
 @pytest.mark.parametrize("is_told", [False, True])
-def test_the_vault_makes_a_login_only_if_its_server_is_told_it(tmp_path, login, is_told):
+def test_password_is_generated_only_if_the_server_receives_it(tmp_path, login, is_told):
     done = draft_compose(
         tmp_path,
         f"""services:
@@ -70,14 +70,14 @@ def test_the_vault_makes_a_login_only_if_its_server_is_told_it(tmp_path, login, 
   queue: {{image: rabbitmq, environment: {{RABBITMQ_DEFAULT_PASS: {"guest" if is_told else "other"}}}}}
 """,
     )
-    assert [name[:4] for name in handed(done)] == ([] if is_told else ["amqp"])
+    assert [name[:4] for name in supplied_secrets(done)] == ([] if is_told else ["amqp"])
     assert (
         any("`queue` does not receive" in each for each in ledger_messages(done, Disposition.ASKS).values())
         is not is_told
     )
 
 
-def handed(done):
+def supplied_secrets(done):
     return [name for name, each in done.module["requires"].items() if each.get("source") == "operator"]
 
 
@@ -96,28 +96,28 @@ def with_queue(login, more="", image="rabbitmq"):
         ("MQTT_HOST: queue, MQTT_PASSWORD: public", "", "emqx"),
     ],
 )
-def test_so_it_is_in_any_form_and_under_any_name(tmp_path, login, more, image):
+def test_password_unknown_to_the_server_is_supplied_in_any_form(tmp_path, login, more, image):
     done = draft_compose(tmp_path, with_queue(login, more, image))
-    assert len(handed(done)) == 1 and handed(done) != ["admin-password"]
+    assert len(supplied_secrets(done)) == 1 and supplied_secrets(done) != ["admin-password"]
     assert not [
         each for each in refusals_for(done, values={"web.name": "a.net"}) if "handed-missing" not in each
     ]
 
 
-def test_a_password_that_another_program_has_too_is_not_for_the_store(tmp_path):
+def test_password_shared_by_applications_is_generated(tmp_path):
     both = "environment: {RPC_PASSWORD: tulip}, depends_on: [queue]"
     text = f"services: {{a: {{image: a, {both}}}, b: {{image: b, {both}}}, queue: {{image: redis}}}}"
-    assert not handed(draft_compose(tmp_path, text))
+    assert not supplied_secrets(draft_compose(tmp_path, text))
 
 
 def test_a_padded_key_that_a_file_repeats_keeps_its_value(tmp_path):
     key = "Tulip1abcdefTulipSeven=="
     app = f"image: a, environment: {{APP_KEY: {key}}}, volumes: ['./secrets.yaml:/secrets.yaml']"
     text = f"services: {{app: {{{app}}}}}"
-    assert "app-key" in handed(draft_compose(tmp_path, text, secrets__yaml=f"key: {key}\n"))
+    assert "app-key" in supplied_secrets(draft_compose(tmp_path, text, secrets__yaml=f"key: {key}\n"))
 
 
-def test_a_login_that_the_vault_has_made_since_the_last_import_stays_and_is_asked_about(tmp_path):
+def test_reimport_keeps_a_generated_login_for_review(tmp_path):
     before = draft_compose(tmp_path, with_queue("AMQP_HOST: queue, AMQP_PASSWORD: guest")).as_previous
     before["requires"]["amqp-password"] = {"module": "secret"}
     done = draft_module(
@@ -127,11 +127,11 @@ def test_a_login_that_the_vault_has_made_since_the_last_import_stays_and_is_aske
         images=AnyImageRegistry(),
         before=before,
     )
-    assert not handed(done)
+    assert not supplied_secrets(done)
     assert "`queue` does not receive" in ledger_messages(done, Disposition.ASKS)["AMQP_PASSWORD"]
 
 
-def test_a_volume_that_nothing_calls_a_cache_is_asked_about(tmp_path):
+def test_non_cache_volume_needs_review(tmp_path):
     done = draft_compose(
         tmp_path, "services: {app: {image: a, volumes: ['/srv/uploads', 'cache:/srv/c', '/tmp']}}"
     )
@@ -193,22 +193,22 @@ services:
         ("123456", "db:5432:postgres:{}"),
     ],
 )
-def test_a_short_password_in_a_login_is_the_servers(tmp_path, password, login):
+def test_short_password_in_a_login_uses_the_server_secret(tmp_path, password, login):
     app = with_server(tmp_path, password, login.format(password)).module["containers"]["app"]
     assert app["env-file"]["env"]["STORE"] == login.format("${postgres-password:value}")
 
 
 @pytest.mark.parametrize("text", ["rose,tulip", "db has a tulip", "http://db/?p=2"])
-def test_a_word_that_is_in_no_login_stays(tmp_path, text):
+def test_word_outside_a_login_is_unchanged(tmp_path, text):
     assert with_server(tmp_path, "tulip", text).module["containers"]["app"]["env"]["STORE"] == text
 
 
-def test_a_login_elsewhere_is_handed_over(tmp_path):
+def test_external_login_is_supplied(tmp_path):
     done = with_server(tmp_path, "tulip", "pg://pg.example.net?u=ann&p=rose")
     assert done.module["requires"]["password"]["source"] == "operator"
 
 
-def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
+def test_percent_encoded_password_is_not_regenerated(tmp_path):
     done = with_server(tmp_path, "tu#lip", "postgres://postgres:tu%23lip@db/postgres")
     requires, asked = done.module["requires"], ledger_messages(done, Disposition.ASKS)
     assert requires["postgres-password"]["source"] == requires["store"]["source"] == "operator"
@@ -216,7 +216,7 @@ def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
     assert "does not receive" not in asked["STORE"]
 
 
-def test_a_keys_fingerprint_is_not_drawn(tmp_path):
+def test_key_fingerprint_is_not_generated(tmp_path):
     variable = f"SERVER_KEY_FINGERPRINT: {'43F978AF' * 5}"
     done = draft_compose(tmp_path, f"services: {{web: {{image: a/b:1, environment: {{{variable}}}}}}}")
     assert done.module["requires"]["server-key-fingerprint"]["source"] == "operator"
@@ -235,7 +235,7 @@ def test_a_keys_fingerprint_is_not_drawn(tmp_path):
 )
 def test_a_named_volume_may_be_lost_only_if_it_is_called_a_cache(tmp_path, mount, kind):
     done = draft_compose(tmp_path, f"services: {{db: {{image: a/b:1, volumes: ['{mount}']}}}}")
-    assert list(kinds(done).values()) == [kind]
+    assert list(mount_kinds(done).values()) == [kind]
 
 
 @pytest.mark.parametrize(
@@ -271,18 +271,18 @@ def with_job(command, store="", name="setup"):
     "login", ["mc alias set s http://store:9000 root tulip7", "curl -u root:tulip7 http://store:9000"]
 )
 @pytest.mark.parametrize("told", ["", "other7", "tulip7"])
-def test_a_job_makes_no_login_at_a_store_that_it_is_given_none_of(tmp_path, login, told):
+def test_job_login_unknown_to_the_store_is_supplied(tmp_path, login, told):
     store = f"environment: {{MINIO_ROOT_PASSWORD: {told}}}" if told else ""
-    assert len(handed(draft_compose(tmp_path, with_job(login, store)))) == (told != "tulip7")
+    assert len(supplied_secrets(draft_compose(tmp_path, with_job(login, store)))) == (told != "tulip7")
 
 
-def test_what_ends_is_a_job_and_has_no_route_whatever_it_is_called(tmp_path):
+def test_exiting_service_is_a_job_without_a_route(tmp_path):
     module = draft_compose(tmp_path, with_job("mc mb s/files", name="mc")).module
     assert list(module["jobs"]) == ["mc"] and module["requires"]["http"]["listens"] == 9000
 
 
 @pytest.mark.parametrize("host", ["first", "second"])
-def test_what_speaks_to_a_service_that_waits_for_it_runs_beside_that(tmp_path, host):
+def test_service_that_calls_its_dependent_stays_a_container(tmp_path, host):
     text = f"""services:
   setup: {{image: a, command: [sh, -c, 'make-keys; until curl https://{host}:9200; do sleep 1; done']}}
   first: {{image: b, ports: ['9200:9200'], depends_on: {{setup: {{condition: service_healthy}}}}}}

@@ -34,15 +34,15 @@ def app(folder):
     return of
 
 
-def done_by(part):
+def depends_on_completion(part):
     return f"depends_on: {{{part}: {{condition: service_completed_successfully}}}}"
 
 
-def test_jobs_that_wait_for_each_other_are_in_the_order_in_which_a_node_runs_them(app):
+def test_dependent_jobs_run_in_order(app):
     done = app(
-        done_by("fill"),
-        fill=f"command: fill, {done_by('alter')}",
-        alter=f"command: alter, {done_by('make')}",
+        depends_on_completion("fill"),
+        fill=f"command: fill, {depends_on_completion('alter')}",
+        alter=f"command: alter, {depends_on_completion('make')}",
         make="command: make, depends_on: [db]",
         db="restart: always",
     )
@@ -54,14 +54,22 @@ def test_jobs_that_wait_for_each_other_are_in_the_order_in_which_a_node_runs_the
     assert "jobs run in name order" in ledger_messages(done, Disposition.TAKEN)["fill.depends_on"]
 
 
-def test_jobs_in_a_circle_and_a_container_between_two_are_left_out(app):
-    assert "a.depends_on" in ledger_messages(app(a=done_by("b"), b=done_by("a")), Disposition.LEFT)
-    done = app(done_by("b"), b="depends_on: [api]", api=done_by("a"), a="depends_on: [db]", db="")
+def test_cyclic_and_interleaved_job_dependencies_are_left_out(app):
+    assert "a.depends_on" in ledger_messages(
+        app(a=depends_on_completion("b"), b=depends_on_completion("a")), Disposition.LEFT
+    )
+    done = app(
+        depends_on_completion("b"),
+        b="depends_on: [api]",
+        api=depends_on_completion("a"),
+        a="depends_on: [db]",
+        db="",
+    )
     assert list(ledger_messages(done, Disposition.LEFT)) == ["api.depends_on"]
 
 
 @pytest.mark.parametrize(("user", "now"), [("${UID}:${GID}", "1000:1000"), ("${UID}:50", "1000:50")])
-def test_a_user_that_only_the_shell_knew_is_not_asked(app, folder, user, now):
+def test_unset_user_gets_a_default(app, folder, user, now):
     done = app(f"user: '{user}', volumes: ['data:/data']")
     assert done.module["containers"]["web"]["user"] == now
     assert now in ledger_messages(done, Disposition.TAKEN)["web.user"]
@@ -78,7 +86,7 @@ def test_a_user_that_only_the_shell_knew_is_not_asked(app, folder, user, now):
 @pytest.mark.parametrize(
     "letters", [string.ascii_uppercase + "234567", string.ascii_lowercase + string.digits]
 )
-def test_every_long_key_of_one_case_is_in_doubt(letters):
+def test_long_single_case_keys_look_random(letters):
     chance = random.Random(1)
     keys = ["".join(chance.choices(letters, k=20)) for _ in range(2000)]
     assert [each for each in keys if random_words(each) != [each]] == []
@@ -86,7 +94,7 @@ def test_every_long_key_of_one_case_is_in_doubt(letters):
 
 
 @pytest.mark.parametrize(("more", "length", "most"), [("", 12, 5), ("", 16, 1), ("-_", 22, 1)])
-def test_a_key_of_both_cases_hardly_ever_passes_for_words(more, length, most):
+def test_mixed_case_keys_rarely_pass_for_words(more, length, most):
     chance, letters = random.Random(1), string.ascii_letters + string.digits + more
     keys = ["".join(chance.choices(letters, k=length)) for _ in range(3000)]
     assert len([each for each in keys if not random_words(each)]) <= most
@@ -94,7 +102,7 @@ def test_a_key_of_both_cases_hardly_ever_passes_for_words(more, length, most):
     assert not random_words("--certificatesresolvers.a.acme.tlschallenge=true")
 
 
-def test_no_part_of_base64_in_the_path_of_an_address_stays(app):
+def test_base64_in_a_url_path_is_fully_replaced(app):
     chance = random.Random(1)
     keys = [b64encode(chance.randbytes(32)).decode() for _ in range(60)]
     variables = ", ".join(f"A{index}: 'https://h.net/{key}'" for index, key in enumerate(keys))
@@ -105,13 +113,13 @@ def test_no_part_of_base64_in_the_path_of_an_address_stays(app):
 
 @pytest.mark.parametrize("key", [PEM, '{"type": "GMCANARY1"}', "eyJGMCANARY1.abc.def"])
 @pytest.mark.parametrize("more", ["", "environment: {KEY_FILE: /run/secrets/key}"])
-def test_a_file_of_secrets_that_no_draw_can_replace_is_handed_over(app, key, more):
+def test_secret_file_that_cannot_be_generated_is_supplied(app, key, more):
     done = app(f"secrets: [key], {more}", "secrets: {key: {file: ./key}}", {"key": key})
     asked = done.module["requires"]["key"]
     assert (asked.get("source"), "lines" in asked) == ("operator", key == PEM)
 
 
-def test_so_is_such_a_variable(app):
+def test_variable_that_cannot_be_generated_is_supplied(app):
     done = app("environment: {JWT_KEY: '${KEY}'}", files={"__env": f"KEY='{PEM}'"})
     assert [each.get("source") for each in done.module["requires"].values()].count("operator") == 1
 
@@ -131,12 +139,12 @@ def test_a_size_keeps_its_fraction(app, size, now):
         "cap_add: ['${C}']",
     ],
 )
-def test_a_setting_that_is_none_is_left_out(app, setting):
+def test_invalid_setting_is_left_out(app, setting):
     done = app(setting)
     assert len(done.ledger.with_outcome(Disposition.LEFT)) == 1 and not refusals_for(done, values=NAMED)
 
 
-def test_a_folder_without_its_dot_is_no_volume(app, folder):
+def test_relative_path_without_a_dot_is_not_a_volume(app, folder):
     (folder / "data/blob").mkdir(parents=True)
     done = app("volumes: ['data/blob:/blob']", files={"data/blob/1": "x"})
     assert f"--place blob={folder}/data/blob" in [each.command for each in done.ledger.entries]
@@ -148,7 +156,7 @@ def test_a_mount_that_a_variable_makes_read_only_stays_so(app):
 
 
 @pytest.mark.parametrize("test", ["curl -s localhost_", "curl -f localhost_ && test -e /ready"])
-def test_a_check_that_the_node_would_judge_otherwise_stays_a_command(app, test):
+def test_health_check_without_an_equivalent_stays_a_command(app, test):
     done = app(f"healthcheck: {{test: '{test.replace('localhost_', 'http://localhost/')}'}}")
     assert "command" in done.module["containers"]["web"]["health"]
 
@@ -158,7 +166,7 @@ def test_a_check_that_the_node_would_judge_otherwise_stays_a_command(app, test):
     [
         ("vpn: {image: a/b, ports: ['51820:51820/udp']}", []),
         ("minio: {image: minio/minio}, minio-init: {image: a/b, depends_on: [minio]}", ["minio"]),
-        (f"app: {{image: a/b, ports: ['80:80']}}, x: {{image: a/b, {done_by('app')}}}", ["x"]),
+        (f"app: {{image: a/b, ports: ['80:80']}}, x: {{image: a/b, {depends_on_completion('app')}}}", ["x"]),
         (
             "box: {image: a/b, healthcheck: {test: 'curl -f http://localhost:81'}}, "
             "tidy: {image: a/b, depends_on: [box]}",
@@ -167,7 +175,7 @@ def test_a_check_that_the_node_would_judge_otherwise_stays_a_command(app, test):
         ("core: {image: a/b}, hand: {image: a/b, volumes: ['/run/docker.sock:/docker.sock']}", ["core"]),
     ],
 )
-def test_no_route_leads_to_what_answers_nobody(folder, text, routed):
+def test_only_serving_containers_get_a_route(folder, text, routed):
     done = draft_compose(folder, f"services: {{{text}}}")
     assert [
         name for name, each in done.module["containers"].items() if "http" in each.get("publish", ())
@@ -175,11 +183,11 @@ def test_no_route_leads_to_what_answers_nobody(folder, text, routed):
     assert ("web" in done.module["requires"]) == bool(routed)
 
 
-def test_what_is_only_started_again_after_a_failure_is_asked_about(app):
+def test_restart_on_failure_needs_review(app):
     assert "whenever it exits" in ledger_messages(app(load="restart: on-failure"), Disposition.ASKS)["load"]
 
 
-def test_what_changes_for_a_network_is_said(app):
+def test_network_changes_are_reported(app):
     done = app("network_mode: 'service:vpn'", vpn="ports: ['${SMTP}:25']")
     assert "VPN" in ledger_messages(done, Disposition.LEFT)["web.network_mode"]
     assert "an allocated port number" in ledger_messages(done, Disposition.ASKS)["vpn.ports"]
@@ -190,12 +198,12 @@ def test_capabilities_are_one_question(app):
     assert [each.command for each in asked if each.command] == ["--grant cap:CHOWN --grant cap:SETUID"]
 
 
-def test_a_service_that_comes_later_is_written_as_the_first_ones_are(app):
+def test_added_service_is_formatted_as_in_a_first_import(app):
     first, later = initial_files(app()), app(more="restart: always, environment: {A: b}")
     assert reimport_files(later, first)[0]["module.yaml"] == initial_files(later)["module.yaml"]
 
 
 @pytest.mark.parametrize("key", ["profiles", "depends_on", "cap_add", "tmpfs", "dns", "links"])
-def test_an_empty_list_says_nothing(app, key):
+def test_empty_list_has_no_effect(app, key):
     done = app(f"{key}: []")
     assert done.module == app().module and not ledger_messages(done, Disposition.LEFT)

@@ -13,7 +13,7 @@ from tests.cli.mesh_setup import gitmesh
 from tests.composefile.drafts import draft_compose, ledger_messages, run_import
 
 
-def test_a_file_of_the_first_version_is_taken(folder):
+def test_version_1_file_is_imported(folder):
     text = "web:\n  extends: {file: base.yml, service: a}\n  net: host\n  log_driver: none\n"
     done = draft_compose(folder, f"{text}db:\n  image: c/d:1\n", base__yml="a: {image: a/b:1}\n")
     assert list(done.module["containers"]) == ["web", "db"]
@@ -21,13 +21,13 @@ def test_a_file_of_the_first_version_is_taken(folder):
     assert "log_driver" in ledger_messages(done, Disposition.LEFT)[""]
 
 
-def test_an_image_is_taken_though_the_line_after_it_is_broken(folder):
+def test_image_before_a_broken_line_is_imported(folder):
     done = draft_compose(folder, "services:\n  web:\n    image: a/b:1\n     ports: [80]\n    user: ann\n")
     assert done.module["containers"]["web"]["user"] == "ann"
     assert [each.at.line for each in done.ledger.with_outcome(Disposition.LEFT)] == [4]
 
 
-def test_a_fence_that_was_pasted_along_costs_nothing(folder):
+def test_pasted_code_fence_is_ignored(folder):
     assert draft_compose(folder, "```yaml\nservices:\n  web:\n    image: a/b:1\n```\n").module["containers"]
 
 
@@ -35,7 +35,7 @@ def test_a_fence_that_was_pasted_along_costs_nothing(folder):
 @pytest.mark.parametrize(
     ("keys", "line"), [("image: a: b", 3), ("image: “a/b:1”", 3), ("build: .", 2), ("image: 'a/b:1", 3)]
 )
-def test_where_no_service_can_be_taken_the_lists_say_why_and_nothing_is_written(folder, keys, line):
+def test_nothing_is_written_if_no_service_can_be_imported(folder, keys, line):
     mesh = shutil.copytree(asset("mesh-repo-template"), folder / "mesh")
     (folder / "compose.yaml").write_text(f"services:\n  web:\n    {keys}\n")
     command = ("import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens")

@@ -17,7 +17,7 @@ CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if e
 
 @pytest.mark.real
 @pytest.mark.parametrize("folder", CASES, ids=lambda each: each.name)
-def test_a_project_is_what_the_official_parser_makes_of_it(folder: Path) -> None:
+def test_project_matches_the_official_parser(folder: Path) -> None:
     """`official.json` records docker-compose's output, which is checked again if it is installed."""
     files = default_files(folder)
     kept = folder / "official.json"
@@ -31,7 +31,7 @@ def test_a_project_is_what_the_official_parser_makes_of_it(folder: Path) -> None
     assert our_services(project) == json.loads(kept.read_text())
 
 
-def test_a_profile_that_is_not_on_leaves_its_services_asleep() -> None:
+def test_disabled_profile_leaves_its_services_inactive() -> None:
     files = default_files(Path(__file__).parent / "cases/layers")
     assert list(load(files).inactive) == ["debug"]
     assert not load(files, ["debug"]).inactive
@@ -56,7 +56,7 @@ BROKEN = [
 
 
 @pytest.mark.parametrize(("text", "said"), BROKEN, ids=lambda each: each[-30:])
-def test_what_can_not_be_read_is_said_with_its_line(
+def test_read_error_reports_its_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, said: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -66,7 +66,7 @@ def test_what_can_not_be_read_is_said_with_its_line(
     assert said in str(wrong.value)
 
 
-def test_one_bad_key_costs_that_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_invalid_key_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("compose.yaml").write_text("""\
 services:

@@ -58,7 +58,7 @@ def malformed_variants(value):
         ),
     ],
 )
-def test_no_spoilt_key_ends_in_a_traceback(tmp_path, pairs):
+def test_malformed_keys_cause_no_traceback(tmp_path, pairs):
     for compose, base in pairs:
         with suppress(ComposeSyntaxError):
             draft_compose(
@@ -73,7 +73,7 @@ def test_no_spoilt_key_ends_in_a_traceback(tmp_path, pairs):
         ("services: {app: {image: a}}\ninclude:\n  - project_directory: .\n", 3, "`path: FILE`"),
     ],
 )
-def test_a_key_that_the_schema_does_not_miss_is_asked_for(tmp_path, compose, line, answer):
+def test_missing_key_that_the_schema_allows_is_reported(tmp_path, compose, line, answer):
     (tmp_path / "compose.yaml").write_text(compose)
     (problem,) = load([tmp_path / "compose.yaml"]).problems
     assert (problem.at.line, answer in problem.fix) == (line, True)

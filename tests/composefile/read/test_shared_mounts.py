@@ -14,7 +14,7 @@ from tests.composefile.drafts import (
 )
 
 
-def two(folder, writer, reader, more=""):
+def draft_two_services(folder, writer, reader, more=""):
     (folder / "up/sub").mkdir(parents=True)
     (folder / "up/sub/n.md").write_text("private note\n")
     (folder / "link").symlink_to("up")
@@ -39,8 +39,8 @@ volumes: {{v: }}
         ("v:/up", "v:/cache:ro"),
     ],
 )
-def test_who_reads_what_another_writes_has_the_same_directory(folder, writer, reader):
-    done = two(folder, writer, reader)
+def test_reader_and_writer_share_a_directory(folder, writer, reader):
+    done = draft_two_services(folder, writer, reader)
     backup, web = done.module["containers"].values()
     (name,), (read,) = web["mounts"].values(), backup["mounts"].values()
     assert read in (name, {"from": name, "read-only": True})
@@ -52,13 +52,13 @@ def test_who_reads_what_another_writes_has_the_same_directory(folder, writer, re
     ("writer", "reader"),
     [("./up:/up", "./up/sub:/s:ro"), ("./up:/up", "./up/sub/n.md:/n.md:ro"), ("./up/sub:/s", "./up:/up:ro")],
 )
-def test_one_inside_the_other_is_not_frozen_and_is_asked(folder, writer, reader):
-    done = two(folder, writer, reader)
+def test_nested_mount_is_not_copied_and_needs_review(folder, writer, reader):
+    done = draft_two_services(folder, writer, reader)
     assert not done.files
     assert any("is inside" in each.message for each in done.ledger.with_outcome(Disposition.ASKS))
 
 
-def test_a_config_that_lies_in_a_written_folder_is_asked(folder):
+def test_config_in_a_writable_folder_needs_review(folder):
     (folder / "up").mkdir()
     (folder / "up/a.ini").write_text("a = 1\n")
     text = (
@@ -69,14 +69,14 @@ def test_a_config_that_lies_in_a_written_folder_is_asked(folder):
     )
 
 
-def test_the_directory_belongs_to_who_writes(folder):
-    done = two(folder, "./up:/up", "./up:/up:ro", "environment: {PUID: 1234}")
+def test_writer_owns_the_directory(folder):
+    done = draft_two_services(folder, "./up:/up", "./up:/up:ro", "environment: {PUID: 1234}")
     assert done.module["requires"]["up"]["owner"] == "1234:1234"
 
 
 @pytest.mark.parametrize("writer", ["./up:/up:ro", ".:/src"])
-def test_what_nobody_writes_stands_beside_the_module(folder, writer):
-    assert "n.md" in two(folder, writer, "./up:/up:ro").files
+def test_read_only_files_are_copied_into_the_module(folder, writer):
+    assert "n.md" in draft_two_services(folder, writer, "./up:/up:ro").files
 
 
 @pytest.mark.parametrize(
@@ -90,20 +90,20 @@ def test_what_nobody_writes_stands_beside_the_module(folder, writer):
         ("'/srv/none/app:/x'", "directory"),
     ],
 )
-def test_a_folder_that_the_project_does_not_fill_is_not_the_modules_own(folder, volumes, kind):
+def test_externally_filled_folder_is_not_owned_by_the_module(folder, volumes, kind):
     done = draft_compose(folder, f"services: {{web: {{image: a/b:1, volumes: [{volumes}]}}}}")
     assert next(iter(done.module["requires"].values()))["host"] == kind
     assert not refusals_for(done, values={"web.name": "app.example.org"})
 
 
-def test_who_is_to_place_a_directory_is_told_what_the_node_changes_there(folder):
+def test_placement_question_explains_changes_to_the_directory(folder):
     done = draft_compose(
         folder, "services: {web: {image: a/b:1, environment: [PUID=7], volumes: ['/srv/a:/a']}}"
     )
     assert "owner 7:7 and mode 0750" in ledger_messages(done, Disposition.ASKS)["web.volumes"]
 
 
-def test_a_directory_stays_one_when_a_persons_folder_inside_it_is_mounted_later(folder):
+def test_directory_survives_a_later_nested_mount(folder):
     text = "services: {web: {image: a/b:1, volumes: ['/mnt/tank:/x'%s]}}"
     before = draft_compose(folder, text % "").as_previous
     (folder / "compose.yaml").write_text(text % ", '/mnt/tank/music:/music'")
@@ -151,7 +151,7 @@ configs: {{c: {{file: etc/a.conf}}}}
         ("./media", "{}", False),
     ],
 )
-def test_of_what_other_projects_can_mount_too_one_is_asked(folder, source, volume, is_asked):
+def test_mount_shareable_with_other_projects_needs_review(folder, source, volume, is_asked):
     text = f"services: {{web: {{image: a/web:1, volumes: ['{source}:/in']}}}}\nvolumes: {{media: {volume}}}\n"
     asked = ledger_messages(draft_compose(folder, text), Disposition.ASKS).values()
     assert any("`media` to `{host: access, allow: write}`" in each for each in asked) is is_asked

@@ -17,7 +17,7 @@ from tests.composefile.drafts import draft_compose
         ("ports: [“80:80”]", "curly quotes"),
     ],
 )
-def test_a_slip_is_left_out_by_its_name(tmp_path, lines, told):
+def test_typo_is_reported_by_name(tmp_path, lines, told):
     done = draft_compose(tmp_path, f"services:\n  a:\n    image: a/b:1\n    {lines}\n")
     assert any(told in each.message for each in done.ledger.with_outcome(Disposition.LEFT))
 
@@ -39,7 +39,7 @@ def test_a_variable_without_its_equals_sign_is_left_out_with_its_value(tmp_path,
     assert done.module["containers"]["a"]["env"]["A"] == "b"
 
 
-def test_a_secret_that_would_be_written_is_told_by_its_line(tmp_path):
+def test_leaked_secret_is_reported_by_line(tmp_path):
     lines = "    environment:\n      PASSWORD: Tulip4Ever9x\n      A-Tulip4Ever9x: b\n"
     assert draft_compose(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}").leaked_secret_at.endswith(
         ":5"
@@ -54,7 +54,7 @@ def test_a_secret_that_would_be_written_is_told_by_its_line(tmp_path):
         ("environment: [A=1], volumes: [./data/data]", "`./folder:/path`"),
     ],
 )
-def test_a_mistyped_item_is_left_out_alone_with_its_right_form(tmp_path, keys, answer):
+def test_mistyped_item_is_left_out_with_a_correction(tmp_path, keys, answer):
     done = draft_compose(tmp_path, f"services: {{web: {{image: a/b:1, {keys}}}}}")
     (left,) = done.ledger.with_outcome(Disposition.LEFT)
     assert answer in left.message and done.module["containers"]["web"]["env"] == {"A": "1"}
@@ -87,7 +87,7 @@ def test_a_variable_without_its_dash_is_asked_about(tmp_path, name):
     assert any("a missing `-`" in each.message for each in done.ledger.with_outcome(Disposition.ASKS))
 
 
-def test_a_long_dash_before_an_item_is_called_so(tmp_path):
+def test_typographic_dash_is_reported(tmp_path):
     lines = "    volumes:\n      - ./a:/a\n      \u2013 ./b:/b\n"
     (left,) = draft_compose(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}").ledger.with_outcome(
         Disposition.LEFT

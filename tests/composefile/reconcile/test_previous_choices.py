@@ -44,7 +44,7 @@ def imports(tmp_path_factory):
         (URL, DB.replace("POSTGRES_DB", "POSTGRES_INITDB_ARGS: a, POSTGRES_DB")),
     ],
 )
-def test_a_requirement_stays_one_and_what_speaks_against_it_is_left_out(imports, later):
+def test_requirement_is_kept_and_conflicts_are_left_out(imports, later):
     done = imports((URL, DB), later, later)
     assert "db" not in done.module["containers"] and "database" in done.module["requires"]
     assert "${database:host}" in done.module["containers"]["app"]["env-file"]["env"]["DATABASE_URL"]
@@ -58,13 +58,13 @@ def test_a_new_server_does_not_take_the_requirement_of_the_old_one(imports):
 
 
 @pytest.mark.parametrize("name", ["db", "pg"])
-def test_a_container_stays_one_also_under_another_name(imports, name):
+def test_renamed_container_stays_a_container(imports, name):
     done = imports((URL, OWN), (URL.replace("@db", f"@{name}"), DB.replace("db:", f"{name}:")))
     assert name in done.module["containers"] and "database" not in done.module["requires"]
     assert "last import" in ledger_messages(done, Disposition.TAKEN)[name]
 
 
-def test_a_person_says_that_it_stays_a_container(imports):
+def test_user_can_keep_a_server_as_a_container(imports):
     done = imports((URL, OWN))
     assert "db" in done.module["containers"] and "db" not in ledger_messages(done, Disposition.ASKS)
     assert "container" in ledger_messages(done, Disposition.TAKEN)["db.x-gitmesh"]
@@ -75,13 +75,13 @@ def test_a_person_says_that_it_stays_a_container(imports):
     )
 
 
-def test_another_word_there_is_named(imports):
+def test_unknown_extension_value_is_reported(imports):
     done = imports((URL, OWN.replace("container", "contianer")))
     assert "db" in done.module["containers"]
     assert "`container`" in ledger_messages(done, Disposition.LEFT)["db.x-gitmesh"]
 
 
-def test_a_directory_keeps_its_name_when_its_folder_or_service_gets_another(imports):
+def test_directory_name_survives_folder_and_service_renames(imports):
     def service(name, folder, target="/srv"):
         return f"{name}: {{image: 'ex/app:1', volumes: ['./{folder}:{target}']}}"
 
@@ -94,14 +94,14 @@ def test_a_directory_keeps_its_name_when_its_folder_or_service_gets_another(impo
     assert later == {"c": mounts(first)["a"], "d": mounts(first)["b"]}
 
 
-def test_a_directory_stays_one_when_its_folder_comes_to_look_like_settings(imports):
+def test_directory_is_kept_when_it_resembles_configuration(imports):
     def app(folder):
         return [f"a: {{image: 'ex/app:1', volumes: ['{folder}:/srv']}}"]
 
     assert imports(app("./state"), app("cache")).module["requires"]["state"]["host"] == "directory"
 
 
-def test_a_redis_that_stays_the_meshs_keeps_its_prefix(imports):
+def test_provided_redis_keeps_its_prefix(imports):
     app = "app: {image: 'ex/app:1', environment: {REDIS_URL: 'redis://redis', REDIS_PREFIX: a}}"
     redis = "redis: {image: 'redis:7'}"
     done = imports((app, redis), (app.replace("a}}", "a, CELERY_WORKERS: 2}}"), redis))

@@ -41,7 +41,7 @@ from tests.composefile.drafts import (
         "SECRET_KEY=«/tu+lip=»",
     ],
 )
-def test_a_secret_in_a_variable(tmp_path, line):
+def test_secret_in_a_variable_is_replaced(tmp_path, line):
     name, _, text = line.partition("=")
     web = draft_compose(tmp_path, compose_text(f"environment: [{json.dumps(without_markers(line))}]")).module[
         "containers"
@@ -69,7 +69,7 @@ proxy_pass http://x:80/a@b;
 
 
 @pytest.mark.parametrize("mount", ["volumes: ['./c:/c:ro']", "configs: [c]"])
-def test_the_secrets_in_a_file(tmp_path, mount):
+def test_secrets_in_a_file_are_replaced(tmp_path, mount):
     configs = json.dumps({"c": {"content": without_markers(SETTINGS).replace("$", "$$")}})
     done = draft_compose(tmp_path, f"{compose_text(mount)}\nconfigs: {configs}", c=without_markers(SETTINGS))
     written = done.module["containers"]["web"]["files"]["/c"]
@@ -106,7 +106,7 @@ def test_a_script_reads_its_secret_in_any_quotes(tmp_path, word):
     )
 
 
-def test_a_drawn_key_in_a_file_is_kept(tmp_path):
+def test_random_key_in_a_file_keeps_its_value(tmp_path):
     done = draft_compose(
         tmp_path, compose_text("volumes: ['./c:/c:ro']"), c="encryption_key: a1b2c3d4e5f6g7h8i9\n"
     )

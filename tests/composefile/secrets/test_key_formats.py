@@ -21,7 +21,7 @@ def form_of(done):
 
 
 @pytest.mark.parametrize(("value", "form", "padding"), FORMS)
-def test_that_of_a_variable(tmp_path, value, form, padding):
+def test_variable_keeps_its_key_format(tmp_path, value, form, padding):
     done = draft_compose(
         tmp_path, f"services: {{app: {{image: a/b:1, environment: {{APP_SECRET: '{value}'}}}}}}"
     )
@@ -33,7 +33,7 @@ def test_that_of_a_variable(tmp_path, value, form, padding):
 
 
 @pytest.mark.parametrize(("value", "form", "padding"), FORMS)
-def test_that_of_a_file_of_secrets(tmp_path, value, form, padding):
+def test_secret_file_keeps_its_key_format(tmp_path, value, form, padding):
     text = "services: {app: {image: a/b:1, secrets: [token]}}\nsecrets: {token: {file: ./token.txt}}"
     done = draft_compose(tmp_path, text, token__txt=f"{value}\n")
     assert form_of(done) == form
@@ -56,7 +56,7 @@ def secret_of(folder, name, value):
         "glpat-Xk29dLq0PzW81mNvB37s",
     ],
 )
-def test_one_with_a_header_or_a_signature_is_not_drawn(tmp_path, value):
+def test_key_with_a_header_or_signature_is_not_generated(tmp_path, value):
     handed = {"module": "secret", "source": "operator", "takes": "never"}
     assert secret_of(tmp_path, "SECRET_KEY", value) == handed
 
@@ -70,7 +70,7 @@ def test_one_with_a_header_or_a_signature_is_not_drawn(tmp_path, value):
         ("DB_HOST: db.example.net, DB_PASSWORD: tulip-seven", None),
     ],
 )
-def test_a_handed_one_says_how_it_is_taken_only_where_it_is_the_projects_own(tmp_path, variables, takes):
+def test_only_internal_supplied_secrets_get_a_rotation_mode(tmp_path, variables, takes):
     done = draft_compose(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{{variables}}}}}}}")
     handed = [each for each in done.module["requires"].values() if each.get("source") == "operator"]
     assert {each.get("takes") for each in handed} == {takes}
@@ -91,10 +91,10 @@ def test_a_handed_one_says_how_it_is_taken_only_where_it_is_the_projects_own(tmp
         ("ELASTIC_PASS", "first-start"),
     ],
 )
-def test_a_key_is_rotated_only_where_its_name_says_that_no_data_needs_it(tmp_path, name, takes):
+def test_rotation_mode_follows_the_key_name(tmp_path, name, takes):
     assert secret_of(tmp_path, name, "tulip-seven").get("takes") == takes
 
 
 @pytest.mark.parametrize(("name", "length"), [("MASTERKEY", 32), ("COOKIE_SECRET", 32), ("PASSWORD", None)])
-def test_what_may_be_a_ciphers_key_keeps_its_length(tmp_path, name, length):
+def test_possible_cipher_key_keeps_its_length(tmp_path, name, length):
     assert secret_of(tmp_path, name, LONG[:32]).get("length") == length

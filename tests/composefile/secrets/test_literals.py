@@ -10,7 +10,7 @@ from gitmesh.composefile.common.ledger import Disposition
 from tests.composefile.drafts import compose_text, draft_compose, replaces_marked_secrets, without_markers
 
 
-def mounted(folder, name, text):
+def import_mounted_file(folder, name, text):
     """Return the imported file, the questions about its lines, and the draft."""
     web = f"environment: {{DB_PASSWORD: GMCANARY1}}, volumes: ['./{name}:/{name}:ro']"
     done = draft_compose(folder, compose_text(web), **{name: text})
@@ -37,8 +37,8 @@ def mounted(folder, name, text):
         ("a.rb", "secret_key = ENV['SECRET_KEY']"),
     ],
 )
-def test_what_only_refers_to_a_secret_stays_unasked(folder, name, text):
-    written, asked, done = mounted(folder, name, text)
+def test_secret_reference_is_kept_without_review(folder, name, text):
+    written, asked, done = import_mounted_file(folder, name, text)
     assert (written, asked) == (text, [])
     assert [key for key, each in done.module["requires"].items() if "secret" in each.values()] == [
         "db-password"
@@ -73,8 +73,8 @@ def test_what_only_refers_to_a_secret_stays_unasked(folder, name, text):
         ("run", "#!/usr/bin/env python3\npassword = word"),
     ],
 )
-def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(folder, name, text):
-    written, asked, done = mounted(folder, name, text)
+def test_partial_literal_is_kept_and_reported_by_line(folder, name, text):
+    written, asked, done = import_mounted_file(folder, name, text)
     assert written == text
     assert [each.about for each in asked] == ["web.volumes"]
     assert f"line {1 + text.startswith('#!')} of /{name}" in asked[0].message
@@ -97,16 +97,18 @@ def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(folder, name, t
     ],
 )
 def test_a_whole_literal_and_a_known_value_become_secrets(folder, name, text):
-    written, _, _ = mounted(folder, name, without_markers(text))
+    written, _, _ = import_mounted_file(folder, name, without_markers(text))
     assert replaces_marked_secrets(text, written), written
 
 
-def test_a_config_of_the_compose_file_is_read_the_same(folder):
+def test_inline_config_is_treated_like_a_file(folder):
     configs = json.dumps({"c": {"content": "password: !secret a\ntoken: GMCANARY1\n"}})
     done = draft_compose(folder, f"{compose_text('configs: [c]')}\nconfigs: {configs}")
     assert done.module["containers"]["web"]["files"]["/c"] == "password: !secret a\ntoken: ${token:value}\n"
 
 
 def test_a_password_in_a_comment_is_dropped(folder):
-    written, asked, _ = mounted(folder, "a.ini", "# password = GMCANARY2\n;token = GMCANARY3\na = 1\n")
+    written, asked, _ = import_mounted_file(
+        folder, "a.ini", "# password = GMCANARY2\n;token = GMCANARY3\na = 1\n"
+    )
     assert (written, asked) == ("# password = ...\n;token = ...\na = 1\n", [])

@@ -34,7 +34,7 @@ MOUNTED = compose_text("volumes: ['./c:/c:ro']")
         "a «glpat-tuliptuliptuliptulip» b",
     ],
 )
-def test_a_login_in_a_file(tmp_path, text):
+def test_login_in_a_file_is_replaced(tmp_path, text):
     written = draft_compose(tmp_path, MOUNTED, c=without_markers(text)).module["containers"]["web"]["files"][
         "/c"
     ]
@@ -55,13 +55,13 @@ def test_a_login_in_a_file(tmp_path, text):
         "environment: {PASSWORD: redtulips, START: 'login ann redtulips'}",
     ],
 )
-def test_a_login_in_a_variable_or_a_command(tmp_path, keys):
+def test_login_in_a_variable_or_command_is_replaced(tmp_path, keys):
     done = draft_compose(tmp_path, compose_text(keys))
     assert b"tulip" not in format_document(done.module) and not done.leaked_secret_at
 
 
 @pytest.mark.parametrize("word", ["password", "postgres", "webmail"])
-def test_a_password_that_is_a_usual_word_stays_that_word_elsewhere(tmp_path, word):
+def test_common_word_password_is_not_replaced_elsewhere(tmp_path, word):
     text = compose_text(f"environment: [PASSWORD={word}], entrypoint: [a, {word}]", b="image: a/webmail:1")
     assert draft_compose(tmp_path, text).module["containers"]["web"]["entrypoint"] == ["a", word]
 
@@ -77,7 +77,7 @@ def test_a_file_of_logins_is_handed_over_with_the_passwords_that_it_repeats(tmp_
 @pytest.mark.parametrize(
     ("host", "source"), [("192.168.1.9", "operator"), ("a.net", "operator"), ("web", None)]
 )
-def test_no_vault_makes_the_password_of_a_machine_outside_the_project(tmp_path, host, source):
+def test_external_password_is_not_generated(tmp_path, host, source):
     text = compose_text(f"volumes: ['./c:/c:ro'], environment: [{json.dumps(f'A=rtsp://a:${{PW}}@{host}')}]")
     requires = draft_compose(tmp_path, text, env="PW=rose", c=f"rtsp://a:tulip@{host}/b").module["requires"]
     secrets = [each for each in requires.values() if each.get("module") == "secret"]
@@ -87,7 +87,7 @@ def test_no_vault_makes_the_password_of_a_machine_outside_the_project(tmp_path, 
 @pytest.mark.parametrize(
     "login", ["postgres://sync:GMCANARY2@db/app", "Host=db;User=sync;Password=GMCANARY2"]
 )
-def test_a_password_that_stands_only_in_an_address_may_be_stored_by_its_server(tmp_path_factory, login):
+def test_password_only_in_a_url_is_not_rotated(tmp_path_factory, login):
     folder = tmp_path_factory.mktemp("composefile")
     compose = compose_text("env_file: .env", db="image: postgres:16, env_file: .env")
     done = draft_compose(folder, compose, __env=f"POSTGRES_PASSWORD=GMCANARY1\nSTORAGE_URI={login}")

@@ -24,7 +24,7 @@ LOGIN = "DB_HOST: db, DB_PORT: 5432, DB_USER: shop, DB_NAME: shop, DB_PASSWORD: 
 @pytest.mark.parametrize("own", ["ADMIN_PASSWORD", "JWT_SECRET"])
 @pytest.mark.parametrize("issued", ["SMTP_PASSWORD", "AWS_SECRET_ACCESS_KEY", "OPENAI_API_KEY"])
 @pytest.mark.parametrize("order", [1, -1])
-def test_what_others_issued_is_handed_over_apart(folder, own, issued, order):
+def test_externally_issued_secret_is_supplied_separately(folder, own, issued, order):
     lines = ", ".join(f"{each}: GMCANARY1" for each in (own, issued)[::order])
     requires = draft_compose(folder, compose_text(f"environment: {{{lines}}}")).module["requires"]
     sources = [requires[each.lower().replace("_", "-")].get("source") for each in (own, issued)]
@@ -40,7 +40,7 @@ def test_only_the_variables_of_a_database_get_its_login(folder):
     assert web["env-file"]["env"]["SMTP_PASSWORD"] == "${smtp-password:value}"
 
 
-def test_a_password_in_an_outside_address_is_never_drawn(folder):
+def test_password_in_an_external_url_is_not_generated(folder):
     done = draft_compose(
         folder, compose_text(f"environment: {{{LOGIN}, M: 'smtp://a:GMCANARY1@mx.net'}}", db=DB)
     )
@@ -68,7 +68,7 @@ def test_a_value_that_slipped_into_a_name_is_not_shown(folder, line):
     assert "GMCANARY" not in repr(draft_compose(folder, compose_text(line))).upper()
 
 
-def test_a_secret_whose_value_is_gone_stays_what_it_was(folder):
+def test_reimport_keeps_a_secret_whose_value_is_missing(folder):
     text = compose_text("environment: {ENCRYPTION_KEY: '${ENC_KEY}', SMTP_PASSWORD: '${MAIL_PW}'}")
     before = draft_compose(folder, text, __env=f"ENC_KEY={'a1' * 16}\nMAIL_PW=GMCANARY2\n")
     (folder / ".env").write_text("")
@@ -83,7 +83,7 @@ def test_a_secret_whose_value_is_gone_stays_what_it_was(folder):
     assert carry_over(now, before.as_previous, before.module).module == before.module
 
 
-def test_what_is_copied_from_an_image_is_said(folder):
+def test_settings_copied_from_the_image_are_reported(folder):
     done = draft_with_image(
         folder, compose_text("""environment: {SMTP_PASSWORD: "a'b$$c"}"""), {"Cmd": ["run"]}
     )
@@ -100,7 +100,7 @@ def test_what_is_copied_from_an_image_is_said(folder):
         "command: 'a --smtp-password=GMCANARY1'",
     ],
 )
-def test_a_mail_password_in_a_file_or_command_is_never_drawn(folder, line):
+def test_mail_password_in_a_file_or_command_is_not_generated(folder, line):
     text = compose_text(f"environment: {{JWT_SECRET: GMCANARY1}}, {line}")
     done = draft_compose(folder, text, a__yml="smtp_password: GMCANARY1\n")
     assert done.module["requires"]["jwt-secret"]["source"] == "operator"
@@ -120,18 +120,18 @@ def test_an_admin_with_the_password_of_the_database_is_asked_about(folder, name,
     ) == is_asked
 
 
-def test_a_switch_is_no_second_database(folder):
+def test_boolean_is_not_a_second_database(folder):
     done = draft_compose(folder, compose_text(f"environment: {{{LOGIN}, DB_BACKUP_DATABASE: 'true'}}", db=DB))
     assert "db" not in done.module["containers"]
 
 
-def test_an_env_file_has_one_name_by_whatever_way_it_is_reached(folder):
+def test_env_file_path_is_normalised(folder):
     (folder / "sub").mkdir()
     done = draft_compose(folder, compose_text("env_file: sub/../a.env"), a__env="A=1")
     assert not any(".." in each.at.file for each in done.ledger.entries)
 
 
 @pytest.mark.parametrize(("own", "is_left"), [("/app", False), ("/srv", True)])
-def test_the_folder_that_its_image_starts_in_anyway_is_not_left_out(folder, own, is_left):
+def test_default_working_directory_is_not_left_out(folder, own, is_left):
     done = draft_with_image(folder, compose_text("working_dir: /app"), {"WorkingDir": own})
     assert ("web.working_dir" in ledger_messages(done, Disposition.LEFT)) == is_left

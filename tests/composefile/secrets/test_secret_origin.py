@@ -30,7 +30,7 @@ def test_a_value_that_may_be_needed_again_is_asked_about(folder, name, value):
 
 
 @pytest.mark.parametrize("name", ["USER_PASSWORDS", "LOGIN_SECRETS", "RESET_TOKEN", "FILE_ENCRYPTION_KEY"])
-def test_a_name_that_ends_as_a_secret_is_one_whatever_stands_before(folder, name):
+def test_secret_suffix_counts_with_any_prefix(folder, name):
     done = draft_compose(
         folder, compose_text(f"environment: {{{name}: 'gmcanary,tulip', USER_ID_KEY: subject}}")
     )

@@ -93,7 +93,7 @@ def first_pull_report(found, errors, paused=()):
     """Return the conditions and the `failed` list that a first pull reports for these findings."""
     found = list(merge_errors(DECLARATION, found, errors, paused))
     conditions = with_start_times((each.condition for each in found), [], 1000)
-    return [(each.subject, each.reason, each.severity) for each in conditions], to_format1.failed(
+    return [(each.subject, each.reason, each.severity) for each in conditions], to_format1.failed_entries(
         found, conditions
     )
 

@@ -53,8 +53,8 @@ def test_predecessor_causes_a_wait_with_takeover_command(stranger, tmp_path, mon
     (hour,), (week,) = (with_start_times(first, first, 1000 + each) for each in (3600, 7 * 86400))
     assert (hour.severity, week.severity) == (Severity.WAITING, Severity.OVERDUE)
     assert hour.message.endswith("gitmesh pull --take-over old")
-    assert not to_format1.failed(found, [week])
-    (wait,) = to_format1.waiting(found, [hour], DECLARATION, [], 4600)
+    assert not to_format1.failed_entries(found, [week])
+    (wait,) = to_format1.waiting_entries(found, [hour], DECLARATION, [], 4600)
     assert "gitmesh pull --take-over old" in describe_wait(ID, wait.on, wait.requirement)
 
 

@@ -172,8 +172,8 @@ def _add_findings(
     before = last_reported(outbox, node.name, "conditions", Condition)
     result.conditions = list(with_start_times((each.condition for each in found), before, node.now))
     waited = last_reported(outbox, node.name, "waiting", ReportedWait)
-    result.waiting = list(to_format1.waiting(found, result.conditions, declaration, waited, node.now))
-    result.failed = to_format1.failed(found, result.conditions)
+    result.waiting = list(to_format1.waiting_entries(found, result.conditions, declaration, waited, node.now))
+    result.failed = to_format1.failed_entries(found, result.conditions)
     result.remarks += to_format1.remarks(result.conditions)
     result.keys = {identity: each.made for identity, each in node.state.keys().items()}
 
