@@ -117,7 +117,6 @@ class Agenda(Struct, frozen=True):
 
     @property
     def all(self) -> tuple[Proposal, ...]:
-        """Return the pending proposals, followed by the new proposal if there is one."""
         return self.pending if self.newest is None else (*self.pending, self.newest)
 
 
@@ -174,7 +173,10 @@ class Reviewer(Struct, frozen=True):
             return Agenda(remote_state, pending.commit, wait, stale_reason=overtaken, refused=refused)
 
     def _check_descends(self, remote_state: RemoteState, base: ApprovalBase, tip: str) -> None:
-        """Raise `UnsignableError` if main was rewritten: its log would not show the signed changes."""
+        """Raise `UnsignableError` if `tip` does not descend from `base`, except with `anew` or a restore.
+
+        The log of a rewritten main would not show the signed changes.
+        """
         if base.commit and not (
             self.anew or remote_state.restored or is_ancestor(remote_state.cache, base.commit, tip)
         ):

@@ -101,8 +101,7 @@ def _find_mismatches(
 ) -> tuple[str, ...]:
     """Return the published paths that differ from resolving the approved commit with `record`.
 
-    After a restore, a record replayed through main's commits is also accepted; release 0.1.0 did not replay.
-    Raises the same errors as `audit`.
+    After a restore, a replayed record is also accepted (0.1.0 did not replay). Raises like `audit`.
     """
     before = None if deploy_commit.before is None else _approval_at(origin, deploy_commit.before)
     if head.approval.seq > (0 if before is None else before.seq) + RESTORE_GAP:
@@ -255,8 +254,7 @@ def _rebuild_files(origin: Origin, head: Head, record: Record) -> dict[str, byte
 def _differing_paths(expected: Mapping[str, bytes], files: Mapping[str, bytes]) -> Iterator[str]:
     """Yield the paths whose published content differs from `expected`.
 
-    The declaration of a node without a slice may be absent: it is informational, not approved, and omitted by
-    renewals.
+    The declaration of a node without a slice may be absent: it is not approved, so renewals omit it.
     """
     published = unsigned_files(files)
     for path in expected.keys() | published.keys():

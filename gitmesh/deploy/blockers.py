@@ -54,8 +54,10 @@ def find_blocker(state: RemoteState) -> Blocker | None:
 def find_reader_blocker(
     origin: Origin, state: RemoteState, formats: str, files: Mapping[str, bytes]
 ) -> Blocker | None:
-    """Return why nodes could not read main's `files`: their size, or their `formats`. Files that are already
-    deployed are renewed without reading the nodes' reports. Raises DamagedRepoError."""
+    """Return a blocker if `files` are too large or their `formats` too new for the nodes, otherwise None.
+
+    Formats are not checked for files that are already deployed. Raises `DamagedRepoError`.
+    """
     if oversized := describe_oversized(files):
         return Blocker(oversized, SHRINK_HINT, refused=True)
     if formats == FIRST_RELEASE or bound_files(files).items() <= state.seen.files.items():
@@ -156,7 +158,7 @@ def _readmission_blocker(state: RemoteState) -> Blocker | None:
 
 
 def _lost_vault_blocker(state: RemoteState) -> Blocker | None:
-    """Return a blocker if nodes would take their secrets from a revoked or replaced machine."""
+    """Return a blocker if an unpublished trust root puts the vault on a revoked or replaced machine."""
     if not is_new_vault_revoked(state):
         return None
     return Blocker(describe_lost_vault(state.trusted.root), SET_VAULT_COMMAND, refused=True)

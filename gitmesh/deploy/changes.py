@@ -87,6 +87,7 @@ def _collect_facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
 
 
 def _slice_facts(slice_: Slice) -> Iterator[Fact]:
+    """Yield a slice's node keys, grants, secrets and pause, for approvers to review."""
     keys = f"{slice_.state}, epoch {slice_.epoch}, signing key {slice_.sign}, sealing key {slice_.seal}"
     yield "keys", slice_.node, keys
     for assignment, granted in slice_.grants.items():
@@ -182,6 +183,7 @@ def _remaining_facts(value: Json, subject: str, without: tuple[str, ...] = ()) -
 
 
 def _format_json(value: Json) -> str:
+    """Format a string as is, a list of strings as shell words, and anything else as JSON."""
     if isinstance(value, list) and all(isinstance(each, str) for each in value):
         return shlex.join(value)
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, sort_keys=True)

@@ -24,7 +24,8 @@ from gitmesh.trust.verify import Head
 def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     """Return `remote_state` with the node reports, confirmed facts and issue time for the next deploy.
 
-    The reports cover rollout progress, completed moves and completed purges. Raises `DamagedRepoError`.
+    Reports show the progress of rollouts, moves and purges. If they cannot be fetched, `unheard` is set and
+    the deployed facts are kept. Raises `DamagedRepoError`.
     """
     head, last_issued = remote_state.head, max(remote_state.last.newest, remote_state.trusted.root.issued)
     if head is None:
@@ -113,7 +114,7 @@ def _has_stopped(report: Report | None, head: Head, assignment: str) -> bool:
 
 
 def _reports_key_of(report: Report, identity: str) -> bool:
-    """Return whether the report lists a key that belongs to `identity`."""
+    """Return whether the report lists a data-bound secret of the assignment with this `identity`."""
     return any(each.startswith(f"{identity}.") for each in report.keys or ())
 
 

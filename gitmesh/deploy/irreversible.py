@@ -32,8 +32,7 @@ def find_reversals(
 ) -> tuple[Refusal, ...]:
     """Return refusals for the trust roots and revocations that `files` undo, as of the last fetch.
 
-    `files` are based on the commit `tip` (default: `deployed`). A commit that merely predates the deployed
-    one undoes nothing.
+    `files` are based on the commit `tip` (default: `deployed`). Only descendants of `deployed` are checked.
     """
     if not _descends(clone, tip or deployed, deployed):
         return ()
@@ -178,7 +177,7 @@ def _readmission_refusal(mesh: Mesh, node: str, epoch: int) -> Refusal:
 
 
 def _is_deployed_key(deployed: Mapping[str, bytes], node: str, key: str) -> bool:
-    """Return whether the node's slice contains `key` and is not revoked.
+    """Return whether the node's deployed slice has the public signing `key` and is not revoked.
 
     This searches the raw bytes, because decoding every slice of a large mesh takes seconds.
     """

@@ -59,7 +59,6 @@ class PendingApproval(Struct, frozen=True):
 
     @property
     def signatures_needed(self) -> int:
-        """Return the number of signatures still needed to meet the threshold."""
         return max(0, self.role.threshold - len(self.signers))
 
     def awaits_signer(self, key: VerifyingKey) -> bool:

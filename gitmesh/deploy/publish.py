@@ -156,7 +156,7 @@ def publish(
 
 
 def remember_tips(cache: Path, whole: str | None, main: str | None = None) -> None:
-    """Keep the newest deploy and main in `cache`, even if origin loses them. Raises `DamagedRepoError`."""
+    """Keep the deploy commit `whole` and `main` cached if origin loses them. Raises `DamagedRepoError`."""
     set_refs(cache, {ref: at for ref, at in ((LAST_WHOLE, whole), (LAST_MAIN, main)) if at is not None})
 
 

@@ -62,10 +62,9 @@ class ApprovalBase(Struct, frozen=True):
         return self.approval is not None and same_files(self.approval, other)
 
     def record_for(self, remote_state: RemoteState, commit: str, number: int) -> Record:
-        """Return the record with which to resolve `commit` for approval `number`.
+        """Return the record with which to resolve `commit` for approval `number`. Raises `RepoError`.
 
-        A jump in the number signals a restore to every verifier, and the record is then replayed. Raises
-        `RepoError`.
+        This is the base's record, replayed through main's commits if a jump in `number` signals a restore.
         """
         if number <= (0 if self.approval is None else self.approval.seq) + RESTORE_GAP:
             return self.record
@@ -184,10 +183,9 @@ def rebuild_approval(
 
 
 def _state_at_commit(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int) -> RemoteState:
-    """Return main at `commit` for approval `number`.
+    """Return the state with main at `commit` and the record that approval `number` is resolved with.
 
-    Raises `StaleApprovalError` if the commit was dropped, superseded or reverted, or its trust root is
-    unusable.
+    Raises `StaleApprovalError` if the commit was dropped, superseded or reverted, or has a bad trust root.
     """
     if not is_ancestor(remote_state.cache, commit, remote_state.commit):
         raise StaleApprovalError("is for a commit that is no longer on main")

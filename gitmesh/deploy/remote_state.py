@@ -142,10 +142,7 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def least_approval(self) -> int:
-        """Return the lowest valid number for the next approval.
-
-        Raise `RepoError` if the numbers are exhausted.
-        """
+        """Return the lowest valid number for the next approval. Raise `RepoError` if none is left."""
         if self.head is None or not self.skipped:
             return self._seq_after_last_approval
         return max(self._seq_after_last_approval, self.head.approval.seq + 1 + self.skipped)
@@ -227,7 +224,8 @@ class Origin(Struct, frozen=True):
     def fetch_state(self, *, readers: bool = True) -> RemoteState:
         """Fetch and load main and verify the current deploy. `readers` also fetches node and shard refs.
 
-        Raises `RepoError`, and `VerificationError` if the deploy is not this mesh's or was rolled back.
+        Also pins new trust roots and, unless `restored`, saves the counters. Raises `RepoError`, and
+        `VerificationError` if the deploy is not this mesh's or was rolled back.
         """
         commit = fetch_main(self.cache, self.url, self.access)
         if commit is None:
@@ -283,10 +281,9 @@ class Origin(Struct, frozen=True):
         return RESTORE_GAP + max(0, self.now - head.deploy.issued) // 60
 
     def _gap_since_approval(self, refs: FetchedRefs, head: Head | None) -> int:
-        """Return how many numbers were skipped since the current approval was published, including now.
+        """Return how many deploy numbers restores have skipped under the current approval, including now.
 
-        Only the controller is notified of a restore, once, and it cannot sign for operators. The gap in its
-        deploy numbers informs everyone else.
+        The gap informs operators: only the controller is told of a restore, once, and cannot sign for them.
         """
         if head is None or refs.commit is None or max(head.approval.seq, head.deploy.seq) >= IMPLAUSIBLE_SEQ:
             return 0
@@ -300,11 +297,10 @@ class Origin(Struct, frozen=True):
     def _select_roots(
         self, tip: str, main: Mapping[str, bytes], deployed: Mapping[str, bytes]
     ) -> tuple[dict[str, bytes], str]:
-        """Return the trust roots to use, by path, and the problem with main's roots (or "").
+        """Return the trust roots to use, by path, and the problem with main's roots (or ""). Pins new roots.
 
-        If a root on main is broken or removed, use the deployed roots, so that one bad merge cannot freeze
-        the mesh (G5). Raises `VerificationError` if the roots differ from those seen before or none are
-        valid.
+        If a root on main is broken or removed, use the deployed roots, so one bad merge cannot freeze the
+        mesh (G5). Raises `VerificationError` if the roots differ from those seen before or none are valid.
         """
         anchor = Anchor(self._path_beside_cache("roots.json"))
         failure: VerificationError | RepoError
@@ -495,6 +491,5 @@ def deployed_root(seen: Mapping[str, bytes], main: Mapping[str, bytes], newest: 
 
 
 def without_later_roots(files: Mapping[str, bytes], version: int) -> dict[str, bytes]:
-    """Return `files` without the trust roots newer than `version`."""
     later = {f"trust/{each}.root.json" for each in Bundle.from_files(files).roots if each > version}
     return {path: blob for path, blob in files.items() if path not in later}

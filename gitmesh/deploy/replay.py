@@ -41,8 +41,7 @@ def replay_record(cache: Path, record: Record, since: str, commit: str) -> Recor
 def commits_from_first_deployed(cache: Path, since: str, commit: str) -> tuple[str, ...]:
     """Return main's commits from the one marked as first deployed up to `commit`, oldest first.
 
-    The latest mark in a commit message after `since` applies; without one, the result is empty. Raises
-    `RepoError`.
+    The latest mark in a commit message after `since` applies; no mark gives (). Raises `RepoError`.
     """
     for each in commits(cache, since, commit):
         for prefix in find_first_deployed(each.message):
@@ -81,7 +80,7 @@ def _mark_first_command(first: str) -> str:
 
 
 def _replay_history(cache: Path, commit: str) -> tuple[Record, list[str]]:
-    """Replay all commits up to `commit` that may have been deployed. See `_replay_commits` for the result."""
+    """Replay main from its likely first deploy. Return `commit`'s input record and the resolved commits."""
     if first := commits_from_first_deployed(cache, "", commit):
         return _replay_commits(cache, EMPTY, first)
     history = first_parents(cache, commit)[::-1]

@@ -49,7 +49,6 @@ def fetch_verified_reports(
 
 
 def active_nodes(remote_state: RemoteState) -> list[str]:
-    """Return the names of the nodes whose state on main is `active`."""
     return [name for name, node in remote_state.mesh.nodes.items() if node.state == "active"]
 
 
@@ -105,7 +104,6 @@ def fetch_acknowledgements(origin: Origin, approval: Approval, since: int = 0) -
 
 
 def _unrevoked_slices(remote_state: RemoteState, head: Head) -> dict[str, Slice]:
-    """Return the approved slices of all nodes that are not revoked, by node."""
     found = open_slices(dict(sorted(remote_state.seen.files.items())), head.approval)
     return {node: slice_ for node, slice_ in found.items() if slice_.state is not NodeState.REVOKED}
 

@@ -134,7 +134,7 @@ def _check_never_deployed(origin: Origin, remote_state: RemoteState) -> None:
 
 
 def advice_on_refusal(remote_state: RemoteState) -> tuple[str, str] | None:
-    """Return `drafts_advice` if a restore replays all of main, otherwise None. Raises `RepoError`."""
+    """Return (advice, command) if early drafts on main block a restore, or None. Raises `RepoError`."""
     head, cache, commit = remote_state.head, remote_state.cache, remote_state.commit
     from_start = (
         head is None

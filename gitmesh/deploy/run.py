@@ -189,7 +189,7 @@ class Controller(Struct, frozen=True):
         ).pushed
 
     def _check_key(self, remote_state: RemoteState) -> None:
-        """Raise `RepoError` if the key lacks the deployer role, since every node would reject its deploy."""
+        """Raise `RepoError` unless the trust root lists this controller's key, as nodes require."""
         key, root = self.key.public_text, remote_state.trusted.root
         if key in root.roles.deployer.keys:
             return
@@ -204,7 +204,7 @@ class Controller(Struct, frozen=True):
         )
 
     def _check_clock(self) -> None:
-        """Raise `ClockNotSetError` if an unsynchronised clock may explain the time since the last deploy."""
+        """Raise `ClockNotSetError` if the machine has just booted and its clock is not synchronised yet."""
         if self.unset is not None and self.unset():
             day = f"{datetime.fromtimestamp(self.now, UTC):%Y-%m-%d}"
             message = (
@@ -218,7 +218,10 @@ class Controller(Struct, frozen=True):
     def _approve_and_publish(
         self, remote_state: RemoteState, result: DeployResult, files: Mapping[str, bytes]
     ) -> DeployResult:
-        """Sign and publish an approval of `files`. If `files` is empty, renew the current deploy."""
+        """Publish `files` with the controller's approval, or only repair refs if no deploy is due.
+
+        Empty `files` renew the current deploy, except after a restore, when nothing is published.
+        """
         head = remote_state.head
         if files:
             source = remote_state.source
@@ -443,7 +446,7 @@ def _mark_of(document: Approval | Deploy) -> HighWaterMark:
 
 
 def _main_blocker(remote_state: RemoteState) -> Blocker | None:
-    """Return the result of `find_blocker` with main's commit added to the message."""
+    """Return the trust problem that blocks approval of main, naming main's commit, or None."""
     found = find_blocker(remote_state)
     if found is None:
         return None

@@ -185,7 +185,7 @@ class DeployHistory:
         return _collect_for_node(self.roots, self._deploys, SecretHistory(), [name])
 
     def find_requests(self, generations: Mapping[str, int]) -> dict[str, RotationRequest]:
-        """Return the request for each of `generations` that is deployed, keyed by `Record.known_as`."""
+        """Return the deploy that first requested each of `generations`, if any, by stable secret id."""
         found, pending = dict[str, RotationRequest](), generations
         for deploy, (slice_, record) in self._vault_slices() if pending else ():
             requested = {}

@@ -69,6 +69,7 @@ def _slice_fields(
     recipients: Mapping[str, Mapping[str, SecretSpec]],
     left: Mapping[str, Json],
 ) -> dict[str, Json]:
+    """Return a node's slice without its grants and declaration digest. Only the vault has `recipients`."""
     assert node.keys is not None
     mesh = resolution.mesh
     secrets = {
@@ -107,6 +108,7 @@ def _departures_by_node(resolution: Resolution) -> dict[str, dict[str, Json]]:
     found: dict[str, dict[str, Json]] = {}
 
     def leaves(assignment: str) -> dict[str, Json]:
+        """Return the signing key and epoch of the assignment's node, or {} if it has no trusted key."""
         node = mesh.nodes.get(node_of(assignment))
         keys = None if node is None or node.state == "revoked" else node.keys
         return {} if keys is None else {"sign": keys.sign, "epoch": keys.epoch}
@@ -188,8 +190,7 @@ def _hash_sources(resolution: Resolution, secrets: Iterable[str]) -> set[str]:
 def _slice_role(spec: SecretSpec) -> str:
     """Return a node's role for a secret, reducing `apply+present` to `apply`.
 
-    If applier and reader share a node, one file serves both and the index's phase controls the reader's
-    access.
+    If provider and consumer share a node, one file serves both; the rotation phase limits the consumer.
     """
     return "apply" if spec.role == "apply+present" else spec.role
 

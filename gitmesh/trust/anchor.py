@@ -38,7 +38,7 @@ class Anchor(Struct, frozen=True):
     file: Path
 
     def check(self, chain: Sequence[TrustedRoot]) -> None:
-        """Raise `VerificationError` if a root differs from its pin (root) or the file is malformed."""
+        """Raise `VerificationError` if a root differs from its pinned digest or the pin file is damaged."""
         for root, seen in zip(chain, self._load_digests(), strict=False):
             if root.digest == seen:
                 continue

@@ -73,7 +73,6 @@ class Counters(Struct, frozen=True):
     newest: Number = 0
 
     def with_answers_mark(self, node: str, mark: HighWaterMark) -> Counters:
-        """Return a copy with `mark` for the node's answers. Raises `VerificationError`: rollback,
-        equivocation."""
+        """Return a copy with `mark` for the node's answers. Raises like `HighWaterMark.advance`."""
         seen = self.answers.get(node, NEVER_SEEN).advance(mark, f"answers of {node}")
         return replace(self, answers={**self.answers, node: seen})

@@ -38,7 +38,6 @@ Noun = TypeVar("Noun")
 
 
 def payload_of(document: SignedDocument) -> dict[str, Json]:
-    """Return `document` as a JSON payload."""
     return encode_document(document, strict=True)
 
 

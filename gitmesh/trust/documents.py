@@ -429,7 +429,10 @@ class Report(Struct, frozen=True):
 
 
 def with_purge_command(remark: str) -> str:
-    """Add the follow-up command to a purge remark. It names no file, since a purge may have its own."""
+    """Add the `purge --done` command to a remark about a completed purge; leave others unchanged.
+
+    The text names no file, since a purge may have its own.
+    """
     id_ = parse_purged(remark)
     return remark if id_ is None else f"{id_} is purged; remove the purge request: gitmesh purge {id_} --done"
 

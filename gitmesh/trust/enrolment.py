@@ -42,7 +42,6 @@ class Token(Struct, frozen=True):
 
     @classmethod
     def generate(cls, node: str) -> Self:
-        """Generate a token for `node`."""
         return cls(node, SigningKey.generate())
 
     @classmethod
@@ -140,6 +139,7 @@ def fingerprint(mesh: str, node: str, keys: Keys) -> str:
 
 
 def _proquint(number: int) -> str:
+    """Encode a 16-bit number as a pronounceable five-letter word."""
     return "".join((
         _CONSONANTS[number >> 12],
         _VOWELS[number >> 10 & 3],

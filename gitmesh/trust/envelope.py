@@ -101,6 +101,7 @@ def _key_id(public: str) -> str:
 
 
 def _encode_envelope(kind: DocumentKind, body: bytes, entries: Mapping[str, bytes]) -> bytes:
+    """Return a DSSE envelope for `body`. `entries` are the signatures by key id."""
     signatures = [
         {"keyid": hint, "sig": canonical.to_base64(signature)} for hint, signature in sorted(entries.items())
     ]

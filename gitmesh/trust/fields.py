@@ -21,7 +21,7 @@ class Matches(Struct, frozen=True):
     what: str
 
     def check(self, value: Json) -> str | None:
-        """Return a description of the expected value, or None if `value` is valid."""
+        """Return None if all of `value` matches the pattern, otherwise a description of valid values."""
         return None if re.fullmatch(self.pattern, value, re.ASCII) else self.what
 
 
@@ -31,7 +31,7 @@ class AtLeast(Struct, frozen=True):
     least: int
 
     def check(self, value: Json) -> str | None:
-        """Return a description of the expected value, or None if `value` is valid."""
+        """Return None if `value` is from `least` to `MAX_INTEGER`, otherwise the expected range."""
         return None if self.least <= value <= MAX_INTEGER else f"a number of {self.least} or more"
 
 
@@ -41,7 +41,7 @@ class KeyOf(Struct, frozen=True):
     algorithm: Algorithm
 
     def check(self, value: Json) -> str | None:
-        """Return a description of the expected value, or None if `value` is valid."""
+        """Return None if `value` is a public key of `algorithm`, otherwise the expected form."""
         try:
             PublicKey.parse(value, self.algorithm)
         except InvalidKeyError:
@@ -53,7 +53,7 @@ class RoleKey(Struct, frozen=True):
     """A constraint that a string is an `ed25519:` key, or an OpenSSH key without a comment."""
 
     def check(self, value: Json) -> str | None:
-        """Return a description of the expected value, or None if `value` is valid."""
+        """Return None for an `ed25519:` key or an OpenSSH key without a comment, else the expected form."""
         expected = "ed25519:<base64>, or an OpenSSH key as `ssh-ed25519 <base64>` without a comment"
         try:
             key = verifying_key(value)

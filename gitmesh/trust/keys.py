@@ -123,7 +123,6 @@ class SigningKey(_PrivateKey):
 
     @classmethod
     def generate(cls) -> Self:
-        """Generate a random key."""
         return cls(nacl.utils.random(KEY_BYTES))
 
     @property
@@ -161,7 +160,6 @@ class SealingKey(_PrivateKey):
 
     @classmethod
     def generate(cls) -> Self:
-        """Generate a random key."""
         return cls(nacl.utils.random(KEY_BYTES))
 
     @property
@@ -208,7 +206,6 @@ class AgeKey(_PrivateKey):
 
     @classmethod
     def generate(cls) -> Self:
-        """Generate a random key."""
         import pyrage
 
         return cls(str(pyrage.x25519.Identity.generate()))

@@ -171,6 +171,7 @@ def _encrypt_value(value: Secret, secret: str, bound: Mapping[str, Json], recipi
 
 
 def _encrypt(inner: Mapping[str, Json], recipient: bytes) -> str:
+    """Pad `inner`, seal it to the raw X25519 key `recipient`, and return the base64 ciphertext."""
     padded = sodium_pad(canonical.encode(dict(inner)), BLOCK)
     box = nacl.public.SealedBox(nacl.public.PublicKey(recipient))
     try:

@@ -112,6 +112,7 @@ class SshKey(Struct, frozen=True):
             return False
 
     def _verify_or_raise(self, message: bytes, signature: bytes, namespace: bytes) -> bool:
+        """Return True for a valid signature and False for another key or namespace. Otherwise raise."""
         if len(signature) > _MAX_SIGNATURE_BYTES or not signature.startswith(_MAGIC):
             raise _WireFormatError
         version, rest = _read_uint32(signature.removeprefix(_MAGIC))

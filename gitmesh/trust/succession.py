@@ -70,10 +70,9 @@ def read_pending_root(current: TrustedRoot | None, blob: bytes, people: People =
 def with_signature(
     current: TrustedRoot | None, pending: PendingRoot, key: Signer, people: People = NOBODY
 ) -> PendingRoot:
-    """Return the pending root with a signature by `key` added.
+    """Return the pending root with a signature by `key` added. Raises `InvalidKeyError` if signing fails.
 
-    Raises `VerificationError` (signature) if neither root role has the key, and `InvalidKeyError` if signing
-    fails.
+    Raises `VerificationError` unless `key` is a root key of the current or the pending root.
     """
     roots = [pending.root] if current is None else [current.root, pending.root]
     if raw_key(key.public_text) not in {raw_key(each) for root in roots for each in root.roles.root.keys}:
@@ -143,6 +142,7 @@ def root_differences(before: Root, after: Root, people: People = NOBODY) -> dict
 
 
 def _describe_roles(root: Root, people: People) -> Mapping[str, str]:
+    """Describe a root's roles, recovery keys, lifetime limits and minimum release, by label."""
     roles = root.roles
     return {
         "root": _describe_role(roles.root.threshold, roles.root.keys, people),
@@ -161,5 +161,4 @@ def _describe_role(threshold: int, keys: tuple[str, ...], people: People) -> str
 
 
 def describe_vault(vault: VaultRole) -> str:
-    """Describe the vault's node, epoch and keys."""
     return f"on {vault.node}, epoch {vault.epoch}: {vault.sign}, {vault.seal}, {vault.age}"

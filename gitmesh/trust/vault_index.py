@@ -107,7 +107,6 @@ def rotation_state_of(secret: str, entry: IndexSecret) -> RotationState:
 
 
 def decode_version(entry: IndexSecret | NextValue) -> SecretVersion:
-    """Return the slot and version in a document entry."""
     return SecretVersion("b" if entry.slot == "b" else "a", entry.version)
 
 

@@ -97,7 +97,6 @@ class VerifiedBundle(Head, frozen=True):
 
     @property
     def mesh(self) -> str:
-        """Return the mesh's id."""
         return self.trusted.root.mesh
 
 
@@ -134,6 +133,7 @@ def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
 
 
 def _verify_declaration(bundle: Bundle, own_slice: Slice) -> bytes:
+    """Return the declaration's bytes. Raise `VerificationError` unless they match the slice's digest."""
     declaration = _require_file(bundle.declaration, "the declaration", size_limits.DECLARATION)
     if canonical.digest(declaration) != own_slice.declaration_sha256:
         raise VerificationError(
@@ -291,6 +291,7 @@ def _read_signed_approval(blob: bytes | None, root: Root) -> tuple[Approval, str
 
 
 def _check_validity_period(name: str, issued: int, expires: int, max_age: int, now: int) -> None:
+    """Raise `VerificationError` if document `name` has expired or lasts over `max_age` seconds."""
     if expires <= now:
         raise VerificationError(
             VerificationReason.EXPIRED, f"{name}: expired; running services are not affected"

@@ -44,7 +44,6 @@ class ApprovedSecrets(Struct, frozen=True):
 
     @property
     def mesh(self) -> str:
-        """Return the mesh's id."""
         return self.head.trusted.root.mesh
 
     @property

@@ -186,7 +186,7 @@ def last_backup_of(store: Store) -> BackupState:
 
 
 def was_recently_recovered(root_folder: Path, now: int) -> bool:
-    """Return whether the recovery window is open, the only time when a node may determine a value."""
+    """Return whether a store was recovered in the last day, the only time that nodes' values are adopted."""
     try:
         return 0 <= now - int(fsops.read_private(root_folder / _RECOVERY_STAMP, 64)) < _RECOVERY_WINDOW
     except (FileNotFoundError, ValueError):

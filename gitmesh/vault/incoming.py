@@ -121,7 +121,7 @@ def fetch_confirms(
 def _record_published(
     files: dict[str, bytes], node: str, approved_secrets: ApprovedSecrets, incoming: IncomingConfirms
 ) -> None:
-    """Add a node's `sealed` files to `incoming`, with the versions that a vault of this mesh signed."""
+    """Add a node's `sealed` files to `incoming`, with the secret versions in a validly signed index."""
     for signer in approved_secrets.signers:
         index = signed_index(files, signer, approved_secrets.mesh, node)
         if index is None:

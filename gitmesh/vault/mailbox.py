@@ -57,7 +57,6 @@ class Mailbox(Struct):
         return cls(cache, url, access, remote_refs(url, patterns, access=access))
 
     def names(self, prefix: str) -> tuple[str, ...]:
-        """Return the sorted names of the refs directly below `prefix`."""
         found = (ref.removeprefix(prefix) for ref in sorted(self.listed) if ref.startswith(prefix))
         return tuple(each for each in found if "/" not in each)
 

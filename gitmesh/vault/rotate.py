@@ -53,7 +53,7 @@ class RotationDriver(Struct, frozen=True):
     requested: set[str] = field(default_factory=set)
 
     def is_forced(self, secret: str) -> bool:
-        """Return whether the current value is revoked, so that no reader may keep it alive (D3).
+        """Return whether a requested rotation cuts off nodes, so no reader may keep the old value (D3).
 
         Any node under `cut-off` counts, because the reader may have moved since the entry was written.
         """
@@ -107,10 +107,9 @@ class RotationDriver(Struct, frozen=True):
         return ""
 
     def _fresh_start_count(self, secret: str) -> int:
-        """Return how often a fresh start was requested for a fixed secret or for a login's resource.
+        """Return how often `fresh` was requested for a data-bound secret or a login's resource, else 0.
 
-        A new login restarts the application once the empty resource exists, so that it creates its tables and
-        first administrator.
+        A new login restarts the application, so it creates its tables and first administrator again.
         """
         spec, name = self.approved.secrets[secret], secret.rpartition(".")[2]
         entry = self.approved.record.assignments.get(spec.assignment)
@@ -166,7 +165,10 @@ class RotationDriver(Struct, frozen=True):
         return "" if confirm is None or confirm.version != version else confirm.wrong or ""
 
     def state_to_store(self, secret: str, state: RotationState, version: int, raised: int) -> SecretState:
-        """Return the secret's persistent state after this run. `version` is its highest version so far."""
+        """Return the secret's persistent state after this run. `version` is its highest version so far.
+
+        `raised` is the vault epoch in which a recovery renumbered the value, or 0.
+        """
         spec, before = self.approved.secrets[secret], self.states.get(secret)
         confirmed, asked = self.incoming.confirmed.get(secret, {}), provider_versions(state)[0].version
         waiting = {

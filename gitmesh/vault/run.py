@@ -264,7 +264,7 @@ class _VaultRun(Struct, frozen=True):
     def run(self, *, restored: bool) -> None:
         """Update, seal, back up and publish, in an order that loses nothing if interrupted (S45).
 
-        `restored` means that origin was restored since the last run.
+        If origin was just `restored`, new data-bound secrets are marked as possibly replacing a lost value.
         """
         before = self.store.read_state()
         state = VaultState.from_json(before) if before else VaultState()
@@ -324,7 +324,7 @@ class _VaultRun(Struct, frozen=True):
         self.result.remarks += self.mailbox.remarks
 
     def _check_store_not_lost(self, incoming: IncomingConfirms) -> None:
-        """Raise `SopsReadError` for a missing store if a vault has run in this mesh before.
+        """Raise `SopsReadError` if a vault has run in this mesh before. Call only if there is no store.
 
         A new store would give every secret a different value under a version that nodes have seen (S49).
         """

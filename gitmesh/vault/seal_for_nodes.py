@@ -60,7 +60,10 @@ class Sealer(Struct, frozen=True):
     now: int
 
     def seal_all(self) -> SealedFiles:
-        """Seal for every node. The caller must save the index states before publishing. Raises `OSError`."""
+        """Seal secrets for all unrevoked nodes, save local copies, and delete those of other nodes.
+
+        The caller must save the index states before publishing. Raises `OSError`.
+        """
         sealed = SealedFiles(indexes=dict(self.state.indexes))
         readers = self.approved_secrets.readers()
         for node, slice_ in readers.items():
@@ -222,6 +225,7 @@ class Sealer(Struct, frozen=True):
     # --- the folder ------------------------------------------------------------------------------------
 
     def _sync_local_files(self, node: str, files: Mapping[str, bytes], local: Mapping[str, bytes]) -> None:
+        """Write the node's sealed `files` beside the store, and delete the other files in `local`."""
         folder = self.location / _FOLDER / node
         for name, blob in files.items():
             if local.get(name) != blob:

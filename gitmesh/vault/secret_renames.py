@@ -107,10 +107,9 @@ def _orphan_secrets(
 
 
 def _is_retired(secret: SecretState) -> bool:
-    """Return whether an unassigned secret can be discarded.
+    """Return whether an unassigned secret can be discarded: a hash, or a login that no data depends on.
 
-    A hash can be recomputed. A login is removed by its provider, but is kept if application data depends on
-    it.
+    A hash can be recomputed, and a login is removed by its provider.
     """
     hashed = str(secret.identity).count(".") > 1
     return hashed or (not secret.fixed and (secret.by or secret.login) is not None)
@@ -252,6 +251,7 @@ def _group_by_node(ids: Iterable[str]) -> dict[str, list[str]]:
 
 
 def _rekey_entries(entries: Mapping[str, T], old_ids: Mapping[str, str]) -> dict[str, T]:
+    """Return the entries of renamed secrets under their new ids. `old_ids` maps new ids to old ones."""
     return {new: entries[old] for new, old in old_ids.items() if old in entries}
 
 

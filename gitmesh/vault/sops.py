@@ -109,7 +109,6 @@ def recipients_of(blob: bytes) -> frozenset[str]:
 
 
 def _read_age_identities(key_file: Path) -> tuple[Secret, ...]:
-    """Return the private keys in an age key file."""
     lines = Secret(key_file.read_bytes()).reveal().split()
     return tuple(Secret(each) for each in lines if each.startswith(b"AGE-SECRET-KEY-1"))
 

@@ -69,7 +69,7 @@ class SecretState(Struct, frozen=True):
 
     @property
     def is_key(self) -> bool:
-        """Return whether this is a module's own secret that has ever been `fixed`."""
+        """Return whether no provider sets this secret and stored data may depend on its exact value."""
         return bool(self.fixed) and self.by is None
 
     @property
@@ -134,7 +134,6 @@ class VaultState(Struct, frozen=True):
     again: tuple[Digest, ...] | None = None
 
     def to_json(self) -> dict[str, Json]:
-        """Encode the state for the store."""
         items = encode_document(self, strict=True).items()
         return {key: each for key, each in items if (key, each) not in _ADDED_LATER.items()}
 
@@ -148,7 +147,7 @@ class VaultState(Struct, frozen=True):
             raise SopsReadError(str(error)) from None
 
     def sealed_to(self, node: str, key: str) -> bool:
-        """Return whether the node's last values were sealed to `key`."""
+        """Return whether the node's last values were sealed to the public sealing `key`."""
         last = self.indexes.get(node)
         return last is not None and last.to == key
 

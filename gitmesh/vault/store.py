@@ -178,8 +178,7 @@ class Store:
     def write_state(self, state: Mapping[str, Json]) -> bool:
         """Save the non-secret `state` and return whether it changed.
 
-        Raises `NotCanonicalError` if it contains a `Secret`, `SopsReadError` for the existing file, and
-        `OSError`.
+        Raises `NotCanonicalError` for a `Secret`, `SopsReadError` for the existing file, and `OSError`.
         """
         content = canonical.encode(state)
         if (self._location / STATE).exists() and canonical.encode(self.read_state()) == content:

@@ -106,11 +106,11 @@ class StoreUpdate:
     def update_all(
         self, *, recovering: bool = False, behind: bool = False, restored: bool = False
     ) -> StoreContents:
-        """Update and store every approved secret. Raises `SopsReadError`, `SopsEncryptError`, `OSError`.
+        """Update and store every approved secret, and delete all other secrets except orphans.
 
-        While `recovering`, values that only nodes hold are accepted too. A store that is `behind` its last
-        backup generates no data-bound secrets. In the first run after origin was `restored`, a new key is
-        marked as possibly having a lost predecessor.
+        While `recovering`, values that only nodes hold are accepted too. A store `behind` its backup
+        generates no data-bound secrets. After origin was `restored`, new ones are marked as possibly
+        replacing a lost value. Raises `SopsReadError`, `SopsEncryptError` and `OSError`.
         """
         self._is_recovering, self._behind, self._restored = recovering, behind, restored
         secrets = self._approved_secrets.secrets
@@ -176,9 +176,9 @@ class StoreUpdate:
             )
 
     def _values_to_retain(self, secret: str, last: StoredValue | None) -> tuple[Secret, ...]:
-        """Return the earlier values to store with the successor of `last`.
+        """Return the earlier values to keep when `last` is replaced, adding `last` if data depends on it.
 
-        The result is empty in the formats of 0.1.0, whose vault could not read them.
+        The result is empty for hashes and in the formats of 0.1.0, whose vault could not read them.
         """
         approved, before = self._approved_secrets.secrets[secret], self._state.secrets.get(secret)
         if last is None or not self._uses_v0_2_formats or approved.of:
@@ -189,7 +189,10 @@ class StoreUpdate:
         return (last.value, *(each for each in last.replaced if each != last.value))
 
     def _key_origin(self, secret: str, value: StoredValue) -> KeyOrigin | None:
-        """Return a generated key's origin, otherwise None. Handed keys are in git and cannot be lost."""
+        """Return the origin of a generated, data-bound secret that no provider sets, otherwise None.
+
+        Also None in the formats of 0.1.0. Handed secrets need no origin: they are in git and cannot be lost.
+        """
         approved, identity = self._approved_secrets.secrets[secret], self._identities[secret]
         own = approved.kind is SecretKind.MADE and approved.applier is None
         if not (own and self._uses_v0_2_formats and is_bound_to_data(approved.takes, None)):
@@ -213,7 +216,7 @@ class StoreUpdate:
         }
 
     def _load_rotation_state(self, secret: str, entries: Entries) -> None:
-        """Determine the secret's rotation state, including values that an interrupted run stored."""
+        """Set the secret's rotation state and newest version, counting values of an interrupted run."""
         before, slots = self._state.secrets.get(secret), entries.get(secret, {})
         self.contents.rotations.pop(secret, None)
         self.versions.newest[secret] = max((each.version for each in slots.values()), default=0)

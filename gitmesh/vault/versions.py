@@ -47,7 +47,6 @@ class VersionCounters(Struct, frozen=True):
         return 0 if before is None else before.version
 
     def next_version(self, secret: str) -> int:
-        """Return the next unused version of `secret`."""
         return max(self.highest_issued(secret), self.newest[secret]) + 1
 
     def is_store_current(self, secret: str) -> bool:
