@@ -110,7 +110,7 @@ class Ingress:
         }
 
     def routes_to(self, address: Address, service: str, port: int) -> bool:
-        """Return whether `address` was routed to this port of this service."""
+        """Return whether `address` may have led to this service and port. Unclaimed addresses do."""
         named = self.proxied.get(address.host)
         if named and address.port in ("", "80", "443"):
             return service in named
@@ -127,7 +127,7 @@ class Ingress:
         return not owners or service in owners
 
     def host_of(self, service: str, port: int) -> str | None:
-        """Return the host name that variables most often give for this port, or None if there is a tie."""
+        """Return the host name that variables most often give for this port; None if absent or tied."""
         counted: Counter[str] = Counter()
         for address, _ in self.declared:
             if not _IP.fullmatch(address.host) and self.routes_to(address, service, port):
@@ -193,6 +193,7 @@ class RouteTarget(Struct, frozen=True):
     host: str
 
     def _is_own_address(self, variable: str, address: Address) -> bool:
+        """Return whether `address`, found in `variable`, has this target's old public host."""
         if address.host != "localhost":
             return address.host == self.host
         if self.host != "localhost":

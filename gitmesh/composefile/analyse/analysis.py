@@ -90,7 +90,6 @@ class Analysis(Struct, frozen=True, kw_only=True):
         return {} if seen is None else seen.config
 
     def image_env(self, service: ComposeValue) -> dict[str, str]:
-        """Return the environment variables defined by a service's image."""
         pairs = (each.partition("=") for each in self.image_config(service).get("Env") or ())
         return {name: text for name, _, text in pairs}
 

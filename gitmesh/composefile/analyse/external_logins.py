@@ -68,7 +68,7 @@ def _why_external(analysis: Analysis, service: str, names: list[str], own_names:
 
 
 def _related_host_variables(secret: str, variables: Mapping[str, ComposeValue], ours: str) -> list[str]:
-    """Return the host variables that the variable `secret` may belong to.
+    """Return the host variables that the variable `secret` may belong to. `ours` has the project's names.
 
     They share its prefix. Failing that, a password named after a kind of server matches all hosts named so.
     """

@@ -119,6 +119,7 @@ def is_short_lived(analysis: Analysis, service: str) -> bool:
 
 
 def _may_exit(service: str, value: ComposeValue) -> bool:
+    """Return whether a service has `restart: no`, or its name or command suggests that it exits."""
     return value.text_at("restart") == "no" or _seems_to_exit(service, value)
 
 

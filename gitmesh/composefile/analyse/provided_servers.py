@@ -108,7 +108,10 @@ def _describe_server(
 
 
 def _note_kept_container(analysis: Analysis, service: str, ledger: Ledger, *, was_required: bool) -> None:
-    """Record that `x-gitmesh` keeps a service as a container, even if its value is misspelt."""
+    """Record that `x-gitmesh`, even with a misspelt value, keeps a service as a container.
+
+    `was_required` means that a provider replaced it until now, and adds a warning that it starts empty.
+    """
     setting = analysis.project.services[service].map[EXTENSION_KEY]
     if setting.text == "container":
         ledger.imported(setting.at, f"{service}.{EXTENSION_KEY}", "the service stays a container")
@@ -201,7 +204,7 @@ def _replace_again(
 def _replace_server(
     analysis: Analysis, found: Server, wired: dict[str, dict[str, Text]], secrets: Secrets, ledger: Ledger
 ) -> Analysis:
-    """Return `analysis` with the server replaced, and record the consequences."""
+    """Return `analysis` with the server and its clients' `wired` variables added, and update `ledger`."""
     service, value = found.service, analysis.project.services[found.service]
     if isinstance(found, RedisServer):
         secrets.naming.allocate(REDIS_CONTRACT)
@@ -287,7 +290,7 @@ def _mysql_only_reasons(found: Server, user: ComposeValue) -> Iterator[str]:
 def _remaining_mentions(
     analysis: Analysis, found: Server, service: str, wired: dict[str, Text], secrets: Secrets
 ) -> Iterator[str]:
-    """Yield the places in a service that still refer to the server after `wired` is applied."""
+    """Yield the settings that still refer to the server. `wired` has the service's rewritten variables."""
     value = analysis.project.services[service]
     host, password, login = _host_pattern(found.names), _password_pattern(found), _login_option_pattern(found)
     port = rf"(?<![\w.]){found.facts.port}(?!\w)"
@@ -332,7 +335,7 @@ def _remaining_mentions(
 
 
 def _has_other_login(found: Server, words: Iterable[str]) -> bool:
-    """Return whether rewriting a command would replace another login or database. Variables are skipped."""
+    """Return whether a command has an address of the server with an unknown literal login or database."""
     rewritten = (each for each in words if found.rewrite_addresses((each,)) != (each,))
     given = [name for name, values in found.logins.items() if values]
     return any(not value.startswith("$") for each in rewritten for value in found.unknown_logins(each, given))

@@ -178,6 +178,7 @@ def why_private(service: ComposeValue, port: int, name: str | None) -> str:
 
 
 def _controls_host(service: ComposeValue) -> bool:
+    """Return whether a service is privileged or mounts a device or socket."""
     return service.text_at("privileged") == "true" or bool(service.under("devices")) or _has_socket(service)
 
 
@@ -197,7 +198,7 @@ def scheme_of(service: ComposeValue, port: int) -> str:
 
 
 def _rank(name: str, service: ComposeValue, known: int | None, project: str) -> tuple[int, ...]:
-    """Return a sort key that is greater the more likely the service is to be public."""
+    """Return a sort key that is greater for a likelier public service. `known` is its image's port."""
     ports = _tcp_ports(service)
     env = service.under("environment")
     terms = words(name)
@@ -218,7 +219,7 @@ def _rank(name: str, service: ComposeValue, known: int | None, project: str) -> 
 
 
 def _may_serve_http(service: ComposeValue, known: int | None) -> bool:
-    """Return False if all of a service's ports are known to use other protocols."""
+    """Return False if all the service's ports, or else its image's port `known`, use other protocols."""
     if ports := _tcp_ports(service) or ([] if known is None else [known]):
         return any(map(may_be_http, ports))
     published = service.under("ports")
@@ -254,7 +255,7 @@ def port_ranges(numbers: Collection[int]) -> list[range]:
 
 
 def excess_ports(service: ComposeValue) -> set[int]:
-    """Return the ports to omit to stay within the limit: the longest ranges, or else all ports."""
+    """Return the ports to omit so that at most `_MAX_PORTS` remain: the longest ranges, or else all."""
     targets = (each.map["target"].text for each in service.under("ports").values())
     numbers = {int(each) for each in targets if each.isdecimal()}
     excess: set[int] = set()

@@ -121,7 +121,7 @@ class RedisServer(Server):
         return next(filter(None, reasons), "")
 
     def _rewrite_related(self, stems: Stems, numbers: set[str]) -> dict[str, Text]:
-        """Rewrite the variables named after Redis or after its host variable, such as `KV_PORT`."""
+        """Return rewritten Redis variables such as `KV_PORT`, and add database numbers to `numbers`."""
         ours = set(map(stem, stems.ours)) - {frozenset()}
         known = {"port": {str(self.facts.port)}, "user": {"default"}, "password": self.logins["password"]}
         related = {}
@@ -161,7 +161,7 @@ class RedisServer(Server):
 
 
 def redis_logins(service: ComposeValue) -> dict[str, frozenset[str]]:
-    """Return `Server.logins` for a Redis, from its command and variables."""
+    """Return the accepted values by login field. For Redis, only `password` has any."""
     passwords = {each for each in _PASSWORD.findall(command_line(service)) if not is_reference(each)}
     variables = service.under("environment")
     passwords |= {each.text for key, each in variables.items() if _FIELDS.get(last_word(key)) == "password"}

@@ -94,7 +94,7 @@ def find_routes(analysis: Analysis, ledger: Ledger) -> Analysis:
 
 
 def _resolve_shared_names(public: dict[str, PublicService], enabled: Collection[str]) -> None:
-    """Give each host name to one service, preferably one that served all of it to everybody."""
+    """Set `name_owner` on services that lose a shared host name, and make them private unless `enabled`."""
     owners: dict[str, str] = {}
     for each in sorted(
         public.values(), key=lambda each: (bool(each.why_private), each.service not in enabled)

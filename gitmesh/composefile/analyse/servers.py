@@ -219,8 +219,7 @@ class Server:
     def _why_needs_more(
         self, variables: Mapping[str, ComposeValue], found: Mapping[str, Text], stems: Stems
     ) -> str:
-        """Describe a variable that uses a second login or database, which consumers cannot create, or return
-        ""."""
+        """Describe a variable that needs a second login or database (consumers get one), or return ""."""
         for name, value in variables.items():
             if name in found:
                 fields = list(self.unknown_logins(value.text).values())
@@ -270,7 +269,7 @@ class Server:
 
 
 def logins_of(variables: Mapping[str, ComposeValue], facts: ImageFacts) -> dict[str, frozenset[str]]:
-    """Return `Server.logins` from the server's own variables."""
+    """Return the values that a server with these variables accepts for `user`, `password` and `database`."""
     logins = {
         key: frozenset(variables[each].text for each in known if each in variables) - {""}
         for key, known in facts.login.items()

@@ -49,4 +49,5 @@ def all_dependencies_of(analysis: Analysis, service: str) -> list[str]:
 
 
 def jobs_before(analysis: Analysis, service: str) -> list[str]:
+    """Return the jobs that a service depends on, directly or indirectly."""
     return [each for each in all_dependencies_of(analysis, service) if each in analysis.run_once]

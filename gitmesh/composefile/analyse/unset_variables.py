@@ -17,8 +17,7 @@ _BY_PATH = ("volumes", "devices", "tmpfs", "configs", "secrets")
 
 
 def without_invalid_paths(service_name: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
-    """Drop the mounts whose path has an unset variable or is not valid in a module, so that nothing is
-    required for them."""
+    """Drop and report mounts with an unset or invalid container path, so that they require nothing."""
     kept = dict(service.map)
     for key in (each for each in _BY_PATH if each in kept):
         valid = {}

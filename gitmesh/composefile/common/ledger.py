@@ -44,8 +44,7 @@ class Topic(Enum):
 
 
 class ImportAnswer(Struct, frozen=True):
-    """An option of `gitmesh assign`, or a `gitmesh hand` command, that answers a question. If `value` is
-    None, the user has to choose it."""
+    """A `gitmesh assign` option or `hand` command that answers a question. The user picks a None `value`."""
 
     action: Literal["use", "set", "place", "grant", "hand"]
     name: str

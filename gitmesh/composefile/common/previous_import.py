@@ -26,7 +26,7 @@ def section(before: Json, key: str) -> dict[str, dict[str, Json]]:
 
 
 def entry_of(before: Json, key: str, name: str) -> dict[str, Json]:
-    """Return one map of a `section`, or an empty one, without copying the section."""
+    """Return the mapping `before[key][name]` of a module document, or {}, without copying the section."""
     entries = (before or {}).get(key)
     found = entries.get(name) if isinstance(entries, dict) else None
     return found if isinstance(found, dict) else {}

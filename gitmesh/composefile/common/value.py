@@ -101,7 +101,6 @@ class ComposeValue(Struct, frozen=True):
         return [] if found is None else found.items
 
     def with_content(self, content: Scalar | dict[str, ComposeValue] | list[ComposeValue]) -> ComposeValue:
-        """Return a copy with other content and the same location."""
         return replace(self, content=content)
 
 

@@ -34,7 +34,7 @@ class Stems:
         return name in self.theirs or _name_similarity(name, self.theirs) > _name_similarity(name, self.ours)
 
     def is_for_server(self, name: str) -> bool:
-        """Return whether a variable is named after one in `ours`, as `APP_DB_USER` is after `DB_HOST`."""
+        """Return whether `name` matches this server's host variable, as `APP_DB_USER` does `DB_HOST`."""
         is_called = any(stem(each) and stem(each) <= stem(name) for each in self.ours)
         return is_called and not self.is_for_other_server(name)
 

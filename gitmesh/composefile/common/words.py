@@ -252,7 +252,6 @@ def _is_unbroken(word: str) -> bool:
 
 
 def is_worker(name: str) -> bool:
-    """Return whether a service's name indicates a background worker."""
     return bool(words(name) & _WORKERS)
 
 
@@ -315,7 +314,7 @@ def rotation_mode_of(name: str) -> str | None:
 
 
 def is_password(name: str) -> bool:
-    """Return whether a variable is named as a password."""
+    """Return whether a variable's name contains a word for a password, such as `PASS` or `PWD`."""
     return any(map(_PASSWORD.fullmatch, words(name))) or _PASSWORD.search(name.upper()) is not None
 
 
@@ -349,7 +348,6 @@ def holds_user(name: str) -> bool:
 
 
 def is_port(text: str) -> bool:
-    """Return whether `text` is a valid TCP or UDP port number."""
     return text.isdecimal() and len(text) <= 5 and 0 < int(text) <= 65535
 
 

@@ -44,7 +44,7 @@ _UNSUPPORTED_IN_JOBS = "a job can only inherit this setting from a container, us
 def put_container(
     builder: ModuleBuilder, service: str, value: ComposeValue, public: PublicService | None, *, is_job: bool
 ) -> None:
-    """Add a service's container to the module. `is_job` omits the settings that jobs do not support."""
+    """Add a service's container, or report its unusable image. `is_job` omits settings that jobs lack."""
     analysis = builder.analysis
     if not image_of(value):
         why = (
@@ -120,7 +120,7 @@ def _import_setting(
     *,
     is_job: bool,
 ) -> None:
-    """Apply the handler for `key`. Record it as imported if it wrote something or matches the default."""
+    """Convert one Compose service key into `container` settings, and record it as imported or left out."""
     about = f"{service}.{key}"
     written: dict[str, Json] = {}
     try:

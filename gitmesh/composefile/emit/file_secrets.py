@@ -56,7 +56,10 @@ class _SearchCopy(Secrets):
 def replace_file_secrets(
     builder: ModuleBuilder, file: ComposeValue, about: str, target: str, source: str = ""
 ) -> Text:
-    """Return a file's text with references for its secrets. `target` and `source` determine its syntax."""
+    """Return a file's text with references for its secrets, and ask the user to review doubtful lines.
+
+    The paths `target` and `source` determine the syntax.
+    """
     text, secrets = file.text, builder.secrets
     syntax = syntax_of(text, target, source)
     pieces: list[str | Ref] = []
@@ -114,7 +117,7 @@ def _sql_password_lines(text: str, hidden: Text, syntax: Syntax) -> set[int]:
 def _replacement(
     builder: ModuleBuilder, file: ComposeValue, start: int, *, end: int, found: ComposeSecret, syntax: Syntax
 ) -> Text:
-    """Register the secret between `start` and `end`, and return the text that replaces it."""
+    """Register the secret from `start` to `end` and return its reference; "..." if only a comment has it."""
     value, secrets = file.text[start:end], builder.secrets
     if value not in secrets.by_value and is_comment(file.text, start, syntax):
         # Nothing reads a comment, so its secret needs no requirement.
@@ -145,7 +148,7 @@ def _all_candidates(
 
 
 def _candidates(builder: ModuleBuilder, file: ComposeValue) -> Iterator[tuple[int, int, ComposeSecret]]:
-    """Yield the start, end and secret of each pattern match, in text order."""
+    """Yield the start, end and secret of each possible secret in a file, without registering any."""
     copy = _SearchCopy(
         **deepcopy({each.name: getattr(builder.secrets, each.name) for each in fields(Secrets)})
     )

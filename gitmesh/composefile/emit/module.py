@@ -78,7 +78,7 @@ def _extensions(analysis: Analysis, found: Server) -> dict[str, Json]:
 
 
 def _assemble_draft(builder: ModuleBuilder, name: str) -> ModuleDraft:
-    """Assemble the draft from `builder`, and check that it contains no secret value."""
+    """Assemble the draft. If it contains a secret value, set `leaked_secret_at` and mask the ledger."""
     analysis = builder.analysis
     how = "running containers" if analysis.project.is_running else "a Compose file"
     module: dict[str, Json] = {

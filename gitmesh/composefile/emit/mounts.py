@@ -386,6 +386,7 @@ def _has_unknown_uid(analysis: Analysis, service: str) -> bool:
 
 
 def _note_upgrade_needed(builder: ModuleBuilder, service: str) -> None:
+    """Warn that nodes must be upgraded before they can look up the service's user ID in its image."""
     why = (
         f"nodes need gitmesh {V0_2} or later to look up this user's ID in the image; upgrade the nodes and "
         "set that release in mesh.yaml"
@@ -571,7 +572,6 @@ def _put_config_or_secret(
     grant: ComposeValue,
     container: dict[str, Json],
 ) -> None:
-    """Add one entry of a service's `configs` or `secrets` to its container."""
     analysis = builder.analysis
     source = grant.text_at("source", default=target)
     entry = analysis.project.sections.get(section, {}).get(source)

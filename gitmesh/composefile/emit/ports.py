@@ -36,7 +36,7 @@ def put_ports(
     container: dict[str, Json],
     public: PublicService | None,
 ) -> None:
-    """Require and publish a service's ports, with a route for the `public` one."""
+    """Require and publish a service's ports, and add a route if `public` is given."""
     ports: list[str] = container.setdefault("publish", [])
     if public is not None:
         ports.append(_put_route(builder, service, public, container))
@@ -207,7 +207,10 @@ def _is_domain_name(text: str) -> bool:
 def _put_port(
     builder: ModuleBuilder, service: str, port: ComposeValue, *, target: int, number: str, protocols: set[str]
 ) -> str:
-    """Require the container port `target`, published as `number`, and return the requirement's name."""
+    """Require container port `target`, choose who can reach it, and return the requirement's name.
+
+    The old host port `number` is kept only for public ports and DNS.
+    """
     analysis = builder.analysis
     entry: dict[str, Json] = {"host": "port", "listens": target}
     if protocols != {"tcp"}:

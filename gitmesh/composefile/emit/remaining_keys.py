@@ -30,7 +30,7 @@ _USUAL_RESTART = ("always", "unless-stopped", "no", "")
 
 
 def record_remaining_keys(builder: ModuleBuilder) -> None:
-    """Add a ledger entry for every key that has none yet."""
+    """Add a ledger entry for every Compose setting that no other step has recorded."""
     analysis = builder.analysis
     left = {each.about for each in builder.ledger.with_outcome(Disposition.LEFT)}
     for service, value in analysis.project.services.items():
@@ -76,7 +76,7 @@ def record_remaining_keys(builder: ModuleBuilder) -> None:
 def _record_key(
     builder: ModuleBuilder, about: str, key: str, value: ComposeValue, left: Collection[str]
 ) -> None:
-    """Record the outcome of a service key and its options, unless another step already did."""
+    """Record a Compose service key that no other step handles. `left` has the paths already left out."""
     if (
         _record_options(builder, about, SERVICE_OPTIONS, key, value)
         or key in KEY_HANDLERS

@@ -87,7 +87,7 @@ class _Setting(Struct, frozen=True):
 
 
 def add_review_notes(builder: ModuleBuilder) -> None:
-    """Add a question for each change in the services' surroundings, listing the affected settings."""
+    """Ask the user to review settings that rely on Docker, old addresses or replaced servers."""
     analysis = builder.analysis
     services = analysis.project.services
     settings = [

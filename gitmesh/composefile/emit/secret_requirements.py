@@ -19,7 +19,7 @@ _UNSHARED = "`{}` does not receive this secret and may expect the old value"
 
 
 def put_secrets(builder: ModuleBuilder) -> None:
-    """Require all used secrets. This runs last, since any text may show that a value must be kept."""
+    """Require all used secrets. This runs last, since any text may show that a value must not change."""
     analysis = builder.analysis
     for service, value in analysis.project.services.items():
         files = list(analysis.mounted_texts(service))

@@ -175,6 +175,7 @@ def _put_deploy_limits(
 
 
 def _put_ulimits(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    """Write the hard `nofile` limit, then raise UnsupportedValueError if any other limit is lost."""
     nofile = value.get("nofile")
     rest = sorted(set(value.map) - {"nofile"})
     if nofile is not None:
@@ -235,6 +236,7 @@ def _put_pid(builder: ModuleBuilder, service: str, value: ComposeValue, containe
 
 
 def _put_tmpfs(_builder: ModuleBuilder, _part: str, value: ComposeValue, container: Container) -> str:
+    """Write the tmpfs mounts, then raise UnsupportedValueError if any option was dropped."""
     dropped: set[str] = set()
     for each in value.map:
         path, _, options = each.partition(":")

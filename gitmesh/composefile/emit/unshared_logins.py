@@ -57,8 +57,7 @@ def unshared_logins(builder: ModuleBuilder) -> dict[str, str]:
 
 
 def _possible_logins(analysis: Analysis, services: Mapping[str, ComposeValue]) -> dict[str, set[str]]:
-    """Map each service to the services that may log in to it: they mention its host name, depend on it, or
-    have a password variable that is named after its image."""
+    """Map each service to those that mention it, depend on it or name a password after its image."""
     clients = {server: set(analysis.possible_clients[server]) for server in services}
     by_word: dict[str, set[str]] = {}
     for name, service in services.items():

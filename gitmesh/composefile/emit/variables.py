@@ -56,7 +56,6 @@ _RUNTIME_PATHS = ("/run/secrets", "/dev")
 
 
 def holds_secret(builder: ModuleBuilder, text: Text) -> bool:
-    """Return whether `text` refers to a secret."""
     return any(_is_secret(builder, each) for each in references(text))
 
 
@@ -407,6 +406,7 @@ def _is_shell_script(command: ComposeValue) -> bool:
 
 
 def _rewrite_arguments(builder: ModuleBuilder, service: str, command: ComposeValue) -> list[Text]:
+    """Return a command's arguments with references for addresses and secrets, registering new secrets."""
     short = {PASSWORD_OPTIONS.get(each.text.rpartition("/")[2]) for each in command.items[:1]}
     for before, each in pairwise(command.items):
         if before.text in short and not is_reference(each.text):
@@ -444,7 +444,7 @@ def _option_password(builder: ModuleBuilder, before: ComposeValue, value: Compos
 
 
 def _rewrite_argument(builder: ModuleBuilder, service: str, value: ComposeValue) -> Text:
-    """Rewrite one argument. Servers go first, since their logins are recognised by the password."""
+    """Replace addresses and secrets in an argument. Servers go first, as passwords identify their logins."""
     text: Text = (value.text,)
     for server in builder.analysis.servers.values():
         if service in server.clients:

@@ -1,5 +1,4 @@
-"""Compose interpolation: `$X`, `${X}`, `${X:-y}`, `${X-y}`, `${X:?y}`, `${X?y}`, `${X:+y}`, `${X+y}` and
-`$$`."""
+"""Compose interpolation: `$$`, `$X`, `${X}` and the operators `-`, `?` and `+`, with or without `:`."""
 
 from __future__ import annotations
 
@@ -60,7 +59,7 @@ def _option_prefix(word: ComposeValue) -> str:
 def _interpolate_entry(
     labelled: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
 ) -> ComposeValue | None:
-    """Interpolate one entry, or return None if invalid. `labelled` is its text after its key or option."""
+    """Interpolate one entry, or return None if invalid. `labelled` is `key=text` or `--option text`."""
     if not isinstance(value.content, str) or "$" not in value.content:
         return interpolate(value, variables, problems)
     used: list[str] = []
@@ -120,6 +119,7 @@ def substitute(text: str, variables: Variables, used: list[str]) -> str:
 
 
 def _look_up_variable(name: str, variables: Variables, used: list[str]) -> str:
+    """Return a variable's value or its unset marker, and append `name` to `used`."""
     used.append(name)
     return variables.get(name, unset_mark(name))
 

@@ -47,7 +47,7 @@ RELATIVE_KEY = "x-near"
 
 
 def long_form(service: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
-    """Return a service with every key in its long form and relative paths resolved against `base`."""
+    """Return a service in long syntax, with lists as mappings and paths resolved against `base`."""
     entries = {}
     for key, value in service.map.items():
         form = _EXPANDERS.get(key)

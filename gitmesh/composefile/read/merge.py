@@ -28,7 +28,6 @@ def merge_values(below: ComposeValue, above: ComposeValue, key: str = "") -> Com
 
 
 def without_resets(value: ComposeValue) -> ComposeValue:
-    """Return `value` without the entries tagged `!reset`."""
     if isinstance(value.content, dict):
         return value.with_content(
             {key: without_resets(each) for key, each in value.content.items() if each.tag != "reset"}

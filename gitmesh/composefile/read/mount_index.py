@@ -175,7 +175,7 @@ def _shared_source(mount: ServiceMount, same: Sequence[ServiceMount]) -> MountSo
 
 
 def _personal_parent(project: Project, mount: ServiceMount, mounts: MountIndex) -> MountSource | None:
-    """Return an `access` source if the mount contains a personal folder, otherwise None.
+    """Return an `access` source if the mount contains a mounted personal folder, such as music, or None.
 
     As a managed directory, its owner would be changed and a purge would delete its contents.
     """

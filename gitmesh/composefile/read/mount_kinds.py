@@ -96,7 +96,8 @@ def _is_system_path(path: str) -> bool:
 
 
 def _is_configuration(folder: Path, *, read_only: bool) -> bool:
-    """Return whether `folder` holds only a few small text files."""
+    """Return whether `folder` has only 1 to 30 small text files. Unless `read_only`, each needs a suffix or a
+    well-known name."""
     files = [each for each in folder.rglob("*") if not each.is_dir()][:31]
     if (
         not files

@@ -40,7 +40,6 @@ def schema() -> dict[str, Any]:
 
 @cache
 def service_keys() -> frozenset[str]:
-    """Return every key that the schema allows in a service."""
     return frozenset(schema()["definitions"]["service"]["properties"])
 
 

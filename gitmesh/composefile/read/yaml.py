@@ -81,7 +81,6 @@ class _TabScanner(Scanner):
     """A scanner that accepts tabs outside indentation, as YAML and Compose do but ruamel does not."""
 
     def scan_to_next_token(self) -> None:
-        """Skip to the next token, including over tabs."""
         super().scan_to_next_token()
         while self.reader.peek() == "\t" and not self.allow_simple_key:
             self.reader.forward()

@@ -35,8 +35,7 @@ _TRUST_AUTH_HINT = ". Then replace `trust` with `scram-sha-256` in pg_hba.conf a
 
 
 class RenamedServiceError(Exception):
-    """A new service would share a removed service's directory or lose its secret, or the project is unrelated
-    to the previous import."""
+    """A new service would share a removed one's directory or lose its secret, or is from another project."""
 
 
 def requirements_in_use(module: Json) -> set[str]:
@@ -51,10 +50,10 @@ def unpublished_ports(module: Json) -> set[str]:
 
 
 def carry_over(draft: ModuleDraft, before: Json, current: Json, *, fully_read: bool = True) -> ModuleDraft:
-    """Return `draft` with every binding restored that both `before` and `current` have.
+    """Return `draft` with its lost or redirected services, variables, mounts and requirements restored.
 
-    Each restoration is added to the ledger. Unless the files were `fully_read`, missing settings are restored
-    too. Raises RenamedServiceError.
+    They must be in both the previous draft `before` and the edited module `current`, and are added to the
+    ledger. Unless the files were `fully_read`, other settings are restored too. Raises RenamedServiceError.
     """
     module, ledger = deepcopy(draft.module), Ledger(dict(draft.ledger.entries))
     at = ComposeLine(f"modules/{module['module']}/module.yaml", 1)
@@ -351,7 +350,7 @@ def _carry_service(
     requires: Json,
     routes_and_ports: set[str],
 ) -> Iterator[tuple[str, bool]]:
-    """Restore a service's old bindings. Yield each setting and whether it was missing rather than changed."""
+    """Restore a service's lost or redirected settings. Yield each name, with True if it was missing."""
     heading, new = drafted
     slots, existing, variables = _slots(new), _slots(current), []
     for slot, previous in _slots(old).items():
@@ -380,12 +379,11 @@ def _carry_service(
 
 
 def _is_file(entries: dict[Keys, Json]) -> bool:
-    """Return whether a slot is defined under `files` rather than `mounts`."""
+    """Return whether any of a service's `entries`, given by key path, is under `files`."""
     return any(keys[-2:-1] == ("files",) for keys in entries)
 
 
 def _is_subsequence(old: list[str], new: list[str]) -> bool:
-    """Return whether `new` contains all of `old` in the same order."""
     rest = iter(new)
     return all(each in rest for each in old)
 
@@ -417,7 +415,7 @@ def _slots(service: dict[str, Json]) -> Slots:
 
 
 def _bindings(entries: dict[Keys, Json]) -> list[str]:
-    """Return the requirements that a slot refers to, in order."""
+    """Return the requirements that a service's `entries`, given by key path, mount or refer to, in order."""
     found = []
     for keys, value in entries.items():
         if keys[-2:-1] == ("mounts",):
@@ -495,7 +493,7 @@ def _reject_replacement(
 def _follow_renamed_variables(
     new: dict[str, Json], old: dict[str, Json], existing: dict[str, Json], requires: Json
 ) -> None:
-    """Keep the user's binding for a variable that was renamed in both the files and the module."""
+    """Copy a variable from the edited service `existing` to `new` if both renamed it since `old`."""
     drafted, previous = _slots(new), _slots(old)
     for slot, entries in _slots(existing).items():
         if slot in drafted.keys() - previous.keys() and {*_bindings(entries)} & _requirements_of(old):
@@ -627,7 +625,7 @@ def _ports_by_service(module: Json) -> dict[str, set[tuple[str, bool]]]:
 
 
 def _differs(key: str, drafted_as: DraftedAs, drafted: dict[str, Json], has: dict[str, Json]) -> bool:
-    """Return whether the service `has` differs from the `drafted` one in the `parts` written for `key`."""
+    """Return whether the service `has` differs from `drafted` in the settings for the Compose `key`."""
     slots = _slots(has)
     other = {slot: each for slot, each in _slots(drafted).items() if slots.get(slot) != each}
     if key.startswith("environment."):

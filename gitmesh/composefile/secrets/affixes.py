@@ -52,7 +52,6 @@ class SecretAffixes(Struct, frozen=True):
         return value
 
     def duplicate_error(self) -> AmbiguousAffixError:
-        """Return the error for a value that repeats these affixes."""
         return AmbiguousAffixError(
             f"the value includes the text that {self.file} puts around `{self.read}`, so that text would "
             "appear twice; supply only the secret part, or remove the surrounding text from the module"

@@ -222,7 +222,7 @@ class Secrets:
         return self.reference(secret) if secret and self._is_unambiguous(found[0]) else None
 
     def replace_all(self, value: ComposeValue, variables: Variables = _NONE, variable: str = "") -> Text:
-        """Return the text of `value` with references for all known secrets and all that patterns find."""
+        """Return the text of `value` with references for known secrets and new ones, which it registers."""
         at = value.at
         own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
         text: Text = (value.text,)
@@ -335,6 +335,7 @@ class Secrets:
         return not is_variable and patterns.is_setting_secret(name, value)
 
     def _replace_setting(self, variable: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
+        """Replace the value of a name-value match with a reference, or return None if it is not secret."""
         name, value = found["name"], found["value"]
         if not self._is_literal_secret(name, value, found.string):
             return None
@@ -369,8 +370,7 @@ class Secrets:
         return self._replace_match(found, found["name"] or "password", at) if known or is_named else None
 
     def _replace_random(self, text: Text, word: re.Pattern[str], variable: str, at: ComposeLine) -> Text:
-        """Replace random-looking matches of `word` with supplied secrets, as their origin is
-        unknown."""
+        """Replace random-looking matches of `word` with supplied secrets, as their origin is unknown."""
 
         def handed_reference(found: re.Match[str]) -> Text | None:
             if found["public"] or not _has_random_part(found[0]):

@@ -182,8 +182,7 @@ def _share_interpolated_variable(one: ComposeValue, other: ComposeValue) -> bool
 
 
 def _was_shared(before: Json, variable: str) -> bool:
-    """Return whether the last import used the secret in `variable` elsewhere too. The database has stored
-    that password by now."""
+    """Return whether the last import reused the secret in `variable`, so the database has stored it."""
     own: set[str] = set()
     others: set[str] = set()
     for keys, secret in requirement_uses(before):

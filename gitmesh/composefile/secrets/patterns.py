@@ -147,8 +147,7 @@ LOGINS = ARGUMENTS + tuple(
         ),
     )
 )
-"""Passwords outside well-formed URLs: Go DSNs, users with `@`, passwords with `/`, command options and
-servers' user lists."""
+"""Passwords outside valid URLs: Go DSNs, users with `@`, passwords with `/`, options and user lists."""
 
 
 SQL_WORD = re.compile(

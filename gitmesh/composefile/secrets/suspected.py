@@ -63,7 +63,7 @@ def _has_secret_suffix(name: str, value: str) -> bool:
 
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
-    """Return whether the format or the name's last word shows a setting. `USER_CODE` is not a user."""
+    """Return whether the format or the name's last word shows a non-secret. `USER_CODE` is not a user."""
     if (value.isdecimal() and words(name) & WORD_LISTS["amounts"]) or _SENDER.fullmatch(value):
         return True
     if last_word(name) == "ROOT" and words(name) & WORD_LISTS["folders"]:
