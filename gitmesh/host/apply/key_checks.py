@@ -22,9 +22,9 @@ from gitmesh.trust.vault_index import KeyOrigin
 def withhold_mismatched_keys(
     state: StateStore, bundle: OpenedBundle, reports: PeerReports
 ) -> tuple[OpenedBundle, list[WithheldValue]]:
-    """Return the bundle without keys that may not match existing data, and a reason for each such key.
+    """Return the bundle without data-bound secrets (keys) that may not match their data, with reasons.
 
-    All other keys are recorded before any service uses them. Raises OSError and `DamagedStateError`.
+    All other keys are saved to `state` before any service uses them. Raises OSError and `DamagedStateError`.
     """
     # Older report formats cannot list keys.
     known = state.keys() if release_to_record(bundle.declaration.gitmesh) else {}
@@ -55,7 +55,7 @@ def withhold_mismatched_keys(
 def _former_node_problem(
     bundle: OpenedBundle, secret: str, key: KeyOrigin, known_key: KnownKey | None, reports: PeerReports
 ) -> str:
-    """Return why the service's former nodes block `key`, or an empty string.
+    """Return why to withhold `key`: a former node used another value or has not reported; else "".
 
     Missing reports are ignored if this node or any former node has used exactly this key.
     """
@@ -94,7 +94,7 @@ def _regenerated_key_problem(bundle: OpenedBundle, secret: str) -> str:
 
 
 def _mismatch_message(bundle: OpenedBundle, secret: str, used_by: str, node: str) -> str:
-    """Explain how to recover the original key, which `node` holds under the name `used_by`."""
+    """Explain how to recover the secret's original value, which `used_by` used on `node`."""
     give_up = _fresh_command(bundle, secret) or f"remove /{KEYS} on {node}"
     return (
         f"the vault's value differs from the one that {used_by} used and that its data needs; revert any "

@@ -276,7 +276,7 @@ class _AssignmentRun:
                 self.held = self.held or not ready
 
     def detect_drift(self, booted: bool) -> None:
-        """Record containers whose files drifted. Secrets that are missing after a boot are not drift."""
+        """Record containers whose files drifted. If just `booted`, missing secrets are not drift."""
         self._edited |= check_placed_files(self._root, self._items, self._before, self._placement, booted)
 
     def has_changes(self) -> bool:
@@ -296,7 +296,7 @@ class _AssignmentRun:
         return replace(self._before, result=APPLYING, since=now, files=files, edited=edited)
 
     def place(self, booted: bool) -> None:
-        """Create the assignment's directories, then write its files."""
+        """Create directories, then write files. If just `booted`, missing secrets are not drift."""
         place_directories(self._root, self._runtime, self._directories, self._before, self._placement)
         remove_obstacles(self._root, self._items, self._before, self._placement)
         place_files(self._root, self._items, self._before, self._placement, booted)
@@ -331,11 +331,10 @@ class _AssignmentRun:
                 self._stopped.append(name)
 
     def add_failures(self, failures: Mapping[str, str]) -> None:
-        """Add node-wide failures to this assignment's failures."""
         self._placement.failed |= failures
 
     def start(self, *, patient: bool) -> None:
-        """Start or reload containers as decided, skipping any that lack a file or directory."""
+        """Start or reload containers whose paths exist. If `patient`, return at one awaiting a job."""
         for name in tuple(self.to_start):
             starts = self._decisions[name].fate in (ContainerAction.START, ContainerAction.RECREATE)
             if (
@@ -404,7 +403,6 @@ class _AssignmentRun:
         )
 
     def outcome(self) -> ApplyResult:
-        """Return this run's changes and failures."""
         placement = self._placement
         return ApplyResult(
             assignment=self.id,
@@ -449,6 +447,7 @@ class _AssignmentRun:
         return decide_container_action(observed, container.marks, reloads=reloads, drifted=drifted)
 
     def _must_stop(self, name: str) -> bool:
+        """Return whether the container is ready to be recreated, or runs on an outdated data copy."""
         if self._placement.outdated and name in self._observed and self._lacks_paths(name):
             return True  # it starts again when the current data arrives
         return self._decisions[name].fate is ContainerAction.RECREATE and not self._lacks_paths(name)
@@ -465,6 +464,7 @@ class _AssignmentRun:
         return any(each in failed for each in needed)
 
     def _keep_previous_fingerprint(self, name: str) -> None:
+        """Record a skipped container as still running its old configuration, unless it was stopped."""
         running = self._before.containers.get(name)
         if running is not None and name not in self._stopped:
             self._running[name] = running
@@ -592,7 +592,7 @@ class _StoppedAssignment(_RemovedAssignment):
 
 
 def _reload_units(runtime: Runtime, runs: Collection[_AssignmentRun]) -> None:
-    """Reload the runtime's units, and record a failure in every run."""
+    """Reload the runtime's units. If that fails, mark every assignment in `runs` as failed."""
     placement = Placement()
     _try_step(placement, "units", runtime.reload_units)
     for run in runs:

@@ -212,6 +212,7 @@ def _desired_directory(
 def _place_directory(
     root: RootDir, key: str, wanted: ManagedDirectory, before: AppliedAssignment, placement: Placement
 ) -> None:
+    """Create the directory or fix its owner and mode. Raise OSError for a system directory."""
     shown = root.shown(wanted.location)
     found = root.stat(wanted.location)
     keeps_owner = _chown_failed_before(root, before, wanted.location)
@@ -237,6 +238,7 @@ def _place_directory(
 
 
 def _directory_matches(found: os.stat_result, wanted: ManagedDirectory, keeps_owner: bool) -> bool:
+    """Return whether `found` is a directory with the wanted mode and, unless `keeps_owner`, owner."""
     owned = keeps_owner or (found.st_uid, found.st_gid) == wanted.owner
     return stat.S_ISDIR(found.st_mode) and stat.S_IMODE(found.st_mode) == wanted.mode and owned
 
@@ -288,8 +290,7 @@ def place_files(
 ) -> None:
     """Write files that differ, or that a killed run or failed write may have left unsynced.
 
-    `items` combines `runtimes.base.files_of` and the runtime's `items()`. If `booted`, the secrets' tmpfs is
-    new, so missing secrets are not drift.
+    Changes and failures are recorded in `placement`. If just `booted`, missing secrets are not drift.
     """
     for path, item in sorted(items.items()):
         try:
@@ -343,6 +344,7 @@ def _ensure_secrets_directory(root: RootDir) -> None:
 
 
 def _file_matches(root: RootDir, path: str, item: RuntimeFile, keeps_owner: bool) -> bool:
+    """Return whether the file has `item`'s content, mode and, unless `keeps_owner`, owner."""
     found = root.stat(path)
     if found is None or not stat.S_ISREG(found.st_mode) or stat.S_IMODE(found.st_mode) != item.mode:
         return False

@@ -150,10 +150,9 @@ def _check_purgeable(root: RootDir, where: str, used: Mapping[str, str]) -> None
 def _disown_if_mounted(
     root: RootDir, orphan: Orphan, declaration: Declaration, containers: Iterable[RunningContainer]
 ) -> None:
-    """Raise OSError and give up ownership if a foreign container mounts the orphan.
+    """Raise OSError and delete the orphan's marker if a container outside the mesh mounts the orphan.
 
-    An adopted service may have returned to Compose. Mounts of parent folders are ignored, because they serve
-    monitoring or backups.
+    An adopted service may be back on Compose. Mounts of parent folders (monitoring, backups) are ignored.
     """
     for each in (each for each in containers if not each.is_managed):
         # The mount source may be a symlink.

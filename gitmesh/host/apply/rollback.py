@@ -206,7 +206,7 @@ def _clamp_to_now(now: int, history: RunHistory) -> RunHistory:
 
 
 def _restart_health_watch(history: RunHistory, now: int) -> RunHistory:
-    """Return the history with a new health timeout for a failed or starting version, as after a boot."""
+    """Return the history with the running version's failure and timeout reset, unless it is healthy."""
     if history.stands.state is AssignmentHealth.WORKS:
         return history
     bad = {each: why_ for each, why_ in history.bad.items() if each != history.stands.digest}
@@ -377,6 +377,7 @@ def _start_failure_health(done: ApplyResult, container: str) -> Health:
 def _container_health(
     runtime: Runtime, filled: FilledAssignment, container: str, unstarted: Health | None
 ) -> Health:
+    """Return the start failure `unstarted` if set, or else probe. Errors count as unhealthy."""
     if unstarted is not None:
         return unstarted
     try:
@@ -386,6 +387,7 @@ def _container_health(
 
 
 def _failed_jobs(runtime: Runtime, filled: FilledAssignment) -> Mapping[str, str]:
+    """Return the error of each failed job by name. If the runtime fails, all jobs count as failed."""
     try:
         return runtime.failed_jobs(filled)
     except ContainerError as failed:

@@ -45,7 +45,6 @@ class Finding(Struct, frozen=True):
 
 
 def ok(subject: str, message: str) -> Finding:
-    """Return a finding for a check that passed."""
     return Finding(subject, Verdict.OK, message)
 
 
@@ -55,7 +54,6 @@ def warning_finding(subject: str, message: str, command: str = "") -> Finding:
 
 
 def problem_finding(subject: str, message: str, command: str = "") -> Finding:
-    """Return a finding for a problem that must be fixed."""
     return Finding(subject, Verdict.WRONG, message, command)
 
 

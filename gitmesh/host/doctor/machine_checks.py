@@ -56,7 +56,7 @@ def check_time(_: DoctorContext) -> Iterator[Finding]:
 
 
 def check_timer(context: DoctorContext) -> Iterator[Finding]:
-    """Check that the pull timer is enabled and that the last pull succeeded."""
+    """Check that the pull timer is enabled, its units are current and the last pull succeeded."""
     timer = _unit_properties(TIMER, "LoadState", "ActiveState", "UnitFileState", "LastTriggerUSec")
     if timer is None:
         yield problem_finding(
@@ -93,6 +93,7 @@ def _check_unit_files(context: DoctorContext) -> Iterator[Finding]:
 
 
 def _check_last_pull() -> Iterator[Finding]:
+    """Report whether the pull service's last run succeeded; yield nothing if it never ran."""
     last = _unit_properties(SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp")
     if last is None or not last["ExecMainExitTimestamp"]:
         return

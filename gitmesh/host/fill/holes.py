@@ -285,6 +285,7 @@ class Filler(Struct, frozen=True):
     def _secret_problem(
         self, assignment: str, hole: SecretHole | LoginHole
     ) -> Dependency | WithheldValue | None:
+        """Return a wait if the secret is undelivered, a `WithheldValue` if invalid, or else None."""
         spec = self.declaration.secrets.get(hole.secret)
         if spec is None:
             return WithheldValue(assignment, VAULT, hole.secret, "this secret is not in the declaration")
@@ -312,6 +313,7 @@ class Filler(Struct, frozen=True):
         return None
 
     def _answer_problem(self, assignment: str, hole: AnswerHole) -> Dependency | WithheldValue | None:
+        """Return a wait if the answer is undelivered, a `WithheldValue` if invalid, or else None."""
         spec = self.declaration.answers.get(hole.to)
         if spec is None or spec.by != hole.by or hole.field not in spec.fields:
             return WithheldValue(
@@ -337,7 +339,7 @@ class Filler(Struct, frozen=True):
         return None
 
     def _first_provider(self, found: Iterable[Hole]) -> str:
-        """Return the first hole's provider, to name when a valid value cannot be written."""
+        """Return the provider of the first hole (default: the vault), for use in error messages."""
         for hole in found:
             if isinstance(hole, AnswerHole):
                 return hole.by

@@ -186,12 +186,12 @@ class _OpenedSecrets(Struct):
         }
 
     def keys(self) -> dict[str, KeyOrigin]:
-        """Return the origin of each key that services may read."""
+        """Return the identity and generation time of each data-bound secret (key), by secret id."""
         named = {} if self.index is None else self.index.secrets
         return {id_: each.key for id_, each in named.items() if each.key and id_ in self.reading}
 
     def lost_keys(self, known: Mapping[str, KnownKey]) -> list[str]:
-        """Return the ids of keys whose previous value on this node the vault has lost."""
+        """Return the ids of data-bound secrets that the vault regenerated after losing their value."""
         known_keys = ((id_, key, known.get(key.identity)) for id_, key in self.keys().items())
         return [
             id_ for id_, key, was in known_keys if was and was.secret == id_ and not key.follows(was.made)
@@ -237,6 +237,7 @@ def _read_disputed(files: Mapping[str, bytes]) -> list[str] | None:
 
 
 def _is_data_bound(spec: SecretSpec) -> bool:
+    """Return whether existing data depends on the secret's value, as with an encryption key."""
     return is_bound_to_data(spec.takes, spec.by)
 
 
@@ -291,7 +292,7 @@ class _BundleOpener:
         self._kept = kept
 
     def _read_with_fallback(self, path: str, source: str, read: Callable[[bytes], _Read]) -> _Read | None:
-        """Return `read` of the fetched document, or else of the stored copy; None if both are invalid."""
+        """Verify a document with `read`, or else its stored copy; record the outcome. None if both fail."""
         for files in (self._files, self._kept):
             try:
                 if path not in files:
@@ -419,7 +420,7 @@ class _BundleOpener:
     def _unseal(
         self, blob: bytes, header: SealedHeader, seal: SealingKey, earlier: SealingKey | None, vault: bytes
     ) -> Secret:
-        """Decrypt a value with the newest key, or with the previous key until the vault reseals it."""
+        """Decrypt a value with `seal`, or else with the `earlier` key, which marks renewal unfinished."""
         try:
             return open_sealed(blob, expected=header, key=seal, vault=vault)
         except VerificationError:

@@ -41,7 +41,7 @@ class ServedRequirement(Struct, frozen=True):
     answered: Mapping[str, Json] = field(default_factory=dict)
 
     def may_create(self, begun: int, moved: bool) -> bool:
-        """Return whether the resource is new and not `moved` here, or a commit requests a fresh start."""
+        """Return whether the resource may start empty: new and not `moved` here, or `begun` has risen."""
         return begun > self.begun if self.mark else not moved
 
 

@@ -226,7 +226,7 @@ def _interface_always_matches(interface: str, wildcard: str, *, inner: bool, neg
 
 
 def _interface_matches(interface: str, wildcard: str, name: str) -> bool:
-    """Return whether a rule's `interface` pattern matches the interface `name`."""
+    """Return whether the pattern `interface`, which may end in `wildcard`, matches `name`."""
     return name.startswith(interface[:-1]) if interface.endswith(wildcard) else name == interface
 
 

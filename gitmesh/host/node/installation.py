@@ -67,7 +67,7 @@ class Installation(Struct, frozen=True):
 
 
 def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:
-    """Read the node's key at `name`, which is relative to `ETC`.
+    """Read the node's private signing or sealing key from the file `name` in /etc/gitmesh.
 
     Raises OSError, and `InvalidKeyError` with recovery instructions if the key is lost or damaged.
     """

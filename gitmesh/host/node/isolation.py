@@ -22,7 +22,7 @@ _IS_SIMULATED = ContextVar("folder", default=False)
 
 @contextmanager
 def confine_network(root: Path) -> Iterator[None]:
-    """Restrict `may_reach` inside the block, unless `root` is `/`."""
+    """Limit adapters and login checks to local addresses inside the block, unless `root` is `/`."""
     before = _IS_SIMULATED.set(root.resolve() != Path("/"))
     try:
         yield
@@ -31,7 +31,10 @@ def confine_network(root: Path) -> Iterator[None]:
 
 
 def may_reach(address: str) -> bool:
-    """Return whether the node that is pulling may connect to `address`."""
+    """Return whether this pull may connect to `address`: always on a real node.
+
+    A simulated node (`--root`) may use only addresses of this machine that no real node uses.
+    """
     if not _IS_SIMULATED.get():
         return True
     # A real node's servers use its own addresses and 127.0.0.1. Trials use the other loopback addresses.
@@ -40,6 +43,7 @@ def may_reach(address: str) -> bool:
 
 
 def _is_real_node() -> bool:
+    """Return whether this machine is enrolled at `/`, even if the current pull is simulated."""
     try:
         return REAL_NODE.exists()
     except PermissionError:  # the directory exists and belongs to root
@@ -47,7 +51,6 @@ def _is_real_node() -> bool:
 
 
 def is_local_address(address: str) -> bool:
-    """Return whether `address` belongs to this machine."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         try:
             probe.bind((address, 0))

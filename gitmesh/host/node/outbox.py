@@ -84,11 +84,7 @@ def save_outbox(root: RootDir, outbox: Outbox, path: str = ON_DISK) -> None:
 
 
 def is_due(sent: SentDocument, content: Json, now: int, resend_at: Callable[[int], int]) -> bool:
-    """Return whether `content` must be pushed now.
-
-    That is the case if it changed, its push failed, its timestamp is in the future, or `resend_at(sent.when)`
-    has passed.
-    """
+    """Return whether to push `content`: it changed, or the last push failed, is old or is post-dated."""
     if not content and not sent.said:
         return False
     return sent.said != content or not sent.pushed or not sent.when <= now < resend_at(sent.when)
@@ -108,7 +104,7 @@ def send(
     now: int,
     access: Access | None = None,
 ) -> None:
-    """Push each ref's files as one commit without history. Raises `RepoError`."""
+    """Force-push each ref's files as one commit without history. Raises `RepoError`."""
     updates = [
         Update(ref, commit_files(cache, ref, content, node, now), None, force=True)
         for ref, content in sorted(files.items())
@@ -118,7 +114,6 @@ def send(
 
 
 def mailbox_ref(kind: str, node: str) -> str:
-    """Return the name of the node's mailbox ref for a `kind` of document."""
     return f"refs/gitmesh/{kind}/{node}"
 
 

@@ -32,7 +32,6 @@ class KeyPair(Struct, frozen=True):
 
     @property
     def public(self) -> OwnKeys:
-        """Return the public signing and sealing keys."""
         return OwnKeys(self.sign.public_text, self.seal.public_text)
 
 
@@ -69,7 +68,7 @@ class OwnKeyPairs(Struct, frozen=True):
         return next((each for each in self.signs if each.public_text == public), self.signs[0])
 
     def is_next(self, pair: KeyPair) -> bool:
-        """Return whether `pair` matches the next keys, including those left by an interrupted renewal."""
+        """Return whether `pair` is the key pair that a pending or interrupted key renewal generated."""
         if len(self.signs) == len(self.seals) == 1:
             return False
         return pair.public == OwnKeys(self.signs[-1].public_text, self.seals[-1].public_text)
@@ -91,7 +90,7 @@ def _read_current_and_next(root: Path, name: str, kind: type[Key]) -> tuple[Key,
 
 
 def ensure_next_keys(root: Path) -> KeyPair:
-    """Return the next keys, generating any that are missing. Raises `InvalidKeyError` and OSError."""
+    """Return the node's renewal keys, generating missing ones. Raises `InvalidKeyError` and OSError."""
     folder = root / NEXT
     fsops.make_directory(folder, 0o700)
     if not (folder / "seal").exists():

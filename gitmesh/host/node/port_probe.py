@@ -41,7 +41,6 @@ class Reply(StrEnum):
 
     @property
     def is_listening(self) -> bool:
-        """Return whether a process listens on the port."""
         return self in (Reply.OPEN, Reply.LOCAL)
 
 

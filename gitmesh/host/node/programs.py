@@ -41,7 +41,7 @@ def podman(*arguments: str, limit: int = _TIMEOUT_SECONDS) -> str:
 
 
 def systemctl(*arguments: str, missing_is_fine: bool = False) -> str:
-    """Run systemctl and return its output. Raises `ContainerError`."""
+    """Return systemctl's output or raise `ContainerError`. `missing_is_fine` allows an unknown unit."""
     done = run("systemctl", *arguments)
     # Exit code 5 means that the unit does not exist.
     if done.returncode and not (missing_is_fine and done.returncode == 5):
@@ -66,7 +66,7 @@ def await_start(unit: str) -> None:
 
 
 def await_starts(name: str) -> None:
-    """Wait up to one start timeout for the mesh's queued container starts. Raises `ContainerError`."""
+    """Wait up to 90 s for the queued container starts of the mesh `name`. Raises `ContainerError`."""
     end = time.monotonic() + _START_TIMEOUT_SECONDS
     # Skip job units, which have one more name component and may run for hours.
     container = re.compile(rf" {re.escape(name)}\.[^. ]+\.[^. ]+\.service +start ")
@@ -90,7 +90,7 @@ def _is_starting(unit: str) -> bool:
 
 
 def run(*command: str, limit: int = _TIMEOUT_SECONDS) -> subprocess.CompletedProcess[str]:
-    """Run a program and capture its output. Raises `ContainerError` if it is missing or times out."""
+    """Run a program, ignoring its exit code. Raise `ContainerError` if it is missing or times out."""
     environment = {**os.environ, "LC_ALL": "C.UTF-8"}
     try:
         return subprocess.run(

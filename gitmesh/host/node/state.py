@@ -145,7 +145,6 @@ class StateStore:
         return self._load_if_exists(_APPLIED, AppliedState, fix) or AppliedState()
 
     def save_applied(self, applied: AppliedState) -> None:
-        """Save the applied assignments if they changed."""
         self._save(_APPLIED, applied)
 
     def run_histories(self) -> dict[str, RunHistory]:
@@ -154,7 +153,6 @@ class StateStore:
         return dict((self._load_if_exists(_HISTORIES, _RunHistories, fix) or _RunHistories()).assignments)
 
     def save_run_histories(self, histories: Mapping[str, RunHistory]) -> None:
-        """Save the run histories if they changed."""
         if histories or self._root.exists(_HISTORIES):
             self._save(_HISTORIES, _RunHistories(histories))
 
@@ -174,16 +172,16 @@ class StateStore:
         return dict((self._load_if_exists(_UPGRADES, _StartedUpgrades, fix) or _StartedUpgrades()).images)
 
     def save_started_upgrades(self, images: Mapping[str, frozenset[str]]) -> None:
-        """Record the started images; nothing is written if they are unchanged."""
+        """Save the images that started here and may have migrated data, by assignment identity."""
         self._save(_UPGRADES, _StartedUpgrades(images))
 
     def keys(self) -> dict[str, KnownKey]:
-        """Load the keys that current and former services used on this node, by identity."""
+        """Load which data-bound secrets (keys) current and former services used here, by key identity."""
         fix = "run {remove} and `gitmesh pull`, which accepts the vault's current keys"
         return dict((self._load_if_exists(KEYS, _KnownKeys, fix) or _KnownKeys()).keys)
 
     def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
-        """Save the known keys if they changed."""
+        """Save which data-bound secrets (keys) services have used here. No value is stored."""
         if keys != self.keys():
             self._save(KEYS, _KnownKeys(keys))
 
@@ -198,7 +196,6 @@ class StateStore:
         return self._load_if_exists(_ANSWERS, AcceptedAnswers, fix) or AcceptedAnswers()
 
     def save_answers(self, answers: AcceptedAnswers) -> None:
-        """Save the accepted answers if they changed."""
         if answers != self.answers():
             self._save(_ANSWERS, answers)
 
@@ -211,7 +208,6 @@ class StateStore:
         return self._load_if_exists(SERVED, ServedConsumers, fix) or ServedConsumers()
 
     def save_served(self, served: ServedConsumers) -> None:
-        """Save the served consumers if they changed."""
         if served != self.served():
             self._save(SERVED, served)
 
@@ -288,6 +284,7 @@ class StateStore:
             self._root.remove(path)
 
     def _load_if_exists(self, path: str, kind: type[_State], fix: str) -> _State | None:
+        """Decode a state file, or return None. If damaged, raise `DamagedStateError` with `fix`."""
         blob = self._root.read_if_there(path)
         if blob is None:
             return None

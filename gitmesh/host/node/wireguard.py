@@ -205,7 +205,7 @@ def take_down(root: RootDir) -> bool:
 
 
 def stop_managing(root: RootDir) -> None:
-    """Stop managing the interface, leaving it up with its current peers. Raises OSError."""
+    """Remove gitmesh's header from the WireGuard files, leaving the interface up. Raises OSError."""
     for each in managed_files(root):
         root.write(
             each, root.read(each).removeprefix(WIREGUARD_HEADER.encode()), 0o600 if each == CONFIG else 0o644

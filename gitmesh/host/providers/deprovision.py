@@ -100,7 +100,7 @@ class Deprovisioner(Struct, frozen=True):
         return replace(record, closed=True) if record.login or record.answered else None
 
     def _handle_reappeared(self, key: str, record: ServedRequirement) -> None:
-        """Remove logins, and report purged data, that a restored backup has brought back."""
+        """Remove a former consumer's logins, and report its purged data, if a backup restored them."""
         provider, contract, as_ = key.split("/")
         found = self.provided.inventories.get((provider, contract))
         if record.login and (again := self.provided.unlisted.get((provider, contract))):
@@ -148,7 +148,7 @@ class Deprovisioner(Struct, frozen=True):
     def _purge(
         self, before: tuple[str, ...], kept: dict[str, ServedRequirement], seq: int
     ) -> tuple[str, ...]:
-        """Purge each listed resource once, and return the ids of all purged orphans."""
+        """Delete the resources in purges.yaml not purged `before`, update `kept`, and return all ids."""
         done = []
         for id_, orphan in sorted(self.declaration.purging.items()):
             key = resource_key(orphan.where, orphan.contract, orphan.as_)

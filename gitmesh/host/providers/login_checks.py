@@ -74,6 +74,7 @@ def _check_postgres_login(
     limit: float,
     stamp: str | None,
 ) -> None:
+    """Sign in to the database, and raise `MissingStampError` if it lacks a given copy `stamp`."""
     from gitmesh.host.adapters.postgres_session import PostgresSession  # load the driver only if needed
 
     address, port, login = _connection_details("postgres", fields, hosts, login, "database")
@@ -93,6 +94,7 @@ def _check_mariadb_login(
     limit: float,
     stamp: str | None,
 ) -> None:
+    """Sign in to the database, and raise if it is an incomplete copy or lacks a given copy `stamp`."""
     from gitmesh.host.adapters.mariadb_session import MariadbSession  # as above
 
     address, port, login = _connection_details("mariadb", fields, hosts, login, "database")

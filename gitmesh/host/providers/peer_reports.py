@@ -36,8 +36,7 @@ class PeerReports(Struct, frozen=True):
     def has_stopped(self, assignment: str, since: int) -> bool:
         """Return whether a consumer that was removed in deploy `since` no longer needs its login.
 
-        That is the case if it has stopped, is healthy with its new provider (D9), or its node has left the
-        mesh.
+        It must have stopped, be healthy with its new provider (D9), or be on a node that left the mesh.
         """
         node = node_of(assignment)
         former = (self.verified.slice.left or {}).get(assignment)

@@ -301,7 +301,7 @@ class _Provision(Struct):
         return None if self.inventory is None else Login(consumer.as_, slot) in self.inventory.logins
 
     def is_reachable(self) -> bool:
-        """Probe the backend after a consumer failed. True means that only this consumer is affected."""
+        """Probe the backend again and update `unreachable`. Always False if it has no inventory."""
         if self.inventory is None:
             self._unanswered += 1
             self.unreachable = self._unanswered >= _MAX_UNANSWERED
@@ -336,7 +336,6 @@ class _ProvisionedConsumer(Struct, frozen=True):
     urgent: bool
 
     def for_adapter(self) -> Consumer:
-        """Return the `Consumer` to pass to the adapter."""
         return Consumer(
             to=self.consumer.to,
             as_=self.consumer.as_,
@@ -410,6 +409,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         )
 
     def _record_wait(self, on: str = "") -> None:
+        """Record that serving this consumer waits for `on` (default: the backend)."""
         wait = Dependency(self.provision.id, on or describe_backend(self.provision.spec), self.consumer.to)
         self.provision.provided.waiting.append(wait)
 
@@ -440,7 +440,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         return self.before.served.get(self._resource_key()) or ServedRequirement(self.consumer.to)
 
     def _login(self, slot: Slot) -> str:
-        """Return the consumer's login name for `slot`."""
+        """Return the consumer's login name for rotation slot a or b, defaulting to its identity."""
         login = None if self.secret is None else self.secret.login(slot)
         return login or self.consumer.as_
 
@@ -535,7 +535,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
             self.provision.provided.confirms[consumer.to] = Confirm(value.slot, value.version, applied=True)
 
     def _find_problem(self, consumer: Consumer, credential: Credential | None) -> str | None:
-        """Return the problem with the resource or credential, or record it as served and return None."""
+        """Test the login and resource at the backend. Return the error, or mark served and return None."""
         if credential is not None and self.provision.has_login(consumer, credential.slot) is False:
             return f"{credential.login} was not allowed to sign in"
         try:

@@ -204,6 +204,7 @@ def _sign_in(
 
 
 def _confirm_sign_in(provision_result: ProvisionResult, secret: str, value: SecretValue) -> None:
+    """Record a successful sign-in with `value` for the vault, unless an issued value is pending."""
     before = provision_result.confirms.get(secret)
     if before is not None and before.issued is not None:
         return  # a newly issued value is pending

@@ -82,7 +82,7 @@ def load_backoff(root: RootDir, node: str) -> Backoff | None:
 def update_backoff(
     root: RootDir, node: str, error: VerificationError | RepoError | None, now: int
 ) -> Backoff | None:
-    """Record a fetch's `error` (None on success), and return the resulting backoff, if any."""
+    """Save and return a backoff if `error` means removal or denied access; otherwise clear it."""
     certain = isinstance(error, VerificationError) and error.why in NOT_A_NODE
     before = load_backoff(root, node)
     # A removed node soon loses its git account, so later errors do not cancel a signed removal.

@@ -48,4 +48,5 @@ def _secret_files(filled: FilledAssignment) -> dict[str, RuntimeFile]:
 
 
 def _match_applied_files(items: Mapping[str, RuntimeFile], record: AppliedAssignment) -> bool:
+    """Return whether every file in `items` has the fingerprint that the last apply recorded."""
     return all(record.files.get(path) == each.mark for path, each in items.items())

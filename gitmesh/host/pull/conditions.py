@@ -138,7 +138,7 @@ def _failed_job_findings(
 
 
 def _health_condition(id_: str, sample: HealthSample, since: int, *, timed_out: bool) -> Condition:
-    """Return the condition of a container that has not been healthy `since` the given time."""
+    """Return an unhealthy container's condition: a wait `since` that time, a failure if `timed_out`."""
     health = sample.health
     reason = Reason.UNHEALTHY if timed_out and health.reason is Reason.STARTING else health.reason
     prefix = "" if sample.container == module_of(id_) else f"({sample.container}) "

@@ -25,7 +25,7 @@ _UNIT_PREFIX = "gitmesh-git-"
 
 
 def keep_connected(root: RootDir, installation: Installation, now: int, *, git_failed: bool) -> None:
-    """Open or renew the shared connection, or close it if `git_failed`. Errors are ignored."""
+    """Open or renew the shared ssh connection to git, or close it if `git_failed`. Ignores errors."""
     with suppress(OSError, ContainerError):
         since = root.stat(_SINCE)
         max_age = _RENEW_SECONDS if len(root.entries(SOCKETS)) > 1 else _RETRY_SECONDS
@@ -43,7 +43,6 @@ def keep_connected(root: RootDir, installation: Installation, now: int, *, git_f
 
 
 def _ssh_destination(url: str) -> str:
-    """Return the ssh destination for a git URL."""
     return f"ssh://{urlsplit(url).netloc}" if "://" in url else url.partition(":")[0]
 
 

@@ -29,7 +29,7 @@ def hosted_repositories(declaration: Declaration) -> Iterator[str]:
 
 
 def maintain_git_reserve(root: RootDir, declaration: Declaration) -> list[str]:
-    """Refill or release each repository's reserve, and return the repositories with a full disk."""
+    """Keep spare disk space in each hosted repository, release it when full, and return the full ones."""
     full = []
     for folder in hosted_repositories(declaration):
         with suppress(OSError, PathEscapeError):
@@ -39,7 +39,7 @@ def maintain_git_reserve(root: RootDir, declaration: Declaration) -> list[str]:
 
 
 def _adjust_reserve(root: RootDir, folder: str) -> bool:
-    """Refill the reserve and return True, or release half of it and return False if space is low."""
+    """Refill the files that reserve disk space; if space is low, delete half and return False."""
     pieces, full = root.entries(f"{folder}/{_RESERVE}"), full_disks(root.path, [folder])
     if len(pieces) >= _PIECES and not full:
         return True

@@ -32,7 +32,6 @@ class LocalNode(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """Return the node's enrolled name."""
         return self.installed.node
 
     @property

@@ -58,7 +58,6 @@ class PullResult(Struct):
 
     @property
     def changed(self) -> bool:
-        """Return whether the pull changed anything."""
         return bool(self.new)
 
     @property

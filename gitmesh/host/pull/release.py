@@ -127,7 +127,7 @@ def _install_into_venv(folder: Path, version: str, source: str) -> None:
 
 
 def _test_release(folder: Path, version: str, root: Path, seq: int) -> None:
-    """Check that the release reports the right version and that its pull accepts deploy `seq`."""
+    """Run a real pull with the new release. Raise unless it reports `version` and accepts deploy `seq`."""
     output = _run([str(folder / "bin/gitmesh"), "--version"]).stdout.strip()
     if output != f"gitmesh {version}":
         raise BrokenReleaseError(f"the installed program reports its version as {output!a}")

@@ -40,7 +40,7 @@ class Surroundings(Struct, frozen=True):
 def check_surroundings(
     root: RootDir, declaration: Declaration, running: Collection[str], now: int
 ) -> Surroundings:
-    """Check the node's disks and tunnels, and the remote ports that `running` assignments use."""
+    """Check disks, tunnels and the remote ports that `running` assignments use; adjust git's reserve."""
     specs = declaration.assignments
     used = {
         (id_, other): at
@@ -68,7 +68,6 @@ def _one_folder_per_disk(root: RootDir, folders: Iterable[str]) -> Iterable[str]
 
 
 def disk_full(node: str, folder: str = f"/{HOME}") -> Condition:
-    """Return the condition for a full disk at `folder`."""
     return Condition(node, Reason.DISK_FULL, f"has a full disk at {folder}")
 
 
@@ -97,6 +96,7 @@ def _parse_port(text: object) -> int:
 def _unreachable_conditions(
     used: Mapping[tuple[str, str], Address], replies: Mapping[Address, Reply]
 ) -> Iterator[Condition]:
+    """Yield a condition per closed port in `used`, probing ssh to detect whether its node is down."""
     alive = _responding_hosts(replies)
     alive |= _responding_hosts(
         probe_ports((address, _SSH_PORT) for address, _ in replies if address not in alive)

@@ -67,7 +67,7 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
 
 
 def load_counters(root: RootDir) -> Counters:
-    """Load the counters. A damaged file is deleted, so that recovery needs no operator (S42)."""
+    """Load the highest sequence numbers seen. A damaged file is deleted, which resets them (S42)."""
     try:
         return decode_document(Counters, json.loads(root.read(COUNTERS)), "counters", strict=True)
     except FileNotFoundError:
@@ -78,6 +78,5 @@ def load_counters(root: RootDir) -> Counters:
 
 
 def save_counters(root: RootDir, counters: Counters) -> None:
-    """Save the counters if they changed."""
     blob = json.dumps(encode_document(counters, strict=True), sort_keys=True).encode()
     root.update(COUNTERS, blob, 0o600)

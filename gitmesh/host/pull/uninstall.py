@@ -140,8 +140,7 @@ def _removable_state(root: RootDir, retained: Mapping[str, str]) -> Iterator[str
 def uninstall(root: RootDir, footprint: Footprint, kept_in: str, progress: Callable[[str], None]) -> None:
     """Stop the services and remove gitmesh's files. Raises OSError and `ContainerError`.
 
-    If `kept_in` names a folder below the root, the services continue as standalone units with their files
-    there.
+    If `kept_in` names a folder, the services continue as standalone units with their files there.
     """
     live = has_systemd(root.path)
     if live:
@@ -192,6 +191,7 @@ def _needs_restart(unit: str) -> bool:
 
 
 def _remove_podman_objects(meshes: tuple[str, ...]) -> None:
+    """Delete all containers, networks and volumes of the given meshes."""
     for mesh in meshes:
         for kind, more in (("container", ("--all",)), ("network", ()), ("volume", ())):
             names = run(

@@ -280,6 +280,7 @@ def _is_migrated(root: RootDir, old: _DeclaredServer, new: _DeclaredServer, subs
 
 
 def _check_free_space(root: RootDir, old: _DeclaredServer, new: _DeclaredServer) -> None:
+    """Raise `UpgradeError` unless the new disk can hold the old data and a write-ahead log."""
     used = run("du", "--summarize", "--block-size=1", root.shown(f"{old.cluster}/base")).stdout.split()
     size, place = int(used[0]) if used else 0, root.path / new.location.lstrip("/")
     needed = size + min(size, _DEFAULT_WAL_BYTES)
@@ -301,7 +302,7 @@ def _migrate(
     new: _DeclaredServer,
     progress: Callable[[str], None],
 ) -> None:
-    """Dump the old server into the new server, then write the marker. A failure is undone."""
+    """Stop the old service, dump it into the new server and write the marker. A failure is undone."""
     name = owner.unit(old.filled.id, old.container)
     unit = f"{name}.service"
     ran = unit_state(unit)
@@ -352,7 +353,7 @@ def _migrate(
 
 
 def _make_directories(root: RootDir, old: _DeclaredServer, new: _DeclaredServer) -> None:
-    """Create the directories that only the new version has, as a pull would."""
+    """Create the upgrade's target directory, and other new directories that await no moved data."""
     previous = {each.location for each in old.filled.directories.values()}
     for each in new.filled.directories.values():
         if each.location == new.location or not (each.location in previous or each.moving):

@@ -136,7 +136,7 @@ def _spool_to_file(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[b
 
 
 def _choose_collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
-    """Return a default collation for a dump that has none, so that later tables match the loaded tables."""
+    """Return the current database's collation, else the dump's most common one, for future tables."""
     select = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = "
     usual = (each for each, _ in dump.collations.most_common(1))
     return next(iter((*_query(server, f"{select}'{name}'"), *usual)), "utf8mb4_general_ci")

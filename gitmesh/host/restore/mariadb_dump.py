@@ -136,7 +136,7 @@ class MariadbDump:
         return ""
 
     def _read_comment(self, line: str) -> None:
-        """Record the database, server version or presence of data that a comment line announces."""
+        """Record the database, version or data that a comment announces. Raise after a truncated dump."""
         if found := _HEADER.match(line):
             if self._has_header and not self._is_complete:
                 raise RestoreError("the file contains a truncated dump followed by another dump")
@@ -177,7 +177,7 @@ class MariadbDump:
         return _ALTER.sub("ALTER DATABASE ", head) + each_row + body
 
     def _rewrite_definer(self, found: re.Match[str]) -> str:
-        """Return the DEFINER clause, using the consumer's login for an unknown user or a foreign dump."""
+        """Return the DEFINER clause, naming the consumer for an unknown user or another database's dump."""
         name, account = self._restore.database.name, f"{_unquote(found[1])}@{_unquote(found[2] or '')}"
         return f"DEFINER=`{name}_a`" if self._restore.is_foreign or account not in self._users else found[0]
 

@@ -124,6 +124,7 @@ class PostgresDump:
             self._has_rows = self._has_rows or self._in_source_database
 
     def _record_database_property(self, found: re.Match[str]) -> None:
+        """Save a statement about the source database itself (options, settings, grants) for later."""
         if _unquote(found["name"]) == self._restore.source:
             if found["verb"].startswith("CREATE"):
                 self.options = found["rest"]
@@ -155,7 +156,7 @@ class PostgresDump:
         return statement
 
     def _is_replaced_role(self, owner: str) -> bool:
-        """Return whether the consumer replaces `owner`: the role is unknown, or the dump is foreign."""
+        """Return whether the consumer replaces `owner`: it is unknown or the dump is another database's."""
         return owner not in self._roles or self._restore.is_foreign
 
     def _roles_exist(self, roles: Iterable[str]) -> bool:

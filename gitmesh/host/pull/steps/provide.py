@@ -147,6 +147,7 @@ def _describe_new_confirms(
 
 
 def _describe_confirm(confirm: Confirm, last: Confirm | None, *, is_tried: bool) -> str:
+    """Describe a login's new state. Without `is_tried`, the login was forwarded but not tested."""
     if last is not None and confirm == replace(last, stopped=True):
         return "retired the old login"
     used = "authenticated with" if is_tried else "forwarded"

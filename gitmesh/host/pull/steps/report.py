@@ -141,7 +141,7 @@ def _collect_findings(
 
 
 def _check_release(node: LocalNode, result: PullResult, wanted: str | None) -> list[PullFinding]:
-    """Record the declared version and return failures to switch to it. Switching follows the pull."""
+    """Store the `wanted` gitmesh version in `result`, and return any earlier failure to switch to it."""
     result.gitmesh = wanted
     if wanted in (None, __version__):
         return []
@@ -187,7 +187,7 @@ def _redact_finding(node: LocalNode, found: PullFinding, bundle: OpenedBundle | 
 def _push(
     sender: Sender, contents: Mapping[str, Json], result: PullResult, surroundings: Surroundings
 ) -> bool:
-    """Push the documents that are due (F7). Return False if a full disk prevented the push."""
+    """Push due documents (F7), adding git errors to `result`. Return False only for a full disk."""
     try:
         sender.push(contents)
     except RepoError as error:

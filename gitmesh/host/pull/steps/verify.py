@@ -54,10 +54,9 @@ class VerifyResult(Struct, frozen=True, kw_only=True):
 
 
 def verify(node: LocalNode, fetched: FetchResult) -> VerifyResult:
-    """Verify the fetched documents and choose the bundle to apply.
+    """Verify and store the fetched documents, and choose the bundle to apply.
 
-    Raises `VerificationError`, `RepoError` or `DamagedStateError` if there is no accepted bundle to fall back
-    to.
+    Raises `VerificationError`, `RepoError` or `DamagedStateError` if no accepted bundle can be used instead.
     """
     notes = Notes()
     if fetched.damaged:
@@ -86,6 +85,7 @@ def verify(node: LocalNode, fetched: FetchResult) -> VerifyResult:
 def _verify_and_decrypt(
     node: LocalNode, fetched: FetchedDocuments, accepted: Mapping[str, bytes], notes: Notes
 ) -> OpenedBundle:
+    """Update the trust root, run the vault if it is on this node, then open the fetched bundle."""
     trusted = follow_roots(node.root, fetched.files, node.installed.root_sha256, notes)
     fetched = run_vault_if_held(node, fetched, trusted, notes)
     counters = load_counters(node.root)
