@@ -206,6 +206,7 @@ def _is_image_or_tmpfs_path(module: Module, path: str) -> bool:
 
 
 def _find_hostnames(spot: ModuleText, text: str) -> set[str]:
+    """Return the dotless host names in URLs, before ports, or as the value of a `*_HOST` setting."""
     if str(spot.at.keys[-1]).endswith("_HOST") and re.fullmatch(_LABEL, text):
         return {text} - {"true", "false"}
     return {host for form in _HOSTS for host in form.findall(text)} if ":" in text else set()

@@ -52,10 +52,7 @@ class CatalogueCommit(Struct, frozen=True):
 
 
 def split_remote(given: str) -> tuple[str, str | None]:
-    """Split `REMOTE[@REVISION]` into (remote, revision or None).
-
-    A revision cannot contain `/` or `:`, so `git@example.org:shop.git` is not split.
-    """
+    """Split `REMOTE[@REVISION]` into (remote, revision or None). A revision has no `/` or `:`."""
     match = _AT.fullmatch(given)
     return (given, None) if match is None else (match["remote"], match["commit"])
 
@@ -79,6 +76,7 @@ def fetch_catalogue(remote: str, revision: str | None = None) -> CatalogueCommit
 
 
 def _resolve_revision(remote: str, revision: str | None, refs: Mapping[str, str]) -> str:
+    """Return the object ID of a full commit ID, tag or branch (default: main, then master)."""
     if revision is not None and _COMMIT.fullmatch(revision):
         return revision
     branches = _BRANCHES if revision is None else (revision,)

@@ -132,6 +132,7 @@ def _parse_response(name: str, blob: bytes) -> dict[str, Json]:
 
 
 def _query_registry(image: str, registries: Mapping[str, Registry], *arguments: str) -> bytes:
+    """Return skopeo's output for `image`, using any mirror and, if denied, the mesh's credential."""
     own, _, rest = image.partition("/")
     spec = registries.get(own, Registry())
     name = f"{spec.mirror or own}/{rest}"

@@ -169,7 +169,7 @@ def _image_change_warnings(line: ImageLine, old: RemoteImage | None, new: Remote
 
 
 def _copied_setting_warnings(line: ImageLine, old: Json, new: Json) -> list[str]:
-    """Return warnings for outdated copies of the `old` image configuration (None if unreadable)."""
+    """Warn if `user`, `entrypoint` or `command` copies the `old` image (None: unknown) but not `new`."""
     start = dict(line.start)
     match start.get("entrypoint"):
         case ["sh", "-ec", str(script), "sh", *wrapped] if script.endswith('exec "$@"'):

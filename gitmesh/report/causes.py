@@ -363,4 +363,5 @@ def _breaks_remote_consumer(use: Use) -> bool:
 
 
 def _is_about_any_use(unreached: Condition, uses: Iterable[Use]) -> bool:
+    """Return whether the condition's subject and target are the consumer and provider of a use."""
     return any((each.consumer, each.provider) == (unreached.subject, unreached.on) for each in uses)

@@ -46,5 +46,5 @@ def expiring_soon(expiries: Sequence[Expiry], now: int) -> Iterator[Expiry]:
 
 
 def first_expired(expiries: Sequence[Expiry], now: int) -> Expiry | None:
-    """Return the expired item that must be renewed first, or None."""
+    """Return the first expired item in list order, which is the order of renewal, or None."""
     return next((each for each in expiries if each.at <= now), None)

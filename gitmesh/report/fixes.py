@@ -84,10 +84,7 @@ def _cost(fix: Fix) -> Cost | None:
 
 
 def _text_edits(fix: Fix, refused: At, files: Mapping[str, bytes]) -> Iterator[Json]:
-    """Yield the fix's edits, each relative to the result of the previous edits.
-
-    Raises `UneditableError` if an edit cannot be determined reliably.
-    """
+    """Yield the fix's edits, each relative to the previous result. Raise `UneditableError` if unsure."""
     edited: dict[str, bytes] = {}
     for edit in fix.edits:
         at = (edit.at or refused) if isinstance(edit, Put | Drop) else refused
@@ -159,6 +156,7 @@ def _mapping_keys(keys: tuple[str | int, ...]) -> list[str]:
 
 
 def _offsets_of(text: str, at: At) -> tuple[int, int]:
+    """Return the (start, end) character offsets of the YAML location `at` in `text`."""
     found = locate(text.encode(), at)
     lines = [0, *(each.end() for each in re.finditer("\n", text))]
     return lines[found.line - 1] + found.column - 1, lines[found.end_line - 1] + found.end_column - 1

@@ -85,7 +85,7 @@ def describe_wait(assignment: str, on: str, requirement: str) -> str:
 
 
 def failures_of(report: Report, assignments: Collection[str], vault: str) -> list[NodeFailure]:
-    """Return the failures outside the node's `assignments`. A provider's message starts with its ID."""
+    """Return the failures outside the node's `assignments`, flagging those that its providers raised."""
     return [
         NodeFailure(each.subject, each.message, parse_failed_provider(each.message) in assignments)
         for each in dict.fromkeys(report.failed)

@@ -16,10 +16,7 @@ _OVERFLOW_HINTS = {
 
 
 def render(refusals: Iterable[Refusal], files: Mapping[str, bytes], level: str = "error") -> str:
-    """Return an `::error` or `::warning` line per refusal. `files` is the checked content.
-
-    If the runner's limit is exceeded, the last line counts the omitted refusals.
-    """
+    """Return a `::LEVEL` line per refusal in `files`. Over the runner's limit, the last counts the rest."""
     found = locate_refusals(refusals, files)
     kept = found if len(found) <= MAX_ANNOTATIONS else found[: MAX_ANNOTATIONS - 1]
     lines = [_annotation(each, level) for each in kept]

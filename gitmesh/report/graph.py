@@ -20,10 +20,7 @@ _MAX_READABLE_EDGES = 100
 
 
 class Edge(Struct, frozen=True):
-    """A `requirement` of `consumer` that `provider` satisfies.
-
-    `waits` is True if the consumer needs a credential or an answer from the running backend.
-    """
+    """A satisfied requirement. `waits` if it needs a credential or answer from the running provider."""
 
     consumer: str
     requirement: str

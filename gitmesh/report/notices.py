@@ -62,7 +62,7 @@ def problems_in(overview: Overview) -> OpenProblems:
 
 
 def _problem_key(condition: Condition) -> str:
-    """Return a condition's key. An assignment has one key, as its reason may change during an outage."""
+    """Return an ID that deduplicates notices. An assignment's ID omits the reason, which may change."""
     subject = condition.subject
     if condition.reason is Reason.EXPIRED:
         return "expired: "

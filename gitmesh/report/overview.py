@@ -173,6 +173,7 @@ class Overview(Struct, frozen=True):
 
 
 def _filter_assignments(node: NodeStatus, names: Collection[str]) -> NodeStatus:
+    """Return `node` whole if it is in `names`, else with only the named assignments or modules."""
     if node.node in names:
         return node
     ids = [id_ for id_ in node.assignments if id_ in names or module_of(id_) in names]

@@ -43,6 +43,7 @@ def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
 
 
 def _section(title: str, lines: Iterator[OutlineItem]) -> list[OutlineItem]:
+    """Return one titled item with `lines` merged below it, or no item if there are no lines."""
     below = fold_items(lines)
     return [OutlineItem(title, below)] if below else []
 
@@ -87,6 +88,7 @@ def _describe_secret(secret: SecretPlan) -> str:
 
 
 def _cause_items(plan: MeshPlan) -> Iterator[OutlineItem]:
+    """Yield an item per changed file, with the assignments that it affects."""
     changed = plan.changed
     for cause in plan.causes:
         count = f"affects {pluralize(len(cause.touches), 'assignment')}"
@@ -192,7 +194,7 @@ def as_markdown(plan: MeshPlan, record: str) -> str:
 
 
 def _highlights(plan: MeshPlan) -> Iterator[str]:
-    """Yield the risky changes that a reviewer must see even if the plan is truncated.
+    """Yield warnings shown even if the plan is cut: data resets, purges, major upgrades and downgrades.
 
     New assignments always start empty, so that is not highlighted.
     """

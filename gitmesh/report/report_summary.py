@@ -47,10 +47,7 @@ def read_report(
     now: int,
     notes: Iterable[str] = (),
 ) -> NodeStatus:
-    """Return a node's status at `now`, from its report and its currently `approved` slice.
-
-    `notes` are additional remarks about the node from other sources.
-    """
+    """Return a node's status at `now` from its report, its `approved` slice and any extra `notes`."""
     is_current = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
     vault = record.holders.get("mesh-vault", "")
     states: dict[str, str] = {}
@@ -112,6 +109,7 @@ def _with_uniform_state(node: NodeStatus, state: str, *why: str) -> NodeStatus:
 
 
 def _mark_if_overdue(condition: Condition, now: int) -> Condition:
+    """Return a wait marked overdue if it is so at `now`. Never escalate it to a failure."""
     later = escalate_overdue(condition, now)
     return later if later.severity is Severity.OVERDUE else condition
 
@@ -129,7 +127,10 @@ def _trusted_conditions(
     *,
     is_current: bool,
 ) -> Iterator[Condition]:
-    """Yield the conditions that a node may report: about itself, its assignments and their consumers."""
+    """Yield the conditions that a node may report: about itself, its assignments and their consumers.
+
+    Other failures are attributed to the node if it runs the approved declaration (`is_current`).
+    """
     for each in conditions:
         providers = record.of(each.subject).providers.values()
         serves = each.reason is Reason.PROVIDER_REFUSED and any(one in assignments for one in providers)

@@ -81,7 +81,7 @@ def _result_json(found: LocatedRefusal, codes: list[str], fingerprint: str) -> d
 
 
 def _fingerprint(found: LocatedRefusal) -> str:
-    """Return a hash of the code, subject, file and keys, which is stable if lines move."""
+    """Return a hash of the refusal's code, subject, file and YAML path, which is stable if lines move."""
     refusal = found.refusal
     parts = [refusal.code.value, refusal.subject, refusal.at.file, *map(str, refusal.at.keys)]
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:32]

@@ -46,10 +46,7 @@ class BackendFullError(BackendBusyError):
 
 
 class NotReadyError(Exception):
-    """The backend accepted the request but has not completed it.
-
-    The message names the pending item, such as `the certificate of git.example.org`.
-    """
+    """The request was accepted but is incomplete. The message names the pending item, as a noun."""
 
 
 class BackendTimeoutError(Exception):
@@ -80,17 +77,11 @@ class SessionLimitError(RejectedError):
 
 
 class BrokenResourceError(RejectedError):
-    """The credential works, but the resource is misconfigured.
-
-    The message states the problem, and the manual fix if `ensure` cannot repair it.
-    """
+    """The login works, but the resource is misconfigured. The message includes any manual fix."""
 
 
 class ResourceGoneError(RejectedError):
-    """A consumer's resource has disappeared and is not recreated automatically.
-
-    The message names the resource, such as `the database gitea_athens`.
-    """
+    """A resource disappeared and is not recreated. The message names it, as in `the database x`."""
 
 
 class NoAdapterError(Exception):
@@ -219,7 +210,7 @@ class Adapter(Protocol):
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Disable the login in `slot`, keeping all data that it used or created (D5).
 
-        `cut_off` closes its sessions. Otherwise they continue if the backend allows it, and the login is
+        `at_once` closes its sessions. Otherwise they continue if the backend allows it, and the login is
         `lingering` until they end.
         """
         ...

@@ -86,7 +86,10 @@ class CaddyEdge:
     def ensure_all(
         self, backend: Backend, consumers: Sequence[Consumer], beside: Collection[str] = ()
     ) -> Collection[str]:
-        """Update all routes in one request, and return the identities whose site has a certificate."""
+        """Route `consumers` and delete other managed routes, except those of the identities `beside`.
+
+        Return the identities whose site has a certificate. All changes are sent in one request.
+        """
         routes = {}
         for each in consumers:
             with suppress(RejectedError):  # `ensure` reports the reason

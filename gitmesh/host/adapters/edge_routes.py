@@ -75,7 +75,11 @@ def without_delay(route: Mapping[str, Json]) -> dict[str, Any]:
 def _merge_routes(
     before: list[Any], desired: Mapping[str, Mapping[str, Json]], ours: Collection[str], *, rewrite: bool
 ) -> Iterator[Any]:
-    """Yield a server's updated routes. New routes come first, so no catch-all site hides them."""
+    """Yield `before` with the routes of the identities `ours` replaced by `desired`, keyed by ID.
+
+    New routes come first, so no catch-all site hides them. Without `rewrite`, a route that differs only in
+    `STREAM_CLOSE_DELAY` is kept.
+    """
     existing_ids = {each.get("@id") for each in before}
     yield from (route for id_, route in desired.items() if id_ not in existing_ids)
     for each in before:

@@ -146,6 +146,7 @@ class Exec:
         self._call_program(backend, "apply", _admin_inputs(backend, value, backend.admin or Secret("")))
 
     def _call_program(self, backend: Backend, verb: str, inputs: _Inputs) -> Answers:
+        """Run the module's provisioner program with `verb` in its container, and return its answers."""
         container, command = backend.options.get("in"), backend.options.get("command")
         if backend.enter is None:
             raise BackendDownError("this node does not run containers")
@@ -172,7 +173,8 @@ class _Call(Struct, frozen=True):
     def run(self, command: list[str], inputs: _Inputs) -> Answers:
         """Write `inputs` to files, run `command` on them and return its answers.
 
-        Raises `BackendDownError`, `BackendTimeoutError`, `RejectedError` and OSError.
+        Nothing runs after a recent hang (an error) or, with `once`, a recent success (no answers). Raises
+        `BackendDownError`, `BackendTimeoutError`, `RejectedError` and OSError.
         """
         root, folder = self.inside.root, f"{self.inside.memory}/gitmesh-call"
         # The hang is recorded in the container, so a restarted or fixed program is tried immediately.

@@ -73,6 +73,7 @@ def account_line(repo: str, node: str, account: AccountSpec) -> str:
 
 
 def _parse_key(node: str, account: AccountSpec) -> SshKey:
+    """Return the node's public SSH key. Raise `RejectedError` for an invalid or hardware key."""
     try:
         key = SshKey.parse(account.key)
     except InvalidKeyError:

@@ -17,8 +17,6 @@ _MAX_RESPONSE_BYTES = 64 << 20
 
 
 class _UnixConnection(HTTPConnection):
-    """An HTTP connection over a Unix socket."""
-
     def __init__(self, address: str, limit: float) -> None:
         super().__init__("localhost", timeout=limit)
         self._address = address

@@ -168,7 +168,7 @@ class MariaDB(ServerAdapter):
                 )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Lock the login in `slot` and remove its password. `cut_off` also closes its sessions."""
+        """Lock the login in `slot` and remove its password. `at_once` also closes its sessions."""
         _check_identity(consumer)
         login = login_of(consumer, slot)
         with self._user_admin_session(backend) as session:
@@ -220,7 +220,7 @@ class MariaDB(ServerAdapter):
         return session
 
     def _admin_session(self, backend: Backend) -> MariadbSession:
-        """Return an administrator session that is excluded from the general and slow query logs."""
+        """Return an administrator session without query logs, and disable its password's expiry."""
         login, secret = admin_credentials("mariadb", backend)
         session = MariadbSession(*server_address("mariadb", backend), login, secret, limit=self._limit)
         session.run("SET sql_log_off = 1, slow_query_log = 0, old_passwords = 0")
@@ -351,5 +351,6 @@ def _escaped_database_name(consumer: Consumer) -> str:
 
 
 def _check_identity(consumer: Consumer) -> None:
+    """Raise `RejectedError` if the consumer's identity is malformed or names a system database."""
     if not IDENTITY.fullmatch(consumer.as_) or consumer.as_ in _SYSTEM_DATABASES:
         raise RejectedError(f"{consumer.to}: the identity is invalid or reserved as a MariaDB database name")

@@ -185,11 +185,7 @@ _TIMEOUT_MESSAGE = "the server did not respond in time"
 
 
 def password_hash(secret: Secret) -> str:
-    """Return MariaDB's stored hash of a password.
-
-    Treat the hash as a secret: it allows guessing a weak password, and signing in after observing a
-    handshake.
-    """
+    """Return MariaDB's password hash, a secret: it allows guessing, or sign-in after eavesdropping."""
     if not secret.reveal():
         raise RejectedError("the password is empty")
     once = hashlib.sha1(secret.reveal()).digest()  # noqa: S324 - required by MariaDB

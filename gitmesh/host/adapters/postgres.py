@@ -154,7 +154,7 @@ class Postgres(ServerAdapter):
             )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Disable the login in `slot`. Once it has no sessions, reassign its objects and drop it."""
+        """Disable the `slot` login; once idle, reassign its objects and drop it. `at_once` ends sessions."""
         _check_identity(consumer)
         login = login_of(consumer, slot)
         with self._admin_session(backend, "postgres") as session:
@@ -386,7 +386,7 @@ def _set_password(session: PostgresSession, login: str, secret: Secret) -> None:
 
 
 def _disable_login(session: PostgresSession, owner: str, login: str, at_once: bool) -> bool:
-    """Disable `login`, closing sessions if `cut_off`. Return whether it exists and has no sessions."""
+    """Disable `login`, closing sessions if `at_once`. Return whether it exists and has no sessions."""
     found = _read_role(session, login)
     if found is None:
         return False
@@ -569,6 +569,7 @@ def _owner_of_database(session: PostgresSession, name: str) -> Json:
 
 
 def _check_identity(consumer: Consumer) -> None:
+    """Raise `RejectedError` if the consumer's identity is malformed or reserved by PostgreSQL."""
     name = consumer.as_
     if not IDENTITY.fullmatch(name) or name in _SYSTEM_DATABASES or name.startswith("pg_"):
         raise RejectedError(

@@ -99,9 +99,9 @@ _SETTING_TARGETS = {
 
 
 def inspect_database(session: PostgresSession, login: str, owner: str) -> None:
-    """Check from the consumer's session that `login` acts as `owner` and that access is as intended.
+    """Raise `RejectedError` unless `login`, signed in to `session`, acts as the role `owner`.
 
-    Raises `RejectedError` and `BrokenResourceError`.
+    Raise `BrokenResourceError` for excess access, wrong owners, a read-only setting or an old extension.
     """
     (row,) = session.run(_INSPECTION, owner=owner)
     acts_as, is_set, privileged_role, excess_grant, database_owner, is_open, has_misowned, old, read_only = (
@@ -144,10 +144,7 @@ _BATCH_SIZE = 200
 
 
 def repair_ownership(session: PostgresSession, owner: str) -> list[RejectedError]:
-    """Reassign misowned objects to `owner`, continuing past failures, and return the errors.
-
-    `session` is the administrator's session in the consumer's database.
-    """
+    """Reassign misowned objects to `owner` in an admin session of its database, collecting errors."""
     refused = []
     statements = [
         alter_owner_statement(str(kind), str(name), owner)

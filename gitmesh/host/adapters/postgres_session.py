@@ -106,10 +106,7 @@ class PostgresSession:
             self._connection.close()
 
     def run(self, statement: str | Secret, **values: Json) -> list[list[Json]]:
-        """Execute `statement` with `values` bound to its `:name` placeholders, and return the rows.
-
-        Pass a statement that contains a password verifier as a `Secret`.
-        """
+        """Return the rows of `statement` with `:name` values bound. Use a `Secret` if it has a verifier."""
         failure: Exception
         try:
             rows = self._connection.run(
@@ -133,6 +130,7 @@ def quote_identifier(identifier: str) -> str:
 
 
 def _tls_context(wanted: str) -> ssl.SSLContext | Literal[False]:
+    """Return False for `disable`, or a context that verifies no certificate for `require`."""
     match wanted:
         case "disable":
             return False
@@ -179,7 +177,6 @@ def _translate_error(error: Exception, secret: Secret) -> Exception:
 
 
 def _exception_chain(error: BaseException) -> list[BaseException]:
-    """Return `error` followed by its chained causes."""
     found: list[BaseException] = []
     each: BaseException | None = error
     while each is not None and each not in found:

@@ -113,7 +113,7 @@ class RabbitMQ(ServerAdapter):
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """Delete the user in `slot`, which closes its sessions.
 
-        Without `cut_off`, remove only the password, and delete the user in a later call that finds no
+        Without `at_once`, remove only the password, and delete the user in a later call that finds no
         sessions. The first call cannot check, because the server lists new sessions with a delay.
         """
         login = login_of(consumer, slot)

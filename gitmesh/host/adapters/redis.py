@@ -133,7 +133,7 @@ class Redis(ServerAdapter):
             _check_rules(session, consumer, credential)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """Delete the user in `slot`. Without `cut_off`, only disable it while it has sessions."""
+        """Delete the user in `slot`. Without `at_once`, only disable it while it has sessions."""
         _check_consumer(consumer)
         login = login_of(consumer, slot)
         with self._admin_session(backend) as session:
@@ -231,10 +231,7 @@ def _allowed_database(rules: list[str]) -> int | None:
 
 
 def _check_key_patterns(consumer: Consumer, login: str, rules: list[str]) -> None:
-    """Raise `BrokenResourceError` if `login` can access other keys.
-
-    An operator must revoke that access, because the application may have data there.
-    """
+    """Raise `BrokenResourceError` if `rules` allow others' Redis keys. Revoking could cut off app data."""
     own = f"~{consumer.as_}:*"
     if any(each[0] in "~%(" and each != own for each in rules):
         revoke = f"ACL SETUSER {login} clearselectors resetkeys {own}"
@@ -242,7 +239,10 @@ def _check_key_patterns(consumer: Consumer, login: str, rules: list[str]) -> Non
 
 
 def _check_rules(session: RedisSession, consumer: Consumer, credential: Credential) -> None:
-    """Raise `BrokenResourceError` if the user's passwords or permissions were changed."""
+    """Raise `BrokenResourceError` if the login's ACL rules differ from those that `ensure` sets.
+
+    This covers key patterns, the password, server-wide commands, the database and write access.
+    """
     login = credential.login
     rules = _acl_rules(session, login) or []
     _check_key_patterns(consumer, login, rules)
@@ -293,6 +293,7 @@ def _save_acl(session: RedisSession) -> None:
 
 
 def _password_rule(secret: Secret) -> str:
+    """Return the ACL rule that adds `secret` as a password, by its SHA-256 hash."""
     return f"#{hashlib.sha256(secret.reveal()).hexdigest()}"
 
 

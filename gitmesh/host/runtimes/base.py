@@ -53,7 +53,7 @@ class RuntimeSnapshot(Protocol):
     """
 
     def still(self) -> bool:
-        """Return whether the state is unchanged. Raises `ContainerError` and OSError."""
+        """Return whether the live state still equals this snapshot. Raises `ContainerError`, OSError."""
 
 
 class Runtime(Protocol):
@@ -113,10 +113,7 @@ class Runtime(Protocol):
         """Create a missing directory from the image's content at the mount path, if there is any."""
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
-        """Stop the unmanaged containers that an operator has allowed this container to replace.
-
-        Called once all of the assignment's images are fetched.
-        """
+        """Stop the unmanaged containers approved for takeover. Called once all images are fetched."""
 
     def reload_units(self) -> None:
         """Make the service manager load added, changed and removed units."""

@@ -57,7 +57,7 @@ def keep_out_of_swap(root: RootDir) -> list[str]:
 
 
 def update_encrypted_copy(root: RootDir) -> None:
-    """Rebuild the encrypted copy if a secret or the key has changed.
+    """Rebuild the secrets' encrypted boot-time copy if a secret or the sealing key has changed.
 
     If openssl or disk space is missing, booting depends on gitmesh alone and the next pull tries again.
     """

@@ -178,6 +178,7 @@ def _keeps_existing_data(root: RootDir, filled: FilledAssignment, directory: Fil
 
 
 def _folders_containing(root: RootDir, path: str, sentinel: str, depth: int) -> Iterator[str]:
+    """Yield the outermost folders, up to `depth` levels below `path`, with an entry named `sentinel`."""
     with suppress(OSError, PathEscapeError):  # such as lost+found
         info = root.stat(path)
         if info is None or not stat.S_ISDIR(info.st_mode):

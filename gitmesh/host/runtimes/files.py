@@ -80,7 +80,7 @@ class FilesRuntime:
         return found
 
     def _read_identity(self, path: str) -> str | None:
-        """Return the identity in a description file, or None if the file is damaged."""
+        """Return the `identity` field of a container's JSON description, or None if unreadable."""
         try:
             document = json.loads(self._root.read(path))
         except (OSError, ValueError, RecursionError):

@@ -127,10 +127,7 @@ def _as_second_writer(
 def _rest_of_project(
     filled: FilledAssignment, writers: Sequence[RunningContainer], others: Iterable[RunningContainer]
 ) -> list[RunningContainer]:
-    """Return other containers of the writers' Compose projects that run one of the assignment's images.
-
-    They may hold the assignment's ports.
-    """
+    """Return the writers' Compose siblings that run the assignment's images and so may hold its ports."""
     images = {repository(each.spec.image) for each in filled.containers.values()}
     projects = {each.project for each in writers if each.project}
     siblings = (each for each in others if each.project in projects and each not in writers)
@@ -164,6 +161,7 @@ class ForeignContainers:
 
     @cached_property
     def _running(self) -> list[RunningContainer]:
+        """Return the running containers that do not belong to this mesh."""
         return [each for each in list_local_containers() if each.labels.get("gitmesh.mesh") != self._mesh]
 
     def check(self, filled: FilledAssignment, container: str) -> None:
@@ -302,7 +300,10 @@ def _is_port_clash(
 
 
 def _would_abandon_data(filled: FilledAssignment, container: str, foreign: RunningContainer) -> bool:
-    """Return whether `foreign` is the container's predecessor and its data would not be reused."""
+    """Return whether `foreign` is the container's predecessor and its data would not be reused.
+
+    An assignment without directories counts as having data if it has a credential at a provider.
+    """
     spec = filled.containers[container].spec
     if not is_same_service(foreign, module_of(filled.id), container, spec.image):
         return False

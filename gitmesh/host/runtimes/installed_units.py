@@ -213,7 +213,10 @@ class InstalledUnits:
         return self._state(unit) == "active"
 
     def _reload_and_prune(self, before: Iterable[str], units: set[str]) -> None:
-        """Reload systemd, then stop removed units and delete their networks and volumes."""
+        """Reload systemd, then stop removed units and delete their networks and volumes.
+
+        `before` holds the unit file paths at the last reload, and `units` the current unit names.
+        """
         systemctl("daemon-reload")
         gone = sorted({unit_name_of_file(path) for path in before} - units - {""})
         for each in gone:
@@ -225,7 +228,7 @@ class InstalledUnits:
             run("podman", match[2], "rm", match[1])
 
     def _images_in(self, units: Iterable[str]) -> set[str]:
-        """Return the images referenced in the given unit files."""
+        """Return the digest-pinned images in the unit files at the paths `units`."""
         texts = (self._root.read(path).decode() for path in units)
         return {found for text in texts for found in re.findall(r"[^\s=]+@sha256:[0-9a-f]{64}", text)}
 

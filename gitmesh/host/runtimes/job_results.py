@@ -63,7 +63,10 @@ def start_record_lines(unit: str, schedule: str) -> Iterator[tuple[str, str]]:
 
 
 def is_overdue(root: RootDir, unit: str, schedule: str, now: float) -> bool:
-    """Return whether the job's interval has elapsed since its last start, or since the first call."""
+    """Return whether a job that runs `every` hour or less often missed a run; False for other jobs.
+
+    If no plausible start time is recorded, record the current time and return False.
+    """
     if not _long_interval_seconds(schedule):
         return False
     last = root.stat(f"{_RUNS}/{unit}")

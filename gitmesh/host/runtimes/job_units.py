@@ -166,10 +166,7 @@ def _container_job_lines(
 
 
 def _timer_text(assignment: str, name: str, job: FilledJob) -> str:
-    """Return a job's timer unit.
-
-    `every 5m` counts from the last start. A calendar run that was missed while the node was off runs later.
-    """
+    """Return a job's timer unit. Intervals count from the last start; missed calendar runs catch up."""
     schedule = job.spec.schedule
     if schedule.startswith("every "):
         every = schedule.removeprefix("every ")

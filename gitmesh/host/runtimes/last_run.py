@@ -56,6 +56,7 @@ def _last_messages(entries: Iterable[JournalEntry]) -> tuple[str, ...]:
 
 
 def _read_journal(unit: str) -> list[JournalEntry]:
+    """Return the unit's last `_MAX_ENTRIES` journal entries since boot."""
     run("journalctl", "--sync")
     matches = journal_matches([unit.removesuffix(".service")])
     output = run(

@@ -24,9 +24,9 @@ _EXEC_START = re.compile(rb"^\s*ExecStart\s*=", re.MULTILINE)
 
 
 def blocking_override(root: RootDir, unit: str, state: UnitState) -> str:
-    """Describe the manual change that blocks a unit and how to undo it, or return "".
+    """Describe the manual mask, override or stop that blocks a unit and how to undo it, or return "".
 
-    Raises OSError and `ContainerError`.
+    Also updates the record of who stopped the unit. Raises OSError and `ContainerError`.
     """
     if state.masked:
         record_resume(root, unit)  # the stop belongs to the mask, so unmasking lifts both
@@ -73,6 +73,7 @@ def record_start(root: RootDir, unit: str) -> None:
 
 
 def _is_unit_file_replaced(root: RootDir, unit: str, state: UnitState) -> bool:
+    """Return whether systemd loads the unit from a file in /etc that gitmesh did not write."""
     return state.fragment == f"/{ETC_UNITS}/{unit}" and not is_managed_unit(root, state.fragment.lstrip("/"))
 
 

@@ -76,10 +76,7 @@ def remount_file(pid: int, source: Path, target: str) -> None:
 
 
 def _replace_mount(libc: ctypes.CDLL, tree: int, namespace: int, root: int, target: str) -> int:
-    """Replace the mount at `target` with `tree`, and return an errno or 0.
-
-    Call this in a child process, because it enters the container's mount namespace permanently.
-    """
+    """Mount `tree` at `target`; return an errno or 0. Fork first: this stays in the mount namespace."""
     if libc.setns(namespace, _NEW_MOUNTS):
         return ctypes.get_errno()
     try:

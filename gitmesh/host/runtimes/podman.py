@@ -257,6 +257,7 @@ class PodmanRuntime:
         return manual_changes.is_resumed(self._root, self._owner.service(assignment, container))
 
     def _has_image(self, assignment: str, container: str) -> bool:
+        """Return whether podman has the image that the container's unit names. True without a unit."""
         image = self._units.image_of(self._owner.unit(assignment, container))
         return image is None or image_exists(image)
 
@@ -282,6 +283,7 @@ class PodmanRuntime:
         return False
 
     def _list_containers(self) -> tuple[PodmanContainer, ...]:
+        """Return the mesh's containers, cached. After a boot, first wait for starts in progress."""
         if self._booting:
             # A container that starts between this listing and the end of the pull would mix an old unit with
             # new files.
@@ -339,6 +341,7 @@ class PodmanRuntime:
         return False
 
     def _create_network(self, filled: FilledAssignment, container: str) -> None:
+        """Create the assignment's network only if podman's own subnet could contain a node's address."""
         labels = [f"--{option}={value}" for option, value in self._owner.labels(filled.id)]
         if not filled.containers[container].spec.in_host_network:
             subnets.create_network(self._owner.unit(filled.id), labels, self._declaration.hosts.values())
@@ -418,6 +421,7 @@ class PodmanRuntime:
                     time.sleep(2)
 
     def _is_healthy(self, filled: FilledAssignment, container: str) -> bool:
+        """Return whether the container is healthy now. If it is not, trigger podman's health check."""
         self._clear_cache()
         if self.health(filled, container).state is HealthState.HEALTHY:
             return True
@@ -550,6 +554,7 @@ class PodmanRuntime:
     def _run_health_check(
         self, spec: ContainerSpec, instance: PodmanContainer, uptime: int, restarts: int
     ) -> Health:
+        """Return health from a port probe (kept for the snapshot), podman's last check, or uptime."""
         check = health_check_of(spec)
         if isinstance(check, HttpCheck | TcpCheck):
             with self._state_lock:
@@ -653,6 +658,7 @@ class PodmanRuntime:
         )
 
     def _probe_address(self, spec: ContainerSpec, port: int, instance: PodmanContainer) -> str:
+        """Return the address at which to probe the container's `port`."""
         own = self._container_details().get(instance.id, ContainerDetails()).address
         return listening_address(spec, port, own, self._declaration.address)
 

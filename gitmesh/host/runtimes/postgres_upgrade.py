@@ -193,6 +193,7 @@ def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str
 
 
 def _read_settings(server: ClusterServer, file: str) -> set[bytes]:
+    """Return the non-empty lines of a settings file, without comments, whitespace or single quotes."""
     lines = (server.root.read_if_there(f"{server.cluster}/{file}") or b"").splitlines()
     return {re.sub(rb"#.*|[\s']", b"", each) for each in lines} - {b""}
 

@@ -86,7 +86,7 @@ def _identity_options(
 
 
 def _file_options(assignment: str, unit: str, container: FilledContainer) -> Iterator[tuple[str, str]]:
-    """Yield the options that pass the container's env-file and mount its files."""
+    """Yield the options that pass the container's env-file and mount its files and /etc/hosts."""
     if container.env_file is not None:
         yield "env-file", f"/{env_file_path(assignment, unit)}"
     yield "no-hosts", "true"

@@ -37,10 +37,7 @@ def quote_argument(text: str) -> str:
 
 
 def quote_setting(text: str, raw_suffix: str = "") -> str:
-    """Quote one item of a setting without variable expansion, such as `Environment=`.
-
-    `raw_suffix` is appended with its `%` specifiers intact.
-    """
+    """Quote an item of a setting without `$` expansion. `%` specifiers work only in `raw_suffix`."""
     return _quote_if_needed(text.replace("%", "%%") + raw_suffix)
 
 

@@ -316,7 +316,7 @@ def _is_within_any(location: str, folders: Collection[str]) -> bool:
 
 
 def init_jobs(filled: FilledAssignment) -> dict[str, list[str]]:
-    """Return the containers that each init job needs, in run order: jobs that need none come first."""
+    """Map init jobs, except `in` jobs, to the containers they need. Jobs that need none run first."""
     needs = {
         name: start_dependencies(filled, job.container)
         for name, job in filled.jobs.items()
@@ -371,10 +371,7 @@ and some control characters are misread."""
 
 
 def render_quadlet(unit: Unit) -> tuple[str, str]:
-    """Return the path and text of a container's Quadlet file.
-
-    Networks and volumes become plain services, because Quadlet cannot name them before 4.7.
-    """
+    """Return a unit's path and text. Only containers use Quadlet, which names no others before 4.7."""
     if unit.kind is not UnitKind.CONTAINER:
         return render_service(unit)
     lines = [("ContainerName", unit.name), ("Image", unit.podman_options.image)]
