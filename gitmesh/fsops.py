@@ -145,7 +145,6 @@ class RootDir:
         self.close()
 
     def close(self) -> None:
-        """Close the directory descriptor."""
         os.close(self._descriptor)
 
     def shown(self, relative: str) -> str:
@@ -173,7 +172,6 @@ class RootDir:
             return _read_all(descriptor, limit)
 
     def read_if_there(self, relative: str) -> bytes | None:
-        """Return a file's content, or None if it does not exist."""
         try:
             return self.read(relative)
         except FileNotFoundError:
@@ -262,7 +260,7 @@ class RootDir:
 
     @contextmanager
     def _open_parent(self, relative: str, make: bool = False) -> Iterator[tuple[int, str]]:
-        """Yield (parent descriptor, base name), adding the full path to errors in the block."""
+        """Yield (parent descriptor, base name), creating parents if `make`. Errors get the full path."""
         *parents, name = _split_safe_path(relative)
         with _errors_with_path(self.shown(relative)), self._descend(parents, make) as directory:
             yield directory, name
@@ -324,6 +322,7 @@ def _open_directory(directory: Path) -> AbstractContextManager[int]:
 
 
 def _open_at(directory: int, name: str, flags: int) -> int:
+    """Open `name` in `directory` and return its descriptor, without following a symbolic link."""
     try:
         return os.open(name, flags | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)
     except NotADirectoryError:
@@ -380,6 +379,7 @@ def _create_atomically(
 
 
 def _ensure_directory_at(parent: int, name: str, mode: int, owner: Owner | None, full_path: str) -> bool:
+    """Create a directory or update its mode and owner. Return False if `owner` could not be set."""
     try:
         descriptor = _open_at(parent, name, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:

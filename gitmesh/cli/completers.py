@@ -65,6 +65,7 @@ def assigned_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completer
 def assigned_nodes(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    """Complete the nodes to which the typed module is assigned."""
     return (each.node for each in mesh.assignments.values() if each.module == ctx.params["module"])
 
 
@@ -170,7 +171,6 @@ def handed_secrets(mesh: Mesh, _: click.Context) -> Iterable[str]:
 
 @_completer
 def secrets(mesh: Mesh, _: click.Context) -> Iterable[str]:
-    """Complete the IDs of the mesh's secrets."""
     from gitmesh.core.resolve.resolver import resolve
 
     return resolve(mesh, Record()).secrets

@@ -142,7 +142,6 @@ class Commands(click.Group):
     """The group of all commands; a command's module is imported when it is used, or for the whole help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the command names in the order of the help."""
         return list(_IMPORT_PATHS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:

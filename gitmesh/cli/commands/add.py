@@ -113,6 +113,7 @@ class _TerminalListener(Struct, frozen=True):
         return str(click.prompt("Node", default, type=click.Choice(suitable))) if others else default
 
     def confirm_commit(self, plan: MeshPlan | None, paths: set[str], excluded: set[str]) -> bool:
+        """Show the plan and ask unless --yes was passed. Raise UsageError if prompting is impossible."""
         if plan is not None:
             self._print(as_summary(plan))
         self._print(f"to commit: {', '.join(sorted(paths))}")

@@ -141,7 +141,7 @@ def minutes_to_wait(minutes: int | None, *, attended: bool) -> int | None:
 
 
 def _review_and_sign(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
-    """Show and confirm each proposal, and return the result of `sign_approvals`."""
+    """Show, confirm and sign each proposal. Return (approvals, whether main was already approved)."""
 
     def confirm_proposal(proposal: Proposal) -> bool:
         if form != "json":
@@ -278,7 +278,6 @@ def _pending_json(pending: PendingApproval) -> dict[str, Json]:
 
 
 def _wait_with_progress(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgements:
-    """Run `wait_for_nodes` while showing which nodes have not reported."""
     with progress_line() as show:
 
         def show_missing(reports: Acknowledgements) -> None:

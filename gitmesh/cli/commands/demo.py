@@ -76,7 +76,6 @@ class DemoStory(DemoMesh):
             self.ports.close()
 
     def show_refusals(self) -> None:
-        """Show how `check` refuses the incomplete mesh."""
         _print_heading(
             1,
             "Gitea is assigned to athens, but two PostgreSQL servers could serve it, its public name is "
@@ -104,7 +103,6 @@ class DemoStory(DemoMesh):
         self._run("check")
 
     def deploy(self) -> None:
-        """Commit, push and deploy the mesh."""
         _print_heading(3, "The change is merged, and the controller deploys it:")
         self.commit_and_push()
         self._deploy()
@@ -253,7 +251,7 @@ def _is_world_traversable(folder: Path) -> bool:
 
 
 def _strip_folder(text: str, folder: Path) -> str:
-    """Remove the temporary folder's path from `text`."""
+    """Return `text` with every path under `folder` made relative to it."""
     return text.replace(folder.as_uri() + "/", "").replace(f"{folder}/", "").replace(str(folder), ".")
 
 

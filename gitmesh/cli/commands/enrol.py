@@ -215,7 +215,7 @@ def _print_keys(node: str, keys: Keys, path: Path | None) -> None:
 
 
 def _submit(root: Path, enrolment: SignedEnrolment) -> None:
-    """Print the fingerprint and send the enrolment, or print it too if the mailbox is unreachable."""
+    """Print the fingerprint and push the enrolment to the mailbox. If that fails, print the enrolment."""
     click.echo(f"  {enrolment.fingerprint}")
     try:
         mailbox, ref = send_enrolment(root, enrolment.document)

@@ -63,6 +63,7 @@ def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
 
 
 def _explain_code(code: str, form: str) -> None:
+    """Print the help page of a refusal code or status reason. Raise UsageError if it is unknown."""
     code = code.strip().removeprefix("refused[").removesuffix("]").lower().replace("_", "-")
     known = [each.value for each in Code]
     if "." in code.strip("."):

@@ -141,6 +141,7 @@ def _print_created_files(result: GenesisResult) -> None:
 
 
 def _print_genesis_result(folder: Path, root: Path, result: GenesisResult, made_root: bool) -> None:
+    """Print the new files, warnings and next steps. `made_root` means that a root key was generated."""
     click.echo(f"created on node {result.node}:")
     _print_created_files(result)
     click.echo(f"sha256 of the first trust root, needed to enrol each node:\n  {result.sha256}")

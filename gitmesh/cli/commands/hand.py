@@ -70,7 +70,7 @@ def hand(
 
 
 def _read_value(name: str, file: Path | None, stdin: bool, keep: bool | None) -> Secret:
-    """Read the secret from `file`, a pipe or a hidden prompt. `keep` decides about a trailing newline."""
+    """Read the secret from `file`, a pipe or a hidden prompt. `keep=False` strips a trailing newline."""
     from gitmesh.app.keys.hand import read_secret, read_secret_file, strip_newline
     from gitmesh.trust.secret import Secret
 

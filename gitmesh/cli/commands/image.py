@@ -81,7 +81,7 @@ def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) 
 def _run_lookups(
     repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool
 ) -> None:
-    """Look up the images, update their definitions if `writes`, and print the result."""
+    """Look up and print the modules' images, saving updates if `writes`. Exit with 1 if a lookup fails."""
     with report_errors_as(form):
         before = open_for_images(repo)
         with progress_line() as on_progress:

@@ -104,7 +104,6 @@ def _preview_lines(footprint: Footprint, kept_in: str) -> Iterator[str]:
 
 
 def _next_step_lines(footprint: Footprint) -> Iterator[str]:
-    """Yield the instructions to print after the uninstall."""
     node = "NODE" if footprint.declaration is None else footprint.declaration.node
     yield f"gitmesh is uninstalled, except for the program itself in {sys.prefix}"
     yield "to find older data in other locations, run: sudo find / -name .gitmesh -printf '%h\\n'"

@@ -117,6 +117,7 @@ def add(
 
 
 def _check_token_options(host: str | None, token_file: Path | None) -> None:
+    """Raise UsageError if both --on and --token-file were passed."""
     if host is not None and token_file is not None:
         raise UsageError("--token-file cannot be used with --on, because --on sends the token over SSH")
 

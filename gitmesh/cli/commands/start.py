@@ -71,7 +71,7 @@ def start(domain: str, copy: Path | None, dry_run: bool, undo: bool, yes: bool, 
 
 
 def _run_setup(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool, yes: bool) -> None:
-    """Print the plan, ask for confirmation, run the setup and wait for the services."""
+    """Confirm and run the first node's setup, or only print it if `dry_run`. Back up keys to `copy`."""
     _print_plan(first, survey)
     for each in setup_warnings(first, survey):
         click.echo(f"note: {each}")

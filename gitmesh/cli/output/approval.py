@@ -20,7 +20,7 @@ def describe_keys(keys: Iterable[VerifyingKey], people: People) -> str:
 
 
 def key_texts(keys: Iterable[VerifyingKey]) -> list[str]:
-    """Return `keys` in the text form that a trust root uses."""
+    """Return the public `keys` in the text form that a trust root uses."""
     return [
         str(PublicKey(Algorithm.ED25519, each)) if isinstance(each, bytes) else str(each) for each in keys
     ]

@@ -17,7 +17,7 @@ from gitmesh.report.safe import safe
 
 
 def print_text(result: ImportResult) -> None:
-    """Print the ledger, the differences, the written files and the next step."""
+    """Print each Compose setting's outcome, the differences, the written files and the next step."""
     checkout, changes = result.checkout, result.changes
     if result.dry_run:
         module = changes[f"modules/{result.module}/module.yaml"]
@@ -54,7 +54,7 @@ def print_text(result: ImportResult) -> None:
 
 
 def print_json(result: ImportResult) -> None:
-    """Print the JSON result of an editing command, extended with the ledger and the differences."""
+    """Print an editing command's JSON result, plus each Compose setting's outcome and the differences."""
     checkout, changes = result.checkout, result.changes
     after = checkout.with_files(changes)
     id_ = f"{result.module}@{result.node}"
@@ -77,7 +77,7 @@ def print_json(result: ImportResult) -> None:
 
 
 def print_failure(error: NothingImportedError, form: str) -> None:
-    """Print the ledger and the reason why nothing was written."""
+    """Print each Compose setting's outcome and the reason why nothing was written."""
     if form == "json":
         lists = _ledger_json(error.ledger, error.module, None)
         click.echo(as_json.dump({**as_json.failed_result(error.message), "lists": lists}))

@@ -11,7 +11,7 @@ from gitmesh.cli.output.terminal import supports_colour
 
 @contextmanager
 def progress_line(fallback: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
-    """Yield a function that updates a status line on standard error, or `fallback` without a terminal."""
+    """Yield a function that updates a status line on standard error, or `fallback` if it has no colour."""
     if not supports_colour(sys.stderr):
         yield fallback
         return

@@ -74,7 +74,6 @@ def _heading(result: PullResult) -> str:
 
 
 def as_json(result: PullResult) -> str:
-    """Render the pull's result as one line of JSON."""
     return json.dumps(
         {
             "v": 1,
@@ -100,7 +99,6 @@ def as_json(result: PullResult) -> str:
 
 
 def as_text(result: PullResult) -> str:
-    """Render the pull's result for a terminal."""
     lines = [f"{result.node}: {_heading(result)}"]
     if has_verification_code(result.stale, VerificationReason.ROLLBACK):
         lines.append(f"  see {RESTORE_GUIDE}")

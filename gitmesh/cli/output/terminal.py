@@ -46,7 +46,7 @@ class CommandFailure(click.ClickException):
 
 @contextmanager
 def command_errors() -> Iterator[None]:
-    """Apply `expected_errors`, adapt the --repo hint, and hide private keys in Click's usage errors."""
+    """Convert expected errors to CommandError, adapt the --repo hint, and hide private keys."""
     try:
         with expected_errors(click.ClickException, click.Abort, click.exceptions.Exit):
             yield

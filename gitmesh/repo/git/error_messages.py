@@ -150,6 +150,7 @@ def _ownership_error(found: str, url: str, config: Path | None) -> RepoError:
 
 
 def _is_remote_fault(errors: str) -> bool:
+    """Return whether git's stderr blames the remote, which rules out a damaged local repository."""
     signs = ("does not appear to be a git repository", "fsck error", "remote error", "unpack-objects failed")
     # Over ssh or a local path, git does not prefix a server's broken-ref error with `remote:`.
     return any(sign in errors for sign in (*signs, "(missing necessary objects)"))

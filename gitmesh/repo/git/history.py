@@ -11,7 +11,7 @@ from gitmesh.repo.git.run import DamagedRepoError, environment, git_command_for
 
 
 def first_parents(repo: Path, tip: str) -> tuple[str, ...]:
-    """Return the first-parent history of `tip`, newest first. Raises `DamagedRepoError`."""
+    """Return the commit ids along the first parents of `tip`, newest first. Raises `DamagedRepoError`."""
     return _git_output_lines(repo, "rev-list", "--first-parent", tip)
 
 

@@ -63,6 +63,7 @@ def _find_record_blob(repo: Path, ref: str) -> tuple[str, str] | None:
 
 
 def _read_record(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
+    """Read the record with blob id `blob`. Raise `RepoError` if it is invalid or from another `mesh`."""
     content = _git(repo, "cat-file", "blob", blob) or b""
     try:
         value = json.loads(content)

@@ -28,7 +28,6 @@ class Commit(Struct, frozen=True):
 
     @property
     def subject(self) -> str:
-        """Return the first line of its message."""
         return self.message.partition("\n")[0]
 
 
@@ -70,10 +69,7 @@ def is_unignored(repo: Path, path: Path) -> bool:
 
 
 def commits(repo: Path, after: str, upto: str) -> tuple[Commit, ...]:
-    """Return the newest commits in `after..upto`, or () if either end is missing.
-
-    An empty `after` selects the whole history.
-    """
+    """Return the newest commits in `after..upto` (unbounded if `after` is ""), or () for a bad range."""
     span = f"{after}..{upto}" if after else upto
     form = "--format=%H%x00%an%x00%ct%x00%B"
     done = _git(repo, "log", "-z", f"--max-count={_MAX_COMMITS}", "--topo-order", form, span, "--")

@@ -151,6 +151,7 @@ def _expect_folder(shape: Shape) -> PathMeaning | PathFault:
 
 
 def _classify_yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning | PathFault:
+    """Classify a file in a directory of YAML documents, whose stem must match `grammar`."""
     stem, dot, extension = name.rpartition(".")
     if name.startswith("."):
         return PathMeaning.IGNORED
@@ -219,6 +220,7 @@ def _expect_document_name(correct: str, name: str, shape: Shape) -> PathMeaning 
 
 
 def _expect_document(shape: Shape) -> PathMeaning | PathFault:
+    """Return DOCUMENT for a regular, non-executable file, otherwise a fault."""
     if shape is Shape.FILE:
         return PathMeaning.DOCUMENT
     if shape is Shape.EXECUTABLE:

@@ -164,10 +164,7 @@ def _inherited_git_variables() -> dict[str, str]:
 def query_git(
     path: Path, *arguments: str, given: bytes | None = None, index: str | None = None
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run a git query in an operator's repository with the user's configuration.
-
-    `given` is sent to stdin, and `index` selects an alternative index file.
-    """
+    """Run git in an operator's repository with their config, `given` on stdin and an optional `index`."""
     command = [*git_command_for(path), "-c", "core.fsmonitor=false", *arguments]
     own = environment(None) | ({} if index is None else {"GIT_INDEX_FILE": index})
     return subprocess.run(command, input=given, env=own, capture_output=True, check=False)
@@ -216,6 +213,7 @@ def run_detached(
 
 
 def _config_arguments(url: str, access: Access) -> list[str]:
+    """Return the `-c` options that restrict protocols, verify objects, disable hooks and apply `access`."""
     protocols = [
         "ssh",
         "https",

@@ -196,10 +196,7 @@ def fetch(
 
 
 def up_to_date_refs(repo: Path, listed: Mapping[str, str]) -> dict[str, str]:
-    """Return the `listed` remote refs that match the local refs and need no fetch.
-
-    Returns {} on errors, which the following fetch reports.
-    """
+    """Return the `listed` remote refs that match the local refs, or {} on errors, which a fetch reports."""
     try:
         _validate_ref_names(listed)
         here = _local_refs(repo, list(listed)) if listed else {}
@@ -285,6 +282,7 @@ def _run_fetch(
     limits: ResourceLimits,
     access: Access,
 ) -> subprocess.CompletedProcess[str]:
+    """Run `git fetch`. Retry after removing stale locks, and with full history if `shallow` fails."""
     options = [
         *("--verbose", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules"),
         *("--no-auto-maintenance", "--no-show-forced-updates", "--jobs=1"),
@@ -378,6 +376,7 @@ def _fetched_commits(repo: Path, pairs: Mapping[str, str]) -> dict[str, str]:
 
 
 def _strip_glob(target: str) -> str:
+    """Return the ref directory above the `*` in `target`, or `target` itself if it has none."""
     head, star, _ = target.partition("*")
     return head.rpartition("/")[0] if star else target
 

@@ -58,10 +58,7 @@ class Tree(Struct, frozen=True):
 
 
 def open_tree(path: Path, revision: str | None = None) -> Tree:
-    """Read the mesh repository at `revision`, or its working tree if that is None.
-
-    Raises `RepoError` if the repository or revision is missing or unreadable.
-    """
+    """Read the mesh at `revision` (None: the working tree). Raise `RepoError` if missing or unreadable."""
     if revision is None:
         return _WorkingTreeReader().read(path)
     commit = _resolve_commit(path, revision)
@@ -184,6 +181,7 @@ class _WorkingTreeReader:
             self.entries.append(entry)
 
     def _read_file(self, folder: int, name: str, entry: TreeEntry, limit: int) -> None:
+        """Add a file to `entries` and `files`, with empty content if it is irregular or exceeds `limit`."""
         descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=folder)
         try:
             status = os.fstat(descriptor)
@@ -210,6 +208,7 @@ def _normalise_line_endings(path: Path, files: Mapping[str, bytes]) -> dict[str,
 
 
 def _is_byte_sensitive(name: str) -> bool:
+    """Return whether line endings matter: in vendored files, handed secrets and modules' extra files."""
     return name.startswith(("catalogue/", "handed/")) or classify_path(name, Shape.FILE) is PathMeaning.SOURCE
 
 
@@ -297,6 +296,7 @@ def _list_commit(path: Path, commit: str) -> Iterator[TreeEntry]:
 
 
 def _ls_tree(path: Path, commit: str, places: tuple[str, ...]) -> Iterator[TreeEntry]:
+    """Yield the commit's entries under the directories `places`, or only its top level if there are none."""
     recursion = ["-r", "-t"] if places else []
     command = [*git_command_for(path), "ls-tree", "-z", "-l", *recursion, commit, "--", *places]
     with subprocess.Popen(

@@ -206,6 +206,7 @@ def _unknown_name_refusal(
 
 
 def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterator[Refusal]:
+    """Yield refusals for pins on requirements that do not exist or cannot be pinned."""
     for name in assignment.pins:
         at = assignment.at.child("pins", name)
         requirement = module.requires.get(name)
@@ -285,6 +286,7 @@ def value_keys(module: Module, contracts: Mapping[str, Contract]) -> dict[str, b
 
 
 def _secret_source(requirement: Requirement, contract: Contract) -> Json:
+    """Return a secret requirement's `source` parameter, such as "operator", or the contract's default."""
     source = requirement.asks.get("source")
     if isinstance(source, tuple):
         return literal_value(source)
@@ -294,6 +296,7 @@ def _secret_source(requirement: Requirement, contract: Contract) -> Json:
 def _check_values(
     values: Mapping[str, Json], keys: Mapping[str, bool | None], module: Module, subject: str, at: At
 ) -> Iterator[Refusal]:
+    """Yield refusals for values that are not in `keys`, and for handed secret names that are not text."""
     for key, value in values.items():
         if key not in keys:
             if f"{key.partition('.')[0]}." not in keys:
@@ -323,7 +326,7 @@ def check_layers(
     assignments: Iterable[Assignment],
     nodes: Mapping[str, Node],
 ) -> list[Refusal]:
-    """Return refusals for the mesh-wide and per-label values in `values/<module>.yaml` (B5)."""
+    """Return refusals for unknown, mistyped, per-assignment or conflicting shared values (B5)."""
     keys = value_keys(module, contracts)
     refusals: list[Refusal] = []
     sections = [(layers.mesh, ("mesh",)), *((each, ("labels", name)) for name, each in layers.labels.items())]
@@ -414,6 +417,7 @@ def _label_conflict_refusal(
 
 
 def _check_places(assignment: Assignment, module: Module, subject: str) -> Iterator[Refusal]:
+    """Yield refusals for `place` entries that name no placeable requirement or confuse path and port."""
     for name, value in assignment.place.items():
         at = assignment.at.child("place", name)
         requirement = module.requires.get(name)

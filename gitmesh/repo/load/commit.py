@@ -116,7 +116,6 @@ class _CommitLoader:
         *answers: str | Fix,
         related: tuple[RelatedPlace, ...] = (),
     ) -> None:
-        """Add a refusal."""
         fixes = as_fixes(answers)
         self.refusals.append(Refusal(code, subject, message, at, related=related, answers=fixes))
 
@@ -222,6 +221,7 @@ class _CommitLoader:
     # --- mesh.yaml ---
 
     def _load_mesh_file(self) -> Mapping[str, Json]:
+        """Return the settings of mesh.yaml. Refuse a missing or invalid file, keeping at most its seats."""
         if "mesh.yaml" not in self.files:
             if "mesh.yaml" in self.broken:
                 return {}
@@ -343,6 +343,7 @@ class _CommitLoader:
         return result, not refused
 
     def _check_overrides(self) -> None:
+        """Refuse override files that are misnamed or have no vendored module to override."""
         for folder, extra_files in self.paths.beside.items():
             top, _, name = folder.partition("/")
             if top == "modules" and name in self.paths.modules and f"{folder}/module.yaml" not in self.files:
@@ -380,6 +381,7 @@ class _CommitLoader:
     def _load_assignments(
         self, modules: Mapping[str, Module], nodes: Mapping[str, Node]
     ) -> dict[str, Assignment]:
+        """Return assignments by id, from files and spreads. A refused assignment file becomes a stub."""
         assignments: dict[str, Assignment] = {}
         unknown: dict[tuple[Code, str], list[Assignment]] = {}
         for module, node, file in self.paths.assignments:
@@ -437,6 +439,7 @@ class _CommitLoader:
         modules: Mapping[str, Module],
         nodes: Mapping[str, Node],
     ) -> None:
+        """Refuse the unknown node or module `name` once for all `count` references to it."""
         kind, known = ("node", tuple(nodes)) if code is Code.NODE_UNKNOWN else ("module", tuple(modules))
         place = f"nodes/{name}.yaml" if code is Code.NODE_UNKNOWN else f"modules/{name}/module.yaml"
         more = f"; {count - 1} more assignments refer to it" if count > 1 else ""

@@ -53,10 +53,7 @@ def entries(section: Json, at: At, above: Keys = ()) -> list[DropInEntry]:
 
 
 def effective_entries(found: Iterable[DropInEntry]) -> tuple[dict[Keys, DropInEntry], list[Refusal]]:
-    """Return the effective entry for each key path, and refusals for conflicts.
-
-    Generations never conflict: the higher one wins, so no request is lost.
-    """
+    """Return entries by key path, and conflict refusals. The highest generation wins, losing no request."""
     effective: dict[Keys, DropInEntry] = {}
     refusals = []
     for each in found:

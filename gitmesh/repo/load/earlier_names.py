@@ -56,7 +56,7 @@ def current_secret_id(id_: str, modules: Mapping[str, Module]) -> str:
 
 
 def requests_with_current_ids(requests: Mapping[str, Json], modules: Mapping[str, Module]) -> dict[str, Json]:
-    """Return the entries of rotations.yaml or reveals.yaml with current secret ids."""
+    """Return rotation or reveal requests with former requirement names in their secret ids replaced."""
 
     def of_today(id_: str) -> str:
         return current_secret_id(id_, modules)

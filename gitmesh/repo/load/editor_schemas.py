@@ -54,7 +54,6 @@ class EditorSchema(Struct, frozen=True):
 
     @property
     def blob(self) -> bytes:
-        """Return the file's bytes."""
         return (json.dumps(self.schema, indent=2, ensure_ascii=False) + "\n").encode()
 
 

@@ -60,7 +60,6 @@ def seats_of(settings: Mapping[str, Json]) -> dict[str, str | None]:
 
 
 def registries_of(settings: Mapping[str, Json]) -> dict[str, Registry]:
-    """Return the mirror and credential settings by registry host."""
     return {
         host: Registry(each.get("mirror"), each.get("credential"))
         for host, each in settings.get("registries", {}).items()
@@ -68,7 +67,6 @@ def registries_of(settings: Mapping[str, Json]) -> dict[str, Registry]:
 
 
 def rollout_of(settings: Mapping[str, Json]) -> RolloutPolicy | None:
-    """Return the rollout policy, or None if there is none."""
     rollout = settings.get("rollout")
     return None if rollout is None else RolloutPolicy(rollout["first"], rollout.get("healthy", "10m"))
 
@@ -80,7 +78,7 @@ def notify_of(settings: Mapping[str, Json]) -> dict[str, str]:
 
 
 def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
-    """Yield the refusals for mesh.yaml that do not depend on other files."""
+    """Yield refusals for redefined built-in seats and an invalid remote, time zone or domain."""
     yield from _check_seats(settings)
     yield from _check_remotes(settings)
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")
@@ -133,6 +131,7 @@ def _invalid_value_refusal(key: str, message: str, answer: str | Fix) -> Refusal
 
 
 def _check_seats(settings: Mapping[str, Json]) -> Iterator[Refusal]:
+    """Yield refusals for seats in mesh.yaml that redefine a built-in seat."""
     for name in settings.get("seats", {}):
         if name in SHIPPED_SEATS:
             yield _mesh_refusal(
@@ -143,6 +142,7 @@ def _check_seats(settings: Mapping[str, Json]) -> Iterator[Refusal]:
 
 
 def _check_remotes(settings: Mapping[str, Json]) -> Iterator[Refusal]:
+    """Yield refusals if `origin` or `mailbox` is not an allowed git remote or contains a password."""
     for key in ("origin", "mailbox"):
         if settings.get(key) is not None:
             yield from check_remote(settings[key], At(FILE, (key,), value=True))
@@ -167,6 +167,7 @@ def check_remote(remote: str, at: At) -> Iterator[Refusal]:
 
 
 def _check_seat_contracts(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
+    """Yield refusals for seats in mesh.yaml that name an unknown contract."""
     for name, contract in settings.get("seats", {}).items():
         unknown = contract is not None and contract not in contents.contracts
         if unknown and f"contracts/{contract}" not in contents.broken:
@@ -179,6 +180,7 @@ def _check_seat_contracts(settings: Mapping[str, Json], contents: CommitContents
 
 
 def _check_choice(contract: str, provider: str, contents: CommitContents) -> Iterator[Refusal]:
+    """Yield a refusal if a `choose` contract is unknown, is `secret`, or is not provided by `provider`."""
     at = At(FILE, ("choose", contract))
     if contract not in contents.contracts:
         if f"contracts/{contract}" not in contents.broken:
@@ -207,6 +209,7 @@ def _check_choice(contract: str, provider: str, contents: CommitContents) -> Ite
 
 
 def _check_registries(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
+    """Yield refusals for registry credentials that name a missing handed secret."""
     for host, registry in registries_of(settings).items():
         name = registry.credential
         if name is not None and name not in contents.handed:
@@ -224,6 +227,7 @@ def _check_registries(settings: Mapping[str, Json], contents: CommitContents) ->
 
 
 def _check_rollout(settings: Mapping[str, Json], contents: CommitContents) -> Iterator[Refusal]:
+    """Yield a refusal if no node has the label `rollout.first`, unless a node file is already refused."""
     rollout = rollout_of(settings)
     labels = sorted({label for node in contents.nodes.values() for label in node.labels})
     silent = any(each.startswith("nodes/") for each in contents.broken)

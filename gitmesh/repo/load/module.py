@@ -80,7 +80,6 @@ class _ModuleParser:
         self.sources: dict[str, bytes] = {}
 
     def refuse(self, code: Code, message: str, at: At, answer: str | Fix) -> None:
-        """Add a refusal about the module."""
         self.refusals.append(Refusal(code, f"module {self.name}", message, at, answers=as_fixes([answer])))
 
     def module(self) -> Module:
@@ -346,6 +345,7 @@ class _ModuleParser:
         return replace(content, tree=self.tree(given, here))
 
     def _include_source_file(self, name: str, at: At) -> None:
+        """Add the module's file `name` to `sources`, or record a refusal if it does not exist."""
         if name in self.beside:
             self.sources[name] = self.beside[name]
             return

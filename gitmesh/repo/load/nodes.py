@@ -15,7 +15,6 @@ from gitmesh.core.model.wireguard import PREFIX, is_endpoint, network_of
 
 
 def read_node(name: str, file: str, settings: Mapping[str, Json]) -> Node:
-    """Build a node from its validated settings."""
     ports, keys, state = settings.get("ports", {}), settings.get("keys"), settings.get("state", "active")
     return Node(
         name=name,
@@ -49,7 +48,7 @@ def parse_time(text: str) -> int:
 
 
 def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[Refusal]:
-    """Yield refusals for the errors in a node file that its schema cannot detect."""
+    """Yield refusals for a node's invalid addresses, endpoint, root path, pause date or port range."""
     for key in ("address", "public"):
         if key in settings and not any(
             FORMATS[each][1](settings[key]) for each in ("ipv4", "ipv6", "hostname")
@@ -132,10 +131,7 @@ def check_one_network(nodes: Iterable[Node]) -> Iterator[Refusal]:
 
 
 def check_keys_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
-    """Yield one refusal per node that reuses another node's keys (C3, F4).
-
-    Such a node could impersonate the other or decrypt its secrets.
-    """
+    """Refuse each node that reuses another's keys, and so could impersonate it or read secrets (C3, F4)."""
     owners: dict[str, Node] = {}
     for node in nodes:
         keys = _public_keys(node)
@@ -191,7 +187,6 @@ def check_earlier_names(nodes: Mapping[str, Node]) -> Iterator[Refusal]:
 
 
 def _public_keys(node: Node) -> dict[str, str]:
-    """Return a node's public keys by purpose."""
     keys = node.keys
     if keys is None:
         return {}

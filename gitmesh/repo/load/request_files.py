@@ -29,6 +29,7 @@ def read_handed(paths: Mapping[str, str], files: Mapping[str, bytes]) -> tuple[d
 
 
 def _check_handed_file(name: str, file: str, value: Json) -> Iterator[Refusal]:
+    """Yield a refusal unless `value` is a well-formed, encrypted SOPS document with `id` and `value`."""
     supply_again = handed_value_fix(name, "supply the secret again")
     if not isinstance(value, dict) or set(value) != {"id", "value", "sops"}:
         message = "a handed secret's file must have exactly the keys `id`, `value` and `sops`"
@@ -83,6 +84,7 @@ def check_reveals(
 def _check_secret_id(
     at: At, key: str, assignments: Mapping[str, Assignment], modules: Mapping[str, Module]
 ) -> Iterator[Refusal]:
+    """Yield a refusal if the secret id `key` names an unknown assignment or requirement."""
     assignment_id, _, requirement = key.rpartition(".")
     assignment = assignments.get(assignment_id)
     module = None if assignment is None else modules.get(assignment.module)

@@ -17,7 +17,7 @@ _CLOSING = re.compile(r"[\]}]+,?[ \t\r]*(?:#.*)?")
 
 
 def find_ambiguities(text: str, root: YamlNode) -> Iterator[YamlProblem]:
-    """Yield the remaining problems in a document that parsed successfully."""
+    """Yield problems for invalid or ambiguous syntax that the parsers accept, such as tab indentation."""
     blocks: list[YamlNode] = []
     todo: list[tuple[YamlNode, int]] = [(root, -1)]
     while todo:
@@ -33,6 +33,7 @@ def find_ambiguities(text: str, root: YamlNode) -> Iterator[YamlProblem]:
 
 
 def _check_node(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
+    """Yield a node's problems with unspaced comments, indentation, bare `-` or `?`, and block scalars."""
     quoted = node.style in ("'", '"')
     if (quoted or node.flow) and text.startswith("#", node.end):
         yield _unspaced_comment_problem(node.end)
@@ -59,6 +60,7 @@ def _check_continuation_lines(text: str, node: YamlNode, indent: int) -> Iterato
 
 
 def _check_block_scalar(text: str, node: YamlNode) -> Iterator[YamlProblem]:
+    """Yield problems for an unspaced header comment, over-indented blank lines, or spaces at end of file."""
     if _HEADER_COMMENT.match(text, node.start):
         yield _unspaced_comment_problem(text.index("#", node.start))
     deepest = 0
@@ -85,7 +87,7 @@ def _check_block_scalar(text: str, node: YamlNode) -> Iterator[YamlProblem]:
 
 
 def _check_gaps(text: str, node: YamlNode) -> Iterator[YamlProblem]:
-    """Yield the problems in the text between a collection's children."""
+    """Yield problems for unspaced comments and explicit `?` keys between a collection's children."""
     end = node.start
     for child in node.children():
         yield from _check_gap(text, end, child.start)

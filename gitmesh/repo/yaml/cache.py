@@ -46,7 +46,6 @@ class Cache:
 
     @classmethod
     def of(cls, repo: Path, environment: Mapping[str, str] = os.environ) -> Self:
-        """Open the cache for the repository at `repo`."""
         folder = _cache_directory(environment)
         if folder is None:
             return cls()

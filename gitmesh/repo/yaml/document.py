@@ -64,10 +64,7 @@ class _TooManyNodesError(Exception):
 
 
 def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
-    """Return (value, refusals) for a YAML file. The value is None if the file is empty or refused.
-
-    All problems that one pass can find are reported (S24, S25, S26).
-    """
+    """Return a YAML file's value (None if empty or refused) and all refusals of one pass (S24, S25, S26)."""
     if len(blob) > MAX_BYTES:
         return None, [
             _too_large_refusal(file, f"the file has {len(blob):,} bytes, but the limit is {MAX_BYTES:,}")
@@ -120,6 +117,7 @@ def _check_fast_result(value: Json) -> None:
 
 
 def _check_keys(mapping: dict[Json, Json]) -> None:
+    """Raise `_NeedsSlowReaderError` if a map key is not a string, is `<<`, or is not in Unicode NFC."""
     for key in mapping:
         if (
             type(key) is not str
@@ -157,10 +155,7 @@ def _read_slowly(file: str, text: str) -> tuple[Json, list[Refusal]]:
 
 
 def _cross_check_with_ryaml(file: str, text: str, value: Json) -> Iterator[Refusal]:
-    """Yield a refusal if ryaml rejects `text` or reads a different value.
-
-    ruamel alone is too lenient: it accepts 14 of the YAML test suite's 94 invalid cases.
-    """
+    """Refuse `text` if ryaml rejects it or differs: ruamel accepts 14 of the YAML suite's 94 bad cases."""
     try:
         other = _load(text)
     except ValueError as error:
@@ -224,6 +219,7 @@ class _ValueBuilder:
         return result
 
     def _build_key(self, node: YamlNode, keys: tuple[str | int, ...]) -> str | None:
+        """Return the text of a map key, or record a refusal and return None."""
         where = f"in `{format_keys(keys)}`" if keys else "at the top level"
         if node.kind != "scalar":
             self.refuse(
@@ -276,6 +272,7 @@ class _ValueBuilder:
         return Fix(text, edits=(Overwrite(((start, rest.end(), ""),)),), cost=Cost.DISCARDS_TEXT)
 
     def _build_scalar(self, node: YamlNode, keys: tuple[str | int, ...], *, is_key: bool) -> Json:
+        """Return a scalar's value. If it is ambiguous or invalid, record a refusal and return `_REFUSED`."""
         text = node.value
         if "\0" in text or any("\ud800" <= each <= "\udfff" for each in text):
             message = f"`{format_keys(keys)}`: the text contains an escaped NUL or a Unicode surrogate"

@@ -75,7 +75,7 @@ def put_in_block(blob: bytes, section: str, key: str, value: Json, before: str |
 
 
 def add(blob: bytes, section: str, item: str) -> bytes:
-    """Add `item` to the list `section`, below its heading or last. Raises `UneditableError`."""
+    """Append a new `item` to the list `section`, or below its `# item` comment. Raises `UneditableError`."""
     text, document = _decode_valid(blob)
     items = document.get(section) if isinstance(document, dict) else None
     items = items if isinstance(items, list) else []
@@ -144,6 +144,7 @@ def _insert_at_offsets(text: str, insertions: Iterable[tuple[int, str]]) -> str:
 
 
 def _ensure_section(blob: bytes, keys: Sequence[str]) -> bytes:
+    """Return the file with an empty section at `keys`, unless it exists or its parent is no block map."""
     text, document = _decode_valid(blob)
     key, above = _find_entry(text, keys[:-1])
     if _find_entry(text, keys)[1] is not None or (above is not None and above.flow):
@@ -158,6 +159,7 @@ def _ensure_section(blob: bytes, keys: Sequence[str]) -> bytes:
 
 
 def _insert_headings(text: str, keys: Sequence[str], lines: Mapping[str, str]) -> str:
+    """Add the missing comment `lines` to the block at `keys`, each above its named entry or at the end."""
     key, node = _find_entry(text, keys)
     if key is None and not keys and (node is None or node.empty):
         missing = [line for line in lines.values() if line not in text.splitlines()]
@@ -209,7 +211,7 @@ def _entry_indent(text: str, key: YamlNode | None, node: YamlNode) -> int:
 
 
 def _heading_position(text: str, key: YamlNode | None, node: YamlNode, name: str) -> tuple[int, int] | None:
-    """Return (end offset, column) of the heading of `name`, or None."""
+    """Return (end offset, column) of the `# name (description)` comment in `node`, or None."""
     return next(((each.end, each.indent) for each in headings(text, key, node) if each.name == name), None)
 
 
@@ -304,7 +306,6 @@ def _without_key(before: Json, keys: tuple[str, ...]) -> Json:
 
 
 def _put_in_empty_file(text: str, keys: Sequence[str], value: Json) -> str:
-    """Return `text`, which has no content yet, with its first value added."""
     if keys:
         lines = [f"{render_string(keys[0])}: {render(_nest_under_keys(keys[1:], value))}"]
         if below := _heading_position(

@@ -92,6 +92,7 @@ def _may_be_ambiguous(text: str) -> bool:
 
 
 def _has_open_flow(text: str) -> bool:
+    """Return whether any line leaves a `[` or `{` unclosed."""
     return any(map(_has_unclosed_bracket, _FLOW.findall(text)))
 
 

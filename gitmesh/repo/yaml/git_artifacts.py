@@ -60,7 +60,6 @@ def _modify_delete_refusal(file: str) -> Refusal:
 
 
 def root_conflict_fix() -> Fix:
-    """Return the fix for conflicting changes to the trust root."""
     return Fix(
         "restore trust/ from main, then run your `gitmesh trust` command again", f"{_RESTORE_FROM_MAIN} trust"
     )

@@ -37,7 +37,7 @@ def indent_of(text: str, node: YamlNode) -> int:
 
 
 def headings(text: str, key: YamlNode | None, node: YamlNode) -> list[Heading]:
-    """Return the headings of `node`, which is the value of `key`, or the root if `key` is None."""
+    """Return the `# name (description)` comments in the block `node`, the value of `key` (None: root)."""
     if node.flow or (node.kind == "scalar" and not node.empty):
         return []
     above = -1 if key is None else column(text, key.start)

@@ -177,6 +177,7 @@ class _YamlTreeBuilder:
         return True
 
     def _start_document(self, event: Any) -> bool:
+        """Count a YAML document. For a second one, record a problem and return False to stop parsing."""
         self.documents += 1
         if self.documents > 1:
             self._refuse(
@@ -199,6 +200,7 @@ class _YamlTreeBuilder:
         self._attach_to_parent(node)
 
     def _open_collection(self, event: Any) -> bool:
+        """Start a map or list. If it is nested too deeply, record a problem and return False."""
         self._refuse_anchor_or_tag(event)
         node = self._new_node("map" if isinstance(event, MappingStartEvent) else "list", event)
         node.flow = bool(event.flow_style)
@@ -313,7 +315,6 @@ def _syntax_problem(error: MarkedYAMLError, text: str) -> YamlProblem:
 
 
 def span(text: str, start: int, end: int) -> Span:
-    """Convert two text offsets to a span of lines and columns."""
     line, column = line_and_column(text, start)
     end_line, end_column = line_and_column(text, max(start, end))
     return Span(line, column, end_line, end_column)

@@ -110,6 +110,7 @@ def _looks_misindented(value: Json, keys: Keys, errors: Sequence[Violation]) -> 
 
 
 def _is_structure_error(error: Violation) -> bool:
+    """Return whether a value is not the expected map, fits no alternative, or has mostly unknown keys."""
     if _is_unknown_key_error(error):
         unknown = unknown_keys(error)
         return 2 * len(unknown) > len(error.instance) and not any(

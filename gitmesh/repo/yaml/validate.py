@@ -238,6 +238,7 @@ def _dependent_key_refusals(file: str, keys: tuple[str | int, ...], error: Viola
 
 
 def _is_choice_of_keys(error: Violation) -> bool:
+    """Return whether each alternative of the failed `anyOf` or `oneOf` only requires map keys."""
     branches = error.validator_value
     return isinstance(branches, list) and all(set(branch) == {"required"} for branch in branches)
 
