@@ -153,6 +153,7 @@ def _adopt_directories(
     *,
     is_imported: bool,
 ) -> None:
+    """Place the container's mounts at their running host paths, and record data that would be lost."""
     left = {path: each for path, each in running.mounts.items() if path not in container.mounts}
     data = [f"{each.source} at {path}" for path, each in sorted(left.items()) if each.writable]
     # An import copies the files of a folder, but never those of a volume.
@@ -222,10 +223,7 @@ def _place_at_mount(
 
 
 def _data_path_mismatches(module: Module, container: Container, running: RunningContainer) -> Iterator[str]:
-    """Yield a problem for each variable whose path inside a mount differs in the running container.
-
-    The software would not find its data and would start empty.
-    """
+    """Yield a problem for each variable whose path in a mount changes, causing an empty start."""
     for name, plain in _differing_literals(container, running):
         if any(is_at_or_below(plain, path) for path in container.mounts):
             yield (
@@ -294,6 +292,7 @@ def _adopt_ports(
 
 
 def _operator_values(mesh: Mesh, module: Module, inferred: InferredValues) -> dict[str, str]:
+    """Return the unambiguous inferred values of mandatory requirements, by `values` key."""
     values = {}
     for (name, key), found in inferred.items():
         requirement = module.requires[name]
@@ -426,10 +425,7 @@ def _has_secret_value(adoption: Adoption, module: Module, secret: str) -> bool:
 
 
 def _ran_without_secret(adoption: Adoption, mesh: Mesh, module: Module, secret: str) -> bool:
-    """Return whether the running service certainly has no value for an imported module's secret.
-
-    Only environment variables can prove this, because `inspect` shows no files.
-    """
+    """Return whether variables prove that the service lacks the secret (`inspect` shows no files)."""
     ref = Ref(secret, "value")
     places = [each for each in module.texts if ref in references(each.text)]
     if any("files" in each.at.keys for each in places) or _has_secret_value(adoption, module, secret):

@@ -239,6 +239,7 @@ def _has_only_snapshot(container: Container, running: RunningContainer) -> bool:
 
 
 def _loads_snapshot(module: Module) -> bool:
+    """Return whether an `init` job's command mentions the Redis snapshot file."""
     first = (each.spec.command for each in module.jobs.values() if each.schedule == "init")
     return any(reads_snapshot(_literal_arguments(each)) for each in first)
 

@@ -27,7 +27,7 @@ _FIRST_PLACEHOLDER = 0xE000
 
 
 def infer_values(mesh: Mesh, module: Module, containers: Mapping[str, RunningContainer]) -> InferredValues:
-    """Infer non-secret field values from running containers, keyed by their names in the module."""
+    """Infer non-secret values, by (requirement, field), from the running containers' variables."""
     inferred: InferredValues = {}
     for name, running in containers.items():
         for text, variable in _env_texts(module.containers[name], running):
@@ -61,6 +61,7 @@ def print_secret_command(container: Container, running: RunningContainer, secret
 
 
 def _print_variable_command(running: RunningContainer, variable: str) -> str:
+    """Return an `inspect` command, quoted for ssh, that prints one environment variable's value."""
     length = len(variable) + 1
     condition = rf"if eq (printf \"%.{length}s\" .) \"{variable}=\""
     actions = ("range .Config.Env", condition, f"slice . {length}", "end", "end")

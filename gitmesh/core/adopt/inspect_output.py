@@ -116,10 +116,7 @@ class RunningContainer(PartialStruct, frozen=True):
 
 
 def parse_inspect_output(output: Json, *, stopped: bool = False) -> tuple[RunningContainer, ...]:
-    """Return the running containers in `output`, and the stopped ones too if `stopped` is set.
-
-    Raises `InspectOutputError` for any other input.
-    """
+    """Return the running containers, or all if `stopped`. Raise `InspectOutputError` for bad input."""
     if not isinstance(output, list) or not all(isinstance(each, dict) for each in output):
         raise InspectOutputError("expected a list, as printed by `podman inspect` or `docker inspect`")
     if any("Config" not in each or "State" not in each for each in output):

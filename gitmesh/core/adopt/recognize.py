@@ -111,6 +111,7 @@ def _normalize_name(text: str) -> str:
 
 
 def _containers_with_same_image(module: Module, inspected: RunningContainer) -> list[Container]:
+    """Return the module's containers that use the running image's repository, with any tag."""
     wanted = repository(inspected.image)
     return [each for each in module.containers.values() if repository(each.image) == wanted]
 
@@ -121,7 +122,7 @@ def _match_score(container: Container, inspected: RunningContainer) -> tuple[int
 
 
 def _record_match(found: Recognition, module: Module, inspected: RunningContainer, is_explicit: bool) -> None:
-    """Add the container to `found` as the module's best unmatched container, or as unrecognised."""
+    """Add the container to `found`. An operator's match (`is_explicit`) overrides image and project."""
     taken = found.modules.get(module.name, {})
     like = _containers_with_same_image(module, inspected) or (
         list(module.containers.values()) if is_explicit else []

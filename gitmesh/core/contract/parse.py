@@ -27,10 +27,7 @@ _NOT_SCHEMA = ("secret", "form", "derived", "hashed")
 
 
 def parse_contract(file: str, value: Mapping[str, Json]) -> tuple[Contract | None, list[Refusal]]:
-    """Return (contract, []) for a valid contract file, or (None, refusals).
-
-    `value` must satisfy `schemas/contract.json`. This function checks the remaining rules.
-    """
+    """Parse a file that satisfies `schemas/contract.json` into (contract, []) or (None, refusals)."""
     parser = _ContractParser(file, value)
     contract = parser.contract()
     parser.check(contract)
@@ -165,6 +162,7 @@ class _ContractParser:
         return any(each.at.keys[: len(keys)] == keys for each in self.refusals)
 
     def _check_derived(self, contract: Contract) -> None:
+        """Refuse derived fields with invalid inputs or cycles, and a `form` on a plain, non-secret field."""
         graph: dict[str, set[str]] = {}
         for name, field in contract.fields.items():
             if field.derived is None:
@@ -213,6 +211,7 @@ class _ContractParser:
                 )
 
     def _check_hashed_fields(self, contract: Contract) -> None:
+        """Refuse hashed fields with a wrong source, a schema that rejects hashes, `form` or `derived`."""
         for name, field in contract.fields.items():
             if field.hashed is None:
                 continue
@@ -252,6 +251,7 @@ class _ContractParser:
         )
 
     def _check_credential(self, contract: Contract) -> None:
+        """Refuse unsuitable secret or login fields, and a secret that the vault must but cannot generate."""
         credential = contract.credential
         if credential is None:
             return
@@ -287,6 +287,7 @@ class _ContractParser:
 
 
 def _limit_hash_inputs(fields: Mapping[str, Field]) -> dict[str, Field]:
+    """Return `fields` with the source of each hash limited to the length that its algorithm reads."""
     found = dict(fields)
     for each in fields.values():
         if each.hashed is not None and each.hashed[0] in found:

@@ -191,10 +191,7 @@ class _WideningError(Exception):
 
 
 def narrow(base: Schema, narrowing: Schema) -> tuple[Schema, str | None]:
-    """Return (intersection of the schemas, None), or (`base`, reason) if the narrowing is refused.
-
-    A narrowing must not loosen `base` or exclude every value (A6).
-    """
+    """Return (intersection, None), or (`base`, reason) if it loosens `base` or allows no value (A6)."""
     faults = check_schema(narrowing)
     if faults:
         keys, message = faults[0]
@@ -206,6 +203,7 @@ def narrow(base: Schema, narrowing: Schema) -> tuple[Schema, str | None]:
 
 
 def _intersect_schemas(base: Schema, narrowing: Schema) -> Schema:
+    """Return the schema that enforces both. Raise `_WideningError` if looser or unsatisfiable."""
     result = dict(base)
     for keyword, value in narrowing.items():
         if keyword in base and keyword not in (*ANNOTATION_KEYWORDS, "properties"):
@@ -364,10 +362,7 @@ def generated_length(schema: Schema, length: int = DEFAULT_SECRET_LENGTH) -> int
 
 
 def can_be_generated(schema: Schema, form: str, length: int = DEFAULT_SECRET_LENGTH) -> bool:
-    """Return whether any sample secret of the given `form` satisfies `schema`.
-
-    The samples are deterministic so that refusals are reproducible.
-    """
+    """Return whether any sample secret of `form` fits `schema`. Fixed samples make this reproducible."""
     return any(check_value(schema, each) is None for each in _sample_secrets(schema, form, length))
 
 

@@ -219,6 +219,7 @@ def _make_world_readable(file: FileSpec) -> FileSpec:
 def _build_text_file(
     text: FillableText, owner: str, explicit_owner: str | None, mode: str | None
 ) -> FileSpec:
+    """Build a text file. By default, only `owner` may read a secret; other files are root's, 0444."""
     secret = any(isinstance(hole, SecretHole) for hole in holes(text))
     return FileSpec(
         "text",

@@ -118,7 +118,7 @@ def build_declarations(resolution: Resolution) -> dict[str, Declaration]:
 
 
 def _wireguard_peers(mesh: Mesh) -> dict[str, PeerSpec]:
-    """Return every node that uses WireGuard and has a valid key."""
+    """Return every unrevoked node that uses WireGuard and has a WireGuard key, by name."""
     return {
         name: PeerSpec(each.keys.wireguard, each.address, each.endpoint)
         for name, each in sorted(mesh.nodes.items())
@@ -489,7 +489,7 @@ def _with_hole_specs(resolution: Resolution, bare: Declaration) -> Declaration:
 
 
 def _lent_secrets(resolution: Resolution, bare: Declaration) -> set[str]:
-    """Return the IDs of providers' own secrets that other assignments on this node present."""
+    """Return the IDs of providers' own secrets that other assignments on this node read."""
     return {
         hole.secret
         for id_, spec in bare.assignments.items()
@@ -503,7 +503,10 @@ def _lent_secrets(resolution: Resolution, bare: Declaration) -> set[str]:
 def _secret_spec(
     secret: ResolvedSecret, node: str, presents: bool, applies: bool, is_lent: bool
 ) -> SecretSpec:
-    """Build a secret's spec for a node that logs in with it (`presents`) or sets it (`applies`)."""
+    """Build the spec of a secret that a node logs in with (`presents`) or sets (`applies`).
+
+    `is_lent` means that another assignment on the node reads it too, which forces `takes: start`.
+    """
     if secret.own:
         role = "own" if secret.assignment.endswith(f"@{node}") else "present"
     elif applies:

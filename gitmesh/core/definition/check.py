@@ -109,6 +109,7 @@ def _check_seat(checker: ModuleChecker, requirement: Requirement) -> None:
 
 
 def _check_requirement(checker: ModuleChecker, requirement: Requirement) -> None:
+    """Validate an operator requirement's type, or a module requirement's contract, asks and options."""
     match requirement.kind:
         case ProviderKind.OPERATOR:
             _check_operator(checker, requirement)
@@ -137,6 +138,7 @@ def _refuse_unknown_contract(checker: ModuleChecker, requirement: Requirement) -
 
 
 def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
+    """Refuse an operator requirement whose schema is invalid or rejects its default."""
     schema = requirement.schema or {}
     faults = check_schema(schema)
     for keys, message in faults:
@@ -160,6 +162,7 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
 
 
 def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
+    """Refuse asks that are unknown, reserved for the operator, missing, or invalid literals."""
     allowed = [name for name, ask in contract.asks.items() if not ask.from_operator]
     for name, tree in requirement.asks.items():
         ask = contract.asks.get(name)
@@ -213,6 +216,7 @@ def _misspelt_option_fix(name: str, asks: list[str]) -> Fix | None:
 def _unknown_ask_cause(
     checker: ModuleChecker, requirement: Requirement, contract: Contract, name: str
 ) -> str:
+    """Return the key that merges refusals caused by the ask `name`; empty if there is none."""
     if closest_match(name, [*contract.asks, *_OPTIONS]) == "optional":
         return f"{checker.module.name} has {requirement.name} optional"
     return "" if name in contract.asks else f"{contract.name} is asked {name}"
@@ -272,6 +276,7 @@ def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Co
 
 
 def _check_options(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
+    """Refuse an invalid `seat` or `takes: apply`, and `takes` or `max-age` without a secret field."""
     _check_seat(checker, requirement)
     _check_takes_apply(checker, requirement)
     secret = any(field.secret for field in contract.fields.values())

@@ -42,10 +42,7 @@ class ModuleChecker(Struct, frozen=True):
         related: tuple[RelatedPlace, ...] = (),
         root: str = "",
     ) -> None:
-        """Add a refusal about `name` in the module, or about the whole module if `name` is empty.
-
-        A mistake that several containers inherit is reported once.
-        """
+        """Add a refusal about `name` (the whole module if empty), once even if containers inherit it."""
         if any((each.code, each.at, each.message) == (code, at, message) for each in self.refusals):
             return
         subject = f"{self.module.name}.{name}" if name else f"module {self.module.name}"
@@ -58,7 +55,6 @@ class ModuleChecker(Struct, frozen=True):
 
 
 def module_refusal(module: Module, code: Code, message: str, at: At, *answers: str | Fix) -> Refusal:
-    """Return a refusal whose subject is the whole module."""
     return Refusal(code, f"module {module.name}", message, at, answers=as_fixes(answers))
 
 
@@ -81,16 +77,12 @@ def place_fix(assignment: Assignment, requirement: Requirement, text: str) -> Fi
 
 
 def address_fix(node: Node, text: str) -> Fix:
-    """Return a fix that edits the node's address."""
     types = {"<ADDRESS>": {"type": "string", "description": "The node's IP address in the private network."}}
     return Fix(text, edits=(Put(node.at.child("address"), "<ADDRESS>"),), types=types)
 
 
 def suggest(name: str, known: Iterable[str], noun: str, within: tuple[str, str] = ("", "")) -> Fix:
-    """Return a fix for an unknown name that offers the closest match and lists the known names.
-
-    `within` is the (prefix, suffix) around the name in a reference.
-    """
+    """Return a fix that suggests known names. `within` is the (prefix, suffix) in a reference."""
     names = list(known)
     if not names:
         return Fix(f"no {noun} is available here")

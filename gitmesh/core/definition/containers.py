@@ -32,7 +32,7 @@ _STANDARD_PATHS = ("/run/secrets", "/dev/null", "/dev/stdin", "/dev/stdout", "/d
 
 
 def check_containers(checker: ModuleChecker) -> None:
-    """Check the module's containers and jobs, except for the references in their text values."""
+    """Refuse invalid mounts, ports, files, variables, schedules, start order and upgrade rules."""
     module = checker.module
     for container in module.containers.values():
         _check_container(checker, container, container.name, container)
@@ -60,7 +60,7 @@ def _check_schedule(checker: ModuleChecker, job: Job) -> None:
 
 
 def _check_container(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
-    """Check one container or job. `inside` is the container whose file system it uses."""
+    """Validate a container's or job's mounts, ports, files and variables. It runs in `inside`."""
     place = container.place
     _check_mounts_and_ports(checker, name, container, place, None)
     _check_hostname(checker, container, name)
@@ -203,6 +203,7 @@ def _check_hostname(checker: ModuleChecker, container: Container, name: str) -> 
 
 
 def _check_health_port(checker: ModuleChecker, container: Container, name: str) -> None:
+    """Refuse a port name in a health check unless it is a mandatory port requirement."""
     health = container.health
     if not isinstance(health, Mapping):
         return
@@ -268,6 +269,7 @@ def _is_scalar_list(values: Json) -> bool:
 
 
 def _check_after(checker: ModuleChecker) -> None:
+    """Refuse `after` entries that name unknown containers or form a cycle."""
     containers = checker.module.containers
     graph = {name: list(each.plain.get("after", ())) for name, each in containers.items()}
     drop = drop_fix("or remove it")
@@ -340,6 +342,7 @@ def named_paths(text: Text) -> list[str]:
 
 
 def _unconditional_paths(container: Container) -> list[str]:
+    """Return the container's mount, file, image, tmpfs and standard paths, ignoring `when`."""
     own = EnvironmentPart(None, container, container.place)
     return [*mount_targets(own), *container.image_paths, *container.plain.get("tmpfs", {}), *_STANDARD_PATHS]
 

@@ -74,6 +74,7 @@ def _nested_strings(value: Json) -> Iterator[str]:
 
 
 def _find_names(text: str, names: Collection[str]) -> Iterator[str]:
+    """Yield the domain names in `text`, and the words of `text` that are in `names`."""
     for match in _IN_URL.finditer(text) if "://" in text else ():
         yield match.group(1).lower()
     for token in _TOKENS.findall(text):

@@ -71,6 +71,7 @@ def podman_warnings(module: Module) -> list[Refusal]:
 
 
 def _check_image(container: Container) -> Iterator[_Problem]:
+    """Yield a problem if the image name is too long or malformed for podman."""
     if not container.image:
         return
     name = qualify_image(container.image).partition("@")[0].rpartition(":")[0]
@@ -83,6 +84,7 @@ def _check_image(container: Container) -> Iterator[_Problem]:
 
 
 def _check_user(container: Container) -> Iterator[_Problem]:
+    """Yield a problem if a numeric user or group ID is too large."""
     if any(each.isdigit() and int(each) > _MAX_ID for each in (container.user or "").split(":")):
         yield _Problem(container.place("user"), "the user or group ID is too large", f"use at most {_MAX_ID}")
 
@@ -104,6 +106,7 @@ def _unknown_name(at: At, kind: str, name: str, known: tuple[str, ...]) -> _Prob
 
 
 def _check_limits(container: Container) -> Iterator[_Problem]:
+    """Yield a problem for each memory, CPU or open-file limit that prevents a start."""
     limits = container.plain.get("limits", {})
     if (memory := _to_bytes(limits.get("memory", _MIN_MEMORY))) < _MIN_MEMORY:
         yield _Problem(
@@ -122,6 +125,7 @@ def _check_limits(container: Container) -> Iterator[_Problem]:
 
 
 def _check_overflows(container: Container) -> Iterator[_Problem]:
+    """Yield a problem for each size or duration that overflows podman's 64-bit integers."""
     plain = container.plain
     health = container.health if isinstance(container.health, dict) and "command" in container.health else {}
     sizes: dict[tuple[str, ...], int | str | None] = {
@@ -147,6 +151,7 @@ def _to_bytes(size: int | str) -> int:
 
 
 def _check_mount_points(container: Container) -> Iterator[_Problem]:
+    """Yield a problem for each mount point that is unparsable, duplicated, `/` or `/proc`."""
     # An entry under `when` replaces the container's entry of the same key and path.
     entries = {("tmpfs", path): container.place("tmpfs", path) for path in container.plain.get("tmpfs", {})}
     for part in container_parts(container):

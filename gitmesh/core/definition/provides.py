@@ -64,6 +64,7 @@ def check_provides(checker: ModuleChecker) -> None:
 
 
 def _unknown_contract_cause(checker: ModuleChecker, contract: str) -> str:
+    """Return the key that merges the refusals caused by one missing or misspelt contract."""
     near = closest_match(contract, checker.contracts)
     return f"contract {contract}" if near is None else f"{checker.module.name} provides {near}"
 
@@ -173,6 +174,7 @@ def _refuse_credential_field(
 
 
 def _references_secret(checker: ModuleChecker, text: Text) -> bool:
+    """Return whether `text` refers to a secret field, or to an unknown requirement or contract."""
     for ref in references(text):
         requirement = checker.module.requires.get(ref.requirement)
         contract = None if requirement is None else checker.contract(requirement)
@@ -350,6 +352,7 @@ def provision_warnings(module: Module) -> Iterator[Refusal]:
 
 
 def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner: Provisioner) -> None:
+    """Refuse an adapter that does not suit the contract, and an invalid `at`, `keys`, `admin` or `in`."""
     at = provision.at.child("provisioner")
     name = f"provides.{provision.contract}"
     requires = checker.module.requires

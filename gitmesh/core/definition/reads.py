@@ -163,6 +163,7 @@ def check_reads(checker: ModuleChecker) -> None:
 
 
 def _check_ref(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None:
+    """Refuse a reference in a file's path, or to a requirement or field that is unavailable here."""
     requirement = checker.module.requires.get(ref.requirement)
     if usage.place is TextPosition.PATH:
         checker.refuse(
@@ -198,6 +199,7 @@ def _refuse_unknown_requirement(checker: ModuleChecker, usage: ModuleText, ref: 
 
 
 def _check_optional(checker: ModuleChecker, usage: ModuleText, requirement: Requirement) -> None:
+    """Refuse a reference to an optional requirement outside its `when` section or its own asks."""
     if requirement.optional and usage.used != requirement.name:
         checker.refuse(
             Code.REFERENCE_OPTIONAL,
@@ -216,6 +218,7 @@ def _check_optional(checker: ModuleChecker, usage: ModuleText, requirement: Requ
 def _check_field_reference(
     checker: ModuleChecker, usage: ModuleText, ref: Ref, requirement: Requirement, contract: Contract
 ) -> None:
+    """Refuse an unknown field, and a host path, secret, list or map in a position that forbids it."""
     field = contract.fields.get(ref.field)
     own_ask = requirement.kind is ProviderKind.MODULE and ref.field in contract.asks
     if field is None and not own_ask:
@@ -333,6 +336,7 @@ def _env_file_fix(module: Module, usage: ModuleText, ref: Ref) -> Fix:
 
 
 def _check_served_secret(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None:
+    """Refuse a secret that is served in a field which the contract does not mark as secret."""
     contract = checker.contracts.get(usage.each or "")
     served = None if contract is None else contract.fields.get(usage.served or "")
     if served is not None and not served.secret:
@@ -397,8 +401,7 @@ def _check_consumer(checker: ModuleChecker, usage: ModuleText, ref: Ref) -> None
 
 
 def _allowed_consumer_fields(usage: ModuleText, contract: Contract | None) -> tuple[str, ...]:
-    """Return the allowed `${consumer:…}` names: the identity, plus the login in `serves` or the asks and
-    fields in an `each` file."""
+    """Return the `${consumer:…}` names that are allowed in the text's position."""
     if usage.place is TextPosition.SERVES:
         login = contract is not None and contract.credential is not None and contract.credential.login
         return ("as", "as:dns", "login") if login else ("as", "as:dns")

@@ -43,7 +43,7 @@ class DecodeError(Exception):
 
 
 def encode(value: Any, *, strict: bool = False) -> Any:
-    """Convert a model object, or a collection of them, to a JSON value."""
+    """Convert model objects to JSON. Fields at their default are omitted; with `strict`, only None."""
     if type(value) in _SCALARS:
         return value
     if hasattr(value, "encode_json"):
@@ -68,7 +68,7 @@ def encode(value: Any, *, strict: bool = False) -> Any:
 
 
 def decode(kind: type[Model], value: Any, where: str = "", *, strict: bool = False) -> Model:
-    """Decode `value` as `kind`, or raise a `DecodeError` that starts with `where`."""
+    """Decode `value`, or raise `DecodeError` at `where`. `strict` selects the form of trust documents."""
     return cast(Model, _decoder_for(cast(Any, kind), strict)(value, where))
 
 
@@ -176,6 +176,7 @@ def _decode_tuple(items: list[_Decoder], value: Any, where: str) -> tuple[Any, .
 def _decode_mapping(
     read_key: _Decoder, read: _Decoder, quote_keys: bool, value: Any, where: str
 ) -> dict[str, Any]:
+    """Decode an object's keys and values. With `quote_keys`, errors may reveal name-like keys."""
     if not isinstance(value, dict):
         raise DecodeError(f"{where}: expected an object")
     return {

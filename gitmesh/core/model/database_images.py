@@ -92,10 +92,7 @@ def database_from_image(image: str) -> DatabaseImage | None:
 
 
 def finds_data_by_hostname(image: str, variables: Mapping[str, object]) -> bool:
-    """Return whether the container would start empty under another host name.
-
-    RabbitMQ names its data directory `rabbit@HOST` unless it is given a full node name.
-    """
+    """Return whether this is RabbitMQ without a full node name, whose data is under `rabbit@HOST`."""
     return _is_rabbitmq(image, variables) and "@" not in str(variables.get("RABBITMQ_NODENAME"))
 
 

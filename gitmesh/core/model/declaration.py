@@ -57,7 +57,6 @@ class TextWithHoles(Struct, frozen=True):
     pieces: tuple[str | Hole, ...]
 
     def encode_json(self) -> Json:
-        """Return the pieces as a JSON list."""
         return [piece if isinstance(piece, str) else _hole_to_json(piece) for piece in self.pieces]
 
     @classmethod
@@ -164,7 +163,6 @@ class ContainerSpec(Struct, frozen=True):
 
     @property
     def in_host_network(self) -> bool:
-        """Return whether the container uses the host's network namespace."""
         return self.plain.get("network") == "host"
 
 
@@ -445,7 +443,6 @@ def container_holes(container: ContainerSpec) -> Iterator[Hole]:
 
 
 def file_holes(file: FileSpec) -> Iterator[Hole]:
-    """Yield the holes in the file, in order."""
     for text in (file.text, *file.holes.values()):
         yield from holes(text)
 

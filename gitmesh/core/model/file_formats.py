@@ -101,7 +101,6 @@ _WRITERS: Mapping[str, Callable[[Json], str]] = {
 
 
 def has_line_break_or_control(text: str) -> bool:
-    """Return whether `text` contains a control character or any kind of line break."""
     return not text.isprintable() and re.search(_BREAKING, text) is not None
 
 
@@ -188,6 +187,7 @@ def _ini_lines(keys: Mapping[str, Json], where: str) -> Iterator[str]:
 
 
 def _check_ini_value(text: str, where: str) -> str:
+    """Return `text`, or raise `UnwritableError` if an INI parser would alter or truncate it."""
     # Many parsers start a comment at whitespace before # or ;, and all strip outer whitespace.
     if has_line_break_or_control(text) or text != text.strip() or re.search(r"(?:^|\s)[#;]", text):
         raise UnwritableError(
@@ -198,7 +198,7 @@ def _check_ini_value(text: str, where: str) -> str:
 
 
 def env_line(name: str, value: Json, *, strict: bool) -> str:
-    """Return one `NAME=value` line, or raise `UnwritableError`. `strict` adds `write_env`'s rules."""
+    """Return `NAME=value`, or raise `UnwritableError`. `strict` rejects text that Compose would alter."""
     text = _render_scalar(value, f"env: {name[:64]!r}")
     if not _ENV_NAME.fullmatch(name):
         raise UnwritableError(f"env: {name[:64]!r} is not a valid environment variable name")

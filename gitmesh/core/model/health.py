@@ -113,10 +113,7 @@ def _health_setting_seconds(container: ContainerSpec, key: str, default: int) ->
 
 
 def health_from_uptime(up: int, restarts: int, within: int) -> Health:
-    """Estimate health without a check, from the uptime in seconds and the number of restarts.
-
-    A container that restarted less than `within` seconds ago is unhealthy although it is running.
-    """
+    """Estimate health from `up`, the uptime in seconds. A restart in the last `within` is unhealthy."""
     if up < 0:  # the clock was fast when the container started, so it has run for a while
         return Health(HealthState.HEALTHY)
     if restarts and up < within:

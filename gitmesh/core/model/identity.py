@@ -41,7 +41,7 @@ def identity_of(assignment: Assignment, word: str | None) -> str:
 
 
 def dns_label(identity: str) -> str:
-    """Return the identity as a DNS label."""
+    """Return the identity with `-` instead of `_`, which DNS labels forbid."""
     return identity.replace("_", "-")
 
 

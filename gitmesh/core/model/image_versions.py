@@ -48,10 +48,7 @@ def _significant_version(version: str, upgrade: Upgrade) -> str:
 
 
 def compare_versions(one: str, other: str) -> int:
-    """Return a negative, zero or positive number if `one` is older than, equal to or newer than `other`.
-
-    Only the components that both versions have are compared.
-    """
+    """Return <0, 0 or >0 if `one` is older, equal or newer. Only shared components are compared."""
     pairs = zip(_version_numbers(one), _version_numbers(other), strict=False)
     return next((a - b for a, b in pairs if a != b), 0)
 
@@ -61,10 +58,7 @@ def _version_numbers(version: str) -> Iterator[int]:
 
 
 def collation_differs(one: str, other: str) -> bool:
-    """Return whether two images' tags imply C libraries that sort text differently.
-
-    That holds for Alpine against Debian, and for two explicitly named Debian releases.
-    """
+    """Return whether image tags imply different text sorting: Alpine and Debian, or two named Debians."""
     bases = [None if found is None else found[1] for found in map(_BASE.search, map(tag_of, (one, other)))]
     return bases[0] != bases[1] and ("alpine" in bases or None not in bases)
 

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 
 def is_at_or_below(path: str, folder: str) -> bool:
-    """Return whether `path` is `folder` or is inside it."""
     return f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 

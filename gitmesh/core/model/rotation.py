@@ -111,6 +111,7 @@ def waits_on(
     value = provider_versions(state)[0]
 
     def lacks(node: str) -> bool:
+        """Return whether the node has yet to confirm this phase's action for the expected version."""
         confirm = confirmed.get(node)
         if confirm is None or (confirm.slot, confirm.version) != (value.slot, value.version):
             return True

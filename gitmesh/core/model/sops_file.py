@@ -31,10 +31,7 @@ class SopsFault(Struct, frozen=True):
 
 
 def find_sops_fault(document: Mapping[str, Json], *, exact: bool = True) -> SopsFault | None:
-    """Return the first fault in a parsed SOPS file, or None.
-
-    Without `exact`, values only need to look encrypted, which suits callers that have no key.
-    """
+    """Return the first fault, or None. Unless `exact`, values need only look encrypted (keyless use)."""
     metadata = document.get("sops")
     if not isinstance(metadata, dict):
         return SopsFault((), "the file is not a SOPS file: it has no `sops` key")
@@ -45,10 +42,7 @@ def find_sops_fault(document: Mapping[str, Json], *, exact: bool = True) -> Sops
 
 
 def is_comment(item: Json) -> bool:
-    """Return whether a list item is an encrypted comment.
-
-    The checksum excludes comments, so it detects a value that was disguised as one.
-    """
+    """Return whether a list item is an encrypted comment. A value posing as one breaks the checksum."""
     return isinstance(item, str) and _COMMENT.fullmatch(item) is not None
 
 

@@ -213,7 +213,7 @@ def _requested_versions(resolution: Resolution) -> dict[str, RequestedVersion]:
 
 
 def _fresh_count(record: Record, secret: str) -> int:
-    """Return how often `fresh` regenerated a fixed secret; 0 for other secrets."""
+    """Return how often `fresh` regenerated a secret that cannot be rotated; 0 for other secrets."""
     assignment, _, name = secret.partition(".")
     entry = record.of(assignment)
     return entry.begun.get(name, 0) if name in entry.secrets else 0
@@ -277,6 +277,7 @@ def _replace_if_moved(step: Step, carried: Mapping[str, Step]) -> Step:
 
 
 def _hosts(declarations: Mapping[str, Declaration]) -> Mapping[str, str]:
+    """Return all nodes' addresses by private host name, which every declaration repeats."""
     return next((each.hosts for each in declarations.values()), {})
 
 
@@ -290,6 +291,7 @@ def _plan_secrets(
     previous_ids: Mapping[str, str],
     carried: Mapping[str, Step],
 ) -> Iterator[SecretPlan]:
+    """Yield a plan per changed secret. `carried` has the steps of moved secrets, by new ID."""
     before, after = _needed_versions(old, old_nodes), _needed_versions(new, new_nodes)
     ids = (before.keys() | after.keys()) - set(previous_ids.values())
     asked = {id_: _secret_step(id_, before.get(id_), after.get(id_)) for id_ in ids}

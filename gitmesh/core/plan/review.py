@@ -76,6 +76,7 @@ def _pair_containers(old: Module, new: Module) -> Iterator[tuple[Container, Cont
 
 
 def _diff_values(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[ValueChange]:
+    """Yield the changes of keys that both mappings have, ignoring added and removed keys."""
     return (
         ValueChange(subject=key, old=old[key], new=new[key])
         for key in sorted(old.keys() & new.keys())
@@ -112,6 +113,7 @@ def _may_be_shown(key: str, schema: Schema) -> bool:
 
 
 def _image_changes(module: str, subject: str, before: Container, after: Container) -> Iterator[ValueChange]:
+    """Yield a change if the image's name or tag differs. A new digest alone is ignored."""
     old, new = (each.image.partition("@")[0] for each in (before, after))
     if old != new:
         majors = {major_of(old), major_of(new)} - {None}

@@ -173,10 +173,7 @@ def _reuse_handed_fixes(mesh: Mesh, assignment: Assignment, name: str) -> Iterat
 
 
 def check_removals(draft: ResolutionDraft) -> list[Refusal]:
-    """Refuse the removal of providers in use, and mass removals.
-
-    These are one check so that a refused provider does not also count towards a mass removal (B10).
-    """
+    """Refuse removing providers in use, and mass removals, in which those do not count again (B10)."""
     in_use = list(check_unassigned(draft.mesh, draft.record, draft.demand.needed))
     return [*in_use, *check_drops(draft.mesh, draft.record, {each.subject for each in in_use})]
 

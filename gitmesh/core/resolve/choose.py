@@ -191,7 +191,7 @@ def _choose_by_rule(
 def _reconcile_with_record(
     consumer: Assignment, requirement: Requirement, ruled: Choice | None, recorded: str, is_eligible: bool
 ) -> Choice | ImplicitProviderChange:
-    """Keep the recorded provider unless a rule picks another, which only `choose` may do freely (G1)."""
+    """Return the recorded provider or the mesh-wide choice; any other is an implicit change (G1)."""
     if ruled is None:
         return Choice(recorded, RECORDED)
     if ruled.provider == recorded or ruled.rule == FOR_MESH:

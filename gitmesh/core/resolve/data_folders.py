@@ -25,10 +25,7 @@ _OUTSIDE = "/"
 
 
 def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Record, list[Refusal]]:
-    """Return `after` with servers' data folders recorded, and refusals for unconfirmed changes.
-
-    Formats before 0.2.0 cannot record folders.
-    """
+    """Return `after` with data folders (from 0.2.0 formats), and refusals for unconfirmed changes."""
     if not can_read(after.formats or FIRST_RELEASE, V0_2):
         return after, []
     assignments, refused = dict(after.assignments), list[Refusal]()

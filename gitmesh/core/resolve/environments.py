@@ -27,6 +27,7 @@ def check_environments(draft: ResolutionDraft) -> Iterator[Refusal]:
 def _check_env_from_values(
     mesh: Mesh, assignment: Assignment, container: Container, binding: Binding, bindings: Bindings
 ) -> Iterator[Refusal]:
+    """Refuse the operator's variables that the module already sets or an env line cannot hold."""
     name = binding.requirement.name
     found, _, at = layered_value(mesh, assignment, name)
     at = at if found else binding.requirement.at.child("default")

@@ -15,7 +15,7 @@ FactReference = tuple[str, str, str | None]
 
 
 def check_facts(draft: ResolutionDraft) -> list[Refusal]:
-    """Return one refusal for each fact that is read but not set."""
+    """Return a refusal for each node or mesh setting, such as `domain`, that is read but not set."""
     missing: dict[tuple[str, str], Refusal] = {}
     by_module: dict[str, tuple[FactReference, ...]] = {}
     for assignment in draft.demand.assignments:

@@ -176,6 +176,7 @@ class FieldReader(Struct, frozen=True):
         return TextWithHoles((AnswerHole(provider.id, _secret_id(binding), name),))
 
     def _derived_field(self, binding: Binding, pattern: tuple[str | FieldName, ...]) -> FillableText:
+        """Fill a derived field's template, percent-encoding the values if the template is a URL."""
         url = any(isinstance(each, str) and "://" in each for each in pattern)
         pieces: list[Value] = []
         for each in pattern:

@@ -208,6 +208,7 @@ def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:
 
 
 def _has_private_port(module: Module, assignment: Assignment) -> bool:
+    """Return whether the assignment uses a port with `reach: mesh`. Local ports do not count."""
     return any(
         each.kind is ProviderKind.HOST
         and each.contract == "port"
@@ -218,7 +219,7 @@ def _has_private_port(module: Module, assignment: Assignment) -> bool:
 
 
 def check_addresses(draft: ResolutionDraft) -> list[Refusal]:
-    """Refuse traffic between nodes over a public address, unless its contract has TLS."""
+    """Refuse a public address on a node that serves a contract without TLS to another node."""
     mesh = draft.mesh
     public = {name for name, node in mesh.nodes.items() if not is_private_address(node.address)}
     refused: dict[str, Refusal] = {}

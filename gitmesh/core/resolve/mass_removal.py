@@ -48,10 +48,7 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
 
 
 def removed_node_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
-    """Yield a warning for each removed node that will keep running its deployed assignments.
-
-    This is not an error because the machine may no longer exist.
-    """
+    """Warn that removed nodes keep running their services. Not an error: the machine may be gone."""
     known = {*mesh.nodes, *(each.was for each in mesh.nodes.values())}
     for name, ids in _removed_by_node(mesh, record).items():
         if name not in known:

@@ -177,6 +177,7 @@ def _is_port(requirement: Requirement) -> bool:
 
 
 def _if_used(requirement: Requirement, rule: Schema) -> Schema:
+    """Return `rule`, made conditional on a `uses` entry if the requirement is optional."""
     used = {
         "required": ["uses"],
         **rule_at(
@@ -251,6 +252,7 @@ def _unchanged_requirements_schema(written: Mapping[str, Json]) -> Schema:
 
 
 def _reference_schema(mesh: Mesh, module: Module) -> Schema:
+    """Return a schema that rejects text with references to unknown requirements or fields."""
     forms = ["consumer:"]
     for name, each in module.requires.items():
         contract = contract_of(each, mesh.contracts)

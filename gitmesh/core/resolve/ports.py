@@ -45,7 +45,7 @@ class PortRequest(Struct, frozen=True):
         return len(reaches) == 1 or "public" in reaches
 
     def _effective_reach(self) -> Json:
-        # Without `listens`, the software binds the port itself, possibly on every address.
+        """Return the port's `reach`, or `public` without `listens`: the software may bind every address."""
         asks = self.requirement.asks
         return asks.get("reach", "mesh") if "listens" in asks else "public"
 

@@ -136,10 +136,7 @@ def _recorded_resource_name(requirement: Requirement, entry: AssignmentRecord) -
 
 
 def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse reuse of an original name, a `was` added too late, and renames in formats before 0.2.0.
-
-    Each mistake is reported once per module.
-    """
+    """Refuse, once per module, a reused original name, a late `was`, and renames before 0.2.0 formats."""
     mesh = draft.mesh
     seen: set[tuple[str, str]] = set()
     for assignment in draft.demand.assignments:
@@ -194,7 +191,7 @@ def _name_reuse_refusal(module: str, new: Requirement, old: Requirement) -> Refu
 
 
 def unused_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
-    """Yield one warning per module for each deployed directory or key that is no longer used."""
+    """Yield one warning per module for each deployed directory or fixed secret that is now unused."""
     previous = {
         (each.module, name)
         for id_, each in mesh.assignments.items()

@@ -94,7 +94,6 @@ class Resolution(Struct, frozen=True):
 
     @property
     def reader(self) -> FieldReader:
-        """Return a reader for the fields of these bindings."""
         return FieldReader(self.mesh, self.bindings)
 
 
@@ -191,6 +190,7 @@ def _apply_renames(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
 
 
 def _collect_demand(mesh: Mesh, record: Record) -> Demand:
+    """Return the cleanly loaded assignments with their active requirements and original names."""
     assignments = [each for _, each in sorted(mesh.assignments.items()) if loaded_cleanly(mesh, each)]
     known = with_returning(record, assignments)
     originals = {

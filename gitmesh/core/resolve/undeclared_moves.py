@@ -94,10 +94,7 @@ def left_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
 
 
 def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Refusal]:
-    """Yield a warning for each assignment that moves to a node which is paused at Unix time `now`.
-
-    This is not an error because resolution must not depend on the clock.
-    """
+    """Warn of moves to a node paused at Unix time `now`. Errors must not depend on the clock."""
     record = apply_node_renames(mesh, record)
     was = {each.as_: node_of(id_) for id_, each in record.assignments.items()}
     for each in mesh.assignments.values():
@@ -211,10 +208,7 @@ def undeclared_move_refusals(
 
 
 def _reclaim_data_fix(new: Assignment, record: Record) -> Fix | None:
-    """Return a fix that gives `new` its own orphaned data back, as after a revert, or None.
-
-    The assignment cannot start empty while that data exists.
-    """
+    """Return a fix that gives `new` its orphaned data, which blocks an empty start; None without any."""
     own = identity_of(new, None)
     left = [id_ for id_, each in record.orphans.items() if each.as_ == own]
     if not left or any(each.as_ == own for each in record.assignments.values()):

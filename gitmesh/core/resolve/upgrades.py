@@ -131,14 +131,14 @@ def version_changes(
 
 
 def _tracks_attempts(record: Record, entry: AssignmentRecord) -> bool:
-    """Return whether the node can verify a revert, which it cannot if the service ran on another node."""
+    """Return whether the node can verify an upgrade's revert: 0.3.0 formats, and no unconfirmed move."""
     return can_read(record.formats or FIRST_RELEASE, V0_3) and not entry.ran_as
 
 
 def _next_upgrade_attempts(
     mesh: Mesh, assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord
 ) -> dict[str, UpgradeAttempt]:
-    """Return `AssignmentRecord.upgrades` for the next record."""
+    """Return each container's latest automatic data upgrade, to record in case it is reverted."""
     module, found = mesh.modules[assignment.module], {}
     for name, container in versioned_containers(module).items():
         version = _image_data_version(container)
@@ -318,7 +318,7 @@ def _has_manual_upgrade(module: Module) -> bool:
 
 
 def _addresses_to_record(mesh: Mesh, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
-    """Return `AssignmentRecord.addresses`, recorded early because an upgrade commit may change them."""
+    """Return the node address of each port and resource, recorded before an upgrade can change it."""
     nodes = dict.fromkeys(entry.ports, assignment.node)
     nodes |= {name: node_of(each) for name, each in entry.providers.items() if name in entry.resources}
     return {name: mesh.nodes[node].address for name, node in nodes.items() if node in mesh.nodes}
