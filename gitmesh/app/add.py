@@ -116,7 +116,7 @@ def _commit(addition: Addition, after: Checkout, own: AddCommit, node: str, list
 
 
 def _push(own: AddCommit, branch: str, node: str, listener: AddListener) -> AddResult | None:
-    """Push the commit. Return None if it is on origin's main, or the result if it must be merged first."""
+    """Push the commit if on main. Return None once origin's main has it, else an awaits-merge result."""
     id_ = f"{own.module}@{node}"
     if branch != "main":
         return AddResult(

@@ -70,7 +70,6 @@ class DemoMesh(Struct):
         _git(self.mesh, "remote", "add", "origin", self.origin)
 
     def commit_and_push(self) -> None:
-        """Push all changes in the clone to main."""
         _git(self.mesh, "add", "-A")
         _git(self.mesh, "commit", "-q", "-m", "gitea on athens")
         _git(self.mesh, "push", "-q", "-u", "origin", "main")

@@ -74,8 +74,7 @@ class PostgresServer:
         self.stop()
 
     def start(self) -> None:
-        """Start the server, initialising it if needed, and wait until it is ready. Raises
-        `PostgresStartError`."""
+        """Initialise the server if needed, start it and wait until ready. Raises `PostgresStartError`."""
         if not (self._data / "PG_VERSION").exists():
             self._initialise()
         options = (

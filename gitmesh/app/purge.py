@@ -77,6 +77,6 @@ def fetch_unrecorded_data(checkout: Checkout) -> list[str]:
 
 
 def purge_edit(checkout: Checkout, ids: Iterable[str], *, done: bool) -> MeshEdit:
-    """Return the edit that adds purge requests, or removes them if they are `done`."""
+    """Return the edit that requests deletion of the orphans `ids` or, with `done`, removes the requests."""
     changes = request_changes(checkout, "purges", {(each,): None if done else True for each in ids})
     return MeshEdit(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")})

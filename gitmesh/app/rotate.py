@@ -103,7 +103,7 @@ def _select_secrets(
 
 
 def _check_rotatable(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None:
-    """Raise CommandError, before anything is written, if the resolver would refuse a rotation (D7)."""
+    """Raise CommandError if a `chosen` secret is operator-supplied or can never be rotated (D7)."""
     for name in chosen:
         secret = secrets[name]
         if secret.handed is not None:

@@ -184,7 +184,6 @@ def _warn_if_not_vault_node(root: Path, trusted: Root) -> None:
 
 
 def remove_recovered_command(root: Path) -> str:
-    """Return the shell command that deletes a recovered store."""
     return f"sudo rm -r {shlex.quote(str(root / RECOVERED))}"
 
 

@@ -86,7 +86,7 @@ def draft_adopted_assignment(checkout: Checkout, node: str, adoption: Adoption) 
 def _note_difference(
     draft: AssignmentDraft, adoption: Adoption, key: str, configured: Json, found: Json
 ) -> None:
-    """Note that a configured value differs from the running one, as after adopting test containers."""
+    """Record in `adoption` that `key` differs from the running value: a required step if it locates data."""
     how = f"to use that value, remove `{key}` from {draft.path} and run this command again"
     is_data = key.startswith("from.") or (key.startswith("place.") and isinstance(found, str))
     message = f"the assignment sets `{key}: {configured}`, but the running service uses {found}; {how}"

@@ -81,8 +81,7 @@ def _inspect_images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[
 
 
 def draft_options(mesh: Mesh, container: RunningContainer, running: Sequence[RunningContainer]) -> str:
-    """Return the --match options that draft a module from a container and the rest of its Compose project, or
-    the databases on its network."""
+    """Return --match options that draft a module from a container and its project or network's databases."""
     together = [
         each
         for each in running

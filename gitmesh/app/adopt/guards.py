@@ -112,7 +112,7 @@ def require_whole_draft(
     inspected: Sequence[RunningContainer],
     matched: Collection[str],
 ) -> None:
-    """Raise `UsageError` if a draft omits a container that it uses in its project and is not `matched`."""
+    """Raise `UsageError` if the `drafted` containers use another in their project that --match omits."""
     unnamed, parts = unnamed_servers(inspected), {each.service_name for each in drafted}
     lacking = [
         peer
@@ -134,7 +134,7 @@ def require_whole_draft(
 def lost_peer_warnings(
     module: Module, adoption: Adoption, running: Sequence[RunningContainer], unnamed: Collection[str]
 ) -> Iterator[str]:
-    """Yield a warning for each container that the service would lose, unless a requirement replaces it."""
+    """Yield a warning for each peer container that becomes unreachable and that no requirement replaces."""
     adopted, required = adoption.containers.values(), {each.contract for each in module.requires.values()}
     for peer in running:
         is_apart = peer not in adopted and not peer.is_managed and contract_of(peer) not in required

@@ -69,7 +69,10 @@ def is_client(client: RunningContainer, server: RunningContainer) -> bool:
 
 
 def may_use(client: RunningContainer, server: RunningContainer, unnamed: Collection[str]) -> bool:
-    """Return whether `is_client` holds or the project implies a dependency, which a file may configure."""
+    """Return whether `client` names `server`, or their shared project suggests that it uses the server.
+
+    `unnamed` lists servers that no container mentions; their clients may be configured in a file.
+    """
     if is_client(client, server):
         return True
     if not client.belongs_with(server):

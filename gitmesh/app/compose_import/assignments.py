@@ -119,6 +119,7 @@ def drop_answered_questions(checkout: Checkout, module: str, node: str | None, l
 
 
 def _has_answer(assignment: Assignment, answer: ImportAnswer) -> bool:
+    """Return whether the assignment already has the setting that `answer` suggests. False for secrets."""
     match answer.action:
         case "place":
             return answer.name in assignment.place and answer.value in (None, assignment.place[answer.name])
@@ -133,7 +134,7 @@ def _has_answer(assignment: Assignment, answer: ImportAnswer) -> bool:
 
 
 def compare_with_assignments(after: Checkout, module: str, draft: ModuleDraft) -> None:
-    """Ask about each host name and path in the draft that the assignments lack or set differently."""
+    """Add a ledger question for each drafted host name or path that assignments lack or set differently."""
     existing = after.assignments_of(module)
     for each in existing[:1]:
         note_route_names(draft, each.values)

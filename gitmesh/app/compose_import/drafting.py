@@ -147,7 +147,7 @@ def _note_incompatible_images(
 
 
 def supplied_secrets(checkout: Checkout, module: str, current: Json) -> list[str]:
-    """Return the operator-supplied secrets of `current` or, if it is None, those supplied earlier."""
+    """Return the operator-supplied secrets in the module.yaml `current`; for None, those in handed/."""
     if current is None:
         return [each.rpartition(".")[2] for each in checkout.mesh.handed if each.startswith(f"{module}@")]
     return [name for name, each in section(current, "requires").items() if each.get("source") == "operator"]
@@ -182,7 +182,7 @@ def _suggest_fresh_import(checkout: Checkout, drafted: ModuleDraft, fresh_draft:
 
 
 def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> None:
-    """Warn if another module has the same services. A project's name changes with its directory."""
+    """Add a ledger question if another import has the same services, as after renaming a project folder."""
     for other in sorted(checkout.mesh.modules):
         blob = checkout.files.get(f"modules/{other}/{IMPORT_RECORD}")
         if blob and service_images(previous_draft(blob)) == service_images(drafted.module):

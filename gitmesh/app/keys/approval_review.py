@@ -85,7 +85,6 @@ def _describe_base(proposal: Proposal) -> str:
 
 
 def _root_change_lines(proposal: Proposal) -> Iterator[str]:
-    """Yield the changes to the trust root since the proposal's base, if any."""
     newest, roots = proposal.state.trusted.root, proposal.state.roots
     before = roots.get(f"trust/{proposal.base.root}.root.json")
     if before is None or newest.version == proposal.base.root:

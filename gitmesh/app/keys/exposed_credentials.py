@@ -80,7 +80,7 @@ def _is_replaced(
 def _has_later_cause(
     secret: ResolvedSecret, request: RotationRequest, resolution: Resolution, since: int
 ) -> bool:
-    """Return whether the rotation in progress is due to `max-age`, `fresh` or a change of provider."""
+    """Return whether `max-age`, `fresh` or a new provider, not `request`, began the rotation at `since`."""
     if secret.max_age is not None and since - request.issued >= secret.max_age * (1 - MAX_AGE_SPREAD):
         return True
     provider = resolution.mesh.nodes.get(node_of(request.applier or ""))

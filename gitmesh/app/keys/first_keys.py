@@ -208,7 +208,7 @@ def _check_no_trust_root(folder: Path) -> None:
 
 
 def _check_on_vault_node(root: Path, vault: str) -> None:
-    """Raise CommandError on any node but `vault`, as the trust root would list keys that the vault lacks."""
+    """Raise CommandError if this machine is enrolled as a node other than `vault`, which needs the keys."""
     try:
         here = read_installation(root).node
     except NotEnrolledError:

@@ -99,7 +99,7 @@ def received_by_old_vault(checkout: Checkout) -> Exposure:
 
 
 def _resolve_or_refuse(checkout: Checkout, consequence: str) -> Resolution:
-    """Resolve the checkout. If it has refusals, raise a RefusedError that states the `consequence`."""
+    """Return the resolution, or raise a RefusedError that states the `consequence` of its refusals."""
     resolution, refused = checkout.resolve()
     if refused:
         # Continuing would make the revocation look complete while missing some secrets.
@@ -109,7 +109,7 @@ def _resolve_or_refuse(checkout: Checkout, consequence: str) -> Resolution:
 
 
 def _read_secret_history(checkout: Checkout, read: Callable[[Origin], SecretHistory]) -> SecretHistory:
-    """Read a secret history from origin. On failure, return only the gap so that revocation proceeds."""
+    """Return `read(origin)`. On failure, return an empty history with the error, so revocation proceeds."""
     try:
         return read(open_origin(checkout.folder, None, None, int(time.time()), restored=False))
     except (CommandError, RepoError, VerificationError) as error:

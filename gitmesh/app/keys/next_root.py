@@ -113,7 +113,6 @@ RootUpdate = RootWritten | RootUnchanged | RootAlreadySigned
 
 
 def with_roles(root: Root, /, **roles: Role | DeployerRole | VaultRole) -> Root:
-    """Return a copy of `root` with the given roles replaced."""
     return replace(root, roles=replace(root.roles, **roles))
 
 
@@ -355,7 +354,10 @@ def load_signer(path: Path) -> Signer:
 
 
 def load_root_chain(checkout: Checkout, *, keep: bool = True) -> RootChain:
-    """Load and verify the checkout's trust roots. `keep` pins the first one. Raises CommandError."""
+    """Load and verify the checkout's signed and pending trust roots. Raises CommandError.
+
+    With `keep`, store the first root in the git directory, so that another chain is refused later.
+    """
     for each in checkout.refused:
         if each.code is Code.FILE_CONFLICT and each.subject.startswith("trust/"):
             raise CommandError(

@@ -28,7 +28,6 @@ class NodeFile(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """Return the file's path relative to the repository."""
         return f"nodes/{self.name}.yaml"
 
     def put(self, entries: Mapping[str, Json]) -> NodeFile:
@@ -87,7 +86,7 @@ def check_node_name(checkout: Checkout, name: str) -> None:
 
 
 def check_keys_are_new(node: Node, keys: Keys) -> None:
-    """Raise RefusedError if a machine enrols with keys that were revoked or replaced."""
+    """Raise RefusedError if `node` is revoked (or being replaced) and `keys` reuse any of its old keys."""
     old = node.keys
     if node.state != "revoked" or old is None:
         return

@@ -208,6 +208,7 @@ def _root_without_operator(root: Root, name: str, removed: Sequence[str], thresh
 
 
 def _role_without_operator(role: Role, name: str, removed: Sequence[str], threshold: int | None) -> Role:
+    """Return `role` without the `removed` keys. Raise UsageError if the rest cannot meet the threshold."""
     keys = tuple(key for key in role.keys if key not in removed)
     if keys == role.keys:
         return role

@@ -15,7 +15,7 @@ from gitmesh.repo.yaml import document
 def load_current_roots(checkout: Checkout) -> RootChain:
     """Return the checkout's trust roots. Raise CommandError if it has none or is behind origin."""
     chain = load_root_chain(checkout)
-    newest = chain.newest or newest_verified_root(checkout)  # root_of raises, explaining why there is no root
+    newest = chain.newest or newest_verified_root(checkout)  # raises, explaining why there is no root
     check_root_is_newest(checkout, newest.root.version)
     return chain
 
@@ -85,7 +85,7 @@ def _is_vault_revoked(checkout: Checkout, chain: RootChain, renamed: str) -> boo
 
 
 def check_key_not_removed(chain: RootChain, key: str) -> None:
-    """Raise RefusedError if the pending trust root removes `key`."""
+    """Raise RefusedError if a trust root is pending and lacks the operator or recovery key `key`."""
     if chain.pending is not None and key not in personal_keys(chain.pending.root):
         raise RefusedError(
             f"cannot reveal secrets to {chain.people.describe(key)} because pending trust root "

@@ -59,7 +59,6 @@ def edit_approvers(
 
 
 def edit_root_keys(added: Sequence[Path], removed: Sequence[str], threshold: int | None) -> RootEdit:
-    """Return the edit that adds and removes root keys and sets their threshold."""
 
     def edit(root: Root) -> Root:
         before = root.roles.root

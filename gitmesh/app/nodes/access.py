@@ -201,7 +201,7 @@ def with_route(text: str, node: str, repo: Path | None) -> str:
 
 
 def in_a_clone() -> bool:
-    """Return whether the current directory is inside a mesh repository."""
+    """Return whether the current directory or one of its parents has a mesh.yaml."""
     return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
 
 

@@ -61,7 +61,7 @@ def _node_has_deployed_main(status: MeshStatus, id_: str) -> bool:
 
 
 def _probe_if_running(status: MeshStatus, id_: str, site: Site | None) -> SiteProbe | None:
-    """Probe the assignment's site. Return None until it runs, because another service may respond."""
+    """Probe the site (an empty probe without one). None until the service runs, as another may respond."""
     applied = any(each.assignments.get(id_) == APPLIED for each in status.nodes)
     if not (applied and _node_has_deployed_main(status, id_)):
         return None

@@ -75,6 +75,7 @@ def enrolment_request(
 
 
 def _check_name(node: str) -> None:
+    """Raise `UsageError` if `node` is not a well-formed node name."""
     if not is_valid_name(node):
         raise UsageError(
             "NODE is not a valid node name\nuse a-z, 0-9 and inner hyphens, at most 63 characters"
@@ -129,7 +130,7 @@ def enrol_with_token(
 
 
 def _check_origin_root(request: Installation) -> None:
-    """Compare the requested trust root with origin's, before anything is created.
+    """Raise `UsageError` if origin's first trust root does not have the requested digest.
 
     If origin is unreadable, as it is over SSH until the node is accepted, the first pull does this check.
     """
@@ -155,7 +156,7 @@ def _require_same_root(request: Installation, first: str) -> None:
 
 
 def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
-    """Generate any missing node keys, with an SSH key for git if `account` is set. Return the public keys."""
+    """Write the node's settings and missing keys, and return the public keys. `account` adds git's key."""
     keys = install_node_identity(
         request.node, request.root, request.origin, request.mailbox, request.root_sha256
     )
@@ -167,7 +168,7 @@ def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
 
 
 def _check_wireguard(root: Path) -> None:
-    """Raise `CommandError` if a package that WireGuard needs is missing."""
+    """Raise `CommandError` if the machine runs systemd and lacks a package that WireGuard needs."""
     if has_systemd(root) and (package := missing_package()):
         raise CommandError(f"{package} is not installed on this machine", f"apt-get install {package}")
 

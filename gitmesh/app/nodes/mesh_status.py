@@ -110,7 +110,7 @@ class PublishedMesh(Struct, frozen=True):
         return {path.split("/")[1] for path in self.branch if path.startswith("nodes/")}
 
     def indexes(self) -> Iterator[tuple[Slice, VaultIndex | None]]:
-        """Yield each approved slice with its verified vault index. A revoked node's index is outdated."""
+        """Yield each approved slice with its vault index: None if missing, invalid or the node is revoked."""
         for slice_ in filter(None, map(self.slice, sorted(self.nodes()))):
             index = None
             if slice_.state is not NodeState.REVOKED:
@@ -308,7 +308,7 @@ def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str
 def _exposed_credentials(
     published: PublishedMesh, credentials: Path | None, resolution: Resolution | None = None
 ) -> list[Condition]:
-    """Check the secrets of `resolution` (default: main's) against the deploy history and the vault."""
+    """Return a condition for each revoked credential that may still work. `resolution` defaults to main."""
     origin = open_origin(published.checkout.folder, None, credentials, published.now, restored=False)
     with origin.lock():
         main = origin.fetch_state(readers=False)
@@ -346,9 +346,6 @@ def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
     life = deploy.expires - deploy.issued
     stages = (life // 2, life // 7)
     yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, renewed=deploy.issued)
-
-
-# --- one node ------------------------------------------------------------------------------------------
 
 
 def _node_status(

@@ -82,7 +82,7 @@ class FirstMachine(Struct, frozen=True, kw_only=True):
         return f".{self.domain}".endswith(_LOCAL_SUFFIXES)
 
     def existing_mesh(self) -> Mesh | None:
-        """Load the mesh in `folder`, or return None if it has not been created."""
+        """Load the mesh in `folder`, or return None if the folder has no mesh.yaml."""
         return open_mesh(self.folder).mesh if (self.folder / "mesh.yaml").is_file() else None
 
     def previous_domain(self) -> str | None:

@@ -45,7 +45,6 @@ class ShellStep(Struct, frozen=True):
         return done.stdout.decode(errors="replace")
 
     def _command(self) -> list[str]:
-        """Return the sh or ssh arguments that run the script."""
         if isinstance(self.place, Path):
             this = shlex.join([sys.executable, "-P", "-m", "gitmesh"])
             folder = shlex.quote(str(self.place.absolute()))

@@ -59,7 +59,6 @@ class Site(Struct, frozen=True):
 
     @property
     def url(self) -> str:
-        """Return the site's HTTPS URL."""
         return f"https://{self.name}"
 
     def visit(self, *, untrusted: bool = False, unresolved: bool = False) -> SiteProbe:

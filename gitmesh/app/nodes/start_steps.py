@@ -120,7 +120,7 @@ def wait_step(first: FirstMachine) -> ShellStep:
 
 
 def _bare_repo_steps(first: FirstMachine) -> Iterator[ShellStep]:
-    """Set up the bare repository (docs/how-to/bare-repository.md) and let root's SSH keys push."""
+    """Yield steps that create the bare repository and let root push (docs/how-to/bare-repository.md)."""
     lines = [
         _CREATE_GIT_USER,
         f"{_AS_GIT} mkdir -p -m 700 {GIT_HOME}/.ssh",
@@ -259,7 +259,7 @@ def _resume_steps(first: FirstMachine) -> Iterator[ShellStep]:
 
 
 def _restore_steps(first: FirstMachine) -> Iterator[ShellStep]:
-    """Resume deployments after a backup was unpacked (docs/how-to/restore-git-host.md)."""
+    """Yield the steps that revive git from an unpacked backup (docs/how-to/restore-git-host.md)."""
     yield ShellStep(
         first.host,
         # The account has a different UID here. Pushes must not deploy until the first deployment is done.

@@ -41,7 +41,7 @@ class AddCommit(Struct, frozen=True):
         return name
 
     def fast_forward(self) -> bool:
-        """Fast-forward main to origin and return whether it was behind. Only this commit may be unpushed."""
+        """Fetch, fast-forward main and return whether it was behind. Raise if other work is unpushed."""
         self._git("fetch", "--quiet", "origin", failed="cannot fetch from origin", fix="git fetch")
         ahead = self.unpushed()
         if others := [each for each in ahead if not each.startswith(f"{ADD_COMMIT_PREFIX}{self.module}@")]:

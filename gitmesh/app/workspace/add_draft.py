@@ -163,5 +163,4 @@ def _why_unavailable(node: Node) -> str:
 
 
 def changed_paths(before: Checkout, after: Checkout) -> set[str]:
-    """Return the paths of the files that differ between two checkouts."""
     return {path for path in {*before.files, *after.files} if before.files.get(path) != after.files.get(path)}

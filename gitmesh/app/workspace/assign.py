@@ -231,7 +231,7 @@ def _reclaim_orphans(draft: AssignmentDraft, module: Module, node: str, uses: Co
 
 
 def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> None:
-    """Raise UsageError if the requirement stores no data."""
+    """Raise UsageError unless `name` is a kind of requirement that stores data, such as a directory."""
     eligible = with_content(module, draft.checkout.mesh.contracts)
     lookup_requirement(module, name)
     if name not in eligible:
@@ -289,6 +289,7 @@ def _check_fresh_supported(draft: AssignmentDraft, id_: str, fresh: Sequence[str
 
 
 def _check_optional(module: Module, name: str) -> None:
+    """Raise UsageError unless `name` is an optional requirement of the module."""
     if not lookup_requirement(module, name).optional:
         raise UsageError(f"`{name}` is not optional: `{module.name}` always uses it")
 

@@ -41,7 +41,7 @@ class AssignmentDraft(Struct):
         return draft
 
     def put_each(self, key: str, value: Json) -> None:
-        """Set `key`, merging a section entry by entry. Raises CommandError like `put`."""
+        """Merge `value` into the top-level map or list `key`, or set any other key. Raises CommandError."""
         if key in _SPACED_SECTIONS:
             with edit_errors(self.path):
                 self.blob, added = put_below_headings(self.blob, key, value)

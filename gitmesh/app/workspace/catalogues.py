@@ -90,7 +90,10 @@ def prepare_vendor(checkout: Checkout, name: str, remote: str) -> CatalogueChang
 def prepare_update(
     checkout: Checkout, name: str | None, commit: str | None, *, pinned: bool
 ) -> CatalogueChange:
-    """Fetch `commit`, or the `pinned` commit, of a vendored catalogue. Raises like `prepare_vendor`."""
+    """Return the unwritten update of a catalogue to `commit`, or to its recorded commit if `pinned`.
+
+    Raises CommandError and CatalogueRefusedError.
+    """
     pins = _read_pins(checkout)
     if name is None:
         if len(pins) != 1:

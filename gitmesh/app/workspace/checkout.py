@@ -74,7 +74,6 @@ class Checkout(Struct, frozen=True):
         return self
 
     def assignments_of(self, module: str) -> list[Assignment]:
-        """Return the module's assignments on all nodes."""
         return [each for each in self.mesh.assignments.values() if each.module == module]
 
     def differing(self, changes: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
@@ -89,7 +88,7 @@ class Checkout(Struct, frozen=True):
         return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
 
     def preview(self, changes: Mapping[str, bytes | None]) -> Checkout:
-        """Behave like `with_files`, but keep refusals that loading misses: links and unfinished merges."""
+        """Return a copy with `changes` applied that keeps the refusals about links and unfinished merges."""
         changed = self.with_files(changes)
         loaded = self.with_files({}).refused if self.refused else ()
         from_folder = (each for each in self.refused if each not in loaded)

@@ -45,6 +45,7 @@ def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
 
 
 def _add_headings(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Mapping[str, str]]) -> None:
+    """Add heading comments to the draft's `sections`, unless the mesh targets release 0.1.0."""
     if release_to_record(draft.checkout.mesh.gitmesh):  # 0.1.0 refuses empty sections
         with edit_errors(draft.path):
             for keys, names in sections.items():

@@ -46,7 +46,7 @@ def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Ref
 
 
 def _undisputed_mesh(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
-    """Return the first mesh without conflicting claims: main, which may be deployed, then `earlier`."""
+    """Return the first mesh without conflicting claims among main and `earlier`, or else the last one."""
     trees = list(earlier)
     with suppress(RepoError):
         trees.insert(0, open_tree(checkout.folder, "refs/remotes/origin/main"))
@@ -72,7 +72,7 @@ def _with_plain_mv(refusal: Refusal, checkout: Checkout) -> Refusal:
 
 
 def _with_default_name_fix(refusal: Refusal, checkout: Checkout) -> Refusal:
-    """Add a fix that sets the default public name, unless the assignment is deployed and has a name."""
+    """Add a default-name fix if `refusal` is about an undeployed assignment's missing public name."""
     id_, _, key = refusal.subject.partition(".")
     assignment = checkout.mesh.assignments.get(id_)
     if refusal.code is not Code.VALUE_MISSING or assignment is None or id_ in checkout.record.assignments:

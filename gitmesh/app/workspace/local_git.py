@@ -11,7 +11,6 @@ from gitmesh.repo.git.run import environment, git_command_for
 
 
 def clone_origin_url(folder: Path) -> str | None:
-    """Return the URL of the clone's remote `origin`, or None if it has none."""
     return git_output(folder, "remote", "get-url", "origin")
 
 

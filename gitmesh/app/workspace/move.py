@@ -27,7 +27,7 @@ def move_assignment(checkout: Checkout, assignment: str, to: str) -> MeshEdit:
 
 
 def _check_move(checkout: Checkout, old: str, new: str) -> None:
-    """Raise UsageError or CommandError if the assignment `old` cannot become `new`."""
+    """Raise CommandError if either ID is unknown, `new` is taken, or a spread defines assignment `old`."""
     mesh = checkout.mesh
     module, _, node = new.partition("@")
     check_node_exists(mesh, node)

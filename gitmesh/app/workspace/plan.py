@@ -40,7 +40,7 @@ class PlannedChange(Struct, frozen=True):
 def plan_revisions(
     repo: Path | None, base: str | None, head: str | None, on_progress: Callable[[str], None]
 ) -> PlannedChange:
-    """Open the revision `head` (default: the working tree) and pass it to `plan_checkout`."""
+    """Plan the change from `base` (default: the deployed commit) to `head` (default: the working tree)."""
     on_progress("reading head")
     new = open_mesh(repo, head, quiet=True)
     if base and (".." in base or base in (f"origin/{new.mesh.branch}", *new.mesh.assignments)):

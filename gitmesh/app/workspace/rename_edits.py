@@ -115,7 +115,7 @@ class _RenameEditor:
                     self.put(self._path_after_rename(id_, names), ["pins", name], names[provider])
 
     def update_sources(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
-        """Update the node names in `from` entries."""
+        """Apply the renames in `nodes` to each assignment's `from` entries. `names` maps assignment IDs."""
         for id_, each in self.checkout.mesh.assignments.items():
             for name, source in each.from_.items():
                 if source.node in nodes:

@@ -64,7 +64,7 @@ class SavedEdit(Struct, frozen=True, kw_only=True):
 
 
 def save_edit(edit: MeshEdit) -> SavedEdit:
-    """Write an edit and find the refusals that it caused or left unfixed. Raises the errors of `write`."""
+    """Write an edit and find the refusals that it caused or left unfixed. Raises like `write_changes`."""
     checkout, changes = edit.checkout, edit.final_changes()
     actions = file_actions(checkout, changes)
     effective = checkout.differing(changes)
@@ -173,6 +173,7 @@ def write_changes(checkout: Checkout, changes: Changes) -> None:
 
 
 def _write_or_remove(root: RootDir, path: str, blob: bytes | None) -> None:
+    """Write `blob`, keeping the file's mode. For None, remove the file and any emptied parent folders."""
     if blob is not None:
         found = root.stat(path)
         root.write(path, blob, 0o644 if found is None else stat.S_IMODE(found.st_mode))
@@ -185,6 +186,7 @@ def _write_or_remove(root: RootDir, path: str, blob: bytes | None) -> None:
 
 
 def _check_unchanged_on_disk(root: RootDir, read: Changes, changes: Changes) -> None:
+    """Raise ConcurrentEditError if a file in `changes` no longer has the content that was `read`."""
     for path in changes:
         current = root.read_if_there(path)
         # Confirm with the tree reader, which may normalise the file's bytes or ignore the file.

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
 
 def shipped_modules() -> list[str]:
-    """Return the names of the bundled modules."""
     return sorted(each.name for each in (asset("mesh-repo-template") / "modules").iterdir())
 
 

@@ -30,7 +30,7 @@ def newest_verified_root(checkout: Checkout) -> TrustedRoot:
 
 
 def verified_roots(checkout: Checkout, *, keep: bool = True) -> tuple[TrustedRoot, ...]:
-    """Return the clone's trust roots, oldest first. With `keep`, remember the first root.
+    """Return the clone's trust roots, oldest first. With `keep`, pin the first in the git directory.
 
     Raises CommandError if they do not continue the chain that this clone saw before.
     """
