@@ -62,6 +62,7 @@ def test_check_preview_and_edit_examples(deployed: World, capsys: pytest.Capture
     assert "gitea@delphi" in previews["moved"].resolve().assignments
     assert {"stop", "start", "move-data"} <= {each.action for each in previews["moved"].plan().steps}
     assert previews["refusal"].code == "drop-unsaid"
+    assert Workspace(".").check() and not previews["removed"].check()
     assert not staged_diff(deployed.mesh)
     capsys.readouterr()
     run_example(EDIT)
@@ -78,7 +79,7 @@ def test_status_example_matches_the_command(deployed: World) -> None:
         expected = json.loads(done.stdout)
         assert (status.ok, status.summary) == (done.exit_code == 0, expected["summary"])
         assert [each.reason for each in status.problems] == [each["reason"] for each in expected["causes"]]
-    assert status.problems and not status.ok
+    assert status.problems and not status
     assert status.commit == git(deployed.mesh, "rev-parse", "HEAD")
 
 

@@ -37,6 +37,9 @@ class CheckReport:
     refusals: tuple[Diagnostic, ...]
     warnings: tuple[Diagnostic, ...]
 
+    def __bool__(self) -> bool:
+        return self.ok
+
 
 @dataclass(frozen=True, kw_only=True)
 class NodeInfo:
@@ -117,6 +120,9 @@ class StatusReport:
     commit: str
     states: Mapping[str, str]
     problems: tuple[StatusProblem, ...]
+
+    def __bool__(self) -> bool:
+        return self.ok
 
 
 def to_diagnostics(refusals: Iterable[Refusal], checkout: Checkout) -> tuple[Diagnostic, ...]:
