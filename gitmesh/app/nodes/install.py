@@ -230,7 +230,7 @@ def install_if_missing(host: str, on_step: StepCallback) -> None:
     run_steps(installation_steps(survey), on_step)
 
 
-def upgrade_this_node(survey: Survey, on_step: StepCallback) -> None:
+def upgrade_host(survey: Survey, on_step: StepCallback) -> None:
     """Install this gitmesh version and its systemd units on the surveyed host. Raises `CommandError`."""
     if survey.all("gitmesh") and not survey.all("wheel"):
         message = f"{PROGRAM} on the node was installed manually; nothing was changed"

@@ -15,7 +15,7 @@ from gitmesh.app.keys.next_root import cancel_vault_move
 from gitmesh.app.keys.node_token import NodeFile
 from gitmesh.app.log import warn
 from gitmesh.app.nodes.access import local_assignment, node_errors
-from gitmesh.app.nodes.install import Survey, upgrade_this_node
+from gitmesh.app.nodes.install import Survey, upgrade_host
 from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
 from gitmesh.app.nodes.shell_steps import StepCallback
 from gitmesh.app.nodes.this_machine import needs_root_error
@@ -71,7 +71,7 @@ def upgrade_node(checkout: Checkout, name: str, host: str, on_step: StepCallback
     survey = Survey.of(host)
     if (survey.one("node"), survey.one("root")) != (name, first_root_digest(checkout.folder)):
         return False
-    upgrade_this_node(survey, on_step)
+    upgrade_host(survey, on_step)
     return True
 
 

@@ -27,7 +27,7 @@ def test_project_matches_the_official_parser(folder: Path) -> None:
             kept.write_text(json.dumps(said, indent=1, sort_keys=True) + "\n")
         assert json.loads(kept.read_text()) == said
     project = load(files)
-    assert project.problems == []
+    assert project.problems == ()
     assert our_services(project) == json.loads(kept.read_text())
 
 
