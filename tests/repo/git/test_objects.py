@@ -95,7 +95,8 @@ def test_durable_write_syncs_objects(bare: Path, tmp_path: Path, count: int, dur
     program = (
         "from pathlib import Path; from gitmesh.repo.git.objects import write_commit\n"
         f"files = {{f'nodes/{{n}}': b'%d' % n for n in range({count})}}\n"
-        f"print(write_commit(Path({str(bare)!r}), files, [], 'x', 1, 'x', durable={durable}))"
+        f"print(write_commit(Path({str(bare)!r}), files, [], message='x', when=1, author='x', "
+        f"durable={durable}))"
     )
     trace = ["strace", "-f", "-qq", "-e", "trace=fsync,sync", "-o", str(tmp_path / "trace")]
     done = subprocess.run(

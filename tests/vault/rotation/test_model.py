@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import Phase as Part
 from hypothesis import strategies as st
 
@@ -53,8 +53,10 @@ _ALL_PULL: tuple[Event, ...] = (
     ("reader_pulls", "r0", 0, False),
     ("reader_pulls", "r1", 0, False),
 )
-INITIAL_HISTORIES = ((), _ALL_PULL, (*_ALL_PULL, ("asked_for",), *_ALL_PULL[:3]))
-"""Starting points: no login, a delivered login, or a rotation in progress."""
+_ROTATING = (("asked_for",), *_ALL_PULL[:3])
+_JOINED = (("joins", "r2"), ("reader_pulls", "r2", 0, False))
+INITIAL_HISTORIES = ((), _ALL_PULL, (*_ALL_PULL, *_ROTATING), (*_ALL_PULL, *_JOINED, *_ROTATING))
+"""Starting points: no login, a delivered login, or a rotation in progress with two or three readers."""
 
 
 @dataclass(frozen=True)
@@ -213,10 +215,10 @@ class Rotations:
 def check_histories(machine: type[Rotations], examples: int) -> None:
     """Run reproducible random histories, shrinking the first failure."""
 
+    @seed(0)  # a derived seed would change with every edit of this function
     @settings(
         max_examples=examples,
         deadline=None,
-        derandomize=True,
         database=None,
         phases=[Part.generate, Part.shrink],
         suppress_health_check=list(HealthCheck),
