@@ -33,6 +33,7 @@ class ImportResult(Struct, frozen=True, kw_only=True):
 
     @property
     def is_new(self) -> bool:
+        """Return whether the checkout does not contain this module yet."""
         return f"modules/{self.module}/module.yaml" not in self.checkout.files
 
 

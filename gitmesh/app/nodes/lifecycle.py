@@ -46,7 +46,7 @@ def draft_node_file(
     ports: str | None,
     labels: Sequence[str],
 ) -> NodeFile:
-    """Return a new node's file. Missing addresses are allocated, or derived from the SSH `host`."""
+    """Return the node's new or updated file. Missing addresses are allocated or derived from `host`."""
     entries: dict[str, Json] = {} if address is None else {"address": address}
     entries |= {} if public is None else {"public": public}
     entries |= {} if ports is None else {"ports": _parse_port_range(ports)}

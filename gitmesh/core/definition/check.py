@@ -34,7 +34,7 @@ def check_module(
     seats: Mapping[str, str | None],
     broken: Collection[str] = (),
 ) -> list[Refusal]:
-    """Return the module's refusals (A1–A16), except those that need its file schema or a catalogue.
+    """Return the module's refusals (the A rules), except those that need its schema or a catalogue.
 
     `seats` maps each seat to the contract that it delivers. `broken` lists the refused contracts.
     """
