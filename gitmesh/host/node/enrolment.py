@@ -117,8 +117,8 @@ def write_ssh_config(root: Path) -> None:
         return
     folder = (root / ETC).absolute()
     text = (
-        f"IdentityFile {_quote_ssh_path(folder / 'keys/git')}\nIdentitiesOnly yes\nBatchMode "
-        "yes\nConnectTimeout 20\n"
+        f"IdentityFile {_quote_ssh_path(folder / 'keys/git')}\n"
+        "IdentitiesOnly yes\nBatchMode yes\nConnectTimeout 20\n"
         f"UserKnownHostsFile {_quote_ssh_path(folder / 'known_hosts')}\nGlobalKnownHostsFile none\n"
         "StrictHostKeyChecking accept-new\n"
     )
