@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -20,7 +19,6 @@ from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.render import render
 from gitmesh.trust.people import new_people_files
 
-CI_REQUIREMENTS_FILE = ".github/requirements.txt"
 _TEMPLATE_FOLDERS = ("contracts", "modules", ".vscode")
 _TEMPLATE_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
 
@@ -41,6 +39,7 @@ class InitOptions(Struct, frozen=True):
     address: str | None
     operators: tuple[Path, ...] = ()
     threshold: int | None = None
+    controller: str = "node"
 
 
 class InvalidNewMeshError(RefusedError):
@@ -51,9 +50,9 @@ class InvalidNewMeshError(RefusedError):
         self.refusals, self.files = refusals, files
 
 
-def create_mesh(folder: Path, options: InitOptions) -> None:
+def create_mesh(folder: Path, options: InitOptions, ci_files: Mapping[str, bytes]) -> None:
     """Write a new mesh to `folder`. Raise InvalidNewMeshError, before writing, if it does not resolve."""
-    files = mesh_files(options)
+    files = {**ci_files, **mesh_files(options)}
     visible = {path: blob for path, blob in files.items() if not path.startswith(".")}
     mesh, refused = load(visible)
     if refusals := sort_refusals([*refused, *resolve(mesh, EMPTY).refusals]):
@@ -68,38 +67,23 @@ def create_mesh(folder: Path, options: InitOptions) -> None:
 def mesh_files(options: InitOptions) -> dict[str, bytes]:
     """Return a new mesh's files by path: the bundled definitions and the generated configuration."""
     template = asset("mesh-repo-template")
-    parts = [*_TEMPLATE_FOLDERS, *([".github"] if options.forge == "github" else [])]
-    found = [each for part in parts for each in sorted((template / part).rglob("*")) if each.is_file()]
+    found = [
+        each for part in _TEMPLATE_FOLDERS for each in sorted((template / part).rglob("*")) if each.is_file()
+    ]
     found += [template / name for name in _TEMPLATE_FILES]
+    found += [template / ".github/renovate.json"] if options.forge == "github" else []
     files = {each.relative_to(template).as_posix(): each.read_bytes() for each in found}
-    if CI_REQUIREMENTS_FILE in files:
-        files[CI_REQUIREMENTS_FILE] = _pin_installed_gitmesh(files[CI_REQUIREMENTS_FILE])
     files["README.md"] = _render_readme(options).encode()
     files[f"nodes/{options.node}.yaml"] = _render_node_yaml(options).encode()
-    # On a forge, the CI workflow is the controller and has the controller key in its environment.
-    for name in ("gitmesh-vault.yaml", *(["gitmesh-controller.yaml"] if options.forge == "bare" else [])):
+    for name in (
+        "gitmesh-vault.yaml",
+        *(["gitmesh-controller.yaml"] if options.controller == "node" else []),
+    ):
         files[f"assignments/{options.node}/{name}"] = (template / "assignments/delphi" / name).read_bytes()
     files |= new_people_files(files, options.operators)
     # Written last, because this file marks the folder as a mesh repository.
     files["mesh.yaml"] = _render_mesh_yaml(options).encode()
     return files
-
-
-def _pin_installed_gitmesh(requirements: bytes) -> bytes:
-    """Pin CI's requirements to the running commit if gitmesh was installed from git.
-
-    Otherwise, keep the template's placeholder for the operator to fill in.
-    """
-    from importlib.metadata import PackageNotFoundError, distribution
-
-    try:
-        source = json.loads(distribution("gitmesh").read_text("direct_url.json") or "{}")
-    except PackageNotFoundError:
-        return requirements
-    if source.get("vcs_info", {}).get("vcs") != "git":
-        return requirements
-    comment, _, _ = requirements.partition(b"gitmesh @ ")
-    return comment + f"gitmesh @ git+{source['url']}@{source['vcs_info']['commit_id']}\n".encode()
 
 
 def _render_mesh_yaml(options: InitOptions) -> str:
@@ -127,8 +111,8 @@ def _render_node_yaml(options: InitOptions) -> str:
 
 def _render_readme(options: InitOptions) -> str:
     gate = (
-        "`.github/workflows/check.yml` checks pull requests, and `deploy.yml` deploys them once merged."
-        if options.forge == "github"
+        "CI checks pull requests, and the controller deploys them once merged."
+        if options.forge != "bare"
         else "The repository's hooks check and deploy each push to main (see gitmesh's "
         "docs/how-to/bare-repository.md)."
     )

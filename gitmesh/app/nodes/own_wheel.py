@@ -43,7 +43,8 @@ def _wheel_files() -> Iterator[tuple[str, bytes, int]]:
         for file in sorted(folder.rglob("*")):
             path = file.relative_to(folder)
             if file.is_file() and not {"__pycache__", "_assets"}.intersection(path.parts):
-                yield f"{prefix}/{path.as_posix()}", file.read_bytes(), file.stat().st_mode
+                mode = 0o100755 if file.stat().st_mode & 0o100 else 0o100644  # independent of the umask
+                yield f"{prefix}/{path.as_posix()}", file.read_bytes(), mode
     for name in ("METADATA", "entry_points.txt"):
         yield f"{_DIST_INFO}/{name}", (distribution("gitmesh").read_text(name) or "").encode(), 0o100644
     yield f"{_DIST_INFO}/WHEEL", _TAGS, 0o100644

@@ -30,7 +30,7 @@ from gitmesh.cli.output.terminal import supports_colour
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At, Refusal
 from gitmesh.repo.yaml.document import locate
-from gitmesh.report import github, json, terminal, vendor_result
+from gitmesh.report import github, json, markdown, terminal, vendor_result
 from gitmesh.report.safe import safe
 from gitmesh.report.vendor_result import VendorResult, as_text
 from gitmesh.report.wording import pluralize
@@ -55,7 +55,7 @@ def catalogue() -> None:
     "--retired", is_flag=True, help="Only list uses of retired syntax. Also works on invalid definitions."
 )
 @click.option("--update-ratchet", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
-@make_format_option("text", "json", "github")
+@make_format_option("text", "json", "github", "markdown")
 def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
     """Validate all definitions, including unassigned ones.
 
@@ -79,6 +79,8 @@ def _lint_output(form: str, found: LintResult, files: Mapping[str, bytes]) -> st
             return json.dump(_lint_json(found, files)) + "\n"
         case "github":
             return github.render(found.refusals, files) + github.render(found.warnings, files, "warning")
+        case "markdown":
+            return markdown.render(found.refusals, files) or "clean\n"
         case _:
             return _lint_text(found, files)
 

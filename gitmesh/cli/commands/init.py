@@ -9,13 +9,15 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.ci.files import ci_files
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.first_keys import read_operator_keys
-from gitmesh.app.keys.new_mesh import CI_REQUIREMENTS_FILE, InitOptions, InvalidNewMeshError, create_mesh
+from gitmesh.app.keys.new_mesh import InitOptions, InvalidNewMeshError, create_mesh
 from gitmesh.app.keys.node_token import is_valid_name
 from gitmesh.assets import asset
 from gitmesh.cli.output.refusals import refusals_text
 
+_FORGES = ("github", "gitlab", "gitea", "forgejo", "bare")
 _NAME_RULE = "a name of at most 63 characters: a-z, 0-9 and inner hyphens"
 
 
@@ -28,8 +30,14 @@ _NAME_RULE = "a name of at most 63 characters: a-z, 0-9 and inner hyphens"
 @click.option("--domain", help="Domain for the public names of services.")
 @click.option(
     "--forge",
-    type=click.Choice(("github", "bare")),
-    help="Git host: GitHub, or a bare repository accessed over SSH.",
+    type=click.Choice(_FORGES),
+    help="Git host: a forge, for which CI files are written, or a bare repository accessed over SSH.",
+)
+@click.option(
+    "--controller",
+    type=click.Choice(("node", "ci")),
+    default="node",
+    help="Where deployments are signed: on the first node (default), or in CI on GitHub or GitLab.",
 )
 @click.option("--origin", help="URL of the repository that operators push to and nodes pull from.")
 @click.option(
@@ -61,6 +69,7 @@ def init(
     name: str | None,
     domain: str | None,
     forge: str | None,
+    controller: str,
     origin: str | None,
     mailbox: str | None,
     approve: str | None,
@@ -80,15 +89,16 @@ def init(
         raise UsageError(f"{folder} is not empty", f"gitmesh init {shlex.quote(str(folder))}-2 …")
     name = _option_or_prompt(name, "--name", "mesh name", validate=_validate_name)
     domain = _option_or_prompt(domain, "--domain", "domain for public names")
-    forge = _option_or_prompt(forge, "--forge", "git host", ("github", "bare"))
+    forge = _option_or_prompt(forge, "--forge", "git host", _FORGES)
+    ci = ci_files(forge, deploy=controller == "ci")
     origin = _option_or_prompt(origin, "--origin", "URL of the mesh repository")
     mailbox = mailbox or (origin if forge == "bare" else None)
     mailbox = _option_or_prompt(
         mailbox, "--mailbox", "URL of an empty repository for node reports, with Actions disabled"
     )
-    if forge == "github" and mailbox == origin:
+    if forge != "bare" and mailbox == origin:
         raise UsageError(
-            "on GitHub, --mailbox must be a separate repository with Actions disabled, "
+            "on a forge, --mailbox must be a separate repository with Actions disabled, "
             "because nodes can push workflows to it"
         )
     if operators and approve is None:
@@ -123,9 +133,10 @@ def init(
         address=address,
         operators=operators,
         threshold=threshold,
+        controller=controller,
     )
     try:
-        create_mesh(folder, options)
+        create_mesh(folder, options, ci.files)
     except InvalidNewMeshError as error:
         click.echo(refusals_text(error.refusals, error.files))
         raise
@@ -207,8 +218,8 @@ def _print_next_steps(folder: Path, options: InitOptions) -> None:
         click.echo(f"  copy {asset('hooks')}/pre-receive and post-receive into the bare repository's hooks")
     else:
         click.echo(
-            "on GitHub (see docs/how-to/git-hosts.md):\n"
-            "- create the mailbox repository and disable Actions in it, because nodes can push workflows\n"
-            "- create the environment `deploy` with the controller key\n"
-            f"- set the gitmesh version in {CI_REQUIREMENTS_FILE}"
+            "then protect main and create the mailbox with Actions disabled (see docs/how-to/git-hosts.md):"
         )
+        click.echo("  gitmesh forge setup URL")
+    if options.controller == "ci":
+        click.echo("store the controller key in CI as GITMESH_DEPLOY_KEY (see docs/how-to/ci.md)")

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 import shutil
 import subprocess
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.app.keys.new_mesh import InitOptions, mesh_files
 from gitmesh.cli.main import cli
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.root import open_root
@@ -51,7 +48,7 @@ def test_new_mesh_passes_check_and_lint(tmp_path: Path, options: dict[str, str])
     assert gitmesh("catalogue", "lint", folder).exit_code == 0
     assert (folder / ".github/workflows/check.yml").exists() is (options is GITHUB)
     controller = folder / "assignments/delphi/gitmesh-controller.yaml"
-    assert controller.exists() is (options is BARE), "at a forge the workflow is the controller"
+    assert controller.exists() and not [*folder.rglob("deploy.yml")]
     assert "  # store (directory)\n" in controller.with_name("gitmesh-vault.yaml").read_text()
     said = (folder / "mesh.yaml").read_text()
     assert f"\nmailbox: {options.get('--mailbox', options['--origin'])}\n" in said
@@ -138,6 +135,7 @@ def test_without_a_terminal_each_missing_answer_is_named(tmp_path: Path, missing
         ({"--node": "N1"}, 2, "--node must be a name"),
         ({"--node": "n\u0456"}, 2, "--node must be a name"),
         ({"--approve": "operators"}, 2, "--operator KEY.pub"),
+        (GITHUB | {"--forge": "gitea", "--controller": "ci"}, 2, "GitHub or GitLab"),
         ({"--forge": "github"}, 2, "--mailbox"),
         ({"--forge": "github", "--mailbox": BARE["--origin"]}, 2, "--mailbox"),
     ],
@@ -198,26 +196,11 @@ def test_printed_commands_set_up_mesh(tmp_path: Path, who: str) -> None:
     assert not [path for path in git(folder, "ls-files").split() if path.endswith((".key", ".token", ".age"))]
 
 
-@pytest.mark.parametrize(
-    ("said", "line"),
-    [
-        (
-            None,
-            b"gitmesh @ git+https://git.example.org/gitmesh.git@0123456789abcdef0123456789abcdef01234567\n",
-        ),
-        (
-            {"url": "https://git.example.net/g.git", "vcs_info": {"vcs": "git", "commit_id": "c0ffee"}},
-            b"gitmesh @ git+https://git.example.net/g.git@c0ffee\n",
-        ),
-    ],
-)
-def test_github_workflow_pins_installed_gitmesh(
-    said: object, line: bytes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    asked = SimpleNamespace(read_text=lambda _: None if said is None else json.dumps(said))
-    monkeypatch.setattr("importlib.metadata.distribution", lambda _: asked)
-    answers = InitOptions("hellas", "example.org", "o", "m", "github", "delphi", "10.7.0.13")
-    assert mesh_files(answers)[".github/requirements.txt"].endswith(b"\n" + line)
+@pytest.mark.parametrize("forge", ["github", "gitlab"])
+def test_controller_in_ci_is_not_assigned_to_a_node(tmp_path: Path, forge: str) -> None:
+    assert init(tmp_path, GITHUB | {"--forge": forge, "--controller": "ci"}).exit_code == 0
+    assert len([*tmp_path.glob(f".{forge}/**/deploy.yml")]) == 1
+    assert not (tmp_path / "assignments/delphi/gitmesh-controller.yaml").exists()
 
 
 def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:

@@ -35,12 +35,12 @@ jobs:
           number=$(gh api --method GET "repos/$GH_REPO/pulls" -f state=open -f "head=$BRANCH" \
             --jq "map(select(.head.sha == \"$COMMIT\")) | .[0].number // empty")
           [ -n "$number" ] || { echo 'The pull request was closed or has newer commits.'; exit 0; }
-          gh run download "$RUN" --name comment --dir said || { echo 'The check produced no output.'; exit 0; }
+          gh run download "$RUN" --name comment --dir output || { echo 'The check produced no output.'; exit 0; }
           mark='<!-- what the mesh resolves to -->'
           {
             printf '%s\n' "$mark"
-            printf 'What the check of %s said (it ran with the workflow of the pull request itself):\n\n' "$COMMIT"
-            head -c 60000 said/comment.md
+            printf 'Check of %s, as reported by the workflow of this pull request:\n\n' "$COMMIT"
+            head -c 60000 output/comment.md
           } > comment.md
           # Find our comment by its marker, because other workflows comment as the same user.
           ours=$(gh api --paginate "repos/$GH_REPO/issues/$number/comments" \
@@ -48,5 +48,5 @@ jobs:
           if [ -n "$ours" ]; then
             gh api --method PATCH "repos/$GH_REPO/issues/comments/$ours" -F body=@comment.md --silent
           else
-            gh pr comment "$number" --body-file comment.md
+            gh api --method POST "repos/$GH_REPO/issues/$number/comments" -F body=@comment.md --silent
           fi

@@ -33,23 +33,17 @@ jobs:
           "$RUNNER_TEMP/gitmesh/bin/pip" --disable-pip-version-check install --quiet -r .github/requirements.txt
           echo "$RUNNER_TEMP/gitmesh/bin" >> "$GITHUB_PATH"
       - name: Check the configuration
+        env:
+          # For a pull request, HEAD is the merge result and its first parent is main.
+          BASE: ${{ github.event_name == 'pull_request' && 'HEAD^1' || '' }}
         run: |
-          gitmesh check --revision HEAD --format github && exit
-          refused=$?
-          gitmesh check --revision HEAD --format markdown > comment.md || cat comment.md >> "$GITHUB_STEP_SUMMARY"
-          exit "$refused"
-      - name: Show the plan
-        if: github.event_name == 'pull_request'
-        # HEAD is the change merged into main, and its first parent is main. If main itself is invalid, compare with the
-        # last deployment instead. Before the first deployment there is nothing to compare with.
-        run: |
-          gitmesh plan HEAD^1 HEAD --format markdown > plan.md ||
-            gitmesh plan --head HEAD --format markdown > plan.md ||
-            exit 0
-          mv plan.md comment.md
-          cat comment.md >> "$GITHUB_STEP_SUMMARY"
+          status=0
+          sh .github/check.sh github markdown "$BASE" || status=$?
+          [ ! -f comment.md ] || cat comment.md > "$GITHUB_STEP_SUMMARY"
+          exit "$status"
       - name: Save the output for the comment
         if: always() && github.event_name == 'pull_request'
+        continue-on-error: true # GitHub Enterprise Server rejects this action
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: comment

@@ -32,7 +32,7 @@ jobs:
     name: deploy
     if: github.ref == 'refs/heads/main'
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 360
     environment: deploy
     permissions:
       contents: write # to publish the deploy branch and each node's ref
@@ -53,9 +53,15 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           HOST: ${{ github.server_url }}
           ORIGIN: ${{ vars.GITMESH_ORIGIN || github.repository }}
+          WAIT: ${{ vars.GITMESH_WAIT }} # minutes; must exceed `rollout.healthy` in mesh.yaml
           RESTORED: ${{ inputs.restored && 'yes' || '' }}
         # gitmesh retries if another deployment is published first. Secrets are never passed as arguments.
         run: |
+          if [ -z "$KEY" ]; then
+            [ -e trust/1.root.json ] || { echo '::notice::Nothing to deploy until you run gitmesh genesis.'; exit 0; }
+            echo '::error::Store the controller key as the secret GITMESH_DEPLOY_KEY in the environment "deploy".'
+            exit 1
+          fi
           umask 077
           HOST=${HOST#https://}
           case $ORIGIN in *:*) ;; *) ORIGIN=https://x-access-token@$HOST/$ORIGIN.git ;; esac
@@ -70,7 +76,7 @@ jobs:
           # The first credential matches URLs without a user, as in mesh.yaml. This one matches ORIGIN above.
           printf 'https://x-access-token:%s@%s\n' "$GH_TOKEN" "$HOST" >> "$RUNNER_TEMP/credentials"
           unset KEY MAILBOX GH_TOKEN
-          gitmesh deploy ${RESTORED:+--restored} --wait 20 --origin "$ORIGIN" --key "$RUNNER_TEMP/deploy.key" \
+          gitmesh deploy ${RESTORED:+--restored} --wait "${WAIT:-20}" --origin "$ORIGIN" --key "$RUNNER_TEMP/deploy.key" \
             --credentials "$RUNNER_TEMP/credentials" --cache "$RUNNER_TEMP/controller.git"
       - name: Keep the schedule enabled
         # GitHub disables schedules in a public repository after 60 days without activity. This resets that period.

@@ -1,0 +1,1 @@
+"""CI files for each forge, plan comments and deployment statuses."""
