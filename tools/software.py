@@ -27,9 +27,14 @@ class Package(NamedTuple):
     tests: Sequence[str]
     units: Sequence[str] = ()
     conda: bool = False
+    npm: bool = False
+
+    @property
+    def is_debian(self) -> bool:
+        return not (self.conda or self.npm)
 
     def is_installed(self) -> bool:
-        if self.conda:
+        if not self.is_debian:
             return (CONDA_PREFIX / "bin" / self.provides).exists()
         if self.provides.startswith("/"):
             return any(Path("/").glob(self.provides[1:]))
@@ -63,21 +68,25 @@ def has_program(name: str) -> bool:
 def install_missing(packages: Sequence[Package]) -> list[Package]:
     """Install the packages that this user can install, and return those that are still missing."""
     missing = [each for each in packages if not each.is_installed()]
-    debian = [each for each in missing if not each.conda]
+    debian = [each for each in missing if each.is_debian]
     if debian and install_debian([each.name for each in debian]):
         _disable_units([unit for each in debian for unit in each.units])
     if (conda := [each.name for each in missing if each.conda]) and has_program("micromamba"):
         log(f"installing {', '.join(conda)} from conda-forge")
         verb = "install" if CONDA_PREFIX.exists() else "create"
         _run_quietly("micromamba", verb, "-y", "-q", "-p", str(CONDA_PREFIX), "-c", "conda-forge", *conda)
+    if (npm := [each.name for each in missing if each.npm]) and (CONDA_PREFIX / "bin/npm").exists():
+        log(f"installing {', '.join(npm)} from npm")
+        client = f"{CONDA_PREFIX}/bin/node", f"{CONDA_PREFIX}/bin/npm"
+        _run_quietly(*client, "install", "--global", "--ignore-scripts", f"--prefix={CONDA_PREFIX}", *npm)
     return [each for each in missing if not each.is_installed()]
 
 
 def describe_missing(missing: Sequence[Package]) -> str:
     """Name the missing packages and how to install them."""
     sources = {
-        "`sudo apt-get install {}`": [each.name for each in missing if not each.conda],
-        "micromamba, to install {}": [each.name for each in missing if each.conda],
+        "`sudo apt-get install {}`": [each.name for each in missing if each.is_debian],
+        "micromamba, to install {}": [each.name for each in missing if not each.is_debian],
     }
     return " or ".join(text.format(" ".join(names)) for text, names in sources.items() if names)
 
