@@ -14,7 +14,7 @@ from gitmesh.app.nodes import access
 from gitmesh.core.model.ids import assignment_of, module_of
 
 if TYPE_CHECKING:
-    from gitmesh.host.restore.database import Database, Restored
+    from gitmesh.host.data.drivers.database import Database, Restored
 
 
 def locate_database(
@@ -25,7 +25,7 @@ def locate_database(
     is_here = access.this_node(root) and repo is None and not access.in_a_clone()
     if on is None and root == Path("/") and not is_here:
         from gitmesh.app.nodes.mesh_status import fetch_published
-        from gitmesh.host.restore.database import databases_of
+        from gitmesh.host.data.drivers.database import databases_of
 
         deployed = fetch_published(repo, credentials).declarations().values()
         database = _select_database(
@@ -67,12 +67,12 @@ def restore_database(
     provides a function that receives the current activity.
     """
     from gitmesh.fsops import exclusive_lock
+    from gitmesh.host.data.drivers.backup_file import open_backup
+    from gitmesh.host.data.drivers.database import Restore, RestoreError, databases_of
+    from gitmesh.host.data.drivers.mariadb import DroppedError, restore_mariadb
+    from gitmesh.host.data.drivers.postgres import restore_postgres
+    from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
     from gitmesh.host.node.home import HOME
-    from gitmesh.host.restore.backup_file import open_backup
-    from gitmesh.host.restore.database import Restore, RestoreError, databases_of
-    from gitmesh.host.restore.mariadb import DroppedError, restore_mariadb
-    from gitmesh.host.restore.postgres import restore_postgres
-    from gitmesh.host.restore.watch import StoppedError, watch_restore
 
     declaration = access.local_declaration(root)
     database = _select_database(name, list(databases_of(declaration)), declaration.node)

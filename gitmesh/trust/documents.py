@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.condition import Condition
 from gitmesh.core.model.frozen_text import parse_purged, purged_message
+from gitmesh.core.model.transfer import TransferProgress
 from gitmesh.trust.envelope import DocumentKind
 from gitmesh.trust.fields import (
     AgeRecipient,
@@ -392,6 +393,7 @@ class Report(Struct, frozen=True):
     - `stale`: why newer documents were rejected.
     - `conditions`: all problems with reason codes, if the mesh specifies a release that reads them.
     - `keys`: the creation time of each key last given to a service here (S49).
+    - `transfers`: the node's progress in each declared data transfer, by ID.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -416,6 +418,7 @@ class Report(Struct, frozen=True):
     stale: str | None = None
     conditions: tuple[Condition, ...] | None = None
     keys: Mapping[Identity, Time] | None = None
+    transfers: Mapping[str, TransferProgress] | None = None
 
     def works(self, assignment: str) -> bool:
         """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""

@@ -24,7 +24,7 @@ from gitmesh.cli.output.progress import progress_line
 from gitmesh.core.model.ids import assignment_of
 
 if TYPE_CHECKING:
-    from gitmesh.host.restore.database import Database, Restored
+    from gitmesh.host.data.drivers.database import Database, Restored
 
 _PROGRESS_SECONDS = 15
 """The interval between progress lines without a terminal, such as over SSH."""

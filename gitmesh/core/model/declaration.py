@@ -16,6 +16,7 @@ from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.mesh import Json, Schema
 from gitmesh.core.model.record import Arrival, DataOrigin, Orphan
 from gitmesh.core.model.rotation import Slot
+from gitmesh.core.model.transfer import Transfer
 from gitmesh.core.model.wireguard import WireGuardSpec
 
 
@@ -412,6 +413,8 @@ class Declaration(Struct, frozen=True):
     """Set if the node uses the mesh's WireGuard network."""
     renamed: Mapping[str, str] = field(default_factory=dict)
     """The current names of renamed nodes, by former name."""
+    transfers: Mapping[str, Transfer] = field(default_factory=dict)
+    """The unfinished data transfers in which this node takes part, by ID."""
 
     @property
     def addresses(self) -> Mapping[str, str]:

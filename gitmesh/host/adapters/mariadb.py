@@ -184,7 +184,7 @@ class MariaDB(ServerAdapter):
             for end in ("", "_being_brought_over"):  # the second is left by an interrupted trial load
                 session.run(f"DROP DATABASE IF EXISTS `{consumer.as_}{end}`")
             for (name,) in session.run("SHOW DATABASES"):
-                # Such a database has no tables, only a dump of replaced data (`host.restore.mariadb`).
+                # Such a database has no tables, only a dump of replaced data (`host.data.drivers.mariadb`).
                 aside = re.fullmatch(rf"{consumer.as_}_until_[0-9]+", str(name))
                 if aside and not session.run(f"SHOW TABLES FROM `{name}`"):
                     session.run(f"DROP DATABASE `{name}`")

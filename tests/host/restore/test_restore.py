@@ -24,8 +24,8 @@ from gitmesh.host.adapters.mariadb_session import MariadbSession
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.adapters.redis import Redis
-from gitmesh.host.restore import mariadb_dump
-from gitmesh.host.restore.database import databases_of
+from gitmesh.host.data.drivers import mariadb_dump
+from gitmesh.host.data.drivers.database import databases_of
 from gitmesh.trust.secret import Secret
 from tests.host.adapter_benches import consumer, credential
 from tests.host.restore.test_database_copy import (

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.data_copy import DatabaseServer
 from gitmesh.host.adapters.postgres_ownership import MISOWNED_OBJECTS, alter_owner_statement
-from gitmesh.host.restore.backup_file import normalised_lines
-from gitmesh.host.restore.database import (
+from gitmesh.host.data.drivers.backup_file import normalised_lines
+from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
     Restore,
     Restored,
@@ -27,7 +27,7 @@ from gitmesh.host.restore.database import (
     run_in_container,
     run_sql,
 )
-from gitmesh.host.restore.postgres_dump import NO_EXTENSIONS, PostgresDump
+from gitmesh.host.data.drivers.postgres_dump import NO_EXTENSIONS, PostgresDump
 
 _ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"

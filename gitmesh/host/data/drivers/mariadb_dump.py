@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from os import fsdecode, fsencode
 
-from gitmesh.host.restore.database import Restore, RestoreError
+from gitmesh.host.data.drivers.database import Restore, RestoreError
 
 _NAME = r"""(?:`(?:[^`]|``)+`|"(?:[^"]|"")+"|[\w$]+)"""
 """An identifier. Double quotes come from `--compatible=ansi` and from objects created in ANSI mode."""

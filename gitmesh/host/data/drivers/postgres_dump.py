@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from os import fsdecode, fsencode
 
-from gitmesh.host.restore.database import Restore, RestoreError
+from gitmesh.host.data.drivers.database import Restore, RestoreError
 
 _NAME = r'(?:"(?:[^"]|"")+"|[\w$]+)'
 _OPENING_DELIMITER = re.compile(r"""--|/\*|'|"|(?<![\w$])\$(?:[^\W\d]\w*)?\$""")

@@ -18,8 +18,8 @@ from typing import IO
 from msgspec.structs import replace
 
 from gitmesh.core.model.data_copy import HALF, WHOLE_MARIADB, DatabaseServer
-from gitmesh.host.restore.backup_file import normalised_lines
-from gitmesh.host.restore.database import (
+from gitmesh.host.data.drivers.backup_file import normalised_lines
+from gitmesh.host.data.drivers.database import (
     STAGING_SUFFIX,
     Restore,
     Restored,
@@ -29,8 +29,8 @@ from gitmesh.host.restore.database import (
     run_in_container,
     run_sql,
 )
-from gitmesh.host.restore.mariadb_dump import MariadbDump, rewrite_for_trial
-from gitmesh.host.restore.watch import StoppedError, watch_restore
+from gitmesh.host.data.drivers.mariadb_dump import MariadbDump, rewrite_for_trial
+from gitmesh.host.data.drivers.watch import StoppedError, watch_restore
 
 _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "

@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, TYPE_CHECKING, Any
 
-from gitmesh.host.restore.database import RestoreError
+from gitmesh.host.data.drivers.database import RestoreError
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer

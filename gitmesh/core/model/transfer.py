@@ -1,0 +1,133 @@
+"""A transfer of one application's data, as declarations request it and reports describe it (0.3.0).
+
+`core.data.handover` defines the protocol between the nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from msgspec import Struct, field
+
+from gitmesh.core.model.ids import node_of
+
+
+class Storage(StrEnum):
+    """The kind of an endpoint, which selects its driver."""
+
+    DIRECTORY = "directory"
+    DATABASE = "database"
+    CLUSTER = "cluster"
+    """A PostgreSQL data directory that is converted to another major version."""
+    POINT = "point"
+    FILE = "file"
+
+
+class Endpoint(Struct, frozen=True):
+    """A source or target on `node`. `location` is a path, a database name or a restore point's ID.
+
+    A database also has the assignment ID of its `provider`.
+    """
+
+    kind: Storage
+    node: str
+    location: str
+    provider: str = ""
+
+    @property
+    def is_live(self) -> bool:
+        """Return whether the data can change until the application stops."""
+        return self.kind not in (Storage.POINT, Storage.FILE)
+
+
+class Part(Struct, frozen=True):
+    """One dataset to transfer. `name` is its requirement's current name."""
+
+    name: str
+    source: Endpoint
+    target: Endpoint
+
+
+class Participant(Struct, frozen=True):
+    """A node's private address and current public keys."""
+
+    address: str
+    sign: str
+    seal: str
+    epoch: int
+
+
+class Transfer(Struct, frozen=True, kw_only=True):
+    """A request to transfer all `parts` or none. The rest of the declaration describes the result.
+
+    - `id`: unique for the life of the mesh; lowercase letters, digits, `_` and `-`.
+    - `as_`, `assignment`: the application's identity, and its ID after the transfer.
+    - `writer`: the assignment that uses the data until then, or empty if nothing must stop.
+    - `nodes`: every participant that is still trusted, including those that only follow the new address.
+    - `holds`: other assignments that keep their version meanwhile, such as a moving provider's consumers.
+    - `cancelled`: a later commit withdrew the request. It still completes if it was already committed.
+    - `undoes`: the cancelled transfer that this one reverses, if that one turns out to have completed.
+    """
+
+    id: str
+    as_: str
+    assignment: str
+    parts: tuple[Part, ...]
+    writer: str = ""
+    nodes: Mapping[str, Participant] = field(default_factory=dict)
+    holds: tuple[str, ...] = ()
+    cancelled: bool = False
+    undoes: str = ""
+
+    @property
+    def leader(self) -> str:
+        """Return the node that decides the outcome, which is where the application will run."""
+        return node_of(self.assignment)
+
+
+class TransferPhase(StrEnum):
+    """The last step that a participant has completed, in order. The last three are outcomes."""
+
+    PREPARING = "preparing"
+    OFFERED = "offered"
+    READY = "ready"
+    STOPPED = "stopped"
+    RELEASED = "released"
+    STAGED = "staged"
+    COMMITTED = "committed"
+    PROMOTED = "promoted"
+    DONE = "done"
+    ABORTED = "aborted"
+    """This attempt failed and the application uses its old data. The leader can start another attempt."""
+    CANCELLED = "cancelled"
+    """The transfer changed nothing and never will."""
+
+
+class Offer(Struct, frozen=True):
+    """How to fetch a node's exports: the rsync `port`, sealed `passwords` by node, and `sizes` by part."""
+
+    port: int
+    passwords: Mapping[str, str]
+    sizes: Mapping[str, int]
+
+
+class TransferProgress(Struct, frozen=True, kw_only=True):
+    """A participant's durable state. The leader's `DONE` or `CANCELLED` is the transfer's receipt.
+
+    `kept` names the directory or database that now holds the data replaced on this node, by part. `error` is
+    why the node is stuck or aborted. `alive` is when the node last worked on the transfer.
+    """
+
+    phase: TransferPhase = TransferPhase.PREPARING
+    attempt: int = 1
+    alive: int = 0
+    error: str = ""
+    offer: Offer | None = None
+    kept: Mapping[str, str] = field(default_factory=dict)
+
+
+def replaced_paths(location: str, transfer: str) -> tuple[str, str]:
+    """Return where a transfer keeps a directory's previous content: beside it, or inside a mount point."""
+    location = location.rstrip("/")
+    return f"{location}.replaced-{transfer}", f"{location}/.gitmesh-replaced-{transfer}"

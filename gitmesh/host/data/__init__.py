@@ -1,0 +1,1 @@
+"""The data on a node: its recorded state, storage drivers and transfers."""
